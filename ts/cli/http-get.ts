@@ -13,8 +13,8 @@ export interface HttpGetOptions {
 }
 
 /**
- * @throws The unwrapped connection error, which `describeTlsError` and `describeNetworkError` can describe, or an AbortError after
- *   `timeoutMs`.
+ * @throws The unwrapped connection error, which `describeTlsError` and `describeNetworkError` can describe, or an
+ *   AbortError after `timeoutMs`.
  */
 export async function httpGet(
   endpoint: string,

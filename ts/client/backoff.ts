@@ -1,5 +1,6 @@
 import type { Clock, Random, Timer } from '../base/clock.js';
 
+/** Caps the exponent, so that the delay stays finite however many attempts fail. */
 const DOUBLINGS_MAX = 30;
 
 export interface BackoffOptions {
@@ -53,6 +54,7 @@ export class Backoff {
     this.cancel();
   }
 
+  /** Like `reset`, but keeps the current delay. */
   cancel(): void {
     this.#timer?.cancel();
     this.#timer = undefined;

@@ -23,9 +23,10 @@ export abstract class Call {
   }
 
   /**
-   * Removes the call from the queue or batch that holds it, before it is rejected early.
+   * Removes the call from the send queue or the request batch that holds it. Called before the call is rejected without
+   * a response.
    *
-   * @returns The outcome if the call is a write; otherwise undefined.
+   * @returns The outcome if the call is a write, and otherwise undefined.
    */
   abstract withdraw(): Outcome | undefined;
 
@@ -39,8 +40,8 @@ export abstract class Call {
 }
 
 /**
- * The calls that use one abort signal. They share one listener, because Node warns of a leak when a signal has more
- * than ten.
+ * The calls that use one abort signal. They share one listener, because Node.js warns of a leak when a signal has more
+ * than ten listeners.
  */
 class SignalSubscription {
   readonly calls = new Set<Call>();
@@ -193,7 +194,8 @@ export class PendingCalls {
 
   /**
    * Rejects all calls that are past their deadline, and sets the timer for the earliest remaining one. Scanning every
-   * call is affordable, because the timer normally fires only about once per call timeout.
+   * call is affordable, because the timer normally fires only about once per timeout period, however many calls are
+   * made.
    */
   #expireCalls(): void {
     this.#timer = undefined;
@@ -205,6 +207,7 @@ export class PendingCalls {
       if (call.deadline <= now) due.push(call);
       else if (call.deadline < earliest) earliest = call.deadline;
     }
+    // Calls that start during these rejections may set the timer themselves.
     for (const call of due) this.cancel(call, (outcome) => call.timeoutError(outcome));
     if (this.#count > 0 && earliest < this.#timerDeadline) this.#armTimer(earliest);
   }

@@ -1,5 +1,6 @@
-// Sends requests over a transport and matches responses to them by request id. Each frame names a Raft group: that of a
-// shard, or the meta group, which stores the cluster's metadata and whose leader the transport prefers to connect to.
+// Sends requests over a transport and matches responses to them by request id. Each frame (message) names a Raft group.
+// That is either a shard's group or the *meta group*, which stores the cluster's metadata. The transport prefers to
+// connect to the meta group's leader.
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader } from '../proto/connection-frames.js';
@@ -18,6 +19,7 @@ export interface ResponseHandler {
    * ERAFT_BAD_REQUEST before it changes any state.
    */
   onResponse(body: Uint8Array): void;
+  /** Called if the node responded with an error. */
   onRejected(error: EraftError): void;
   /** Called if the connection was lost before the response arrived. */
   onLost(reason: EraftError): void;
@@ -34,8 +36,12 @@ export interface ChannelListener {
   onUp(): void;
   /** Called when a node has rejected the credentials. The transport keeps retrying. */
   onAuthFailed?(reason: EraftError): void;
-  /** Called when the transport has been down for a long time, and an endpoint has reported a different cluster id. */
+  /**
+   * Called when the transport has been down for a long time, and one of its endpoints appears to belong to another
+   * cluster: it reports a different cluster id.
+   */
   onForeignCluster?(reason: EraftError): void;
+  /** Called when the transport has closed permanently. */
   onEnded(reason: EraftError): void;
 }
 
@@ -43,7 +49,10 @@ export interface ChannelListener {
 const REQUEST_ID_MAX = 0xffff_ffff;
 const HEADER_TIMEOUT_MS_MAX = 0xffff_ffff;
 
-/** The node's timeout is up to this much shorter than the caller's, so that the node's error arrives in time. */
+/**
+ * The timeout that is sent to the node is up to this much shorter than the caller's, so that the node's error arrives
+ * in time.
+ */
 const ERROR_MARGIN_MS = 250;
 
 /** Multiplexes all requests of a client over one transport, and passes leader hints from responses to the transport. */
@@ -179,13 +188,15 @@ export class Channel implements TransportEvents {
 
   #dispatch(frame: Uint8Array): void {
     const { kind, group, request: requestId } = readFrameHeader(frame);
+    // An unsolicited notice of a group's leader. The transport may send to that leader directly, or reconnect to it.
     if (kind === FRAME.leader) {
       const leader = decodeLeader(frameBody(frame));
       if (group !== META_GROUP) {
         this.#transport.setShardLeader(group, leader);
         return;
       }
-      // A leader id of 0 means that the node knows no leader. Such a node may not know all other nodes either.
+      // A leader id of 0 means that the node knows no leader. Its list of the cluster's endpoints may then be
+      // incomplete.
       this.#transport.updateEndpoints(leader.endpoints, /* isComplete */ leader.id !== 0);
       if (leader.id === 0) this.#transport.reportNoLeader();
       else this.#transport.followLeader(leader);
@@ -208,7 +219,8 @@ export class Channel implements TransportEvents {
           `protocol violation: the node responded with frame kind ${kind} instead of ${handler.responseKind}`,
         );
       }
-      // If this throws, the handler is still registered, so `onDown` reports the request as lost.
+      // If this throws, `onFrame` disconnects. The handler is then still registered, so `onDown` reports the request as
+      // lost.
       handler.onResponse(frameBody(frame));
       this.#handlers.remove(requestId);
     }

@@ -53,8 +53,8 @@ export interface TransportEvents {
    */
   onAuthFailed?(reason: EraftError): void;
   /**
-   * The transport has been down for a long time, and an endpoint has reported a different cluster id. Watches, which
-   * have no timeout, reject with `reason`. The transport keeps retrying.
+   * The transport has been down for a long time, and one of its endpoints now belongs to a different cluster. Watches
+   * reject with `reason`, because they have no timeout and would otherwise wait forever. The transport keeps retrying.
    */
   onForeignCluster?(reason: EraftError): void;
   /** The transport has ended permanently. All pending and future calls reject with `reason`. */
@@ -62,8 +62,8 @@ export interface TransportEvents {
 }
 
 /**
- * Carries frames between a client and the cluster: over a WebSocket that can switch nodes, or to a node in the same
- * process. The in-process transport ignores all routing hints.
+ * Carries frames (protocol messages) between a client and the cluster: over a WebSocket that can switch nodes, or to a
+ * node in the same process. The in-process transport ignores the methods that report endpoints and leaders.
  */
 export interface ClientTransport {
   /** Starts connecting. Called once. May call `events.onUp` before it returns. */
@@ -75,10 +75,11 @@ export interface ClientTransport {
    */
   send(frame: Uint8Array): void;
   /**
-   * Reports the client addresses of the cluster's nodes, which the transport can use to reconnect.
+   * Reports the addresses at which the cluster's nodes accept clients. The transport can use them to reconnect.
    *
    * @param endpoints - A comma-separated list of host:port.
-   * @param isComplete - False if the list may lack nodes that the responding node has not contacted since it started.
+   * @param isComplete - False if addresses may be missing, because the node that sent the list has not been in contact
+   *   with every other node since its own start.
    */
   updateEndpoints(endpoints: string, isComplete: boolean): void;
   /**
@@ -86,7 +87,10 @@ export interface ClientTransport {
    * reconnect to it, which causes `onDown` and then `onUp`.
    */
   followLeader(leader: Leader): void;
-  /** Reports the leader of a shard. The transport may send that shard's requests directly to it. */
+  /**
+   * Reports the leader of the shard with Raft group id `group`. The transport may send that shard's requests directly
+   * to it.
+   */
   setShardLeader(group: number, leader: Leader): void;
   /**
    * Keeps the transport from switching nodes, where possible, until the returned function is called. Used while the

@@ -32,8 +32,8 @@ export interface ClientOptions {
    */
   silenceMs?: number;
   /**
-   * The maximum number of writes that may be queued for sending. The same limit applies separately to the keys of
-   * queued reads. Further calls reject with `ERAFT_OVERLOADED`. Default: 131,072.
+   * The maximum number of writes that may be queued for sending. A separate limit of the same size applies to the
+   * number of keys in queued reads. Further calls reject with `ERAFT_OVERLOADED`. Default: 131,072.
    */
   queueCommandsMax?: number;
   /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: 64 MiB. */
@@ -41,8 +41,8 @@ export interface ClientOptions {
   /** A name for this client, which appears in the nodes' logs. */
   name?: string;
   /**
-   * The access token, for a cluster with access control; see docs/security.md. A function is called for each new
-   * connection, which allows token rotation.
+   * The access token, for a cluster with access control; see docs/security.md. If this is a function, it is called for
+   * each new connection, which allows token rotation.
    */
   token?: TokenSource | undefined;
 }
@@ -53,7 +53,7 @@ export interface ClientOptions {
  * @internal
  */
 export interface ClientEnvironment {
-  /** Its timers do not keep the process alive, whereas those of `keepAliveClock` do. */
+  /** The timers of `clock` do not keep the process alive, whereas those of `keepAliveClock` do. */
   readonly clock?: Clock;
   readonly keepAliveClock?: Clock;
   readonly random?: Random;
@@ -105,6 +105,7 @@ export class Client extends KeyValueClient {
   ) {
     super({
       transport,
+      // The class name that is reported in trace events.
       traceSource: 'Client',
       timeoutMs: options.timeoutMs ?? CLIENT_DEFAULTS.timeoutMs,
       queueCommandsMax: options.queueCommandsMax ?? CLIENT_DEFAULTS.queueCommandsMax,
@@ -264,10 +265,12 @@ class ConnectionTracker {
   /** The cluster id. Empty until the first handshake. */
   cluster = '';
   lastLeader: { readonly id: number; readonly address: string } | undefined;
+  /** The last connection error for each address. */
   readonly #connectErrors = new Map<string, EraftError>();
   #onConnected: (() => void) | undefined;
   #onPermanentFailure: ((reason: EraftError) => void) | undefined;
 
+  /** `welcome` is the node's response to the handshake. */
   onConnected(welcome: { readonly cluster: string }): void {
     this.cluster = welcome.cluster;
     this.setState('connected');
@@ -278,6 +281,7 @@ class ConnectionTracker {
     this.setState('connecting');
   }
 
+  /** Called when the cluster has been replaced by another one. */
   onEnded(): void {
     this.setState('closed');
   }
@@ -291,6 +295,7 @@ class ConnectionTracker {
     emitSafely(this.events, 'leader', leader);
   }
 
+  /** Called on an error that retrying cannot fix, such as a rejected token. */
   onPermanentFailure(reason: EraftError): void {
     this.#onPermanentFailure?.(reason);
   }
@@ -342,7 +347,7 @@ const OPTION_NAMES = {
 
 function validateClientOptions(options: ClientOptions): void {
   assertOptionsObject(options);
-  // The section name '' stands for the top level of the options.
+  // These options have no nested sections. The section name '' stands for the top level.
   assertKnownOptions('Client.connect', options, '', { '': Object.keys(OPTION_NAMES) });
   for (const name of ['cluster', 'name'] as const) {
     if (options[name] !== undefined && typeof options[name] !== 'string')

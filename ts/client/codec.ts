@@ -1,4 +1,5 @@
-// Decodes stored bytes into the key and value types that the caller selected with `as()`.
+// Decodes stored bytes into the key and value types that the application selected, for example with `store.as('utf8',
+// 'bytes')`.
 import { type Bytes, copyBytes, type OwnedBytes } from '../base/bytes.js';
 import type { Encoding, EncodingName } from './key-value.js';
 
@@ -6,10 +7,13 @@ const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /**
  * Decoders for keys and values. `key` and `value` may return their argument without copying it, so the caller must not
- * reuse those bytes.
+ * overwrite those bytes later. (`OwnedBytes` is a `Uint8Array` that is not backed by shared memory.)
  */
 export interface Codec<K, V> {
-  /** Converts a key that the application passed to a call into the key type of the call's result. Always copies. */
+  /**
+   * Converts a key that the application supplied, as a string or bytes, to `K`, so that a result can include it. Always
+   * copies.
+   */
   fromCallerKey(callerKey: Bytes): K;
   key(bytes: OwnedBytes): K;
   value(bytes: OwnedBytes): V;

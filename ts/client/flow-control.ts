@@ -2,7 +2,10 @@
 import { EraftError } from '../base/errors.js';
 import { INFLIGHT_BYTES_MAX } from './writes/send-window.js';
 
-/** Counts the frames and bytes in flight for all groups. Reads and writes each have one limiter. */
+/**
+ * Counts the request frames (protocol messages) and their bytes that are in flight for all groups. Reads and writes
+ * each have one limiter.
+ */
 export class InflightLimiter {
   frames = 0;
   bytes = 0;
@@ -20,10 +23,9 @@ export class InflightLimiter {
   }
 
   /**
-   * Returns true if a group with this many frames and bytes in flight may send another frame.
-   *
-   * With several groups, a group may send only while its own usage is below the remaining free capacity. It can
-   * therefore take only about half of what the others leave, so a group that does not respond cannot block them.
+   * Returns true if a group with this many frames and bytes in flight may send another frame. With several groups, a
+   * group may send only while it uses less than is still free. It can therefore take only about half of the capacity
+   * that the other groups do not use, so a group that does not respond cannot block them.
    */
   canSend(groupFrames: number, groupBytes: number): boolean {
     const framesLeft = this.#framesMax() - this.frames;
@@ -67,8 +69,8 @@ export class GroupInflight {
 const STALL_MS = 500;
 
 /**
- * Tracks how long calls have waited for a group without progress. Calls for a stalled group may fill only half of the
- * client's queue, which leaves the other half to other shards.
+ * Tracks how long calls have waited for one Raft group without progress. Once the client's queue of calls is half full,
+ * new calls for a stalled group are rejected, which leaves the other half to the groups of other shards.
  */
 export class StallDetector {
   /** When the current wait for progress began. Infinity if no call has arrived since the last progress. */

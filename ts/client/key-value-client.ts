@@ -97,8 +97,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
   }
 
   /**
-   * Gives a subclass access to the client's internals. eraft's Redis-compatible server uses it to submit Redis
-   * commands.
+   * Gives a subclass access to the client's internals. The Redis-compatible server uses it to submit Redis commands.
    *
    * @internal
    */
@@ -139,11 +138,12 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
 }
 
 /**
- * Creates and owns the client's components, and shuts them down on close. The client shares them with the views in
- * other encodings that its `as()` method returns.
+ * Creates and owns the client's components, and shuts them down on close. `client.as()` returns a handle with other key
+ * and value encodings; all such handles share one `ClientCore`.
  */
 class ClientCore implements TypedHandleDeps, AdminDeps {
   readonly traceSource: TraceSource;
+  /** Sends frames over the transport, and matches responses to requests. */
   readonly channel: Channel;
   readonly pending: PendingCalls;
   readonly shardMap: ClientShardMap;
@@ -164,6 +164,7 @@ class ClientCore implements TypedHandleDeps, AdminDeps {
    * undefined, the operating system's secure generator is used.
    */
   readonly secretRandom: Random | undefined;
+  /** Callbacks that end watches and release locks. They run on close, while writes are still accepted. */
   readonly closeHooks = new Set<() => void>();
   /** The error for new calls, once the client is closed or its transport has ended. */
   #closedReason: EraftError | undefined;
@@ -222,6 +223,7 @@ class ClientCore implements TypedHandleDeps, AdminDeps {
     return this.#closing;
   }
 
+  /** Waits up to `timeoutMs` for the pending calls, rejects those that remain, and closes the transport. */
   async #close(timeoutMs: number): Promise<void> {
     for (const hook of this.closeHooks) hook();
     this.#closedReason ??= closedError();

@@ -38,7 +38,7 @@ export interface Entry<K, V> {
   readonly revision: number;
 }
 
-/** Options that every call accepts. */
+/** Options that most calls accept. */
 export interface CallOptions {
   /**
    * Cancels the call, which then rejects with `ERAFT_ABORTED` (the error's `name` is `AbortError`). For a write, the
@@ -83,7 +83,10 @@ export interface ScanOptions extends ReadOptions {
   reverse?: boolean;
   /** The maximum number of entries. Default: no limit. */
   limit?: number;
-  /** The maximum size of one page in bytes, up to 4 MiB. Default: 256 KiB. */
+  /**
+   * The maximum size in bytes of one page, the entries that a scan fetches in one request. Up to 4 MiB. Default: 256
+   * KiB.
+   */
   pageBytes?: number;
   /** Skips loading the values, which are returned empty. */
   keysOnly?: boolean;
@@ -123,11 +126,14 @@ export interface WatchOptions extends CallOptions, Pick<ScanOptions, 'prefix' | 
   /** Watches only this key. Cannot be combined with a range. */
   key?: Bytes;
   /**
-   * Starts with a `put` for every existing key, followed by `ready`. No change is missed in between. If the watch later
-   * falls too far behind, it emits `reset` and sends all keys again instead of failing.
+   * Starts with a `put` event for every existing key, followed by a `ready` event. No change is missed in between. If
+   * the watch later falls too far behind, it emits `reset` and sends all keys again instead of failing.
    */
   initial?: boolean | undefined;
-  /** Resumes after the batch that carried this cursor. The cursor must come from a watch of the same key or range. */
+  /**
+   * Resumes after the {@link ChangeBatch} that carried this cursor. The cursor must come from a watch of the same key
+   * or range.
+   */
   cursor?: string | undefined;
 }
 
@@ -200,8 +206,8 @@ export interface Lock extends AsyncDisposable {
    */
   readonly token: number;
   /**
-   * Aborts when the lock is released or lost. Unless the process is paused, the signal aborts before another client can
-   * acquire the lock.
+   * A signal that aborts when the lock is released or lost. Unless the process is paused, it aborts before another
+   * client can acquire the lock.
    */
   readonly lost: AbortSignal;
   /**
@@ -239,7 +245,7 @@ export interface WriteResult<T> {
 
 /**
  * The result of `compareAndSwap` or `transact`. A failed condition is not an error: `ok` is false, nothing was written,
- * and `failed` lists each failed condition with its `index` and the key's `current` entry.
+ * and `failed` lists each failed condition with its `index` in `when` and the key's `current` entry.
  */
 export type TransactionResult<T> =
   | { ok: true; revision: number }

@@ -24,16 +24,17 @@ const LOCAL_LIMITS: TransportLimits = {
   valueBytesMax: LIMITS.valueBytesMax,
   frameBytesMax: LIMITS.clientFrameBytesMax,
   batchCommandsMax: LIMITS.batchCommandsMax,
-  // The number of unacknowledged batches for which a node can detect retries.
+  // `sessionWindow` is the number of unacknowledged write batches per client for which a node can detect retries.
   inflightBatchesMax: LIMITS.sessionWindow,
 };
 
 /**
- * The transport of an embedded `Store`. It needs no handshake and does not follow the leader, because the local node
- * forwards requests.
+ * The transport of an embedded `Store`. It needs no handshake and never reconnects to the leader, because the local
+ * node forwards requests.
  *
- * It goes down only after a malformed response, or while its service is detached. Detaching is for a data directory
- * that several processes share: one of them runs the node, and the service is replaced when another one takes over.
+ * It goes down only after a malformed response, or while its service is detached. Detaching is used when several
+ * processes share a data directory. One process runs the node, and if another process takes over, the transport gets a
+ * new service.
  */
 export class LocalTransport implements ClientTransport {
   #service: FrameService | undefined;
@@ -94,6 +95,10 @@ export class LocalTransport implements ClientTransport {
     // There is no other node to connect to.
   }
 
+  /**
+   * Called after a malformed response or a node failure. Reconnects in the first case, and ends the transport in the
+   * second.
+   */
   fail(reason: EraftError): void {
     const events = this.#events;
     if (events === undefined) return;

@@ -54,10 +54,10 @@ const POLL_MS_MAX = 20_000;
 const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
 /** The fixed fields of the long-poll request that returns when the lock is available to this waiter. */
 const AVAILABILITY_POLL = {
-  // Empty: report only new changes, without first listing the existing keys.
+  // A watch can first list the existing keys, from this key on. Empty means that it reports only new changes.
   nextUnsentKey: new Uint8Array(0),
   kinds: 1 << CHANGE.lockAvailable,
-  pageBytes: 0, // One change is enough to end the wait.
+  pageBytes: 0, // The smallest page of changes, because one change is enough to end the wait.
   keysOnly: true,
   longPoll: true,
 };
@@ -98,7 +98,7 @@ class LockRequest {
     this.#deps = deps;
     this.#name = name;
     this.#ttlMs = ttlMs;
-    // The id is 16 random bytes. Each call generates 8.
+    // The id is 16 random bytes. `generateSessionSecret` is used only as a source of 8 random bytes.
     this.#id = Buffer.concat([generateSessionSecret(deps.secretRandom), generateSessionSecret(deps.secretRandom)]);
     this.#removeAbortListener = onAbort(signal, () => void (signal && this.#end(abortError(signal, 'not-applied'))));
     deps.closeHooks.add(this.#onClose);
@@ -115,11 +115,12 @@ class LockRequest {
   }
 
   /**
-   * Repeats the lock command until the lock is granted, and returns the fencing token. Each repetition renews this
-   * request's place in the queue.
+   * Repeats the lock command until the lock is granted, and returns the fencing token, a number that grows with each
+   * grant. Each repetition renews this request's place in the queue.
    *
-   * If the lock is taken, the command's result has `logEnd`, the current end of the change log, from which to wait.
-   * Otherwise its `number` is the fencing token, or zero if the lock is not held.
+   * If another client has the lock, the command's result has `logEnd`, the current end of the change log, from which to
+   * wait. Otherwise the result's `number` is the fencing token, or zero if this request does not hold the lock, which
+   * counts as a late grant.
    */
   async #waitForGrant(idAndValue: Uint8Array, deadline: number, shouldWait: boolean): Promise<number> {
     const { clock } = this.#deps;
@@ -168,12 +169,13 @@ class LockRequest {
     const request = { ...position, ...resolveRange({ gte: this.#id, lte: this.#id }), ...AVAILABILITY_POLL };
     const waitController = new AbortController();
     const removeListener = onAbort(this.#ended.signal, () => waitController.abort());
+    // Unlike those of `clock`, the timers of `keepAliveClock` keep the process alive.
     const timer = keepAliveClock.after(Math.max(1, Math.ceil(deadline - clock.now())), () => waitController.abort());
     try {
       await fetchChanges(
         this.#deps,
         request,
-        // The request outlives the timer above, so that the timer normally ends the wait.
+        // The request's deadline is a little later than the timer above, so that the timer normally ends the wait.
         Math.min(deadline + POLL_MS_MAX / 5, clock.now() + POLL_MS_MAX),
         waitController.signal,
       );
@@ -194,6 +196,7 @@ class LockRequest {
       return await submitCommand(this.#deps, createCommand(kind, this.#name, value, this.#ttlMs), deadline, signal);
     } catch (error) {
       if (!isTransientError(error)) throw error;
+      // Sleep for at most a quarter of the remaining time, so that there is time to retry.
       await sleepWithJitter(this.#deps, Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - this.#deps.clock.now()) / 4)));
       return error;
     }
@@ -268,8 +271,8 @@ class LockRequest {
         createCommand(COMMAND.unlock, this.#name, this.#id),
         deadline,
       ).catch(() => undefined);
-      // Abort listeners run first, because the unlock command is only queued until the end of this event-loop
-      // iteration.
+      // The abort listeners run before the unlock command is sent, because `submitCommand` only queues it until the end
+      // of this event-loop iteration.
       this.#ended.abort(reason);
     }
     await this.#unlockResult;

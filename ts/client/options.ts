@@ -5,6 +5,7 @@ import { COMMAND } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import type { CallOptions, Condition, Operation, ReadOptions, TtlOptions } from './key-value.js';
 
+/** The longest delay that `setTimeout` supports. */
 export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
 /** Names that a caller may try in order to set a TTL. Where one is not a valid option, the error shows `TTL_HINT`. */
 const TTL_OPTION_GUESSES: ReadonlySet<string> = new Set(
@@ -39,8 +40,8 @@ export function assertOptionsObject(options: unknown): asserts options is object
 }
 
 /**
- * Throws a TypeError for an unknown option. Ignoring it would be dangerous, because it may be a misspelled condition of
- * a write or bound of a scan.
+ * Throws a TypeError for an unknown option. Ignoring it would be dangerous: a misspelled name could silently drop a
+ * write's condition or a scan's bound. `method` names the call or object in the error message.
  */
 export function validateOptionNames(method: string, options: object | undefined, allowed: readonly string[]): void {
   assertOptionsObject(options);
@@ -101,7 +102,10 @@ export function validateFlag(value: unknown, name: string): boolean {
   return value === true;
 }
 
-/** Validated read options. `consistency` is a value of `CONSISTENCY`. A `minRevision` of zero means no minimum. */
+/**
+ * Validated read options. `consistency` is a value of `CONSISTENCY`. `minRevision` is the revision (a per-shard command
+ * counter) that the read must at least see, or zero for no minimum.
+ */
 export interface ReadMode {
   readonly consistency: number;
   readonly minRevision: number;
@@ -117,7 +121,7 @@ export function resolveReadMode(options: ReadOptions | undefined): ReadMode {
   return { consistency: CONSISTENCY[consistency], minRevision };
 }
 
-/** One command of a batch, before it is encoded; see proto/command.fbs. */
+/** A command as it is sent to the cluster, before it is encoded; see proto/command.fbs. */
 export interface Command {
   /** A value of `COMMAND`. */
   readonly kind: number;

@@ -1,10 +1,10 @@
-// Keeps one pipeline for each Raft group that the client uses, and flushes them fairly. A pipeline batches, sends and
-// retries the reads or the writes for its group.
+// Keeps one pipeline for each shard that the client uses, and flushes them fairly. A pipeline batches, sends and
+// retries the reads or the writes for its shard. Shards are identified by `group`, the id of their Raft group.
 import type { Shard } from './shard-map.js';
 
 /**
  * The number of idle pipelines to keep. Each costs about 1 KB. Keeping one saves a round trip, because a new write
- * pipeline must first register a session, with which its shard detects retries.
+ * pipeline must first open a session with its shard, which uses sessions to detect retried writes.
  */
 const IDLE_PIPELINES_MAX = 1_024;
 
@@ -60,7 +60,7 @@ export class PipelinePool<P extends Pipeline> {
     return this.#byGroup.get(group);
   }
 
-  /** Returns the current pipeline of each group. */
+  /** Returns the pipelines that receive new work: one per group, without extra and removed ones. */
   registered(): Iterable<P> {
     return this.#byGroup.values();
   }
@@ -87,8 +87,8 @@ export class PipelinePool<P extends Pipeline> {
         return;
       }
       pipeline.flush();
-      // The only registered pipeline stays active even when idle, which saves moving it between the sets at every
-      // flush.
+      // If the pool has only one pipeline for new work, it stays active even when idle. That saves moving it between
+      // `#active` and `#idle` at every flush.
       const isOnlyPipeline = this.#byGroup.size === 1 && this.#byGroup.get(pipeline.group) === pipeline;
       if (!isOnlyPipeline && pipeline.isIdle) this.#markIdle(pipeline);
       else flushedAndActive++;

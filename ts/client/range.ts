@@ -25,10 +25,11 @@ export const BOUNDS = ['prefix', 'gte', 'gt', 'lt', 'lte'] as const;
 const DELETE_RANGE_OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
 
 /**
- * Rejects deleteRange arguments that are probably a mistake. If they were ignored, a misspelled option, an undefined
- * bound or a missing range could delete every key.
+ * Rejects deleteRange arguments that are probably a mistake. Otherwise a misspelled option, an undefined bound or a
+ * missing range could delete every key.
  *
- * @param extraArgument - A second argument of deleteRange, which takes only one. A `limit` in it would be ignored.
+ * @param extraArgument - The second argument that the caller passed to deleteRange, if any. deleteRange takes only one,
+ *   so a `limit` given there would be ignored.
  * @throws TypeError
  */
 export function validateDeleteRange(options: RangeOptions, extraArgument: unknown): void {
@@ -78,8 +79,8 @@ export function resolveRange(options: RangeOptions): Range {
 }
 
 /**
- * Returns the range from the highest lower bound to the lowest upper bound. An undefined lower bound comes from a `gt`
- * that no key can exceed, and makes the range empty.
+ * Returns the range from the highest lower bound to the lowest upper bound. An undefined lower bound stands for `gt`
+ * with the greatest possible key, and makes the range empty.
  */
 function intersectBounds(
   lowerBounds: readonly (Uint8Array | undefined)[],
@@ -95,6 +96,7 @@ function intersectBounds(
     if (candidate !== undefined && (end === undefined || compareBytes(candidate, end) < 0)) end = candidate;
   }
   if (end === undefined) return { first, end: UNBOUNDED };
+  // Here an empty `end` comes from `lt: ''`, which matches no key. It must not be returned as "unbounded".
   return compareBytes(first, end) < 0 && end.length > 0 ? { first, end } : EMPTY_RANGE;
 }
 

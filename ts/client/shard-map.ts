@@ -21,12 +21,12 @@ import type { PipelineDeps } from './pipeline-deps.js';
 import { EMPTY_RANGE, type Range } from './range.js';
 import { readTimeoutError } from './reads/call.js';
 
-/** A shard descriptor: a key range and the Raft group that serves it. */
+/** A shard descriptor: a key range, from `first` up to but excluding `end`, and the Raft group that serves it. */
 export interface Shard extends Range {
   readonly group: number;
   /**
    * The group of the next shard in key order, or this shard's own group if it is the last. Splitting this shard gives
-   * it a new neighbor. Requests carry the value, so that a node can compare it with its own map and detect a stale
+   * it a new neighbor. Requests include this field, so that a node can compare it with its own map and detect a stale
    * route.
    */
   readonly neighbor: number;
@@ -34,6 +34,10 @@ export interface Shard extends Range {
 
 const UNBOUNDED = new Uint8Array(0);
 
+/**
+ * The `on...` methods other than `onChange` are called by the channel, the client's connection to a node. They report
+ * the channel's state and the outcome of a fetch.
+ */
 export class ClientShardMap implements ChannelListener, ResponseHandler {
   readonly responseKind = FRAME.shardMap;
   readonly #deps: PipelineDeps;
@@ -123,8 +127,8 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
       });
       this.#waiters.add(waiter);
       this.#deps.pending.add(waiter, signal);
-      // An in-process transport may have answered the fetch of `markStale` synchronously with an old map. If no call
-      // was pending then, no retry was scheduled.
+      // `markStale` started a fetch, which an in-process transport may have answered synchronously with an old map. A
+      // fetch is retried only while calls are pending, and `waiter` was not pending yet, so fetch again.
       this.refreshIfStale();
     });
   }
@@ -159,6 +163,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     this.#retryIfStale();
   }
 
+  /** Called if the connection was lost before the response arrived. */
   onLost(): void {
     this.#isFetching = false;
   }
@@ -184,6 +189,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     else this.#backoff.reset();
   }
 
+  /** Called when the channel can send requests again. */
   onUp(): void {
     this.#backoff.reset();
     if (this.#deps.pending.count > 0) this.refreshIfStale();

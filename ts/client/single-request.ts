@@ -13,11 +13,11 @@ export interface SingleRequestOptions<T> {
   /** The `FRAME` kinds of the request and of the expected response. */
   readonly kind: number;
   readonly responseKind: number;
-  /** The target Raft group. Default: the meta group, which stores the cluster's metadata. */
+  /** The Raft group of the target shard. Default: the meta group, which stores the cluster's metadata. */
   readonly group?: number;
   /**
-   * The group of the shard that follows `group` in the client's shard map. A node whose own map differs rejects the
-   * request.
+   * Lets the node detect an outdated shard map: the group of the shard that follows `group` in key order, according to
+   * the client's map. If `group` has split since, the node's map differs and it rejects the request.
    */
   readonly neighbor?: number;
   /** Describes the request in error messages. */
@@ -25,9 +25,9 @@ export interface SingleRequestOptions<T> {
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
   /**
-   * If set, the request may be sent only on the connection with this `Channel.generation`, which counts connections. It
-   * is for requests that read from a snapshot that the node keeps for one connection. After a reconnect they fail with
-   * ERAFT_SNAPSHOT_LOST.
+   * If set, the request may be sent only on the connection with this number (`Channel.generation`). A scan sets it,
+   * because it reads from a snapshot that the node keeps only for that connection. After a reconnect, the request fails
+   * with ERAFT_SNAPSHOT_LOST.
    */
   readonly generation: number | undefined;
   /** An error code that is passed to the caller instead of being retried. */
@@ -38,7 +38,10 @@ export interface SingleRequestOptions<T> {
   discard?(value: T): void;
 }
 
-/** One unbatched request, with its retry state. */
+/**
+ * One unbatched request, with its retry state. `Call` provides the deadline and `isSettled`. `deps.pending` tracks the
+ * client's unsettled calls, and rejects them when they time out or are aborted.
+ */
 class SingleRequest<T> extends Call implements ResponseHandler {
   readonly responseKind: number;
   readonly options: SingleRequestOptions<T>;
@@ -100,12 +103,16 @@ class SingleRequest<T> extends Call implements ResponseHandler {
     this.#backoff.wait(() => this.send());
   }
 
+  /** Called if the connection was lost before the response arrived. `resume` resends the request later. */
   onLost(): void {
     this.isInFlight = false;
     if (this.options.generation !== undefined) this.#deps.pending.reject(this, snapshotLost());
   }
 
-  /** Called when the request times out or is cancelled. */
+  /**
+   * Called when the request times out or is cancelled. A write would return whether it may have been applied; this
+   * request has no such outcome.
+   */
   withdraw(): undefined {
     this.#backoff.cancel();
     return undefined;
@@ -139,13 +146,14 @@ export class SingleRequests implements ChannelListener {
     return response.finally(() => this.#requests.delete(request as SingleRequest<unknown>));
   }
 
+  /** Called when the channel can send again, such as after a reconnect. */
   onUp(): void {
     for (const request of [...this.#requests]) request.resume();
   }
 
   /**
-   * Called when the transport has been down for a long time, and an endpoint has reported a different cluster id.
-   * Rejects pending watch requests, which would otherwise be retried forever. Other calls end at their deadlines.
+   * Called when the client cannot connect because its endpoints appear to belong to another cluster now. Rejects
+   * pending watch requests, which would otherwise be retried forever. Other calls end at their deadlines.
    */
   onForeignCluster(reason: EraftError): void {
     for (const request of this.#requests) {
@@ -154,7 +162,7 @@ export class SingleRequests implements ChannelListener {
   }
 
   onEnded(): void {
-    // The client cancels all pending calls, including these.
+    // The transport has closed permanently. Nothing to do: the client itself rejects all pending calls.
   }
 }
 

@@ -1,5 +1,5 @@
-// Implements the KeyValue methods: validates the arguments of each call and submits it to the read or write router. See
-// key-value.ts for the documentation of the methods.
+// Implements the KeyValue methods: validates the arguments of each call and submits it to the read or write router,
+// which sends it to the right shard. See key-value.ts for the documentation of the methods.
 
 import { assertBytes, type Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
@@ -84,7 +84,7 @@ export interface TypedHandleDeps extends WatchDeps {
   close(timeoutMs: number): Promise<void>;
 }
 
-/** For calls whose result contains no entries, and therefore no keys. */
+/** Passed as `resultKeys` for calls whose result contains no `Entry` (key, value and revision). */
 const NO_RESULT_KEYS: readonly unknown[] = [];
 const NO_BYTES = new Uint8Array(0);
 const NO_FLAGS = 0;
@@ -173,7 +173,10 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     );
   }
 
-  /** Submits a read. `resultKeys` are copies of `keys` in the caller's encoding, if the result contains entries. */
+  /**
+   * Submits a read. If the result contains entries, `resultKeys` are their keys: copies of `keys` in this handle's key
+   * encoding.
+   */
   #readKeys(
     resolve: Resolve,
     reject: Reject,
@@ -189,7 +192,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     if (resultKind === 'value' && this.#tryCachedRead(resolve, keys[0] as Bytes, mode)) return;
     const { consistency, minRevision } = mode;
     const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
-    // Even a stale read must see all of its keys at one point in time.
+    // Even a stale read (one that any replica may serve) must see all of its keys at one point in time.
     const pointInTimeFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
     const flags = resultKind === 'existence' ? READ_FLAG.noValues : pointInTimeFlag;
     this.#deps.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
@@ -280,6 +283,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     extraArgument?: never,
   ): Promise<{ revision: number; count: number }> {
     return this.#runTraced('deleteRange', undefined, (resolve, reject) => {
+      // Rejects a second argument, because options that are passed there would be ignored.
       validateDeleteRange(options, extraArgument);
       const range = resolveRange(options);
       if (options.limit !== undefined) validateInteger(options.limit, 'limit', /* min */ 0);
@@ -372,13 +376,13 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   ): void {
     const returnsPrevious = validateFlag(options?.previous, 'previous');
     const command = buildCommand(kind, returnsPrevious ? COMMAND_FLAG.previous : NO_FLAGS, key, value, ttlMs);
-    // The "blind" decoder is for writes whose result is only the revision.
+    // The decoder converts the node's response into the call's result.
     if (returnsPrevious)
       this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
     else this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, [command], options);
   }
 
-  /** Submits a write. `resultKeys` are the keys of the entries in its result, in the caller's encoding. */
+  /** Submits a write. `resultKeys` are the keys of the entries in its result, in this handle's key encoding. */
   #write(
     resolve: Resolve,
     reject: Reject,
@@ -444,6 +448,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       description: 'the status request',
       deadline,
       signal,
+      // The request is not tied to one connection, so it survives a reconnect.
       generation: undefined,
       decode: (body) => parseClusterStatus(decodeStatusReply(body)),
     });
@@ -459,7 +464,10 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 }
 
-/** `number` is the command's numeric argument, such as a TTL. `parts` is nonzero only in a transaction header. */
+/**
+ * `number` is the command's numeric argument, such as a TTL. `parts` is the number of conditions and operations in a
+ * transaction header, and zero in all other commands.
+ */
 function buildCommand(kind: number, flags: number, key: Bytes, value: Bytes, number = 0): Command {
   return { kind, flags, parts: 0, key, value, number };
 }

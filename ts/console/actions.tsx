@@ -26,7 +26,8 @@ export function ConfirmationDialog({ action, onClose }: { action: ClusterAction;
   // A mutable object rather than state, so that a request that is still pending sees the change.
   const [dialogState] = useState(() => ({ closed: false }));
   const close = (): void => {
-    if (!dialogState.closed) onClose(); // Call onClose only once, so that a late response does not close a newer dialog.
+    // Call onClose only once, so that a late response does not close a newer dialog.
+    if (!dialogState.closed) onClose();
     dialogState.closed = true;
   };
   const run = async (form: FormData): Promise<void> => {

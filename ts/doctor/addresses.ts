@@ -9,7 +9,8 @@ const ADVERTISE_REMEDY = 'Start each node with `--advertise HOST:PORT`, using a 
 
 export const checkAddresses: Check = function* (input) {
   const { reachableNodes, probes } = input;
-  if (reachableNodes.length === 0 && probes.some(({ isTlsFailure }) => isTlsFailure)) return undefined; // reported by certificates.ts
+  // Reported by certificates.ts.
+  if (reachableNodes.length === 0 && probes.some(({ isTlsFailure }) => isTlsFailure)) return undefined;
   if (reachableNodes.length === 0) {
     yield {
       code: 'no-response',

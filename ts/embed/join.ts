@@ -1,5 +1,5 @@
-// Sends the request with which a new node joins a running cluster. The cluster recognizes the node by `directoryId`, the random
-// id of its data directory.
+// Sends the request with which a new node joins a running cluster. The cluster recognizes the node by `directoryId`,
+// the random id of its data directory.
 import { EraftError } from '../base/errors.js';
 import { Client } from '../client/client.js';
 import { parseEndpoints } from '../client/transport/endpoints.js';
@@ -22,12 +22,15 @@ const JOIN_TIMEOUT_MS = 30_000;
  */
 const CONNECT_TIMEOUTS_MS = [1_000, 5_000, 24_000];
 
+/** Resolves to true if the address is known to belong to another machine. */
 type RemoteAddressCheck = (address: string) => Promise<boolean>;
 
 /**
- * Asks a running cluster to add this node. `endpoints` may be client addresses or peer addresses.
+ * Asks a running cluster to add this node. `endpoints` may be client addresses or peer addresses. `token` is an
+ * administrator's access token.
  *
- * @throws LoopbackJoinError if this node's address is unreachable for a member; otherwise the cluster's error.
+ * @throws LoopbackJoinError if this node has a loopback address and a member is on another machine; otherwise the
+ *   cluster's error.
  */
 export async function joinCluster(
   endpoints: string | readonly string[],
@@ -114,9 +117,9 @@ async function joinViaPeerPort(
 ): Promise<MembersReply | null> {
   if (!requiresSameMachine(joinRequest) || !(await isRemote(address)))
     return await sendPeerJoinRequest(address, joinRequest, tls, token);
-  // A node with a loopback address must not join this remote node. But `address` may not be an eraft node at all, so
-  // probe it with an `isRetry` request. Such a request never adds a member: an eraft node rejects the unknown sender
-  // with ERAFT_IDENTITY_MISMATCH.
+  // A node with a loopback address must not join through this remote `address`. Report that only if an eraft node is
+  // really there. To find out, send an `isRetry` request, which never adds a member: an eraft node rejects the unknown
+  // sender with ERAFT_IDENTITY_MISMATCH.
   return await sendPeerJoinRequest(address, { ...joinRequest, isRetry: true }, tls, token).catch((error: unknown) => {
     const isUnknownNode = EraftError.is(error) && error.code === 'ERAFT_IDENTITY_MISMATCH';
     throw isUnknownNode ? new LoopbackJoinError(joinRequest.address, address) : error;
@@ -145,8 +148,8 @@ async function sendPeerJoinRequest(
 
 /**
  * Converts the cluster's reply to the node id and the Raft configuration with which the new node starts. `index` is the
- * configuration's log index, and `bootstrapId` is like etcd's initial cluster token. See `GroupConf` for the other
- * fields.
+ * configuration's log index, and `bootstrapId` is like etcd's initial cluster token. `voters` is the target number of
+ * voters, and `level` is like etcd's cluster version. `parent` is zero, because the group was not created by a split.
  */
 export function toJoinResult(
   { bootstrapId, index, nextId, voters, level, splitLimits, nodes }: MembersReply,

@@ -20,7 +20,7 @@ import { joinCluster } from './join.js';
 export interface NodeOptions {
   /**
    * The path of the data directory, which is created if it does not exist. Only one process or thread can have it open
-   * at a time, unless the store is `shared`.
+   * at a time, unless it is opened with the `shared` option of `Store`.
    */
   readonly dir: string;
   /**
@@ -51,13 +51,13 @@ export interface NodeOptions {
    */
   readonly tls?: TlsOptions | undefined;
   /**
-   * Allows listening on an address other than loopback without TLS and access control; see docs/security.md. Also the
-   * default for `Store.serve`. Default: false.
+   * Allows listening on a non-loopback address without the protection of TLS and access control; see docs/security.md.
+   * `Store.serve` inherits this setting unless it is given its own. Default: false.
    */
   readonly insecure?: boolean | undefined;
   /**
-   * The address that other nodes give to clients for this node, as `host:port`. Default: the address on which `serve`
-   * listens.
+   * The address at which clients can reach this node, as `host:port`. Other nodes pass it on to their clients. Default:
+   * the address on which `Store.serve` listens.
    */
   readonly advertise?: string | undefined;
   /**
@@ -136,6 +136,7 @@ export function validateNodeOptions(apiName: string, options: NodeOptions, extra
     throw new TypeError(`${apiName} requires an options object with the data directory, such as { dir: "./data" }`);
   if (typeof options.dir !== 'string' || options.dir === '')
     throw new TypeError('dir must be the path of the data directory');
+  // The third argument is the section of `KNOWN_OPTIONS` to check against.
   assertKnownOptions(apiName, options, '', { ...KNOWN_OPTIONS, '': [...KNOWN_OPTIONS[''], ...extraOptionNames] });
   assertKnownOptions(apiName, options.storage, 'storage', KNOWN_OPTIONS);
   validateTuning(options.storage ?? {});
@@ -149,7 +150,8 @@ export function validateNodeOptions(apiName: string, options: NodeOptions, extra
   }
   const listen = options.listen ?? options.peers?.[options.id ?? 0];
   if (options.tls !== undefined) validateTlsOptions(apiName, options.tls, /* hasPeers */ listen !== undefined);
-  // Reject a non-loopback address that is not protected, unless `insecure` is set.
+  // `'nodes'` says who connects to the address. Rejects a non-loopback address that is not protected, unless `insecure`
+  // is set.
   if (listen) validateExposure(listen, 'nodes', options);
 }
 
@@ -164,6 +166,7 @@ export function toKvNodeOptions(options: NodeOptions): KvNodeOptions {
     endpoints === undefined
       ? undefined
       : (joinRequest: JoinRequest, tls?: TlsContext) => joinCluster(endpoints, joinRequest, tls, joinToken);
+  // `safeLogger` keeps exceptions of the user's logger out of the node's code, and rethrows them later.
   const logger = otherOptions.logger && safeLogger(otherOptions.logger);
   // An idle standalone store lets the process exit. A node that listens for peers keeps it alive.
   const keepAlive = Object.keys(options.peers ?? {}).length > 0 || listen !== undefined;

@@ -21,9 +21,8 @@ export interface RecoverOptions {
   /** Called with a description of the directory before the recovery. Return true to recover it, or false to cancel. */
   readonly confirm: (survivor: Survivor) => boolean | Promise<boolean>;
   /**
-   * Proceeds even if {@link Survivor.problems} is not empty, and uses the readable part of a corrupted log. Such a log
-   * is opened for repair, which may modify it, before `confirm` is called. Use `dryRun` to inspect it safely. Default:
-   * false.
+   * Proceeds even if {@link Survivor.problems} is not empty, and uses the readable part of a corrupted log. Opening a
+   * corrupted log may modify it, even before `confirm` is called; use `dryRun` to inspect it safely. Default: false.
    */
   readonly force?: boolean | undefined;
   /**
@@ -33,7 +32,7 @@ export interface RecoverOptions {
   readonly dryRun?: boolean | undefined;
 }
 
-/** See `Store.recover`. */
+/** Implements `Store.recover`. Returns the path at which the old data is kept, or null if nothing was recovered. */
 export async function recover(options: RecoverOptions): Promise<string | null> {
   assertKnownOptions('Store.recover', options, /* top level */ '', { '': ['dir', 'confirm', 'force', 'dryRun'] });
   const { dir, confirm, force = false, dryRun = false } = options;
@@ -43,13 +42,14 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   const storage = await openSurvivor(dir, /* repair */ force && !dryRun);
   let oldDataDir: string | null = null;
   try {
-    // `recoveredGroups` returns the state that any open loads from disk. It is not specific to unsafe recovery.
+    // `recoveredGroups` returns each group's state as loaded from disk. The name refers to ordinary crash recovery.
     const metaGroupState = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
     if (metaGroupState === undefined) throw noDataError(dir);
     const log = survivingLogOf(metaGroupState, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
     const survivingData = findSurvivingShards(storage);
     if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
-    // The cluster's feature level is like etcd's cluster version. An empty string means that this build supports it.
+    // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that
+    // level.
     const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
     if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
     const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);
@@ -58,6 +58,7 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
       oldDataDir = await createNewCluster(storage, dir, log, survivingData.pendingSnapshotIds);
   } finally {
     await storage.close();
+    // Opening the log changed its modification time. Undo that, so that the next inspection reports the original time.
     if (oldDataDir === null) await restoreLogWriteTime(dir, lastWritten);
   }
   if (oldDataDir !== null) await completeDirectorySwap(dir);
@@ -78,7 +79,8 @@ async function completeDirectorySwap(dir: string): Promise<void> {
 
 /**
  * Writes the new cluster's data under a new directory id, the random id by which peers recognize a data directory.
- * Returns the path at which the old data is kept. `token` identifies the open storage engine.
+ * Returns the path at which the old data is kept. `token` identifies the open storage engine. `pendingSnapshotIds` are
+ * the snapshots that were received but not installed yet.
  */
 function createNewCluster(
   { token, identity }: Storage,
@@ -121,8 +123,8 @@ function singleNodeConf(
 
 /** Opens the directory under the identity that is stored in it. With `repair`, a corrupted log is accepted. */
 async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
-  // Node id 0 and an empty bootstrap id accept the stored ids. `trackIncarnations` records this start of the directory,
-  // as every node with peers does.
+  // Node id 0 and an empty `bootstrapId` (which identifies the cluster) accept the stored ids. `trackIncarnations`
+  // records this start, as a normal start does; peers use those records to detect an outdated copy of the directory.
   const options = { dir, nodeId: 0, bootstrapId: '', mustExist: true, trackIncarnations: true, repair };
   try {
     return await openStorage({ ...options, onProgress: () => undefined });

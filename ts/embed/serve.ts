@@ -17,13 +17,15 @@ import { keepAlive } from './keep-alive.js';
 /** Options for {@link Store.serve}. */
 export interface ServeOptions {
   /**
-   * The address to listen on for WebSocket and HTTP clients, as `host:port`. Port 0 lets the system choose a port,
-   * except in a `shared` store. An address other than loopback requires TLS and access control, or `insecure`.
+   * The address to listen on for WebSocket and HTTP clients, as `host:port`. Port 0 lets the system choose a port, but
+   * is not allowed if the store was opened with `shared`. An address other than loopback requires TLS and access
+   * control, or `insecure`.
    */
   readonly listen: string;
   /**
-   * The address that other nodes give to clients for this node, as `host:port`. Required if `listen` is a wildcard such
-   * as `0.0.0.0`. Default: the store's `advertise` option, or else the listening address.
+   * The address at which clients can reach this node, as `host:port`. Other nodes use it to redirect clients. Required
+   * if `listen` is a wildcard such as `0.0.0.0`. Default: the store's `advertise` option, or else the listening
+   * address.
    */
   readonly advertise?: string | undefined;
   /** The address to listen on for Redis clients, as `host:port`. See docs/redis.md. Default: no Redis listener. */
@@ -69,6 +71,7 @@ export interface ServerHandle extends AsyncDisposable {
 export interface ServeDefaults {
   readonly advertise: string | undefined;
   readonly logger: Logger;
+  /** True if several processes may share the data directory. */
   readonly shared: boolean;
   /** The security options that decide whether an address other than loopback is allowed. */
   readonly protection: Protection;
@@ -133,8 +136,8 @@ export class EmbeddedServer implements ServerHandle {
   }
 
   /**
-   * Transfers leadership, gives clients a moment to move to the new leader, and closes the server. Called before the
-   * node closes.
+   * Transfers this node's Raft leadership to another node, gives clients a moment to follow, and closes the server.
+   * Called before the node closes.
    */
   async transferAndClose(): Promise<void> {
     await this.#listening?.server.transferAndClose(this.#listening.node);
@@ -171,7 +174,7 @@ export class EmbeddedServer implements ServerHandle {
 
   async #close(): Promise<void> {
     await this.#opening;
-    // Revert to the store's own client address. An empty one announces that this node serves no clients.
+    // Advertise the store's default address again. An empty one announces that this node serves no clients.
     this.#listening?.node.service.advertise(this.#defaults.advertise ?? '');
     await this.#listening?.server.close();
     if (this.#tls !== undefined) this.#listening?.node.certificates.delete(this.#tls);

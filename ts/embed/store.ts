@@ -40,7 +40,8 @@ export interface StoreOptions extends NodeOptions {
  */
 export interface StoreEvents {
   /**
-   * The known leader has changed. `id` is its node id, or 0 if no leader is known, and `address` is its client address.
+   * The known leader has changed. `id` is its node id, or 0 if no leader is known, and `address` is where it serves
+   * clients.
    */
   leader: [leader: { readonly id: number; readonly address: string }];
   /** This node's role or Raft term has changed. */
@@ -55,7 +56,7 @@ export interface StoreEvents {
 }
 
 /**
- * Replaces the node's dependencies in tests.
+ * Replaces the node's access policy and its dependencies (such as the clock, storage and network) in tests.
  *
  * @internal
  */
@@ -75,6 +76,7 @@ export type StoreEnvironment = Pick<KvNodeOptions, 'access' | 'environment'>;
  * console.log(await kv.get('user/1')); // 'Ada'
  */
 export class Store extends KeyValueClient {
+  /** Access to the node. Its `node` is undefined while another process or thread owns the shared directory. */
   readonly #handle: NodeHandle;
   readonly #serveDefaults: ServeDefaults;
   readonly #events = new EventEmitter<StoreEvents>();
@@ -90,7 +92,8 @@ export class Store extends KeyValueClient {
     super({ transport, readCached, traceSource: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
     this.#handle = handle;
     this.#serveDefaults = serveDefaults;
-    // The `leader` event also reports that this node was removed from the cluster. Emit that only once.
+    // While this node is removed from the cluster, `leader` events have `removed` set and name any remaining member.
+    // Pass on only the first of these.
     let wasRemoved = false;
     events.on('leader', (leader) => {
       if (wasRemoved && leader.removed === true) return;
@@ -99,6 +102,7 @@ export class Store extends KeyValueClient {
     });
     events.on('state', (role, term) => this.#events.emit('state', role, term));
     events.on('takeover', (node) => {
+      // Only the owner listens, so a server that `serve` created earlier starts listening now.
       this.#server?.takeOver(node);
       this.#events.emit('takeover');
     });
@@ -146,8 +150,10 @@ export class Store extends KeyValueClient {
     const opening: Promise<NodeHandle> = shared
       ? SharedDirectory.open(kvNodeOptions, timeoutMs)
       : KvNode.open(kvNodeOptions).then(localNodeHandle);
-    // `protection` uses only the security options, such as `tls`, `auth` and `insecure`.
+    // `serve` checks the security options in `protection` (`tls`, `auth`, `insecure`) before it listens on an address
+    // other than loopback.
     const serveDefaults = { advertise, shared, protection: nodeOptions, logger: logger ?? SILENT_LOGGER };
+    // A standalone node does not keep the process alive, so `keepAliveUntil` does that until the promise settles.
     const store = new Store(await keepAliveUntil(opening), timeoutMs, serveDefaults);
     // Reload the certificates when their files change, because `serve` or a takeover may need them much later.
     store.#stopWatchingTls = tls?.watch();
@@ -208,8 +214,8 @@ export class Store extends KeyValueClient {
   }
 
   /**
-   * The leader that this node currently knows. `id` is its node id, or 0 if no leader is known. `address` is its client
-   * address, or an empty string if that is unknown.
+   * The leader that this node currently knows. `id` is its node id, or 0 if no leader is known. `address` is where it
+   * serves clients, or an empty string if that is unknown.
    *
    * @example
    * if (store.leader.id === 0) console.log('no leader is known');

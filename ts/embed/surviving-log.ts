@@ -2,8 +2,8 @@ import { decodeGroupConf, type GroupConf, initialConf } from '../proto/group-con
 import type { GroupRecovery, Snapshot } from '../storage/index.js';
 
 /**
- * The end of one Raft group's log in a data directory. It is input to unsafe recovery (recovery.ts), which creates a
- * new cluster from one node's data.
+ * The last position and membership of one Raft group's log in a data directory. Unsafe recovery (recovery.ts) uses it
+ * to create a new cluster from one node's data after the quorum was lost for good.
  */
 export interface SurvivingLog {
   readonly lastTerm: number;
@@ -14,13 +14,13 @@ export interface SurvivingLog {
    * none.
    */
   readonly pendingSnapshotId: string;
-  /** The latest configuration, whether or not it is committed. */
+  /** The latest membership configuration, whether or not it is committed. */
   readonly conf: GroupConf;
 }
 
 /**
- * Combines the state that was loaded from the group's log with the group's latest snapshot, if that is newer. A group
- * without a stored configuration is taken to have `nodeId` as its only member.
+ * Describes the group from its log (`groupState`), or from its latest snapshot if that is newer. A group without a
+ * stored configuration is taken to have `nodeId` as its only member.
  */
 export function survivingLogOf(
   groupState: GroupRecovery,
@@ -28,12 +28,14 @@ export function survivingLogOf(
   nodeId: number,
 ): SurvivingLog {
   const { lastIndex, confRecords } = groupState;
-  // `termRuns` is a flat list of (first index, term) pairs, so its last element is the term of the last log entry.
+  // `termRuns` is a flat list of (first index, term) pairs, so its last element is the term of the last log entry. If
+  // the log is empty, the term of the last compacted entry is used.
   const lastTerm = groupState.termRuns.at(-1) ?? groupState.compactedTerm;
   // Compare the terms first, and then the indexes.
   const isSnapshotNewer =
     latestSnapshot !== null && (latestSnapshot.term - lastTerm || latestSnapshot.index - lastIndex) > 0;
-  // `confRecords` are the configuration entries in the log, and `conf` is the configuration that precedes them.
+  // `confRecords` are the configuration entries in the log, and `groupState.conf` is the configuration that precedes
+  // them.
   const encodedConf = isSnapshotNewer ? latestSnapshot.conf : (confRecords.at(-1)?.conf ?? groupState.conf);
   const conf =
     encodedConf === undefined || encodedConf.length === 0 ? initialConf([nodeId]) : decodeGroupConf(encodedConf);

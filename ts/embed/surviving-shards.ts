@@ -31,7 +31,10 @@ export interface SurvivingShard {
 /** The user data in a surviving data directory. */
 export interface SurvivingData {
   readonly shards: readonly SurvivingShard[];
-  /** The ids of received but not yet installed snapshots that are newer than their group's log. */
+  /**
+   * The ids of the Raft snapshots that this node has received but not yet installed, and that are newer than their
+   * group's log.
+   */
   readonly pendingSnapshotIds: readonly string[];
   /** Reasons why the data may be incomplete. */
   readonly problems: readonly string[];
@@ -44,7 +47,10 @@ interface LocalShard {
 }
 
 const EMPTY_KEY = new Uint8Array(0);
-/** An empty `end` means that the range has no upper bound. `system` marks a group without user keys. */
+/**
+ * An empty `end` means that the range has no upper bound. `system` would mark a group without user keys. `bytes`, the
+ * size of the range's data, is not used in this file.
+ */
 const ALL_KEYS: GroupRange = { start: EMPTY_KEY, end: EMPTY_KEY, system: false, bytes: 0 };
 
 export function findSurvivingShards(storage: Storage): SurvivingData {
@@ -52,7 +58,7 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
     (a, b) => Buffer.compare(a.keyRange.start, b.keyRange.start) || a.id - b.id,
   );
   const nodeId = storage.identity.nodeId;
-  // `replicaOnNode` returns 0 if the configuration has no member on this node.
+  // `replicaOnNode` returns 0 if the shard's Raft configuration has no member on this node.
   const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
   const shards = localShards.map(({ id, keyRange: { start, end }, log: { lastTerm, lastIndex } }) => ({
     ...{ id, start: toJsonBytes(start), end: end.length === 0 ? null : toJsonBytes(end) },
@@ -77,10 +83,10 @@ function listLocalShards(storage: Storage): LocalShard[] {
     const id = groupState.group;
     const latestSnapshot = storage.snapshots.latest(id);
     const log = survivingLogOf(groupState, latestSnapshot, storage.identity.nodeId);
-    // The store knows a group's key range only after it has applied some of the group's data. Until then, the meta
-    // group is assumed to have its initial range, which is all keys.
+    // The state machine knows a group's key range only after it has applied some of the group's data. Until then, the
+    // meta group is assumed to have its initial range, which is all keys.
     const appliedRange = storage.stateMachine.keyRange(id) ?? (id === META_GROUP ? ALL_KEYS : null);
-    // A snapshot that awaits installation has the newer key range. The range's size, `bytes`, is not needed here.
+    // If a snapshot awaits installation, its key range is newer than the state machine's.
     const keyRange =
       log.pendingSnapshotId !== '' && latestSnapshot !== null ? { ...latestSnapshot, bytes: 0 } : appliedRange;
     // Skip a group that holds only cluster metadata.

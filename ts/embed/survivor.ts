@@ -1,5 +1,6 @@
-// Inspects a surviving node's data directory before unsafe recovery (recovery.ts) creates a new cluster from it. Roles
-// and log positions are those of the meta group, the Raft group that stores the cluster's membership.
+// Unsafe recovery (recovery.ts) creates a new cluster from one surviving node's data directory, after the old cluster
+// has lost its quorum. This file inspects that directory first. Roles and log positions are those of the meta group,
+// the Raft group that stores the cluster's membership.
 import { readdir, stat, utimes } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { join } from 'node:path';
@@ -14,7 +15,7 @@ import type { SurvivingData, SurvivingShard } from './surviving-shards.js';
  * Describes a surviving node's data directory. {@link Store.recover} passes it to the `confirm` callback.
  *
  * If several nodes survive, recover the one with the highest `lastTerm`, and among those the one with the highest
- * `lastIndex`. If the store has several shards, compare the entries of `shards` instead.
+ * `lastIndex`. If the store has several shards, compare these two values for each element of `shards` instead.
  */
 export interface Survivor {
   /** The surviving node's id. */
@@ -35,7 +36,7 @@ export interface Survivor {
   readonly shards: readonly SurvivingShard[];
   /** The cluster's other members, according to this node's latest configuration. */
   readonly peers: readonly SurvivorPeer[];
-  /** Human-readable reasons not to recover this directory. Unless it is empty, recovery requires `force`. */
+  /** Human-readable reasons not to recover this directory. If there are any, recovery requires the `force` option. */
   readonly problems: readonly string[];
 }
 
@@ -43,9 +44,9 @@ export interface Survivor {
 export interface SurvivorPeer {
   /** The member's node id. */
   readonly id: number;
-  /** The member's role: `'voter'`, `'learner'` or `'leaving'`. */
+  /** The member's role: `'voter'`, `'learner'` or `'leaving'` (being removed). */
   readonly role: NodeInfo['role'];
-  /** The member's peer address as `host:port`, or an empty string if it is unknown. */
+  /** The member's address for node-to-node traffic, as `host:port`, or an empty string if it is unknown. */
   readonly address: string;
   /** True if `address` accepted a TCP connection within one second, which suggests that the node is still running. */
   readonly isReachable: boolean;
@@ -53,7 +54,11 @@ export interface SurvivorPeer {
 
 const PROBE_TIMEOUT_MS = 1_000;
 
-/** @param metaGroupState - The meta group's Raft state, as it was loaded when the directory was opened. */
+/**
+ * Describes the directory, and probes whether its peers are still running.
+ *
+ * @param metaGroupState - The meta group's Raft state, as it was loaded when the directory was opened.
+ */
 export async function inspectSurvivor(
   storage: Storage,
   metaGroupState: GroupRecovery,
@@ -90,12 +95,16 @@ export async function inspectSurvivor(
 }
 
 function roleOf({ role }: Member): NodeInfo['role'] {
-  // `role` is a bit set, because a member can be in both halves of a joint configuration.
+  // `role` is a bit set, because a member can be in both halves of a joint configuration. A member that is only in the
+  // old half is leaving.
   if ((role & ROLE.voter) !== 0) return 'voter';
   return role === ROLE.learner ? 'learner' : 'leaving';
 }
 
-/** Returns a problem if the reachable voters, together with this node, still form a quorum. */
+/**
+ * Returns a problem message if the reachable voters, together with this node, still form a quorum. Otherwise returns an
+ * empty array.
+ */
 function checkQuorumIsLost(peers: readonly SurvivorPeer[], isVoter: boolean): string[] {
   const voters = peers.filter(({ role }) => role === 'voter');
   const reachable = voters.filter((voter) => voter.isReachable);
@@ -144,8 +153,8 @@ export async function lastLogWriteTime(dir: string): Promise<Date | null> {
 }
 
 /**
- * Resets the modification times that opening the WAL has changed, so that a later inspection reports the same
- * `lastWritten`.
+ * Resets the modification times that opening the WAL has changed to `original`, so that a later inspection reports the
+ * same `lastWritten`.
  */
 export async function restoreLogWriteTime(dir: string, original: Date | null): Promise<void> {
   if (original === null) return;

@@ -28,6 +28,7 @@ export interface JoinRequest extends BuildInfo {
 export interface JoinResult {
   readonly id: ReplicaId;
   readonly bootstrapId: string;
+  /** The cluster's membership configuration. */
   readonly conf: GroupConf;
   /** The index of the log entry that adds the node. */
   readonly index: number;
@@ -82,8 +83,8 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
   const versionProblem = featureLevelProblem(groups, toBuildInfo(build));
   if (versionProblem !== '') return new EraftError('ERAFT_VERSION', versionProblem);
   const { nodeId } = storage.identity;
-  // The first group is the meta group, to which all nodes belong. Its latest configuration is in the log
-  // (`confRecords`) if it has changed recently.
+  // The first group is the meta group, which stores the cluster's metadata and has all nodes as members. `conf` is its
+  // last saved configuration, and `confRecords` are the later ones in its log.
   const [metaGroup] = groups;
   const encodedConf = metaGroup?.confRecords.at(-1)?.conf ?? metaGroup?.conf;
   const conf = encodedConf === undefined ? null : decodeGroupConf(encodedConf);
@@ -96,6 +97,7 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
       `cannot open the data directory: ${reason}. Add --peer-listen ${ownAddress} (option: listen)`,
     );
   }
+  // Without a stored configuration, the options tell whether the node is alone.
   const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : otherVoters.length === 0;
   const corruption = groups.find((candidate) => candidate.damaged !== undefined)?.damaged;
   if (corruption === undefined || !isOnlyVoter) return null;
@@ -112,8 +114,9 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
 }
 
 /**
- * Returns why this build cannot run at the directory's feature level, or an empty string if it can. Uncommitted
- * configurations in the log count too, because this node may have acknowledged them.
+ * Returns why this build cannot run at the directory's feature level, or an empty string if it can. The directory's
+ * level is the highest one in any group's configuration. Uncommitted configurations count too, because this node may
+ * have acknowledged them.
  */
 function featureLevelProblem(groups: readonly GroupRecovery[], build: BuildInfo): string {
   const confs = groups.flatMap(({ conf, confRecords }) => {
@@ -161,13 +164,17 @@ async function openWithStoredIdentity(options: Omit<DataDirOptions, 'join'>, mis
   const { id, peerCount } = options;
   const storage = await openExisting(options);
   const { nodeId } = storage.identity;
-  const idMatches = id === nodeId || (id === 1 && peerCount === 0); // without peers, the id may be left at its default of 1
+  // Without peers, the id may be left at its default of 1.
+  const idMatches = id === nodeId || (id === 1 && peerCount === 0);
   if (idMatches && storage.recoveredGroups().some(({ conf }) => hasMembershipChanged(conf))) return storage;
   await storage.close();
   throw mismatch;
 }
 
-/** Opens an existing directory with whatever node id and cluster it holds. Only the cluster kind must match. */
+/**
+ * Opens an existing directory with whatever node id and cluster it holds. Only the cluster kind (key-value store or
+ * custom state machine), which is encoded in the bootstrap id, must match.
+ */
 async function openExisting({ open, bootstrapId }: Omit<DataDirOptions, 'join'>): Promise<Storage> {
   // A node id of zero and an empty bootstrap id accept the stored values.
   const storage = await open({ nodeId: 0, bootstrapId: '', mustExist: true });
@@ -184,8 +191,8 @@ function hasMembershipChanged(conf: Uint8Array | undefined): boolean {
 }
 
 /**
- * Repeats the join request if the node stopped before it had persisted the response. The cluster sends the same
- * response again.
+ * Repeats the join request if the node stopped before it had persisted the response, which the cluster then sends
+ * again. Returns undefined if the node has already completed its join.
  */
 async function resumeJoin(
   storage: Storage,

@@ -6,11 +6,12 @@ import type { KvContext } from './context.js';
 import type { PendingRequest } from './pending-request.js';
 
 /**
- * While any key has a TTL, log time (see `KeyExpiry`) is written at least this often. A new leader continues from the
- * last written time, so this bounds how much a leader failure extends TTLs.
+ * While any key has a TTL, the leader appends an entry at least this often, to record the current *log time* (see
+ * `KeyExpiry`). A new leader continues from the last recorded time, so this bounds how much a leader failure extends
+ * TTLs.
  */
 const TIME_WRITE_INTERVAL_MS = 10_000;
-/** The delay between two expiry passes, and the longest pause between two entries of one pass. */
+/** The delay between two expiry passes. Also the longest pause between two batches of deletions within a pass. */
 const PASS_DELAY_MS = 10;
 /** The delay after a pass that failed, for example because the disk is full. */
 const RETRY_DELAY_MS = 1_000;
@@ -46,12 +47,14 @@ export class KeyExpiry {
   /** The applied index at which `#nextExpiryAt` was last read from the state machine. */
   #nextExpiryReadAtIndex = 0;
   /**
-   * The current pass continues once this index, which covers its last write, is applied. `NEVER` if it is not waiting.
+   * The current pass continues once this log index is applied, and with it the pass's last write. `NEVER` if the pass
+   * is not waiting.
    */
   #resumePassAtIndex = NEVER;
   /** No pass starts before this time. This field and the next two use the node's clock, not log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
   #delayReadsUntil = Number.NEGATIVE_INFINITY;
+  /** When the last write of a pass was submitted. */
   #proposedAt = 0;
 
   constructor(context: KvContext, replica: Replica<PendingRequest>) {
@@ -64,8 +67,8 @@ export class KeyExpiry {
    */
   onApplied(): void {
     const { applier, groupId, isEstablishedLeader } = this.#replica;
-    // `target` is the highest index that may be applied. While `applied` is lower, the next expiry time can change at
-    // any moment.
+    // `target` is the index up to which entries are being applied. Until `applied` reaches it, the next expiry time can
+    // change at any moment. An *established* leader has applied all entries of earlier terms.
     const { applied, target } = applier;
     if (applied >= this.#resumePassAtIndex) this.#scheduleNextBatch();
     if (
@@ -94,13 +97,14 @@ export class KeyExpiry {
   }
 
   /**
-   * True if this replica leads and has keys with a TTL. A leader change would then lose the time since the last entry.
+   * True if this replica leads and has keys with a TTL. A leader change would then extend the TTLs by the time since
+   * the last entry.
    */
   get hasRunningTtls(): boolean {
     return this.#nextExpiryAt !== NEVER && this.#replica.isEstablishedLeader;
   }
 
-  /** Writes log time, because the next leader continues from the time in the last entry. */
+  /** Writes log time ahead of a leader change, because the next leader continues from the time in the last entry. */
   persistLogTime(): void {
     if (this.hasRunningTtls)
       this.#context.submit(logTimeFrame(this.#replica.groupId), { alive: true, reply: () => undefined });
@@ -116,6 +120,7 @@ export class KeyExpiry {
     const { isEstablishedLeader, isStopped, logTime } = this.#replica;
     if (!isEstablishedLeader || isStopped || this.#nextExpiryAt === NEVER) return;
     const { clock } = this.#context;
+    // `logTime.last` is the time in the last entry, and `logTime.now` is the current log time.
     const dueAt = Math.min(this.#nextExpiryAt, logTime.last + TIME_WRITE_INTERVAL_MS);
     const delayMs = Math.max(dueAt - logTime.now, this.#pauseUntil - clock.now());
     if (delayMs > 0 && this.#timerAt <= dueAt) return;
@@ -144,11 +149,12 @@ export class KeyExpiry {
   #write(frame: Uint8Array): void {
     const replica = this.#replica;
     const reply = ([kind]: Uint8Array): void => {
-      // A leader frame is only a routing hint. The actual response follows.
+      // A `leader` frame only announces the current leader. The actual response follows.
       if (kind === FRAME.leader || replica.isStopped) return;
       this.#delayReadsUntil = Number.NEGATIVE_INFINITY;
       if (kind === FRAME.writeReply) this.#resumePassAtIndex = replica.applier.target;
       else this.#endPass(RETRY_DELAY_MS);
+      // Apply the write without delay, and wake the replica so that it serves the waiting reads.
       replica.applyNow();
       replica.schedule();
     };

@@ -33,6 +33,7 @@ export interface KvNodeEvents {
   failed: [error: EraftError];
 }
 
+/** The default limit on outstanding write requests (batches) per client connection. Reads have the same limit. */
 const INFLIGHT_BATCHES_MAX = 256;
 /** An arbitrary long interval for a timer whose only purpose is to keep the process running. */
 const KEEP_ALIVE_INTERVAL_MS = 1_000_000;
@@ -49,7 +50,10 @@ export class KvNode {
   readonly service: KvService;
   readonly events: EventEmitter<KvNodeEvents>;
   readonly tls: TlsContext | undefined;
-  /** The TLS configurations that status and metrics report on: `tls`, and those of listeners that have their own. */
+  /**
+   * The TLS configurations that status and metrics report on: `tls`, plus any that the server adds for ports with their
+   * own certificate.
+   */
   readonly certificates: Set<TlsContext>;
   readonly #multiRaft: MultiRaft<PendingRequest>;
   readonly #storage: Storage;
@@ -93,7 +97,7 @@ export class KvNode {
   static async open(options: KvNodeOptions): Promise<KvNode> {
     const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
     const { clock, random, tls } = settings;
-    // Assigned below, once `multiRaft` exists.
+    // Called when the storage engine has completed work. Assigned below, once `multiRaft` exists.
     let onStorageProgress = (): void => undefined;
     const logger = options.logger ?? SILENT_LOGGER;
     if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
@@ -125,9 +129,11 @@ export class KvNode {
         labels,
         build,
       });
+      // A turn is one pass in which `multiRaft` processes the pending work of its replicas.
       onStorageProgress = () => multiRaft.requestTurn();
       const events = new EventEmitter<KvNodeEvents>();
       const counters = new Counters();
+      // Empty without TLS.
       const certificates = new Set(tls && [tls]);
       // An injected clock means a simulation, where health measurements of the real machine would break determinism.
       const vitals = options.environment?.clock
@@ -184,7 +190,8 @@ export class KvNode {
    */
   ready(timeoutMs?: number): Promise<void> {
     return new Promise((resolve, reject) => {
-      const keepAlive = setInterval(() => undefined, KEEP_ALIVE_INTERVAL_MS); // a pending call keeps the process running
+      // A pending call keeps the process running.
+      const keepAlive = setInterval(() => undefined, KEEP_ALIVE_INTERVAL_MS);
       const settle = (error: EraftError | null): void => {
         clearInterval(keepAlive);
         this.#readyWaiters.delete(settle);
@@ -210,8 +217,8 @@ export class KvNode {
   }
 
   /**
-   * Makes the meta group apply committed entries immediately, instead of batching them. Calls `onApplied` whenever its
-   * applied index advances.
+   * Makes the meta group apply committed entries immediately, instead of batching them, by registering an observer.
+   * Calls `onApplied` whenever the group's applied index advances.
    */
   applyEagerly(onApplied: () => void): void {
     let notifiedIndex = -1;
@@ -260,7 +267,7 @@ export class KvNode {
       batchCommands: batchCommands.snapshot(),
       peers: this.#network
         .counters()
-        // The metrics omit each peer's `queuedBytes`.
+        // `queuedBytes: _` leaves that field out of the metrics.
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
       ...this.#multiRaft.snapshots.counts(isDown ? null : this.#multiRaft.snapshots.latest),
       snapshotInstalling: replicas.some((replica) => replica.raft.installing) ? 1 : 0,
@@ -273,15 +280,15 @@ export class KvNode {
    *
    * Resolves when no request is pending on this node, or after two election timeouts at most.
    *
-   * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
+   * @returns True if at least one transfer was started, and this node stepped down in every group in which one was.
    */
   transferLeadership(): Promise<boolean> {
     return prepareShutdown(this.#multiRaft, this.service, this.#clock);
   }
 
   /**
-   * Fails pending requests with ERAFT_CLOSED and their outcome (not applied or unknown), then closes peer connections
-   * and storage. Idempotent.
+   * Fails pending requests with ERAFT_CLOSED, then closes peer connections and storage. Each error's `outcome` says
+   * whether the request may have been applied. Idempotent.
    *
    * @param options.transferLeadership - Whether to transfer leadership first, which takes at most two election
    *   timeouts. Default: true.

@@ -20,25 +20,28 @@ export class LocalShards {
   readonly shared: SharedShardState;
   readonly #context: KvContext;
   readonly #readExecutor: ReadExecutor;
-  /** The read queues that have work to do in this turn. */
+  /** The read queues (one per shard) that have work to do in this turn. */
   readonly #activeReads = new Set<ReadQueue>();
   /** The shards that have requests waiting for a leader. */
   readonly #waitingForLeader = new Set<Shard>();
 
   constructor(context: KvContext) {
     const { limits, stateMachine, multiRaft } = context;
+    // A budget limits the number (`frames`: each request is one frame) and the bytes of one class of pending requests,
+    // over all shards.
     const readBudget = new RequestBudget(limits.readFramesMax, limits.readBytesMax);
-    // A budget limits the number and bytes of one class of pending requests, over all shards. Parked reads wait for a
-    // minimum revision, or for their client to consume earlier responses.
+    // A read is *parked* while it waits for its shard to reach a requested revision, or for its client to consume
+    // earlier responses.
     const parkedBudget = new RequestBudget(limits.readFramesMax, limits.readBytesMax);
     this.#context = context;
     this.#readExecutor = new ReadExecutor(context, parkedBudget);
     this.shared = {
       proposalBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
-      // The two-phase commit steps of cross-shard transactions need no limit: the client requests that cause them have
-      // one.
+      // The two-phase commit steps of cross-shard transactions are only counted, because the client requests that cause
+      // them are already limited.
       txnStepBudget: new RequestBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
       leaderWaitBudget: new RequestBudget(limits.waitingFramesMax, limits.waitingBytesMax),
+      // For requests that wait on keys which a cross-shard transaction has locked.
       lockWaitBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
       watcherBudget: new RequestBudget(limits.watchersMax, limits.readBytesMax),
       markWaitingForLeader: (shard) => this.#waitingForLeader.add(shard),
@@ -105,9 +108,11 @@ export class LocalShards {
    * replica has therefore been asked to apply them immediately.
    */
   afterApply(): boolean {
+    // `resultsBytes` is the size of the write results that the storage engine has ready.
     this.shared.results.drain(this.#context.multiRaft.progress.resultsBytes);
     let applyRequested = false;
     for (const reads of this.#activeReads) {
+      // The queue passes its ready reads to `#readExecutor`, which performs them below.
       if (reads.serve()) applyRequested = true;
       if (reads.isIdle) this.#activeReads.delete(reads);
     }

@@ -38,11 +38,14 @@ import type { UserOptions } from './auth/user-handler.js';
 import { computeBootstrapId } from './bootstrap-id.js';
 import type { DataDirOptions, JoinRequest, JoinResult } from './data-dir.js';
 
-/** The node's external dependencies. Tests replace them to run in virtual time. */
+/**
+ * The node's external dependencies, including `build`, which is its eraft version and supported feature levels. Tests
+ * replace them, for example to run in virtual time.
+ */
 export interface Environment {
   readonly clock: Clock;
   readonly random: Random;
-  /** The wall clock that decides token expiry. */
+  /** The wall clock, in milliseconds since 1970. It decides when authentication tokens expire. */
   readonly unixMs: () => number;
   readonly openStorage: (options: StorageOptions) => Promise<Storage>;
   readonly network: (id: ReplicaId) => Network;
@@ -54,7 +57,10 @@ export interface KvNodeOptions {
   readonly dir: string;
   /** If true, opening fails when the directory holds no store, instead of creating one. Default: false. */
   readonly mustExist?: boolean | undefined;
-  /** The node id, from 1 to 2^32 - 1. Default: 1 for a standalone store, which is a cluster of one node. */
+  /**
+   * The node id, from 1 to 2^32 - 1. It also serves as the id of the node's replica in an initial Raft group, hence its
+   * type. Default: 1 for a standalone store, which is a cluster of one node.
+   */
   readonly id?: ReplicaId | undefined;
   /** The peer address (`host:port`) of every node in the cluster, including this one. Empty for a standalone store. */
   readonly peers?: Readonly<Record<ReplicaId, string>> | undefined;
@@ -77,7 +83,7 @@ export interface KvNodeOptions {
   /** The address at which clients reach this node. It is announced to clients and peers. */
   readonly clientAddress?: string | undefined;
   /**
-   * The node's location, such as `{ machine: 'm1', zone: 'a' }`. Placement uses it to spread the replicas of a shard.
+   * The node's location, such as `{ machine: 'm1', zone: 'a' }`. The replicas of a shard are spread across locations.
    */
   readonly labels?: Labels | undefined;
   /** If true, clients must authenticate. Default: false. */
@@ -96,8 +102,8 @@ export interface KvNodeOptions {
   /** Default: 100. */
   readonly heartbeatIntervalMs?: number | undefined;
   /**
-   * The maximum number of outstanding write frames, and separately of read frames, per client connection. Sent to
-   * clients in the handshake. Default: 256.
+   * The maximum number of outstanding write requests per client connection. The same limit applies separately to read
+   * requests. A request may hold a batch of commands. Sent to clients in the handshake. Default: 256.
    */
   readonly inflightBatchesMax?: number | undefined;
   readonly environment?: Partial<Environment> | undefined;
@@ -126,7 +132,10 @@ export interface NodeSettings {
   readonly build: Build;
 }
 
-/** @param onProgress - Called when the storage engine has completed some work. */
+/**
+ * Returns the options with which to open the data directory and its storage engine. `onProgress` is called when the
+ * engine has completed background work.
+ */
 export function dataDirOptionsOf(
   options: KvNodeOptions,
   settings: NodeSettings,
@@ -138,7 +147,8 @@ export function dataDirOptionsOf(
   const storageOptions = {
     ...options.storage,
     dir: options.dir,
-    // Records a random id for each start, so that peers can detect a directory that was restored from an older copy.
+    // A node with a peer address records a random id (an incarnation) for each start, so that its peers can detect a
+    // directory that was restored from an older copy.
     trackIncarnations: address !== '',
     repair: address !== '', // accept a corrupt log, because peers can resend the lost entries
     onProgress,
@@ -152,6 +162,8 @@ export function dataDirOptionsOf(
     peerCount: Math.max(0, peers.size - 1),
     random,
     build,
+    // `identity` holds the node id, bootstrap id and directory id that the directory must have, or receives if it is
+    // new.
     open: (identity) => open({ ...storageOptions, ...identity }),
   };
 }
@@ -180,11 +192,11 @@ export async function resolveTls(
   return 'credentials' in tls ? tls : await loadTls(tls, { hasPeers, logger });
 }
 
-/** @throws EraftError ERAFT_CONFIG */
+/** Validates the options and fills in their defaults. @throws EraftError ERAFT_CONFIG */
 export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeSettings {
   const peers = new Map(Object.entries(options.peers ?? {}).map(([id, address]) => [Number(id), address]));
   const hasNoPeers = peers.size === 0;
-  // Zero means no id. A joining node receives one from the cluster, and any other node then fails validation.
+  // Zero means no id. That is valid only for a joining node, which receives its id from the cluster.
   const id = options.join === undefined ? (options.id ?? (hasNoPeers ? 1 : 0)) : 0;
   if (options.join === undefined) validateNodeIds(id, peers);
   const limits = { ...DEFAULT_NODE_LIMITS, ...withoutUndefined(options.limits ?? {}) };
@@ -200,6 +212,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
   const listen = options.peerListen ?? peers.get(id) ?? '';
   // `parseHostPort` throws if an address is invalid.
   if (listen !== '' || !hasNoPeers) for (const address of [listen, ...peers.values()]) parseHostPort(address);
+  // Without a `peers` list, `listen` is also the address that other nodes are told to connect to.
   if (hasNoPeers && listen !== '' && isWildcard(parseHostPort(listen).host)) {
     const reason = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;
     throw new EraftError(
@@ -242,7 +255,10 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
   };
 }
 
-/** Rejects a root token without `auth`, because it would suggest protection that does not exist. */
+/**
+ * Returns the access control settings. Rejects a root token without `auth`, because the token would suggest that the
+ * node is protected when it is not.
+ */
 function resolveUserOptions({ auth = false, rootToken, access, environment }: Partial<KvNodeOptions>): UserOptions {
   if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
   if (rootToken !== undefined) validateToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);

@@ -3,7 +3,10 @@ import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
 import type { Requester, ResponseSink } from './requester.js';
 
-/** Counts the number (`frames`, one per request) and bytes of a class of pending requests, against limits on both. */
+/**
+ * Limits the number and the total size of some class of pending requests. `frames` is their number: each request is one
+ * frame (message).
+ */
 export class RequestBudget {
   readonly framesMax: number;
   readonly bytesMax: number;
@@ -33,15 +36,17 @@ export type DispatchState = 'queued' | 'dispatched';
 export class PendingRequest {
   /** The type of the request frame, one of the `FRAME` constants. */
   readonly kind: number;
+  /** The id of the Raft group to which the request is addressed. */
   readonly group: number;
   readonly requestId: number;
   /** In milliseconds, on the node's clock. */
   readonly deadline: number;
+  /** The sender of the request, which receives the response. */
   readonly requester: Requester;
   dispatchState: DispatchState = 'queued';
   /**
    * True if the sender (a forwarding peer, or a client that routes its own requests) expects this node to be the
-   * leader. If it is not, the request is rejected instead of forwarded.
+   * leader. On any other node, the request is rejected instead of forwarded.
    */
   isLeaderOnly = false;
   /**
@@ -59,8 +64,8 @@ export class PendingRequest {
    */
   interceptReply: ((frame: Uint8Array) => boolean) | null = null;
   /**
-   * True for a step of a cross-shard transaction's two-phase commit. Such steps have their own budget, so that the
-   * requests that wait for them cannot crowd them out.
+   * True for a step of a cross-shard transaction's two-phase commit. Such steps have their own budget. Otherwise,
+   * requests that wait for the transaction's locks could fill the budget and keep it from finishing.
    */
   isTxnStep = false;
   #hasReplied = false;
@@ -87,7 +92,10 @@ export class PendingRequest {
     return true;
   }
 
-  /** The connection on which the response is sent, and to which backpressure applies. */
+  /**
+   * The connection on which the response is sent, and to which backpressure applies. A requester has a separate `sink`
+   * only if it shares its connection with others.
+   */
   get sink(): ResponseSink {
     return this.requester.sink ?? this.requester;
   }
@@ -96,7 +104,9 @@ export class PendingRequest {
     return this.kind === FRAME.write;
   }
 
-  /** Callers give watches separate limits, because a watch can wait indefinitely. */
+  /**
+   * True for a request that waits for changes to keys. It can wait indefinitely, so callers give it separate limits.
+   */
   get isWatch(): boolean {
     return this.kind === FRAME.watch;
   }
@@ -118,7 +128,7 @@ export class PendingRequest {
     budget.bytes += bytes;
   }
 
-  /** Moves the request's charge to `budget`. Returns false and changes nothing if that budget is full. */
+  /** Moves the request's charge, if any, to `budget`. Returns false and changes nothing if that budget is full. */
   moveToBudget(budget: RequestBudget): boolean {
     if (this.#budget === null || this.#budget === budget) return true;
     if (!budget.hasCapacityFor(this.#chargedBytes)) return false;
@@ -158,8 +168,8 @@ export class PendingRequest {
   }
 
   #timeoutCode(): keyof typeof TIMEOUT_MESSAGES {
-    // A request that cannot have changed anything times out like a read. Membership requests always use the codes of
-    // writes.
+    // ERAFT_READ_TIMEOUT is for requests that cannot have changed anything, except that all membership requests are
+    // treated like writes. A write gets ERAFT_TIMEOUT if it may have been applied, and ERAFT_UNAVAILABLE if not.
     if (!this.isWrite && !this.mayBeApplied && this.kind !== FRAME.members) return 'ERAFT_READ_TIMEOUT';
     return this.dispatchState === 'dispatched' ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
   }
@@ -178,6 +188,7 @@ const TIMEOUT_MESSAGES = {
   ERAFT_UNAVAILABLE: 'the write timed out before it reached the leader',
 } as const;
 
+// The time span of one slot of `DeadlineWheel`, and the number of slots.
 const SLOT_MS = 32;
 const SLOTS = 256;
 
@@ -188,10 +199,11 @@ const SLOTS = 256;
 export class DeadlineWheel {
   readonly #slots: PendingRequest[][] = Array.from({ length: SLOTS }, () => []);
   /**
-   * The requests added since the last `advance`. They are not in a slot yet, because most complete within one tick, and
-   * a slot would keep them in memory for seconds.
+   * The requests added since the last `advance`. They are not in a slot yet, because most complete before the next
+   * `advance`, and a slot would keep them in memory for seconds.
    */
   #recent: PendingRequest[] = [];
+  /** The last slot that was processed. Slots are numbered from time zero, and slot n is stored at index `n % SLOTS`. */
   #currentSlot: number;
 
   constructor(now: number) {

@@ -4,7 +4,7 @@ import { RESULT_RECORD_HEADER_BYTES, type StateMachine } from '../storage/index.
 import type { WritePipeline } from './write-pipeline.js';
 
 const INITIAL_BYTES = 256 * 1024;
-/** A buffer that has grown beyond this size is released after use. */
+/** If the result buffer has grown beyond this size, it is replaced by a small one after use. */
 const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
@@ -22,7 +22,7 @@ export class ResultDispatcher {
     this.#writesOf = writesOf;
   }
 
-  /** Registers a group that has proposals waiting for results. */
+  /** Registers the pipeline of a group that has proposals waiting for results. */
   markWaiting(writes: WritePipeline): void {
     this.#pipelinesAwaitingResults.add(writes);
   }
@@ -38,7 +38,7 @@ export class ResultDispatcher {
     for (;;) {
       const written = this.#stateMachine.takeResults(this.#buffer, /* outStart */ 0);
       if (written === 0) break;
-      // A negative number means that the buffer is too small, and is minus the required size.
+      // A negative value -n means that the buffer is too small and needs at least n bytes.
       if (written < 0) this.#buffer = new Uint8Array(Math.max(-written, 2 * this.#buffer.length));
       else this.#dispatch(written);
     }
@@ -48,8 +48,8 @@ export class ResultDispatcher {
   }
 
   /**
-   * Passes on the results in the buffer. Each log entry has a header, followed by one result for each of its client
-   * batches.
+   * Passes on the first `resultBytes` bytes of the buffer. For each log entry, they hold a header and then one result
+   * for each client batch (the commands of one client request) in the entry.
    */
   #dispatch(written: number): void {
     const buffer = this.#buffer;

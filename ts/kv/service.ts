@@ -74,14 +74,15 @@ export interface KvServiceOptions
     HandshakeOptions {
   readonly users: UserOptions;
   /**
-   * The hash that identifies the initial cluster, as stored in the data directory. It also encodes the cluster kind.
+   * The hash that identifies the initial cluster, as stored in the data directory. It also encodes whether the cluster
+   * is a key-value store or runs an application's own state machine.
    */
   readonly bootstrapId: string;
   /** The TLS configurations of all listeners. */
   readonly certificates: ReadonlySet<TlsContext>;
   /**
-   * Measures health data for the status. Undefined in virtual time, where measurements of the real machine would break
-   * determinism.
+   * Measures this machine's health for the node's status. Undefined in the simulator, where such measurements would
+   * break determinism.
    */
   readonly vitals: VitalSigns | undefined;
   /** The size of a WAL segment. */
@@ -96,9 +97,10 @@ export interface KvServiceOptions
 }
 
 /**
- * Creates and owns the node's request handlers, and connects them to two kinds of callers. The listeners (the
- * WebSocket, HTTP, Redis and IPC servers) pass it requests and query the cluster's state. `MultiRaft` calls its
- * `MultiRaftService` methods, which pass Raft events, ticks and peer messages on to the handlers.
+ * Creates and owns the node's request handlers, and connects them to two kinds of callers. The *listeners* (the
+ * WebSocket, HTTP, Redis and IPC servers) pass in requests and query the cluster's state. `MultiRaft`, which runs the
+ * node's Raft replicas, calls the `MultiRaftService` methods. Those pass Raft events, ticks and peer messages on to the
+ * handlers.
  */
 export class KvService implements MultiRaftService<PendingRequest> {
   readonly nodeId: ReplicaId;
@@ -116,7 +118,9 @@ export class KvService implements MultiRaftService<PendingRequest> {
   readonly #context: KvContext;
   readonly #shards: LocalShards;
   readonly #forwarder: Forwarder;
+  /** Sends the responses to requests that peers have forwarded to this node. */
   readonly #peerRequesters: PeerRequesters;
+  /** Times out the pending requests. */
   readonly #deadlines: DeadlineWheel;
   readonly #statusCollector: StatusCollector;
   readonly #handshakes: HandshakeHandler;
@@ -124,6 +128,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   readonly #placement: PlacementHandler;
   readonly #splitter: AutoSplitter;
   readonly #users: UserHandler;
+  /** Tracks the groups' leaders, and sends clients *leader hints*, which name a leader and its address. */
   readonly #leaderTracker: LeaderTracker;
   #closed = false;
 
@@ -137,6 +142,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
       // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
       // therefore stops the node in an orderly way.
       clock: withErrorHandler(options.clock, (error) => this.#multiRaft.fail(error)),
+      // `isInternal`: this node sent the frame itself, so it may be a step of a two-phase commit.
       submit: (frame, requester) => this.#router.handle(frame, requester, /* isInternal */ true),
       reroute: (frame, pending) => this.#router.reroute(frame, pending),
       hasLeader: (group) =>
@@ -152,7 +158,8 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#deadlines = new DeadlineWheel(options.clock.now());
     const sendToPeer: Router['sendToPeer'] = (frame, requester, to, deadlineMs) =>
       this.#router.sendToPeer(frame, requester, to, deadlineMs);
-    // A cluster that runs a custom state machine is never split, because each of its nodes needs all commands.
+    // A cluster that runs an application's own state machine is never split, because each of its nodes needs all
+    // commands. Its splitter is therefore given no shards.
     this.#splitter = new AutoSplitter(
       this.#context,
       clusterKindOf(options.bootstrapId) === 'stateMachine' ? new Map() : this.#shards.byGroup,
@@ -214,14 +221,14 @@ export class KvService implements MultiRaftService<PendingRequest> {
   // ---- Requests
 
   /**
-   * Handles one client frame, which is valid only during the call. Responses are sent to `requester`, usually in a
-   * later turn. An invalid frame causes an error response, not an exception.
+   * Handles one client frame, whose bytes are valid only during the call. Responses are sent to `requester`, usually in
+   * a later event-loop turn. An invalid frame causes an error response, not an exception.
    */
   handle(frame: Uint8Array, requester: Requester): void {
     this.#router.handle(frame, requester);
   }
 
-  /** Reads a key synchronously from memory. Returns null on a cache miss. See `CachedReads.getCached`. */
+  /** Reads a key synchronously from memory. Returns undefined if the key does not exist, and null on a cache miss. */
   getCached(key: Bytes): CachedValue {
     this.#router.assertOpen();
     return this.cachedReads.getCached(key);
@@ -235,7 +242,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   /**
    * Streams a backup that contains every write acknowledged before this call.
    *
-   * @param shouldRetry - Called before each retry while a leader is unavailable.
+   * @param shouldRetry - Called while a leader is unavailable, to decide whether to try again.
    */
   backup(shouldRetry: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
     return this.#backupSource.streamAll(shouldRetry);
@@ -251,7 +258,8 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#router.close(makeError);
     this.#crossShardSnapshots.close(makeError(/* inDoubt */ false));
     this.#statusCollector.onStorageClosed();
-    // Fail the shards' requests before all others, because only a shard knows which of its writes were never proposed.
+    // Fail the requests that the shards hold before all others. Only a shard knows which of its writes were never
+    // proposed, and so are not in doubt.
     for (const shard of this.#shards.byGroup.values()) shard.failAll(makeError);
     this.#deadlines.failAll(makeError);
     const { code, message } = makeError(/* inDoubt */ false);
@@ -261,7 +269,9 @@ export class KvService implements MultiRaftService<PendingRequest> {
 
   // ---- Cluster state and status
 
-  /** Empty until the cluster has formed, which means that the log entry with its id has been applied. */
+  /**
+   * Empty until the cluster has formed, which means that the log entry that carries the cluster id has been applied.
+   */
   get clusterId(): string {
     return this.#multiRaft.membership.clusterId;
   }
@@ -349,7 +359,9 @@ export class KvService implements MultiRaftService<PendingRequest> {
     return this.#statusCollector.clusterStatus(timeoutMs);
   }
 
-  /** Returns only the `nodes` of the cluster status, which is much cheaper if there are many shards. */
+  /**
+   * Returns only the `nodes` of the cluster status. This is much cheaper than `clusterStatus` if there are many shards.
+   */
   nodeStatuses(): Promise<readonly NodeStatus[]> {
     return this.#statusCollector.nodeStatuses(STATUS_TIMEOUT_MS);
   }
@@ -376,8 +388,8 @@ export class KvService implements MultiRaftService<PendingRequest> {
   }
 
   /**
-   * Responds to the requests whose entries have been applied. Returns true if a request is waiting for committed
-   * entries, and its replica has therefore been asked to apply them immediately.
+   * Responds to the requests whose entries have been applied. Returns true if a request still waits for entries that
+   * are committed but not applied. The replica has then been asked to apply them immediately.
    */
   afterApply(): boolean {
     this.#handshakes.sweep();
@@ -404,6 +416,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#compactions.sweep(now);
     this.#deadlines.advance(now, (pending) => {
       const shard = this.#shards.byGroup.get(pending.group);
+      // Fail the request with a timeout. `code` is null if it already had a response.
       const code = pending.expire(
         shard === undefined
           ? explainNoRemoteLeader(this.#options, pending.group)
@@ -419,12 +432,14 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#placement.tick(now);
     this.#splitter.tick(now);
     this.#users.tick(now);
+    // `releaseWaiting` routes the requests that were waiting for a leader, if the shard now has one.
     this.#shards.tick((shard) => this.#router.releaseWaiting(shard));
   }
 
   /**
    * Handles a request that `peer` has forwarded to this node, or its response to a request that this node forwarded.
-   * `head` is the forwarding header, and `frame` the client's request or response.
+   * `kind` is a `PEER_FRAME` that tells which. `head` is the forwarding header, and `frame` the client's request or
+   * response.
    */
   onForward(peer: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
     if (kind === PEER_FRAME.forwardReply) {
@@ -436,6 +451,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, forwardId), deadlineMs);
   }
 
+  /** Handles a new node's request to be added to the cluster. */
   onJoinRequest(frame: Uint8Array, connection: JoinRequest): void {
     handleJoinRequest(
       { access: this.access, handle: (request, requester) => this.#router.handle(request, requester) },

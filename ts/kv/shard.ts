@@ -22,12 +22,17 @@ const REPLICA_MOVED_MESSAGE =
  */
 export interface SharedShardState extends WriteBudgets {
   readonly leaderWaitBudget: RequestBudget;
-  /** The budget for requests that wait for a cross-shard transaction to acquire or release its locks. */
+  /** The budget for requests that wait on the key locks of cross-shard transactions. */
   readonly lockWaitBudget: RequestBudget;
+  /** The budget for watch requests that wait for changes. */
   readonly watcherBudget: RequestBudget;
-  /** Registers a shard that has requests waiting for a leader. It stays registered until its queue is empty. */
+  /**
+   * Adds a shard to the node's set of shards with a non-empty `leaderWaitQueue`. It is removed once that queue is
+   * empty.
+   */
   readonly markWaitingForLeader: (shard: Shard) => void;
   readonly reads: SharedReadState;
+  /** Delivers the results of applied entries to the write pipelines that wait for them. */
   readonly results: ResultDispatcher;
 }
 
@@ -48,6 +53,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
   readonly meter: LoadMeter;
   readonly #context: KvContext;
   readonly #shared: SharedShardState;
+  /** Deletes keys whose TTL has run out. */
   readonly expiry: KeyExpiry;
   /** Serves watches. Null until the first watch. */
   #changeFeed: ChangeFeed | null = null;
@@ -85,8 +91,8 @@ export class Shard implements ReplicaListener<PendingRequest> {
   }
 
   beforeLeadershipTransfer(): void {
-    // Keys expire by log time, a clock stamped on log entries. The next leader continues from the last entry's time, so
-    // write the current time to avoid extending TTLs.
+    // Keys expire by log time, a clock stamped on log entries. The next leader resumes that clock from the last entry,
+    // so log the current time first. Otherwise the time since the last entry would not count toward TTLs.
     this.expiry.persistLogTime();
   }
 
@@ -96,9 +102,13 @@ export class Shard implements ReplicaListener<PendingRequest> {
     this.#shared.results.markWaiting(this.writes);
   }
 
+  /**
+   * Called when the requests in `record` were rejected: this replica is not the leader, or has too many uncommitted
+   * entries.
+   */
   onNotProposed(record: PendingRecord<PendingRequest>, reason: 'not-leader' | 'uncommitted-limit'): void {
-    // Transactions track requests that have yet to reach the log. `onProposed` also ends that tracking for requests
-    // that never will.
+    // Despite its name, `transactions.onProposed` also handles rejected requests: it stops waiting for them to reach
+    // the log.
     this.transactions.onProposed(this.replica.raft.lastIndex, record.waiters);
     this.writes.onNotProposed(record, reason);
   }
@@ -126,7 +136,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
 
   /** Fails all pending requests, because the replica has been removed from this node. */
   onRemoved(): void {
-    // The term is ignored for a non-leader.
+    // The term argument is ignored when `isLeader` is false.
     this.writes.onLeadershipChange(/* isLeader */ false, /* term */ Number.POSITIVE_INFINITY);
     this.failAll((inDoubt) =>
       inDoubt ? new EraftError('ERAFT_OUTCOME_UNKNOWN', REPLICA_MOVED_MESSAGE) : this.leaderHints.notLeaderError(),

@@ -6,8 +6,8 @@ import type { KvService } from './service.js';
 
 const POLL_MS = 5;
 /**
- * One election timeout for the transfer to finish or abort, and one for the new leader to respond to the requests that
- * were queued.
+ * The longest wait, in election timeouts: one for a leadership transfer to finish or abort, and one for the new leader
+ * to respond to the requests that were queued meanwhile.
  */
 const ELECTION_TIMEOUTS_MAX = 2;
 
@@ -29,6 +29,7 @@ export function prepareShutdown(
   clock: Clock,
 ): Promise<boolean> {
   const pendingTimeWrites = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
+  // Submit a write that only advances log time. The second argument stands in for a client that stays connected.
   for (const group of pendingTimeWrites)
     service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
   const leadingRafts = multiRaft.replicas.map(({ raft }) => raft).filter((raft) => raft.role === 'leader');
@@ -36,6 +37,7 @@ export function prepareShutdown(
   const transferring = multiRaft.failure === null ? leadingRafts.filter((raft) => raft.transferLeadership()) : [];
   if (transferring.length === 0 && pendingTimeWrites.size === 0) return Promise.resolve(false);
   const deadline = clock.now() + ELECTION_TIMEOUTS_MAX * multiRaft.electionTimeoutMs;
+  // `transferee` is 0 once a transfer has ended, and `leader` is 0 while the new leader is unknown.
   const isBusy = (): boolean => {
     if (pendingTimeWrites.size > 0 || transferring.some(({ transferee }) => transferee !== 0)) return true;
     const steppedDown = transferring.filter(({ role }) => role !== 'leader'); // the other transfers were aborted

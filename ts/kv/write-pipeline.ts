@@ -10,15 +10,17 @@ import type { KvContext } from './context.js';
 import type { PendingRequest, RequestBudget } from './pending-request.js';
 import type { LoadMeter } from './split/load-meter.js';
 
+/** Finished proposals leave empty slots in `#proposed`. They are removed only if there are more than this. */
 const TRIM_SLOTS_MIN = 1024;
 const BATCH_PREFIX_BYTES = 8; // before each result: a u32 length and four zero bytes
 
 /** The limits on the number and bytes of pending writes, which all groups of a node share. */
 export interface WriteBudgets {
+  /** The budget for ordinary client writes. */
   readonly proposalBudget: RequestBudget;
   /**
-   * The budget for the two-phase commit steps of cross-shard transactions. It is separate because client batches may be
-   * waiting for these steps, and could otherwise fill the budget and block them.
+   * The budget for the two-phase commit steps of cross-shard transactions. It is separate because client writes that
+   * wait for a transaction's locks could otherwise fill the budget, and block the steps that release those locks.
    */
   readonly txnStepBudget: RequestBudget;
 }
@@ -65,11 +67,13 @@ export class WritePipeline {
       pending.isTxnStep ? this.#budgets.txnStepBudget : this.#budgets.proposalBudget,
     );
     if (commandCount === 0) return false;
+    // From here on, the write may be applied even if the request fails.
     pending.dispatchState = 'dispatched';
     this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commandCount, pending);
     this.#context.counters.proposedBatches++;
     // The meter measures client load to decide on splits, so transaction steps count as zero commands.
     this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commandCount);
+    // Schedules the replica to append the collected batches to its log.
     this.#replica.onCommandsAdded();
     return true;
   }
@@ -84,7 +88,7 @@ export class WritePipeline {
       this.#context.reject(pending, error);
       return 0;
     }
-    // A negative count is a negated error code.
+    // `verifyBatch` returns the number of commands, or a negated error code if the batch is invalid.
     const commandCount = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
     if (commandCount <= 0) {
       const code = errorCodeFromWire(-commandCount) ?? 'ERAFT_BAD_REQUEST';
@@ -122,8 +126,8 @@ export class WritePipeline {
   }
 
   /**
-   * Returns whether a request is waiting for an entry in the index range (`from`, `to`]. Proposals up to `from` may
-   * still be pending, because entries are executed on another thread.
+   * Returns whether a request is waiting for an entry in the index range (`from`, `to`]. The loop skips proposals up to
+   * `from`, which stay in `#proposed` while another thread executes them.
    */
   wantsResults(from: number, to: number): boolean {
     for (let i = this.#head; i < this.#proposed.length; i++) {
@@ -134,8 +138,8 @@ export class WritePipeline {
   }
 
   /**
-   * Called when the entry (`index`, `term`) has been executed. `buffer` holds `batchCount` results, beginning at
-   * `start`.
+   * Called when the entry (`index`, `term`) has been executed. From offset `start`, `buffer` holds one result for each
+   * of the entry's first `batchCount` batches.
    */
   onResults(index: number, term: number, buffer: Uint8Array, start: number, batchCount: number): void {
     const proposed = this.#dequeue(index, term);
@@ -143,9 +147,9 @@ export class WritePipeline {
   }
 
   /**
-   * Fails the proposals of an earlier leadership with an unknown outcome, because this replica may not learn in time
-   * whether they commit. Proposals that are already committed and locally durable are kept, because this replica will
-   * apply them under any leader. With an unhealthy disk it may not, so none of them are kept.
+   * Rejects the proposals from this replica's earlier terms as leader with `ERAFT_OUTCOME_UNKNOWN`, because it may not
+   * learn in time whether they commit. Proposals that are already committed and locally durable are kept, because this
+   * replica will apply them under any leader. That exception does not hold if its disk is unhealthy.
    */
   onLeadershipChange(isLeader: boolean, term: number): void {
     const { raft } = this.#replica;
@@ -200,8 +204,8 @@ export class WritePipeline {
   }
 
   /**
-   * Sends each waiter its result. To avoid a copy, each frame header is written into `buffer` just before the result,
-   * over bytes that have already been read.
+   * Sends each waiter its result. To avoid a copy, the reply's frame header is written into `buffer` directly in front
+   * of the result. It overwrites the result's prefix and the bytes before it, which are no longer needed.
    */
   #respondToEntry({ waiters, proposedAt }: ProposedEntry, buffer: Uint8Array, start: number, batchCount: number): void {
     if (batchCount > waiters.length) throw new Error(`${batchCount} results for ${waiters.length} batches`);

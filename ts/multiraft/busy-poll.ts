@@ -1,9 +1,10 @@
 import type { Clock } from '../base/clock.js';
 
 /**
- * Each wait between turns (see `BusyPoller`) updates a score, and the event loop polls only while the score is above
- * `SCORE_MAX / 2`. A wait shorter than `pollMsMax` adds 1. A longer one is a *miss*, and subtracts `MISS_PENALTY`.
- * Polling thus continues while four out of five waits are short.
+ * A *turn* is an event-loop iteration in which the node processes its Raft groups, and a *wait* is the time between two
+ * turns. Each wait updates a score, and the event loop polls only while the score is above `SCORE_MAX / 2`. A wait
+ * shorter than `pollMsMax` adds 1. A longer one is a *miss*, and subtracts `MISS_PENALTY`. Polling thus continues while
+ * four out of five waits are short.
  */
 const SCORE_MAX = 16;
 const MISS_PENALTY = 4;
@@ -36,8 +37,7 @@ export interface BusyPollerOptions {
 }
 
 /**
- * Adaptive busy polling: keeps the event loop from sleeping if the next turn is likely to come soon. A turn is one
- * event-loop iteration in which the node processes its Raft groups.
+ * Adaptive busy polling: keeps the event loop from sleeping if the next turn is likely to come soon.
  *
  * Waking a thread on an idle CPU takes longer than a turn, especially in a virtual machine, and a single request pays
  * for several wake-ups in a row. So the event loop spins instead, still serving timers and sockets, and yields to any
@@ -51,15 +51,18 @@ export class BusyPoller {
   polledMs = 0;
   readonly #options: BusyPollerOptions;
   /**
-   * How reliably recent waits ended within `pollMsMax`: one score for waits for a client request, and one for waits for
-   * a response of the disk or a peer.
+   * How reliably recent waits ended within `pollMsMax`. Waiting for a client's request and waiting for a response from
+   * the disk or a peer are scored separately.
    */
   readonly #scores = { request: 0, response: 0 };
+  /** What the current wait is for. Null if there is no wait. */
   #awaited: 'request' | 'response' | null = null;
   #waitStartedAt = 0;
   #lastPollAt = 0;
+  /** How many more slow yields the current wait tolerates. Polling stops at zero. */
   #preemptionsLeft = 0;
   #isPolling = false;
+  /** The length of the latest backoff, as a number of waits without polling. */
   #backoffWaits = BACKOFF_WAITS_MIN;
   #backoffWaitsLeft = 0;
 

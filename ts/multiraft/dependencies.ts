@@ -39,27 +39,29 @@ export interface MultiRaftService<Waiter> {
   onTick(now: number): void;
   /**
    * Called with a network message from a peer that is meant for the service, such as a request forwarded to the leader.
-   * `kind` is the message type (`PEER_FRAME`), `head` is the encoded message, and `tail` is the payload that follows
-   * it.
+   * `from` is the peer's node id, `kind` is the message type (a `PEER_FRAME` value), `head` is the encoded message, and
+   * `tail` is the payload that follows it.
    */
   onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
   /**
-   * Called when a node asks to join the cluster. `frame` is its encoded request, in the client protocol, and `request`
-   * is the means to respond.
+   * Called when a node asks to join the cluster. `frame` is its encoded request, in the client protocol. The service
+   * responds through `request`.
    */
   onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
   /** Called when a peer connects or disconnects. */
   onConnected(node: number, connected: boolean): void;
-  /** Called when the node has failed. No pending request will complete. */
+  /** Called when this node has failed. No pending request will complete. */
   onFailed(error: EraftError): void;
 }
 
 export interface MultiRaftOptions {
-  /** Also the id of this node's replica in the meta group. */
+  /** This node's id. It is also the id of its replica in the meta group (see `metaGroupId`). */
   readonly nodeId: ReplicaId;
   /** The id and peer address of each node of the initial cluster, including this one. */
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
-  /** The configuration, and its log index, that this node received when it joined a running cluster. */
+  /**
+   * The meta group's Raft configuration, and its log index, that this node received when it joined a running cluster.
+   */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
   /** The meta group is the Raft group that stores the cluster's metadata. Every node is a member of it. */
   readonly metaGroupId: number;

@@ -3,7 +3,10 @@ import type { Logger } from '../base/logger.js';
 import type { Health } from '../raft/messages.js';
 import type { Replica } from './replica.js';
 
-/** How long a replica stays `degraded` after its disk was full or stalled. A degraded replica campaigns later. */
+/**
+ * How long a replica stays `degraded` after its disk was full or stalled. A degraded replica waits longer before it
+ * starts an election, so that healthy ones are preferred as leader.
+ */
 const DEGRADED_MS = 600_000;
 
 export interface DiskHealthOptions {
@@ -96,8 +99,8 @@ export class DiskHealthMonitor<Waiter> {
    * The disk counts as stalled if a write has been pending for longer than an election timeout.
    *
    * On a full disk, writes are expected to wait, and the replica may be the last one that can serve reads. A full disk
-   * therefore counts as stalled only if reads are blocked too: a committed entry is not durable here, so it cannot be
-   * applied.
+   * therefore counts as stalled only if some committed entry is not yet durable here. Such an entry cannot be applied,
+   * and linearizable reads wait until it is, so the replica cannot serve them either.
    */
   #currentHealth(now: number, diskFull: boolean): Health {
     const { raft } = this.#replica;

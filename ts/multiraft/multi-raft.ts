@@ -56,7 +56,12 @@ export class MultiRaft<Waiter> {
   /** The fatal error that stopped this node, or null. */
   failure: EraftError | null = null;
   readonly #options: MultiRaftOptions;
+  /**
+   * Decides whether this node and its peers may take part in Raft, by checking for wiped, copied or rolled-back data
+   * directories. It also owns the membership, the peer table and log repair.
+   */
   readonly #admission: Admission;
+  /** Collects the Raft messages for peers until `#flush`. */
   readonly #outbox: Outbox;
   readonly #ticker: Ticker;
   readonly #context: NodeContext<Waiter>;
@@ -91,8 +96,9 @@ export class MultiRaft<Waiter> {
         onMembershipStateChange: () => this.#onMembershipStateChange(),
         onDataLossSuspected: () => this.#scheduler.lifecycle.markAllLost(),
         term: () => this.metaReplica.raft.term,
-        // The feature level is the version of replicated behaviour that a peer must support. Only a leader sends its
-        // log to peers, so only a leader enforces a level that is not committed yet.
+        // The feature level is the version of replicated behaviour that a peer must support. A leader requires the
+        // latest level in its log, even if uncommitted, because it sends that log to peers. Other nodes require the
+        // committed level.
         level: () => (this.metaReplica.raft.role === 'leader' ? this.metaReplica.level : this.membership.conf.level),
         knownMembers: () => this.metaReplica.knownMembers,
         isLeader: () => this.metaReplica.raft.role === 'leader',
@@ -108,6 +114,7 @@ export class MultiRaft<Waiter> {
       // The highest feature level that a peer supports, or zero if it is disconnected.
       levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.peerTable.infoOf(node).levelMax : 0),
       schedule: (replica) => this.#scheduler.schedule(replica),
+      // Unlike `schedule`, `enqueue` does not request a turn, and `scheduleQuietly` leaves a quiescent replica so.
       enqueue: (replica) => this.#scheduler.enqueue(replica),
       scheduleQuietly: (replica) => this.#scheduler.scheduleQuietly(replica),
       requestNetworkFlush: () => this.requestNetworkFlush(),
@@ -117,6 +124,7 @@ export class MultiRaft<Waiter> {
       groupId: metaGroupId,
       recovery,
       membership: this.membership,
+      // The argument lists the members for which this node had recorded a different data directory id.
       onConfCommitted: (corrected) => this.#admission.onConfCommitted(corrected),
       confForSnapshot: (conf) => this.#admission.confForSnapshot(conf),
       onSnapshotConfSaved: (index, conf) => this.#admission.onSnapshotConfSaved(index, conf),
@@ -183,7 +191,10 @@ export class MultiRaft<Waiter> {
     return this.#scheduler.quiescence.quiescentCount;
   }
 
-  /** Returns whether `node` reaches fewer peers than another node does, which indicates a partial partition. */
+  /**
+   * Returns whether `node` is connected to fewer peers than some other node is, which indicates a partial network
+   * partition.
+   */
   hasBrokenLink(node: number): boolean {
     return this.#scheduler.partitionDetector.hasBrokenLink(node);
   }
@@ -194,7 +205,7 @@ export class MultiRaft<Waiter> {
   }
 
   /**
-   * A note for the node's status: the `problem` if there is one, or else the progress of an incoming shard snapshot.
+   * A note for the node's status: `this.problem` if there is one, or else the progress of an incoming shard snapshot.
    * Empty if there is neither.
    */
   get statusNote(): string {
@@ -350,6 +361,7 @@ export class MultiRaft<Waiter> {
       this.#service?.beforeTurn();
       for (const replica of scheduled) replica.propose();
       this.#processScheduled();
+      // Spin briefly instead of sleeping. The next event is a response from the disk or a peer, or else a new request.
       if (!this.#turnRequested)
         this.#options.busyPoller?.beginWait(this.#scheduler.awaitsDiskOrQuorum ? 'response' : 'request');
       this.#scheduler.endTurn();
@@ -375,13 +387,15 @@ export class MultiRaft<Waiter> {
       for (const replica of scheduled) replica.processReady();
       this.#flush();
       for (const replica of scheduled) replica.apply();
+      // The cluster id becomes known when the meta group's first entry is applied.
       this.#admission.loadClusterId();
       const submittedWork = this.#service?.afterApply() ?? false;
       if (!this.#hasMoreWork(submittedWork)) break;
     }
     const { phase } = this.#admission.repair;
-    // In its last phase, log repair also waits until shard replicas that the damage may have erased are durably barred
-    // from being created again. `tombstoneLostReplicas` starts that, and returns true once it is done.
+    // Log repair (see `isRepairingLog`) has a last phase, `persisting`. It also waits for tombstones, which keep shard
+    // replicas that the damage may have erased from being created again. `tombstoneLostReplicas` starts writing them,
+    // and returns true once they are durable.
     const canFinishRepair =
       this.metaReplica.isPersisted && (phase !== 'persisting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
     if (this.#admission.advanceRepair(this.metaReplica.raft, canFinishRepair))
@@ -404,12 +418,12 @@ export class MultiRaft<Waiter> {
   }
 
   /**
-   * Flushes to the network first and then to the disk. Replication takes longer than the local write, and the woken
-   * writer thread may take this thread's CPU.
+   * Flushes to the network first and then to the disk. Replication takes longer than the local write, and waking the
+   * WAL's writer thread may preempt this thread. Finally starts the applies that were queued as non-urgent.
    */
   #flush(): void {
     const sentControlMessages = this.#scheduler.controlMessages.flush();
-    // These two `flush` calls only queue frames on the network, and return whether there were any.
+    // `controlMessages.flush` and `outbox.flush` only queue frames on the network, and return whether there were any.
     if (this.#outbox.flush() || sentControlMessages || this.#needsNetworkFlush) this.#options.network.flush();
     this.#needsNetworkFlush = false;
     this.#options.storage.log.startWrite();
@@ -420,7 +434,8 @@ export class MultiRaft<Waiter> {
     if (this.#stopped) return;
     this.#options.busyPoller?.endWait(/* isTick */ true);
     try {
-      // Release proposals that wait for the WAL write in flight, so that a stalled disk delays them by at most a tick.
+      // Group commit holds proposals back until the WAL write in flight ends. Release them, so that a stalled disk
+      // delays them by at most a tick.
       this.#context.groupCommit.reset();
       this.#admission.retryAdmission();
       this.#scheduler.tick(now, afterPause, this.#progress, this.#admission.isAdmitted);
@@ -435,7 +450,8 @@ export class MultiRaft<Waiter> {
     const { mayCampaign, isParticipating } = this.#admission;
     for (const replica of this.#scheduler.all) {
       replica.raft.setVotingEnabled(replica === this.#metaReplica ? mayCampaign : isParticipating);
-      // The Raft role is unchanged, but the service must notice that this node can no longer act on it.
+      // The Raft role is unchanged, but this node has stopped taking part in Raft, so the service must check the role
+      // again.
       if (!isParticipating) this.#service?.onRoleChange(replica);
       this.#scheduler.schedule(replica);
     }

@@ -4,12 +4,13 @@ import { RECORD_HEADER_BYTES } from '../storage/index.js';
 
 /**
  * The resource limits and delays of one node. Each can be configured. Requests that would exceed a limit are rejected.
- * A frame is one network message, and a client's frame may carry many commands. Sizes are in bytes.
+ * A frame is one network message, and a client's frame may carry many commands. An append is a Raft AppendEntries
+ * message. Sizes are in bytes.
  */
 export interface NodeLimits {
-  /** The total size of the write frames that were proposed here and have no response yet. Default: 64 MiB. */
+  /** The total size of the write frames that this node has proposed to Raft and not yet answered. Default: 64 MiB. */
   readonly proposalBytesMax: number;
-  /** The number of write frames that were proposed here and have no response yet. Default: 65,536. */
+  /** The number of write frames that this node has proposed to Raft and not yet answered. Default: 65,536. */
   readonly proposalFramesMax: number;
   /**
    * The number of read and scan frames that are waiting for a leadership check (ReadIndex), for entries to be applied,
@@ -19,15 +20,15 @@ export interface NodeLimits {
   /** The total size of the waiting read and scan frames. Default: 64 MiB. */
   readonly readBytesMax: number;
   /**
-   * The number of watches and lock requests that wait for a key to change. A watch counts once for each local shard
-   * that it covers. Default: 65,536.
+   * The number of waiting requests that watch keys or try to acquire a lock. A watch counts once for each shard on this
+   * node that it covers. Default: 65,536.
    */
   readonly watchersMax: number;
   /** The number of request frames that wait for a leader to be known. Default: 16,384. */
   readonly waitingFramesMax: number;
   /** The total size of the request frames that wait for a leader to be known. Default: 16 MiB. */
   readonly waitingBytesMax: number;
-  /** Requests that were forwarded to the leader and have no response yet. Default: 65,536. */
+  /** The number of request frames that were forwarded to the leader and have no response yet. Default: 65,536. */
   readonly forwardFramesMax: number;
   /** The size of the send queue to one peer. Default: 64 MiB. */
   readonly peerQueueBytesMax: number;
@@ -40,10 +41,10 @@ export interface NodeLimits {
   /** The size of the entries that are proposed but not committed. Default: 64 MiB. */
   readonly uncommittedBytesMax: number;
   /**
-   * The total size of the node's Raft logs above which they are compacted even if a lagging member still needs the
-   * entries. That member then receives a snapshot. During the transfer, the limit is relaxed by a factor of two to
-   * eight. -1 keeps the log for all members, however large it grows. Must be at least four times `segmentBytes`, the
-   * size of a WAL file. Default: 512 MiB.
+   * The limit on the total size of the node's Raft logs. Above it, the logs are compacted even if a lagging member
+   * still needs the entries, and that member receives a snapshot instead. Until it has caught up, the logs may grow to
+   * between two and eight times this limit. -1 keeps the log for all members, however large it grows. Must be at least
+   * four times `segmentBytes`, the size of a WAL file. Default: 512 MiB.
    */
   readonly maxLogBytes: number;
   /** Like `maxLogBytes`, but counted in entries. -1 means no limit. Default: -1. */
@@ -119,8 +120,8 @@ export interface RaftTimeouts {
 export const DEFAULT_RAFT_TIMEOUTS: RaftTimeouts = { electionTimeoutMs: 1_000, heartbeatIntervalMs: 100 };
 
 /**
- * A tick is shorter than the heartbeat interval. That gives randomized election timeouts more distinct values, so that
- * replicas rarely time out in the same tick.
+ * A tick, one step of Raft's logical clock, is shorter than the heartbeat interval. That gives randomized election
+ * timeouts more distinct values, so that replicas rarely time out in the same tick.
  */
 export const TICKS_PER_HEARTBEAT = 2;
 
@@ -141,6 +142,7 @@ export function validateNodeOptions(limits: NodeLimits, times: RaftTimeouts): vo
     `proposalBytesMax and readBytesMax must be at least ${LIMITS.clientFrameBytesMax} bytes, the maximum frame size`,
   );
   assertSetting(
+    // An append must fit in one frame between nodes, with room for one more entry and 64 KiB for headers.
     limits.appendBytesMax + LIMITS.entryBytesMax + RECORD_HEADER_BYTES + 64 * KiB <= LIMITS.peerFrameBytesMax,
     `appendBytesMax is ${limits.appendBytesMax}, but together with one more entry it must fit a peer frame of ${LIMITS.peerFrameBytesMax} bytes`,
   );
@@ -156,8 +158,8 @@ export function validateNodeOptions(limits: NodeLimits, times: RaftTimeouts): vo
 /** The minimum size of a WAL segment file. Half a segment must hold the largest log entry, plus 64 KiB for headers. */
 export const SEGMENT_BYTES_MIN = 2 * (LIMITS.entryBytesMax + 64 * KiB);
 /**
- * The minimum of `maxLogBytes`, in segments. Disk usage exceeds `maxLogBytes`, because the WAL is deleted only in whole
- * segments and two spare segments are preallocated. This minimum keeps the usage within twice `maxLogBytes`.
+ * The minimum of `maxLogBytes`, in segments. Disk usage can exceed `maxLogBytes`, because the WAL is deleted only in
+ * whole segments and two spare segments are preallocated. This minimum keeps the usage within twice `maxLogBytes`.
  */
 const LOG_SEGMENTS_MIN = 4;
 

@@ -19,15 +19,15 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
   };
 }
 
-// SAFETY: the persisted commit index lags, so a local snapshot may cover later entries.
+// SAFETY: raising the commit index to a local snapshot's index.
 // Claim:   the raised commit index covers only committed entries.
-// Why:     a snapshot contains only committed entries, and a log that has its last entry also has all earlier ones (Log
-//          Matching).
+// Why:     a snapshot contains only committed entries. If the log has the snapshot's last entry, all earlier entries
+//          of the log are those of the snapshot too (Raft's Log Matching property).
 // Tested:  test/kv/snapshots.test.ts
 /**
- * Raises the recovered commit index to that of the latest snapshot. A leader can send only a snapshot whose index it
- * knows to be committed. Without this step a group could deadlock: a follower waits for that snapshot, while the commit
- * index cannot advance until that follower completes the quorum.
+ * Raises the recovered commit index, which is persisted lazily, to the index of the latest snapshot. A leader can send
+ * a snapshot only if it knows its index to be committed. Without this step a group could deadlock: a follower waits for
+ * that snapshot, while the commit index cannot advance without that follower's acknowledgement.
  * @param snapshot - The latest local snapshot, or null if there is none.
  */
 export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPosition | null): GroupRecovery {
@@ -37,7 +37,10 @@ export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: Snapsho
   return termRun?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;
 }
 
-/** Converts the flat `termRuns` array into `[first index, term]` pairs, one for each term in the log. */
+/**
+ * Converts the flat `termRuns` array into `[first index, term]` pairs. Each describes a *run*: the consecutive log
+ * entries of one term.
+ */
 function toPairs(flat: Float64Array): [number, number][] {
   const pairs: [number, number][] = [];
   for (let i = 0; i + 1 < flat.length; i += 2) pairs.push([flat[i] ?? 0, flat[i + 1] ?? 0]);

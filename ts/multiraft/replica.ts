@@ -44,18 +44,18 @@ import { SnapshotManager } from './snapshot/manager.js';
  */
 export interface ReplicaListener<Waiter> {
   /**
-   * The command batches in `record` are now log entry (index, term). The entry may commit under this leader or a later
-   * one.
+   * The command batches in `record` are now log entry (index, term). The entry is not committed yet, and may commit
+   * under this leader or a later one.
    */
   onProposed(index: number, term: number, record: PendingRecord<Waiter>): void;
   /** The batches in `record` were rejected and will never be in any log. */
   onNotProposed(record: PendingRecord<Waiter>, reason: 'not-leader' | 'uncommitted-limit'): void;
-  /** The linearizable read identified by `context` may be served once `index` is applied. */
+  /** The linearizable read with the id `context` may be served once `index` is applied. */
   onReadIndex(context: number, index: number): void;
   onReadAborted(context: number): void;
   /** Returns whether a client waits for the results of the entries in (from, to]. */
   wantsResults(from: number, to: number): boolean;
-  /** Called in each turn of the replica, after the entries that are due were passed to the state machine. */
+  /** Called in each turn of the replica, at the end of `Replica.apply`. */
   onApplied(): void;
   /**
    * Called just before a leadership transfer starts. Commands proposed during this call still enter this leader's log.
@@ -80,7 +80,7 @@ export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
   readonly enqueue: (replica: Replica<Waiter>) => void;
   /** Like `schedule`, but a quiescent replica stays quiescent. */
   readonly scheduleQuietly: (replica: Replica<Waiter>) => void;
-  /** Must be called after a frame was queued outside a turn. */
+  /** Requests that queued messages be sent to peers. Must be called after a message was queued outside a turn. */
   readonly requestNetworkFlush: () => void;
   /** Stops the node after a fatal error. */
   readonly fail: (error: unknown) => void;
@@ -93,8 +93,8 @@ export interface ReplicaInit {
   readonly recovery: GroupRecovery;
   readonly membership: GroupMembers;
   /**
-   * Called when a configuration commits. It lists the random id of each member's data directory, and `corrected` names
-   * the members for which this node had recorded a different id.
+   * Called when a configuration commits. A configuration lists the random id of each member's data directory, and
+   * `corrected` names the members for which this node had recorded a different id.
    */
   readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
   /**
@@ -111,6 +111,7 @@ export interface EntryCounts {
   readonly applied: number;
 }
 
+/** Used while there is no `SnapshotManager`: no snapshot needs log entries kept, or the log's size limit raised. */
 const NO_SNAPSHOT_RETENTION = { retainAfterIndex: Number.POSITIVE_INFINITY, logLimitFactor: 1 } as const;
 
 /** Once this many bytes of commands have accumulated, they are proposed without waiting for the WAL write in flight. */
@@ -132,6 +133,7 @@ export class Replica<Waiter> implements AppendSource {
   readonly raft: RaftNode;
   readonly applier: Applier;
   readonly proposals: Proposals<Waiter>;
+  /** The WAL writes that are not durable yet, each with the messages that wait for it. */
   readonly pendingWrites = new PendingWrites();
   /** Tracks unfinished splits, each of which moves the upper part of the key range to a new group. */
   readonly splits = new SplitTracker();
@@ -139,8 +141,8 @@ export class Replica<Waiter> implements AppendSource {
   readonly changes = new MembershipChanges();
   /**
    * If set, it is called in each turn with the applied index, and the replica applies entries as soon as they commit.
-   * It is set on all replicas of a group. A leader with an observer therefore sends entries to all followers at once,
-   * rather than to a quorum first.
+   * It is set either on all replicas of a group or on none. So a leader with an observer knows that its followers have
+   * one too, and sends entries to all of them at once, rather than to a quorum first.
    */
   appliedObserver: ((applied: number) => void) | null = null;
   readonly #context: NodeContext<Waiter>;
@@ -148,14 +150,18 @@ export class Replica<Waiter> implements AppendSource {
   readonly #createSnapshotManager: () => SnapshotManager;
   /** Created on first use, because most replicas never handle a snapshot. */
   #snapshots: SnapshotManager | null = null;
+  /** Tracks the end of the log, and holds the records that this turn appends. */
   readonly #logTail: LogTail;
+  /** Creates the leader's own entries: no-ops, configuration changes and splits. */
   readonly #leaderEntries: LeaderEntries;
   readonly #inboundAppends: InboundAppends;
   readonly #writer: LogWriter;
   readonly #confEntries: ConfEntries;
+  /** Delays a new commit index briefly, so that the next append can carry it to the followers. */
   readonly #commitPiggyback: CommitPiggyback;
   readonly #compactor: LogCompactor<Waiter>;
   readonly #diskHealth: DiskHealthMonitor<Waiter>;
+  /** Detects implausibly high terms in peers' messages. */
   readonly #termGuard: TermGuard;
   readonly #initialCounts: EntryCounts;
   #listener: ReplicaListener<Waiter> | null = null;
@@ -173,6 +179,7 @@ export class Replica<Waiter> implements AppendSource {
     this.#context = context;
     this.#membership = membership;
     const files = context.snapshotFiles(groupId, context.tags);
+    // Everything in the latest snapshot is committed, even if the commit index on disk is lower.
     const recovery = raiseCommitToSnapshot(init.recovery, files.latest());
     const confOptions = {
       membership,
@@ -228,6 +235,7 @@ export class Replica<Waiter> implements AppendSource {
       // The leader retains the log for a member that lags by at most this much. A negative `maxLogBytes` is unlimited.
       catchUpBytesMax: limits.maxLogBytes < 0 ? Number.MAX_SAFE_INTEGER : limits.maxLogBytes,
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
+      // The groups that have a lagging follower on the same node share that catch-up rate.
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       // A thrifty leader sends entries to a quorum at once, and to the other followers slightly later.
       isThrifty: () => limits.followerDelayMs > 0 && this.appliedObserver === null,
@@ -287,7 +295,7 @@ export class Replica<Waiter> implements AppendSource {
     return this.#confEntries.knownMembers;
   }
 
-  /** The feature level at the end of the log, committed or not. */
+  /** The feature level (version of replicated behaviour) at the end of the log, committed or not. */
   get level(): FeatureLevel {
     return this.#confEntries.level;
   }
@@ -386,7 +394,7 @@ export class Replica<Waiter> implements AppendSource {
     else this.#context.schedule(this);
   }
 
-  /** Makes the commands of the next entry receive revisions above `revision`. */
+  /** Makes the commands of the next entry receive revisions above `revision`, by skipping revisions if necessary. */
   raiseRevision(revision: number): void {
     this.#logTail.raiseRevision(revision);
   }
@@ -408,7 +416,8 @@ export class Replica<Waiter> implements AppendSource {
   }
 
   /**
-   * Applies the committed entries in the current turn instead of deferring the write, because a request waits for it.
+   * Applies the committed entries in the current turn, because a request waits for them. Normally the write to RocksDB
+   * is deferred, to batch entries.
    */
   applyNow(): void {
     this.applier.requestApply();
@@ -454,6 +463,7 @@ export class Replica<Waiter> implements AppendSource {
    *   sent it.
    */
   receive(incoming: IncomingMessage, tail: Uint8Array): Message | null {
+    // While the WAL's queue is full, drop any message that carries records.
     if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
     const message = this.#inboundAppends.accept(incoming, tail, this.#logTail.end, hasPrevEntry);
@@ -529,6 +539,7 @@ export class Replica<Waiter> implements AppendSource {
     // A new leader's no-op entry must precede the commands. `processReady` creates its record.
     if (this.raft.role === 'leader' && this.#leaderEntries.noopEntry.term !== this.raft.term) this.processReady();
     if (this.shouldDelayProposals) return;
+    // Later proposals of all groups will wait for this write, and then share the next one.
     if (!this.proposals.isEmpty) this.#context.groupCommit.add(this);
     for (const record of this.proposals.drain()) {
       const bytes = recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
@@ -538,6 +549,7 @@ export class Replica<Waiter> implements AppendSource {
         continue;
       }
       const entry = { index: proposed.index, term: this.raft.term, bytes };
+      // Write the record's header and checksum, and keep it for the WAL write.
       this.#logTail.seal(entry, RECORD_KINDS.commands, record);
       this.#listener?.onProposed(entry.index, entry.term, record);
     }
@@ -559,7 +571,7 @@ export class Replica<Waiter> implements AppendSource {
     // A leadership transfer completes only when the transferee has every entry, so do not delay commands during one.
     if (role !== 'leader' || transferee !== 0) return false;
     if (this.#pauseCount > 0) return true;
-    if (this.applier.isBehind) return true; // execution of earlier entries lags; its progress requests a turn
+    if (this.applier.isBehind) return true; // the state machine lags; a turn follows when it advances
     return (
       (this.#context.groupCommit.isInFlight || this.hasEntryInFlight) && this.proposals.bytes < GROUP_COMMIT_BYTES_MAX
     );
@@ -608,6 +620,7 @@ export class Replica<Waiter> implements AppendSource {
     else this.pendingWrites.add({ walSeq: this.#writer.lastWalSeq, persist, messages, submittedAt: clock.now() });
     let bytes = 0;
     for (const entry of ready.append) bytes += entry.bytes;
+    // The applier is also told how many bytes were appended.
     this.applier.allowUpTo(ready.applyUpTo, bytes);
     // Apply at once, and send the commit index at once, in three cases: an observer waits for entries; a new leader
     // needs its no-op entry applied to be fully functional; or a split has committed, and the new group needs a quorum
@@ -632,7 +645,10 @@ export class Replica<Waiter> implements AppendSource {
     return true;
   }
 
-  /** Sends entries to the followers that were not needed for a quorum. Their appends are delayed to batch them. */
+  /**
+   * Sends entries to the *deferred* followers, which were not needed for a quorum. Their appends are delayed to batch
+   * them.
+   */
   readonly #sendToDeferredFollowers = (): void => {
     if (this.#isStopped || !this.raft.hasDeferred) return;
     this.raft.flushDeferred();
@@ -642,6 +658,7 @@ export class Replica<Waiter> implements AppendSource {
   /** Passes committed entries to the state machine. */
   apply(): void {
     const { applier, raft } = this;
+    // `run` returns true if the applied index has advanced.
     if (applier.run(this.#wantsResults)) raft.onApplied(applier.applied);
     this.#listener?.onApplied();
     this.appliedObserver?.(applier.applied);

@@ -11,10 +11,14 @@ import { ReplicaLifecycle } from './shards/lifecycle.js';
 import { PlacementCommandHandler } from './shards/placement-commands.js';
 import { Quiescence } from './shards/quiescence.js';
 
-/** The number of quiescent replicas whose log is checked for compaction in one tick. */
+/**
+ * The number of replicas that one tick visits, to compact the logs of those that are quiescent (idle and not ticking).
+ */
 const COMPACTION_CHECKS_PER_TICK = 16;
 
-/** The type parameter `Waiter` is only passed through to `Replica`. */
+/**
+ * A `Waiter` is the service's object for a client request that waits for its result. It is only passed on to `Replica`.
+ */
 export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
   /** This node's replica of the meta group, the Raft group of which every node is a member. */
   readonly metaReplica: Replica<Waiter>;
@@ -30,9 +34,14 @@ export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
 /**
  * Holds all replicas of a node and decides which of them run in a *turn*, one iteration of the `MultiRaft` event loop.
  *
- * Also owns the components that work across groups. `quiescence` stops the ticks of idle (*quiescent*) groups, and
- * `lifecycle` creates and destroys replicas. `descriptorBroadcast` and `antiEntropy` maintain the *shard map*, this
- * node's cache of each shard's key range, members and leader.
+ * Also owns the components that work across groups:
+ * - `quiescence` stops the ticks of idle (*quiescent*) groups. The other groups are *active*.
+ * - `lifecycle` creates and destroys replicas.
+ * - `descriptorBroadcast` and `antiEntropy` maintain the *shard map*, this node's cache of each shard's descriptor (key
+ *   range, members and leader).
+ * - `controlMessages` sends messages to other nodes outside the Raft protocol.
+ * - `placementCommands` executes commands to split a shard, or to move its replicas or leader.
+ * - `partitionDetector` gives up this node's leaderships if it reaches fewer peers than other nodes do.
  */
 export class Scheduler<Waiter> {
   /** The replicas that run in the current or next turn. */
@@ -47,7 +56,7 @@ export class Scheduler<Waiter> {
   readonly lifecycle: ReplicaLifecycle<Waiter>;
   readonly #options: SchedulerOptions<Waiter>;
   readonly #replicas = new Map<number, Replica<Waiter>>();
-  /** Replicas with a WAL write or an apply in progress. */
+  /** Replicas with a WAL write or an apply in progress, and those that are blocked because the WAL's queue is full. */
   readonly #awaitingStorage = new Set<Replica<Waiter>>();
   /**
    * Replicas whose proposals wait for the WAL write in flight, so that all groups can share the next one (group
@@ -57,8 +66,9 @@ export class Scheduler<Waiter> {
   /** Replicas not yet checked in the current pass of `#compactQuiescentLogs`. */
   #compactionQueue: Replica<Waiter>[] = [];
   #removedEntryCounts: EntryCounts = { committed: 0, applied: 0 };
-  /** The storage engine's count of applied splits, as of the last `onProgress`. */
+  /** The number of groups that splits have created, as of the last `onProgress`. */
   #splitCount = 0;
+  /** The layer above, such as the key-value service. Null until `attachService`. */
   #service: MultiRaftService<Waiter> | null = null;
 
   constructor(options: SchedulerOptions<Waiter>) {
@@ -123,7 +133,7 @@ export class Scheduler<Waiter> {
     return this.#replicas.values();
   }
 
-  /** The total over all replicas since the process started, including removed ones. */
+  /** The numbers of entries that all replicas, including removed ones, have committed and applied since startup. */
   get entryCounts(): EntryCounts {
     return [...this.all].reduce(addEntryCounts, this.#removedEntryCounts);
   }
@@ -179,7 +189,7 @@ export class Scheduler<Waiter> {
     this.#splitCount = progress.splitCount;
   }
 
-  /** Adds the replicas with delayed commands to this turn, if the group commit that they waited for has finished. */
+  /** Adds the replicas in `#awaitingGroupCommit` to this turn, if the write that they waited for has finished. */
   resumeDelayedProposals(): void {
     const { groupCommit } = this.#options;
     groupCommit.update();
@@ -210,11 +220,13 @@ export class Scheduler<Waiter> {
 
   /**
    * Ticks the active replicas and runs the periodic cross-group tasks.
-   * @param afterPause - True if the process was just paused, so that the silence of peers proves nothing.
-   * @param isAdmitted - False if the cluster has not accepted this node as a member. Its Raft cores then do not tick.
+   * @param afterPause - True if the process has just resumed from a pause, so that the silence of peers proves nothing.
+   * @param isAdmitted - False if the cluster has not accepted this node as a member. Its replicas' Raft clocks then
+   *   stand still.
    */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
     const { activeReplicas } = this.quiescence;
+    // The callback says which replicas may become quiescent.
     this.quiescence.tick(now, (replica) => replica !== this.#options.metaReplica);
     this.#options.laggingFollowers.recount(activeReplicas);
     for (const replica of activeReplicas) {
@@ -275,8 +287,8 @@ export class Scheduler<Waiter> {
     this.#replicas.set(replica.groupId, replica);
     this.quiescence.unquiesce(replica);
     if (this.#service !== null) replica.setListener(this.#service.onReplicaAdded(replica));
-    // If a split created this group, its parent makes no membership change until the group has committed an entry.
-    // `conf.parent` is zero otherwise, which matches no replica.
+    // If a split created this group, its parent makes no membership change until the group has committed an entry. For
+    // any other group, `conf.parent` is zero, so the lookup below finds no parent.
     const initialConfIndex = replica.confIndex;
     const replicas = this.#replicas;
     const child = {

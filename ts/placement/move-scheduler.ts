@@ -92,7 +92,8 @@ export class MoveScheduler {
       groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
     for (const [group, to] of placements) {
       const progressing = [...this.#activeMoves].filter(([otherGroup, move]) => isProgressing(otherGroup, move));
-      const isAlreadyActive = areSameNodes(to, this.#activeMoves.get(group)?.to ?? []); // An active move keeps its start time.
+      // An active move keeps its start time.
+      const isAlreadyActive = areSameNodes(to, this.#activeMoves.get(group)?.to ?? []);
       // A shard with learners is already partly moved, so it may continue regardless of the limit.
       if (!isAlreadyActive && (progressing.length < CONCURRENT_MOVES_MAX || groupsWithLearners.has(group)))
         this.#activeMoves.set(group, { to, startedAt: nowMs });

@@ -18,7 +18,9 @@ export type ClusterKind = 'store' | 'stateMachine';
  * is idempotent, so it can be retried.
  */
 export type MembershipChange =
-  /** Adds a node. `directoryId` is the random id of its data directory, and `address` is where its peers can reach it. */
+  /**
+   * Adds a node. `directoryId` is the random id of its data directory, and `address` is where its peers can reach it.
+   */
   | ({
       readonly type: 'join';
       readonly directoryId: string;

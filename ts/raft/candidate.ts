@@ -22,7 +22,8 @@ export class CandidateState {
   #votes: VoteTally;
   #electionElapsed = 0; // Ticks since the last leader message, granted vote or role change.
   #randomizedTimeout = 0;
-  #ignoredPreVote: VoteRequest | null = null; // The latest pre-vote request that was ignored because the leader seemed alive.
+  // The latest pre-vote request that was ignored because the leader seemed alive.
+  #ignoredPreVote: VoteRequest | null = null;
 
   constructor(config: RaftConfig, log: RaftLog) {
     this.#config = config;

@@ -13,8 +13,8 @@ export type Members = Pick<ConfState, 'voters' | 'learners'>;
 // Assumes: a configuration takes effect as soon as it is appended, and is reverted if its entry is truncated
 //          (`ConfigurationHistory`). The leader leaves the joint configuration only after that is committed
 //          (`endConfChange`).
-// Tested:  test/raft/configuration.test.ts; transcripts/members-*.txt; test/kv/membership.test.ts, which changes members
-//          under network faults.
+// Tested:  test/raft/configuration.test.ts; transcripts/members-*.txt; test/kv/membership.test.ts, which changes
+//          members under network faults.
 /** An immutable set of voters and learners, with the quorum calculations for it. */
 export class Configuration implements ConfState {
   readonly voters: readonly ReplicaId[];

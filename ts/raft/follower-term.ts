@@ -47,8 +47,8 @@ export class FollowerTermState {
   //          Completeness (Raft paper, §5.4.3). It advances only through committed snapshots, and through appends of
   //          this term whose preceding entry matched (Log Matching).
   // Assumes: each term gets a new `FollowerTermState`, and truncating the log lowers its durable index.
-  // Tested:  transcripts/follower-disk-slow.txt; safety-rules.test.ts (rule 2); random.test.ts, on every successful append
-  //          reply.
+  // Tested:  transcripts/follower-disk-slow.txt; safety-rules.test.ts (rule 2); random.test.ts, on every successful
+  //          append reply.
   #ackIndex(): number {
     return Math.min(this.#log.durable, this.#matchIndex);
   }

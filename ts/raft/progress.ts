@@ -83,7 +83,8 @@ export class Progress {
   #lossSuspected = false; // Replicate state: appends made no progress between two checks.
   // Snapshot state: when to list the follower in `Ready.needSnapshot`.
   #snapshotRequest: 'none' | 'when-active' | 'now' | 'requested' = 'none';
-  #offeredSnapshot: SnapshotPosition | null = null; // Snapshot state: the snapshot that the follower's node has received.
+  // Snapshot state: the snapshot that the follower's node has received.
+  #offeredSnapshot: SnapshotPosition | null = null;
   #snapshotMessageDue = false;
 
   constructor(id: ReplicaId, session: number, next: number, inflights: Inflights) {

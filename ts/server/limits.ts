@@ -11,13 +11,13 @@ export interface ServerLimits {
   /** The limit on TCP connections, including idle ones. Further connections are closed immediately. Default: 8,192. */
   readonly socketsMax: number;
   /**
-   * The time that a new client has to send its first valid frame (`hello`) over WebSocket, or a required AUTH over
-   * Redis. Default: 5,000 ms.
+   * The time that a new client has to send its first valid frame (`hello`) on a WebSocket connection, or to send AUTH
+   * on a Redis connection that requires it. Default: 5,000 ms.
    */
   readonly handshakeMs: number;
   /**
-   * The limit on one connection's unanswered frames, excluding watches. Further frames fail with ERAFT_OVERLOADED.
-   * Default: 1,024.
+   * The limit on one connection's unanswered request frames, excluding watches. Further frames fail with
+   * ERAFT_OVERLOADED. Default: 1,024.
    */
   readonly framesInFlightMax: number;
   /** The limit on one connection's watches. Default: 16,384. */
@@ -30,15 +30,18 @@ export interface ServerLimits {
    */
   readonly bytesInFlightTotalMax: number;
   /**
-   * The limit on unread response bytes of all connections together. At the limit, only small responses are produced
-   * until clients have read more. Default: 64 MiB.
+   * The limit on the response bytes that clients have not yet read, over all connections. At the limit, the server
+   * postpones large responses until clients have read more. Default: 64 MiB.
    */
   readonly unreadBytesTotalMax: number;
   /** The server pauses a connection while its unread responses exceed this size. Default: 4 MiB. */
   readonly pauseBytes: number;
   /** The server closes a connection whose unread responses exceed this size. Default: 64 MiB. */
   readonly bufferedBytesMax: number;
-  /** The server closes a paused connection if more than this many bytes of frames arrive. Default: 8 MiB. */
+  /**
+   * The limit on the request bytes that are queued on one paused connection. Beyond it, the server closes the
+   * connection. Default: 8 MiB.
+   */
   readonly pausedBytesMax: number;
   /**
    * A paused client must read at least `slowReaderBytes` in each period of this length, or it is disconnected. Default:
@@ -49,12 +52,12 @@ export interface ServerLimits {
   readonly slowReaderBytes: number;
   /** The limit on concurrent HTTP requests. Further requests get status 429. Default: 256. */
   readonly httpRequestsMax: number;
-  /** A separate limit on concurrent HTTP scans and snapshot downloads. Default: 32. */
+  /** The limit on concurrent HTTP scans and snapshot downloads, separate from `httpRequestsMax`. Default: 32. */
   readonly httpDownloadsMax: number;
   /** The limit on concurrent HTTP watches. Default: 4,096. */
   readonly httpWatchesMax: number;
   /**
-   * The size limit of a transaction's JSON body. The body of a put is limited by the maximum value size instead.
+   * The size limit of an HTTP transaction's JSON body. The body of a put is limited by the maximum value size instead.
    * Default: 4 MiB.
    */
   readonly httpBodyBytesMax: number;

@@ -1,5 +1,5 @@
-// /metrics in the Prometheus text format. The node and the server keep the counters, and this file reads them at each
-// scrape.
+// /metrics in the Prometheus text format. The node (Raft and storage) and the server (its client-facing listeners) keep
+// the counters, and this file reads them at each scrape. A *frame* is one message of eraft's binary protocol.
 import { performance } from 'node:perf_hooks';
 import type { Metric } from 'prom-client';
 import Registry from 'prom-client/lib/registry.js';
@@ -34,8 +34,8 @@ interface Buckets {
 }
 
 /**
- * A metric for prom-client's registry that gets its samples from a callback. prom-client's own classes store their
- * values.
+ * A metric for prom-client's registry that gets its samples from a callback at each scrape. prom-client's own classes
+ * would instead store a second copy of each value.
  */
 class CallbackMetric {
   readonly name: string;
@@ -95,9 +95,7 @@ const INITIAL_REJECTIONS: Partial<Record<ErrorCode, number>> = {
 export class Metrics {
   readonly #registry = new Registry();
   readonly #sources: MetricsSources;
-  /**
-   * The node's counters at the latest scrape. The callbacks receive them as `snapshot`, which is not a Raft snapshot.
-   */
+  /** The node's counters at the latest scrape. The callbacks below receive them as their argument. */
   #nodeMetrics: MetricsSnapshot;
 
   constructor(sources: MetricsSources) {
@@ -136,7 +134,8 @@ export class Metrics {
   }
 
   /**
-   * The role, term, leader and indexes are those of the meta group, the Raft group that stores the cluster's metadata.
+   * A node runs many Raft groups. The role, term, leader and indexes here are those of the meta group, which stores the
+   * cluster's metadata.
    */
   #registerRaft(): void {
     const roleSamples = (): Sample[] =>
@@ -253,6 +252,7 @@ export class Metrics {
     );
   }
 
+  /** The *log* is the Raft log in the WAL, and the *store* is the RocksDB database with the key-value state. */
   #registerStorage(): void {
     this.#gauge('eraft_log_bytes', 'Bytes of the log on disk', (snapshot) => snapshot.logBytes);
     this.#gauge('eraft_store_bytes', 'Bytes of the store on disk', (snapshot) => snapshot.storeBytes);
@@ -408,7 +408,7 @@ export class Metrics {
   #rejectionSamples(): Sample[] {
     const sum = new Map<string, number>(Object.entries({ ...INITIAL_REJECTIONS, ...this.#nodeMetrics.rejected }));
     for (const [code, count] of this.#sources.connections.rejected) sum.set(code, (sum.get(code) ?? 0) + count);
-    // The HTTP API counts only its responses with status 429.
+    // `http.rejected` counts only responses with status 429, which corresponds to ERAFT_OVERLOADED.
     const { rejected } = this.#sources.http;
     if (rejected > 0) sum.set('ERAFT_OVERLOADED', (sum.get('ERAFT_OVERLOADED') ?? 0) + rejected);
     return [...sum].map(([code, value]) => ({ value, labels: { code } }));
@@ -430,6 +430,7 @@ export class Metrics {
     this.#add(name, help, 'histogram', () => histogramSamples(name, read(this.#nodeMetrics)));
   }
 
+  /** Registers a metric with any number of samples, such as one per label value. */
   #add(name: string, help: string, type: MetricType, read: () => readonly Sample[]): void {
     // The cast is safe, because `get()` is the only method of `Metric` that the registry calls.
     this.#registry.registerMetric(new CallbackMetric(name, help, type, read) as unknown as Metric);

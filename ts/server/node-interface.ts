@@ -1,5 +1,6 @@
-// The interfaces through which the server uses a node. They are structural, so that tests can substitute a fake node.
-// Here, "the leader" is the leader of the meta group, the Raft group that stores the cluster's metadata.
+// The interfaces through which the server uses a node; a `Served…` type is the part of an object that the server needs.
+// They are structural, so that tests can substitute a fake node. Here, "the leader" is the leader of the meta group,
+// the Raft group that stores the cluster's metadata.
 import type { Bytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
 import type { AccessControl } from '../kv/auth/access-control.js';
@@ -10,7 +11,7 @@ import type { ClusterStatus, NodeStatus } from '../kv/status/status.js';
 export interface LeaderInfo {
   /** The leader's node id, or zero if no leader is known. */
   readonly id: number;
-  /** The leader's client address, or an empty string if it is unknown. */
+  /** The address at which the leader serves clients, or an empty string if it is unknown. */
   readonly address: string;
 }
 
@@ -34,7 +35,7 @@ export interface ServedService {
   readonly clusterId: string;
   readonly nodeId: number;
   readonly leader: LeaderInfo;
-  /** True if the leader of the meta group or of any other shard is reachable. */
+  /** True if the leader of the meta group or of any shard is reachable. */
   readonly canReachLeader: boolean;
   readonly shardCount: number;
   /** The client addresses of all members, as a comma-separated list of host:port. */
@@ -43,12 +44,12 @@ export interface ServedService {
   isShardLeaderless(key: Bytes): boolean;
   /** Serves one request frame of the binary protocol, and passes the response to `requester`. */
   handle(frame: Uint8Array, requester: Requester): void;
-  /** Resumes reads that were postponed because their clients had too many unread responses. */
+  /** Resumes the reads that were postponed because their clients had not yet consumed earlier responses. */
   resumeReads(): void;
   /** Returns a function that unsubscribes `listener`. */
   onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
   status(): NodeStatus;
-  /** Registers a function whose fields are added to the node's status. A later call replaces the function. */
+  /** Registers a function that returns additional fields for the node's status. A later call replaces the function. */
   setExtraStatusFields(fields: () => object): void;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
   /** Returns only the `nodes` field of `clusterStatus`. */

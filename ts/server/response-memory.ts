@@ -1,5 +1,5 @@
-// Accounts for the responses that clients have not yet read. It derives each connection's send capacity (how large a
-// response may be produced for it now), and disconnects stalled clients when the memory is exhausted.
+// Accounts for the memory held by responses that clients have not yet read. Derives each connection's send capacity
+// (how large a response may be produced for it now), and disconnects stalled clients when that memory is exhausted.
 
 import type { Clock } from '../base/clock.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
@@ -17,9 +17,9 @@ interface ReaderState {
 }
 
 /**
- * One memory limit for the unread responses of all connections. Each connection may use as much as remains free, so a
- * few slow readers get a large share and many get small ones (Choudhury and Hahne 1998, *Dynamic queue length
- * thresholds*).
+ * One memory limit for the unread responses of all connections (*readers*). Each may hold as many bytes as are
+ * currently free, so slow readers get large shares if they are few, and small shares if they are many (Choudhury and
+ * Hahne 1998, *Dynamic queue length thresholds*).
  */
 export class ResponseMemory {
   readonly bytesMax: number;
@@ -42,7 +42,8 @@ export class ResponseMemory {
    *
    * A client that has read nearly everything still gets small responses when the memory is exhausted, so that it need
    * not wait for stalled clients to be disconnected. Each such client can hold up to 2 × SMALL_RESPONSE_BYTES: its
-   * unread bytes and one more response. Their number is limited, so that together they add at most `bytesMax`.
+   * unread bytes and one more response. The number of these clients is limited, so that together they exceed the limit
+   * by at most `bytesMax`.
    */
   sendCapacityFor(unreadBytes: number): SendCapacity {
     if (unreadBytes < this.bytesMax - this.usedBytes) return 'any';
@@ -83,7 +84,7 @@ export class ResponseMemory {
     this.#clock.after(EVICTION_DELAY_MS, () => {
       this.#isEvictionScheduled = false;
       const now = this.#clock.now();
-      let remainingBytes = this.usedBytes; // `usedBytes` may drop only later, when a connection reports its close
+      let remainingBytes = this.usedBytes; // `usedBytes` itself may drop only later, once the connections have closed
       for (const { bytes, lastReadAt, disconnect } of [...this.#readers.values()]) {
         if (remainingBytes < this.bytesMax || now - lastReadAt < EVICTION_DELAY_MS) break;
         remainingBytes -= bytes;

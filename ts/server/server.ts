@@ -47,7 +47,7 @@ export interface ServerOptions {
   readonly host?: string;
   /** Default: 0, which lets the system choose a port. See `Server.port`. */
   readonly port?: number;
-  /** The HTTP backend. Default: `auto`. */
+  /** The HTTP backend. Default: `auto`, which prefers uWebSockets.js. */
   readonly server?: BackendChoice;
   /** If set, the server also listens for Redis clients. */
   readonly redis?: RedisAddresses | undefined;
@@ -66,6 +66,7 @@ export class Server implements AsyncDisposable {
   readonly #http: HttpApi;
   readonly #logger: Logger;
   #redis: RedisServer | undefined;
+  /** The in-process client that the HTTP handlers use. Set by `serve`. */
   #kv: KeyValue | undefined;
   /** Samples metrics for the charts of the web console. */
   #trendRecorder: TrendRecorder | undefined;
@@ -93,6 +94,7 @@ export class Server implements AsyncDisposable {
     const hub = new ConnectionHub(limits, logger);
     const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host));
     const listenerCount = options.redis === undefined ? 1 : 2;
+    // The listeners share the file descriptors that the process can spare for clients.
     const socketsMax = clampToDescriptorLimit(limits.socketsMax, listenerCount);
     const backend = await openBackend(
       server,
@@ -130,8 +132,8 @@ export class Server implements AsyncDisposable {
     if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = node;
     const { responseMemory } = this.#hub;
-    // The in-process client of the HTTP handlers. The callback tells the node how large a response it may produce now.
-    // This client buffers nothing itself, so it has 0 unread bytes.
+    // The HTTP handlers reach the node through this in-process client. The callback tells the node how large a response
+    // it may produce now. Its argument 0 is the client's unread response bytes, since this client buffers nothing.
     const kv = new KeyValueClient({ transport: new LocalTransport(service, () => responseMemory.sendCapacityFor(0)) });
     const metrics = new Metrics({
       node,
@@ -150,6 +152,7 @@ export class Server implements AsyncDisposable {
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
+      // Unlike `write`, this deduplicates retried requests.
       idempotentWriter: new IdempotentWriter(service),
       status: () => service.clusterStatus(),
       trend: () => trendRecorder.points,
@@ -244,6 +247,7 @@ function backendOptions(
 function backendHandlers(hub: ConnectionHub, http: HttpApi): BackendHandlers {
   return {
     onRequest: (request, response) => http.handleRequest(request, response),
+    // Returns the HTTP response that rejects a WebSocket upgrade, or undefined to accept it.
     checkUpgrade: (request) => {
       const reason = http.checkOrigin(request);
       return reason === undefined ? hub.checkUpgrade(request) : { status: 403, body: `${reason}\n` };

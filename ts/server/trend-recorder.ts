@@ -9,6 +9,7 @@ import type { ServedService } from './node-interface.js';
 export class TrendRecorder {
   /** One point per sampling interval, with the rates and latencies of that interval. Oldest first. */
   points: readonly TrendPoint[] = [];
+  /** This node's request handler, which can collect the status of every node. */
   readonly #service: ServedService;
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -37,7 +38,7 @@ export class TrendRecorder {
     const statuses = await this.#service.nodeStatuses();
     const previous = this.#previousStatuses;
     this.#previousStatuses = statuses;
-    // `vitals` are a node's health measurements. This node's own supply the timestamp of the point.
+    // `vitals` are a node's health measurements. The point takes its timestamp from the vitals of this node.
     const ownVitals = statuses.find(({ id }) => id === this.#service.nodeId)?.vitals;
     if (ownVitals !== undefined)
       this.points = appendTrendPoints(this.points, [computeTrendPoint(ownVitals.timeMs, previous, statuses)]);

@@ -7,10 +7,12 @@ import type { World } from './world.js';
 
 /** The mean time between the starts of two faults. */
 const FAULT_INTERVAL_MS = 700;
+/** The mean duration of a fault. */
 const FAULT_DURATION_MS = 600;
 
 /** Injects random faults, which may overlap. Each fault heals itself after a random time. */
 export class Nemesis {
+  /** How often each kind of fault has been injected. */
   readonly counts: Partial<Record<Fault, number>> = {};
   readonly #world: World;
   readonly #nodes: Set<SimulatedNode>;
@@ -40,7 +42,7 @@ export class Nemesis {
       trace.recordEvent(`${fault}, at node ${victim.id}`);
       this.counts[fault] = (this.counts[fault] ?? 0) + 1;
       const healed = this.#injectors[fault](victim);
-      // Fails the run at once if the injector rejects.
+      // `spawn` watches the promise, and fails the simulation at once if it rejects.
       this.#world.spawn(healed);
       faults.push(healed);
     }
@@ -60,7 +62,7 @@ export class Nemesis {
     for (;;) {
       const runtime = world.prng.pick(candidates ?? [...this.#nodes]).process?.runtime;
       const attempt = runtime && operation(runtime).then((value) => ({ value }), ignoreEraftError);
-      // The attempt never settles if its process crashes, so race it against a timeout.
+      // The attempt never settles if its process crashes, so race it against twice a call's timeout.
       const result = await Promise.race([attempt, world.sleep(2 * TIMEOUT_MS)]);
       if (result) return result.value;
       await world.sleep(50);
@@ -71,6 +73,7 @@ export class Nemesis {
     return [...this.#nodes].filter(({ process }) => process !== null);
   }
 
+  /** Each function injects one kind of fault (see `FAULTS` in options.ts), and resolves when it has healed. */
   readonly #injectors: Readonly<Record<Fault, (victim: SimulatedNode) => Promise<void>>> = {
     crash: async (victim) => {
       await victim.crash();
@@ -81,6 +84,7 @@ export class Nemesis {
       await Promise.all(this.#runningNodes.map(this.#injectors.crash));
     },
     partition: async ({ id }) => {
+      // `hub` is the simulated network.
       const { hub, prng } = this.#world;
       const others = [...this.#nodes].map((other) => other.id).filter((other) => other !== id);
       const allLinks = others.flatMap((other) => [[id, other] as const, [other, id] as const]);
@@ -100,13 +104,14 @@ export class Nemesis {
       await this.#sleepForFaultDuration();
       this.#world.networkFaults.isLossy = false;
     },
+    // The victim's disk hangs.
     stall: async (victim) => {
       victim.isStalled = true;
       await this.#sleepForFaultDuration();
       victim.isStalled = false;
     },
-    // Transfers leadership to the victim. `journalStore` is the key-value store in which the runtime keeps its
-    // commands.
+    // Transfers leadership to the victim. `journalStore` is the key-value store underneath the replicated state
+    // machine, and offers the cluster API.
     lead: async ({ id, process }) => {
       await Promise.race([
         process?.runtime.journalStore.cluster.lead(id).catch(ignoreEraftError),
@@ -122,7 +127,8 @@ export class Nemesis {
       });
       await replacement.start();
       await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.replace(victim.id, replacement.id));
-      while (victim.process === null) await this.#sleepForFaultDuration(); // wait for a pending restart
+      // a crash fault is about to restart the victim
+      while (victim.process === null) await this.#sleepForFaultDuration();
       this.#nodes.delete(victim);
       await victim.destroy();
       this.#isReplacing = false;

@@ -11,17 +11,21 @@ const LATE_DUPLICATE_MS = 2_000;
 const LOST: DeliveryPlan = { delays: [], inOrder: true };
 
 export interface BitFlip {
+  /** The offset of the byte in the frame. */
   readonly byte: number;
   /** A mask with one bit set. */
   readonly bit: number;
   /**
-   * True if the frame checksum does not cover the bit. Only the checksum of the log entry or snapshot chunk detects the
-   * flip.
+   * True if the bit is in a tail that the frame's checksum does not cover. Only the checksum of the log entry or
+   * snapshot chunk then detects the flip.
    */
   readonly isInSelfChecksummedTail: boolean;
 }
 
-/** The delay of all frames, and the probabilities that a Raft frame is lost, duplicated or reordered. */
+/**
+ * The delay of all frames, and the probabilities that a Raft frame (one that carries Raft messages) is lost, duplicated
+ * or reordered.
+ */
 export type NetworkProfile = Readonly<Record<'latencyMs' | 'jitterMs' | 'loss' | 'duplication' | 'reordering', number>>;
 
 export class NetworkFaults {
@@ -62,7 +66,8 @@ export class NetworkFaults {
     // The u32 at offset 4 of the prefix is the length of the head.
     const headEnd = PEER_PREFIX_BYTES + new DataView(frame.buffer, frame.byteOffset).getUint32(4, true);
     const boundaries = [0, PEER_PREFIX_BYTES, headEnd, frame.length];
-    // Choose among prefix, head and tail first, because a long tail would otherwise receive almost all flips.
+    // Choose among prefix, head and tail (if there is one) first, because a long tail would otherwise receive almost
+    // all flips.
     const section = prng.below(headEnd < frame.length ? 3 : 2);
     const byte = Math.floor(prng.between(boundaries[section] ?? 0, boundaries[section + 1] ?? 0));
     return { byte, bit: 1 << prng.below(8), isInSelfChecksummedTail: byte >= headEnd && hasOwnChecksum(frame) };
@@ -75,7 +80,7 @@ export class NetworkFaults {
     this.#clogged.clear();
   }
 
-  /** Decides when each copy of a frame is delivered. No copies means that the frame is lost. */
+  /** Returns one delay for each copy of the frame that is delivered, and no delays if the frame is lost. */
   planDelivery(from: number, to: number, frame: Uint8Array): DeliveryPlan {
     const { latencyMs, jitterMs, loss, duplication, reordering } = this.#options;
     const prng = this.#prng;

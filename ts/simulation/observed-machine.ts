@@ -9,9 +9,11 @@ import type { World } from './world.js';
 const SNAPSHOT_DELAY_MS_MAX = 40;
 
 /**
- * Wraps the application's state machine on one simulated node, so that the oracle checks every call against a reference
- * instance. `apply` returns the ids that the workload gave the commands, so that each caller can check that it got its
- * own result. A snapshot is a stream of byte pieces; the wrapper prepends one with the number of applied commands.
+ * Wraps the application's state machine on one simulated node. Every call goes through the oracle, which compares it
+ * with a reference instance of that state machine.
+ *
+ * A snapshot is a stream of byte chunks, called pieces. The wrapper prepends one piece that holds the number of applied
+ * commands, and removes it in `restore`.
  */
 export class ObservedMachine implements StateMachine {
   /** The application's instance, with the oracle's bookkeeping for it. */
@@ -28,11 +30,17 @@ export class ObservedMachine implements StateMachine {
     this.#oracle = oracle;
   }
 
+  /**
+   * Returns the ids that the test workload gave the commands, so that each caller can check that it got its own result.
+   */
   apply(commands: readonly Uint8Array[]): number[] {
     return this.#oracle.apply(this.tracked, commands);
   }
 
-  /** Returns the number of commands that the queried state includes. */
+  /**
+   * Has the oracle check the application's answer to `query`. Returns the number of commands applied so far, instead of
+   * that answer.
+   */
   query(query: unknown): number {
     this.#oracle.checkQuery(this.tracked, query);
     return this.tracked.appliedCount;
@@ -51,6 +59,7 @@ export class ObservedMachine implements StateMachine {
     const { counts, trace } = this.#world;
     counts.restores += 1;
     trace.recordEvent(`${this.tracked.name} restores a snapshot`);
+    // Consume the prepended piece. The application then reads the remaining ones from the same stream.
     const { value } = await pieces[Symbol.asyncIterator]().next();
     this.tracked.appliedCount = Number(Buffer.from(value).toString());
     await this.#randomDelay();

@@ -40,13 +40,13 @@ export interface SimulationOptions<M extends StateMachine = StateMachine> {
   /** Returns the next command to propose, of at most `commandBytesMax` bytes. */
   command(random: SeededRandom): Bytes;
   /**
-   * Returns the next query to run. An exception from the state machine's `query` is compared like a result. Default: no
-   * queries are run.
+   * Returns the next query to run. If the state machine's `query` throws, the exception counts as the query's result
+   * when results are checked. Default: no queries are run.
    */
   query?(random: SeededRandom): Parameters<M['query']>[0];
   /**
-   * Checks the state after every batch of applied commands and after every restore. It must be synchronous, and must
-   * throw or return false if the state is invalid.
+   * Checks the state after every batch of applied commands, and after every restore from a snapshot. It must be
+   * synchronous, and must throw or return false if the state is invalid.
    */
   invariant?(machine: M): unknown;
   /**
@@ -63,8 +63,8 @@ export interface SimulationOptions<M extends StateMachine = StateMachine> {
   /** The faults to inject. Default: all {@link FAULTS}. */
   readonly faults?: readonly Fault[] | undefined;
   /**
-   * The maximum size of a command in bytes, up to 1,048,552. A smaller value makes the simulator use smaller log files,
-   * so that the log is compacted more often. Default: 1,024.
+   * The maximum size of a command in bytes, up to 1,048,552 (just under 1 MiB). A smaller value makes the simulator use
+   * smaller log files, so that the log is compacted more often. Default: 1,024.
    */
   readonly commandBytesMax?: number | undefined;
   /** Receives one line for each fault, node start and restore, prefixed with the virtual time. */
@@ -83,11 +83,14 @@ export interface SimulationReport {
   readonly acknowledged: number;
   /** The number of queries that returned a result. */
   readonly completedQueries: number;
-  /** The number of calls of `snapshot` by replicas. */
+  /** How often replicas called the state machine's `snapshot` method. */
   readonly snapshots: number;
-  /** The number of calls of `restore` by replicas. */
+  /** How often replicas called the state machine's `restore` method. */
   readonly restores: number;
-  /** The number of Raft snapshots that replicas installed because the log entries that they needed were compacted. */
+  /**
+   * The number of snapshots that were sent to a lagging replica and installed there, because the log entries that it
+   * needed were compacted.
+   */
   readonly transfers: number;
   /** How often each fault was injected. */
   readonly faults: Readonly<Partial<Record<Fault, number>>>;
@@ -118,7 +121,8 @@ export function resolveSettings(options: SimulationOptions): Settings {
   } = options;
   const values = { seed, nodes, durationMs, faults, commandBytesMax };
   const names = ['stateMachine', 'command', 'query', 'invariant', 'state', 'log', ...Object.keys(values)];
-  // The section name '' stands for the top level of the options.
+  // Rejects unknown option names. The last argument lists the valid names for each nested section, and '' is the top
+  // level.
   assertKnownOptions('simulate', options, '', { '': names });
   validateInteger(seed, 'seed', 0, UINT32_MAX);
   validateInteger(nodes, 'nodes', 1, 7);

@@ -12,16 +12,18 @@ import { abbreviate, digestOf, formatValue } from './format.js';
 import { COMMAND_ID_BYTES } from './options.js';
 import type { World } from './world.js';
 
-/** An instance of the application's state machine, with the history that the oracle tracks for it. */
+/** An instance of the application's state machine (*machine* for short), with what the oracle knows about it. */
 export interface TrackedMachine {
+  /** How failure messages refer to it, such as "a new machine". */
   readonly name: string;
   readonly machine: StateMachine;
   /** The number of commands that its state includes. */
   appliedCount: number;
+  /** True once it has been restored from a snapshot. Its failures are then attributed to the `snapshot` check. */
   isRestored: boolean;
 }
 
-/** The command ids and formatted results of one batch on the reference machine. */
+/** The comma-separated command ids and the formatted results of one batch on the reference machine. */
 interface BatchOutcome {
   readonly ids: string;
   readonly results: readonly string[];
@@ -36,13 +38,13 @@ export class Oracle {
   readonly #reference: TrackedMachine;
   /** Keyed by the number of commands applied before the batch. */
   readonly #batchOutcomes = new Map<number, BatchOutcome>();
-  /** The reference's formatted state, keyed by the number of applied commands. */
+  /** The reference's formatted state, abbreviated, keyed by the number of applied commands. */
   readonly #states = new Map<number, string>();
   readonly #commandOutcomes = new Map<number, 'applied' | 'refused'>();
 
   constructor(world: World) {
     this.#world = world;
-    this.#reference = this.createMachine('a machine');
+    this.#reference = this.createMachine(/* name in failure messages */ 'a machine');
   }
 
   /** The number of commands that the most advanced replica has applied. */
@@ -59,8 +61,8 @@ export class Oracle {
   }
 
   /**
-   * Records that a command was applied, or was reported as not applied. A second outcome for the same command fails the
-   * run.
+   * Records that a command was applied, or that its client was told that it was not (`refused`). A second outcome for
+   * the same command fails the run.
    */
   recordOutcome(id: number, outcome: 'applied' | 'refused'): void {
     const previous = this.#commandOutcomes.get(id);
@@ -98,7 +100,10 @@ export class Oracle {
     return ids;
   }
 
-  /** Checks the invariant, and compares the state with the reference's state after the same number of commands. */
+  /**
+   * Checks the application's `invariant`. If the application has also supplied `state`, a function that extracts the
+   * data to compare, checks that the data equals the reference's after the same number of commands.
+   */
   checkState(tracked: TrackedMachine): void {
     const { invariant, state } = this.#world.settings;
     const { name, machine, appliedCount } = tracked;
@@ -122,8 +127,8 @@ export class Oracle {
 
   checkQuery(tracked: TrackedMachine, query: unknown): void {
     const actual = formatQueryResult(tracked, query);
-    // The reference can answer only for the latest state. On a lagging replica, the query still ran, to expose side
-    // effects.
+    // The reference can answer only for the latest state, so a lagging replica's result is not compared. Its query is
+    // run anyway, so that any side effect shows up in later state checks.
     if (tracked.appliedCount !== this.appliedCount) return;
     const expected = formatQueryResult(this.#reference, query);
     if (actual !== expected) this.#failMismatch(tracked, `result for query ${formatValue(query)}`, actual, expected);
@@ -144,7 +149,7 @@ export class Oracle {
         );
       await this.#compare(tracked, this.#reference);
     }
-    const restoreTarget = this.createMachine('a machine');
+    const restoreTarget = this.createMachine(/* name in failure messages */ 'a machine');
     // Restore the full state and then the initial state into the same instance, which must forget the former.
     for (const source of [this.#reference, this.createMachine('a new machine')]) {
       const pieces = streamOf(await this.#snapshotPieces(source));
@@ -237,8 +242,9 @@ async function* streamOf(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Arr
 }
 
 /**
- * Returns a copy of `command` in the middle of a larger buffer, as in production. The padding differs per replica, so a
- * state machine that ignores `byteOffset` diverges and is detected.
+ * Returns a copy of `command` in the middle of a larger buffer, as in production. The padding bytes are derived from
+ * the machine's `name` and so differ per replica. A state machine that ignores `byteOffset` therefore diverges and is
+ * detected.
  */
 function copyWithPadding(name: string, command: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(command.length + 16).fill(Buffer.from(name).reduce((sum, byte) => sum + byte, 0));

@@ -59,10 +59,12 @@ export class Prng {
     return result;
   }
 
+  /** Returns a string of random hex digits. */
   hex(digits: number): string {
     return Array.from({ length: digits }, () => this.below(16).toString(16)).join('');
   }
 
+  /** Returns a 32-bit seed for another generator. */
   nextSeed(): number {
     return this.below(0x1_0000_0000);
   }

@@ -2,9 +2,11 @@
 // and in virtual time.
 //
 // simulated-node.ts runs the production code on an in-memory disk, workload.ts generates calls, nemesis.ts injects
-// faults, and oracle.ts checks the results. The simulator that tests eraft itself is separate (test/simulation), but
-// shares this module's virtual time, PRNG, network faults, storage driver and trace. This module may import
-// ts/state-machine and the layers below it.
+// faults, and oracle.ts checks the results. world.ts holds what they all share, such as the settings and the virtual
+// time.
+//
+// The simulator that tests eraft itself is separate (test/simulation), but reuses parts of this module. This module may
+// import ts/state-machine and the layers below it.
 import type { StateMachine } from '../state-machine/state-machine.js';
 import { Nemesis } from './nemesis.js';
 import { resolveSettings, type SimulationOptions, type SimulationReport } from './options.js';
@@ -13,7 +15,10 @@ import { type BootstrapOptions, SimulatedNode, TIMEOUT_MS } from './simulated-no
 import { Workload } from './workload.js';
 import { World } from './world.js';
 
-/** The virtual time that is allowed for the cluster to form and to recover after the last fault. */
+/**
+ * The virtual time, in addition to `durationMs`, that is allowed for forming the cluster and for recovering after the
+ * last fault.
+ */
 const RECOVERY_TIMEOUT_MS = 120_000;
 
 /**
@@ -60,13 +65,15 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
     await catchUp();
     await nemesis.injectFaults(world.time.now() + durationMs);
     workload.isStopped = true;
-    // Commands whose callers have timed out may still be applied, so wait until the count is stable.
+    // Commands whose callers have timed out may still be applied, so wait until no command has been applied for
+    // `TIMEOUT_MS`.
     for (let count = -1; count !== oracle.appliedCount; ) {
       count = oracle.appliedCount;
       await world.sleep(TIMEOUT_MS);
       await catchUp();
     }
-    // Virtual time stops during the final check, because the application's snapshot code may be asynchronous.
+    // Virtual time stops during the final check, because the application's snapshot code may be asynchronous. The check
+    // receives the state machine of each node that is running.
     await world.runInRealTime(() =>
       oracle.checkFinalState([...nodes].flatMap(({ process }) => process?.trackedMachine ?? [])),
     );
@@ -77,8 +84,9 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
   try {
     await world.run(scenario());
   } finally {
-    // `destroy` queues tasks that need real time, and `runUntilIdle` runs them.
+    // `destroy` queues tasks that wait for real I/O or threads, and `runUntilIdle` runs them.
     await Promise.all([...[...nodes].map((node) => node.destroy()), world.runUntilIdle()]);
   }
+  // `trace` is a hash of all events, and so is equal for identical runs.
   return { seed, trace: world.trace.hash, applied: oracle.appliedCount, ...world.counts, faults: nemesis.counts };
 }

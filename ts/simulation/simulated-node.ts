@@ -14,11 +14,9 @@ import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
 import type { World } from './world.js';
 
 const SNAPSHOT_CHUNK_BYTES = 2 * KiB;
-/**
- * The limit on pending write requests (frames). The leader packs them into one log entry, so this bounds an entry's
- * size.
- */
+/** The limit on pending write requests. The leader packs them into one log entry, so this bounds an entry's size. */
 const PENDING_WRITES_MAX = 8;
+/** The timeout of a call to the replicated state machine. */
 export const TIMEOUT_MS = 1_000;
 
 /** The options with which a node forms or joins its cluster. */
@@ -28,6 +26,7 @@ interface Process {
   readonly clock: ProcessClock;
   readonly node: KvNode;
   readonly runtime: StateMachineRuntime;
+  /** The application's state machine, with the history that the oracle (the simulation's checker) keeps for it. */
   readonly trackedMachine: TrackedMachine;
 }
 
@@ -74,6 +73,7 @@ export class SimulatedNode {
         openStorage: (storageOptions) => this.#openStorage(storageOptions, clock),
       },
     });
+    // Wraps the application's state machine, so that the oracle compares every call with a reference instance.
     const stateMachine = new ObservedMachine(world, this.#oracle, `node ${this.id}`);
     const runtime = new StateMachineRuntime(node, {
       // In production, `keepAliveClock` is for timers that keep the process from exiting. That does not matter here.
@@ -92,7 +92,8 @@ export class SimulatedNode {
   /** Resumes the process after a pause. */
   resume(): void {
     this.process?.clock.resume();
-    // No connections are made to a paused process, so make them now. The network has a handler once it has started.
+    // The simulated network (`hub`) does not connect nodes to a paused process, so connect them now. `handler` is null
+    // if this node's network has not started yet.
     if (this.process !== null && this.#network?.handler != null) this.#world.hub.attach(this.#network);
   }
 
@@ -101,7 +102,7 @@ export class SimulatedNode {
     const [process, storage] = [this.process, this.#storage];
     this.process = null;
     this.#storage = null;
-    // `transfers` counts Raft snapshot transfers. The node's own metrics end with its process.
+    // Add the installed snapshots to the run's total now, because the node's metrics are lost with its process.
     this.#world.counts.transfers += process?.node.metrics().snapshotsInstalled ?? 0;
     process?.clock.end();
     storage?.crash(this.#world.prng.nextSeed());
@@ -131,16 +132,18 @@ export class SimulatedNode {
       isOpen: () => this.#storage === storage,
       isStalled: () => this.isStalled,
       stepDurationMs: () => prng.between(0.1, 1),
+      // `poll` runs the callback now, or on resume if the process is paused.
       onProgress: () => clock.poll(options.onProgress),
     });
-    // Any callback of the process may submit storage work.
+    // Before each callback of the process, let storage start the work that earlier callbacks have submitted.
     clock.beforeCallback = () => driver.runPendingSteps();
     return storage;
   }
 
   async #onFailed({ message, cause }: EraftError, clock: ProcessClock): Promise<void> {
     if (clock.ended) return;
-    // An exception from `apply` has already ended the run, so ERAFT_CANNOT_APPLY can only come from `restore`.
+    // An exception from the state machine's `apply` would already have ended the run, so ERAFT_CANNOT_APPLY can only
+    // come from its `restore`. The first argument of `fail` names the violated check.
     const isRestore = EraftError.is(cause) && cause.code === 'ERAFT_CANNOT_APPLY';
     this.#world.fail(isRestore ? 'snapshot' : 'liveness', `node ${this.id}: ${message}`, cause);
   }
@@ -151,6 +154,7 @@ export class SimulatedNode {
  * A WAL segment (one file of the log) is large enough for two log entries of maximum size.
  */
 function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
+  // An upper bound for one write request: all commands and snapshot chunks in flight, and 1 KiB of overhead.
   const writeRequestBytes =
     COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_IN_FLIGHT_MAX * SNAPSHOT_CHUNK_BYTES + KiB;
   const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * PENDING_WRITES_MAX * writeRequestBytes)));
@@ -161,7 +165,7 @@ function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
     heartbeatIntervalMs: 50,
     // The memtable is large enough never to fill, because RocksDB would then flush at a nondeterministic time.
     storage: { segmentBytes, flushLogBytes: 16 * KiB, cacheBytes: MiB, memtableBytes: 32 * MiB, directIo: false },
-    // One byte: no log is kept for lagging followers, so that they need snapshots.
+    // With limits of one byte, no log is kept for lagging followers, so they need snapshots.
     limits: { maxLogBytes: 1, trailingLogBytes: 1, proposalFramesMax: PENDING_WRITES_MAX },
   };
 }

@@ -4,6 +4,7 @@ import type { VirtualTime } from './virtual-clock.js';
 const CLOCK_UPDATE_MS = 100;
 
 export interface StorageDriverOptions {
+  /** Returns false once the storage engine is closed. */
   isOpen(): boolean;
   /** Returns true while the disk is stalled. Call `runPendingSteps` when the stall ends. */
   isStalled(): boolean;

@@ -1,13 +1,18 @@
 import { crc32 } from 'node:zlib';
 
-/** Records the events of a run, as a hash that distinguishes runs and optionally as log lines. */
+/**
+ * Records the events of a simulation run as a hash, and optionally as log lines. Two runs that behave identically have
+ * the same hash.
+ */
 export class Trace {
   /** Receives log lines. Null if logging is disabled, in which case callers should not format any. */
   readonly write: ((line: string) => void) | null;
   readonly #now: () => number;
-  /** Covers the contents of all events. */
+  /** A checksum of the contents of all events and network frames. */
   #crc = 0;
-  /** Also covers their times, and the sender and receiver of each frame. */
+  /**
+   * A hash of the same contents, plus their times and each frame's sender and receiver. The initial value is arbitrary.
+   */
   #timedHash = 0x9e37_79b9;
   #eventCount = 0;
 
@@ -16,7 +21,10 @@ export class Trace {
     this.write = write;
   }
 
-  /** Adds a delivered frame to the hash. */
+  /**
+   * Adds a frame that node `from` sent to node `to` to the hash. The multipliers make the two directions hash
+   * differently.
+   */
   recordFrame(from: number, to: number, bytes: Uint8Array): void {
     this.#crc = crc32(bytes, this.#crc);
     this.#mix(Math.imul(from, 31) ^ Math.imul(to, 1_000_003) ^ this.#crc);

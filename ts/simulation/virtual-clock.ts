@@ -48,7 +48,7 @@ export class VirtualTime {
     return event;
   }
 
-  /** Advances time to the earliest event and runs it. Returns false if there is none. */
+  /** Advances time to the earliest event and runs it, unless it was cancelled. Returns false if there is no event. */
   step(): boolean {
     const event = this.#pop();
     if (event === undefined) return false;
@@ -91,13 +91,16 @@ function isEarlier(a: ScheduledEvent, b: ScheduledEvent): boolean {
   return a.dueAt < b.dueAt || (a.dueAt === b.dueAt && a.sequence < b.sequence);
 }
 
-/** The order in which libuv's event loop runs pending callbacks after a pause. */
+/**
+ * The phases of an event-loop iteration, in libuv's order: timers, I/O callbacks (`poll`) and `setImmediate` callbacks
+ * (`endOfTurn`). After a pause, deferred callbacks run in this order.
+ */
 const PHASES = ['timer', 'poll', 'endOfTurn'] as const;
 type Phase = (typeof PHASES)[number];
 
 /**
- * The clock and event loop of one simulated process. It can drift, jump ahead, pause or end, independently of virtual
- * time.
+ * The clock and event loop of one simulated process. The clock can drift or jump ahead of the shared `VirtualTime`, and
+ * the process can be paused or ended.
  */
 export class ProcessClock implements Clock {
   /** Called before every callback of this process. */

@@ -9,6 +9,7 @@ import type { World } from './world.js';
 
 const CALLERS_PER_NODE = 2;
 const CONCURRENT_PROPOSALS_MAX = 3;
+/** The mean pause between a caller's operations. */
 const THINK_TIME_MS = 30;
 /** The most commands that the callers of one node can have in flight. */
 export const COMMANDS_IN_FLIGHT_MAX = CALLERS_PER_NODE * CONCURRENT_PROPOSALS_MAX;

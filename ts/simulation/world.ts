@@ -8,16 +8,18 @@ import { Prng } from './prng.js';
 import { Trace } from './trace.js';
 import { ProcessClock, VirtualTime } from './virtual-clock.js';
 
+/** `loss`, `duplication` and `reordering` are probabilities per Raft message. */
 const NETWORK_PROFILE = { latencyMs: 0.2, jitterMs: 2, loss: 0.1, duplication: 0.05, reordering: 0.05 };
 
 /**
- * The virtual time, PRNG and network of one run. All pending promise callbacks run before the next event, so async code
- * takes no virtual time.
+ * The virtual time, PRNG and network of one simulation run. All pending promise callbacks run before the next scheduled
+ * event, so async code takes no virtual time.
  */
 export class World {
   readonly settings: Settings;
   readonly time = new VirtualTime();
   readonly prng: Prng;
+  /** Records the events of the run, as a hash and optionally as log lines. */
   readonly trace: Trace;
   readonly networkFaults: NetworkFaults;
   /** The in-memory network that connects the nodes. */
@@ -32,7 +34,7 @@ export class World {
     this.prng = new Prng(settings.seed, 'world');
     this.trace = new Trace(() => this.time.now(), settings.log ?? null);
     this.networkFaults = new NetworkFaults(NETWORK_PROFILE, this.prng);
-    // Frames are lost only while the `loss` fault is injected.
+    // The network starts out reliable. The `loss` fault turns this on while it is injected.
     this.networkFaults.isLossy = false;
     const clock = new ProcessClock(this.time);
     // The hub's own delays are zero, because the fault model below replaces them.
@@ -53,14 +55,14 @@ export class World {
     return new Promise((resolve, reject) => this.#realTimeTasks.push(() => task().then(resolve, reject)));
   }
 
-  /** Runs `work` in the background. If it rejects, the run fails with that error. */
+  /** Lets `work` continue in the background. If it rejects, the run fails with that error. */
   spawn(work: Promise<unknown>): void {
     work.catch((error: unknown) => {
       this.#failure ??= { error };
     });
   }
 
-  /** Fails the run and throws. The run fails even if the exception is caught. */
+  /** Fails the run because `check` was violated, and throws. The run fails even if the exception is caught. */
   fail(check: SimulationCheck, description: string, cause?: unknown): never {
     this.#failure ??= { error: new SimulationFailure(check, description, this.settings.seed, cause) };
     throw this.#failure.error;
@@ -82,6 +84,7 @@ export class World {
       await this.runUntilIdle();
       if (this.#failure !== null) throw this.#failure.error;
       if (isFinished) return;
+      // Advance to the next scheduled event, and run it.
       this.time.step();
     }
   }
@@ -90,6 +93,7 @@ export class World {
   async runUntilIdle(): Promise<void> {
     do {
       await this.#realTimeTasks.shift()?.();
+      // Let all pending promise callbacks run.
       await new Promise((resolve) => setImmediate(resolve));
     } while (this.#realTimeTasks.length > 0);
   }

@@ -158,7 +158,8 @@ export class Snapshotter {
       });
       writes.push(write);
       if (writes.length > CHUNKS_BUFFERED_MAX) await writes.shift();
-      await new Promise<void>((resolve) => this.#options.clock.endOfTurn(resolve)); // yield, so that heartbeats are sent
+      // yield, so that heartbeats are sent.
+      await new Promise<void>((resolve) => this.#options.clock.endOfTurn(resolve));
     }
     return { bytes, writes };
   }

@@ -14,22 +14,20 @@ export interface IncarnationStore {
   /** Returns whether `incarnation` is one of this data directory's. */
   has(incarnation: string): boolean;
   /**
-   * Returns the bytes last passed to `setMembershipRecord`, in this or an earlier incarnation. Empty if there are none.
+   * Returns the saved *membership record*: this node's list of its peers and of the incarnations that it has seen of
+   * them, as opaque bytes. It is not the Raft configuration. Empty if none was ever saved.
    */
   membershipRecord(): Uint8Array;
-  /**
-   * Saves this node's list of its peers and of the incarnations that it has seen of them, as opaque bytes. The write is
-   * asynchronous and best-effort: a failure is not reported.
-   */
+  /** Replaces the membership record. The write is asynchronous and best-effort: a failure is not reported. */
   setMembershipRecord(record: Uint8Array): void;
   /**
-   * Marks the directory as possibly rolled back, which means that it may lack votes or entries that it acknowledged.
-   * Later starts report the directory as damaged until `Storage.setRepaired` is called. The write is asynchronous and
-   * best-effort.
+   * Marks the directory as possibly rolled back. Later starts report it as damaged, until the node has received its log
+   * again and calls `Storage.setRepaired`. The write is asynchronous and best-effort.
    */
   setRollbackSuspected(reason: string): void;
 }
 
+/** Implemented by the Rust storage engine. `callNative` converts its errors to `EraftError`. */
 export class NativeIncarnationStore implements IncarnationStore {
   readonly current: string;
   readonly #engine: Engine;

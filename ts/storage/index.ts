@@ -18,6 +18,7 @@ export {
   RECORD_KINDS,
 } from './log-store.js';
 export {
+  // In-memory disks with fault injection, for the simulator.
   copyMemoryDisk,
   corruptMemoryDisk,
   deleteMemoryDisk,
@@ -26,7 +27,8 @@ export {
   setMemoryDiskCapacity,
   setMemoryDiskSessionLimit,
 } from './memory-disks.js';
-// CPU helpers for busy polling. They are exported here only because they are part of the same native addon.
+// Returns the CPU helpers for busy polling, such as yielding to another thread. It is exported here only because they
+// are part of the same native addon.
 export { loadOsScheduler } from './native.js';
 export { attachStorage, openStorage } from './native-storage.js';
 export {

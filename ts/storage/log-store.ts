@@ -6,7 +6,10 @@ export const RECORD_HEADER_BYTES = 56;
 export const RECORD_KINDS = { noop: 1, commands: 2, conf: 3, split: 4 } as const;
 /** The number of array elements that `inspectRecords` writes per record. */
 export const RECORD_INFO_LENGTH = 8;
-/** The offset of each field among those elements. `bytes` is the record's size; `sealRecord` describes the others. */
+/**
+ * The offset of each field among the elements of one record. `bytes` is the record's size; `sealRecord` describes the
+ * others.
+ */
 export const RECORD_INFO = {
   index: 0,
   term: 1,
@@ -27,7 +30,7 @@ export const RECORD_INFO = {
 export interface LogStore {
   /**
    * Verifies the encoded batch of client commands in bytes[start..end). Returns its number of commands, counting a
-   * transaction as one, or the negated numeric code of the error (see `errorCodeFromWire`).
+   * transaction as one. If the batch is invalid, returns -n, where n is an error code (see `errorCodeFromWire`).
    */
   verifyBatch(bytes: Uint8Array, start: number, end: number): number;
   /**
@@ -74,7 +77,10 @@ export interface LogStore {
    * messages to peers first: on a machine with few cores, the woken thread preempts the caller.
    */
   startWrite(): void;
-  /** Queues a write of the group's membership as of `index`. Returns the WAL sequence number. */
+  /**
+   * Queues a write of the group's encoded Raft configuration `conf`, as of log index `index`. Returns the WAL sequence
+   * number.
+   */
   saveConf(group: number, index: number, conf: Uint8Array): number;
   /**
    * Copies the records with indexes in [from, to] from the in-memory tail of the log to `out` at `outStart`. Copies

@@ -19,8 +19,9 @@ export function copyMemoryDisk(from: string, to: string): void {
 }
 
 /**
- * Returns the encoded list of peers that the node has saved outside Raft, as a restart would read it from an in-memory
- * disk. The node uses that list to detect a peer whose data directory was replaced by an older copy.
+ * Returns the encoded list of peers that a node has saved on an in-memory disk, as it would read it after a restart.
+ * The list is kept outside the Raft log, and serves to detect a peer whose data directory was replaced by an older
+ * copy.
  *
  * @throws {@link EraftError} `ERAFT_DATA_MISSING` if the disk has no data directory.
  */
@@ -29,8 +30,8 @@ export function readMemoryDiskMembership(name: string): Uint8Array {
 }
 
 /**
- * Limits the WAL to `bytes`, and separately RocksDB's table files to `bytes`; -1 removes the limit. Writes beyond it
- * fail as on a full disk, except for RocksDB's own background flushes. The limit persists across crashes.
+ * Limits the WAL to `bytes`, and separately RocksDB's table files to `bytes`; -1 removes the limit. Writes beyond the
+ * limit fail as on a full disk, but RocksDB's own background flushes still succeed. The limit persists across crashes.
  */
 export function setMemoryDiskCapacity(name: string, bytes: number): void {
   callNative(() => loadAddon().Engine.setMemoryDiskCapacity(name, bytes));
@@ -56,7 +57,7 @@ export function setMemoryDiskSessionLimit(name: string, sessions: number): void 
 /**
  * Simulates bit rot on a closed in-memory disk by flipping a few bits in one WAL frame (a checksummed write), which
  * `seed` selects. A frame is eligible only if later WAL data proves that it was durable; otherwise recovery could
- * mistake the damage for a torn write. Returns a one-line description, or '' if there is no such frame.
+ * mistake the damage for a torn write. Returns a one-line description of the damage, or '' if no frame is eligible.
  *
  * @throws {@link EraftError} `ERAFT_DATA_LOCKED` if the disk is open.
  */

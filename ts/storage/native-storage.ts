@@ -53,7 +53,10 @@ export function attachStorage(token: number, onProgress: () => void): Storage {
   return callNative(() => new NativeStorage(loadAddon().Engine.attach(token, callback.invoke), callback));
 }
 
-/** Forwards calls to `onProgress` until it is disabled, because a call from another thread may arrive after `close`. */
+/**
+ * Wraps `onProgress`, which the addon calls when background work has advanced. The wrapper can be disabled, because a
+ * call from another thread may arrive after `close`.
+ */
 class ProgressCallback {
   #onProgress: (() => void) | undefined;
   readonly invoke = (): void => this.#onProgress?.();
@@ -78,6 +81,7 @@ class NativeStorage implements Storage {
   readonly #engine: Engine;
   readonly #callback: ProgressCallback;
   readonly #pollBuffer = new Float64Array(PROGRESS_FIELD_COUNT);
+  /** Reused by each `poll`. `StorageProgress` in storage.ts describes the fields. */
   readonly #progress: StorageProgress = {
     durableSeq: 0,
     durableHardStateSeq: 0,
@@ -129,6 +133,7 @@ class NativeStorage implements Storage {
     callNative(() => this.#engine.removeGroup(group, replicaId, tag));
   }
 
+  /** Returns the durable marks of the replicas that were removed from this node. */
   tombstones(): readonly ReplicaTombstone[] {
     return callNative(() => this.#engine.tombstones());
   }
@@ -161,6 +166,7 @@ class NativeStorage implements Storage {
     return new EraftError(code, message, { outcome: 'unknown' });
   }
 
+  /** Copies queued responses into `out`. Returns the number of bytes written, or -n if `out` needs n bytes. */
   takeResponses(out: Uint8Array, outStart: number): number {
     return this.#engine.takeResponses(out, outStart);
   }
@@ -175,7 +181,9 @@ class NativeStorage implements Storage {
     }
   }
 
-  /** Records that the group has received again all entries that it lost to disk damage. */
+  /**
+   * Records that the group's log is whole again: the entries lost to disk damage have been fetched from other replicas.
+   */
   setRepaired(group: number): void {
     callNative(() => this.#engine.setRepaired(group));
   }
@@ -184,6 +192,7 @@ class NativeStorage implements Storage {
     return callNative(() => this.#engine.stats());
   }
 
+  /** Returns a checksum of the group's state, for comparing replicas. */
   digest(group: number): StorageDigest {
     return callNative(() => this.#engine.digest(group));
   }
@@ -212,6 +221,7 @@ class NativeStorage implements Storage {
     callNative(() => this.#engine.crash(seed));
   }
 
+  /** Injects `fault` into the n-th file operation from now. */
   failOperation(n: number, fault: DiskFault): void {
     callNative(() => this.#engine.failOperation(n, fault));
   }

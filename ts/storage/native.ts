@@ -57,8 +57,8 @@ export function loadOsScheduler(): Pick<Addon, 'yieldCpu' | 'hasSpareCpus'> {
 }
 
 /**
- * Explains why the addon failed to load. If no specifier resolves at all, this code has been bundled, so installing the
- * platform's addon package would not help.
+ * Explains why the addon failed to load. `#native` is defined by eraft's own package.json, so if no specifier resolves,
+ * this code must have been bundled. Installing the platform's addon package would then not help.
  */
 function describeLoadFailure(causes: readonly unknown[]): string {
   const platform = `${process.platform}-${process.arch}`;

@@ -1,9 +1,12 @@
 // Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery (making a new
-// cluster from one node's data after the quorum was lost). The `Inspected*` types describe JSON that the addon builds.
+// cluster from one node's data after the quorum was lost). The `Inspected*` types describe JSON that the Rust addon
+// builds.
 //
-// The *store* is the RocksDB database with the key-value state. A *revision* numbers a group's commands in order. *Log
-// time* is the leader's clock in milliseconds as stored in log entries, which decides key expiry. The *bootstrap id* is
-// a hash of a cluster's name and initial node ids.
+// A *group* is the Raft group of one shard. The *store* is the RocksDB database with the key-value state. Revisions
+// number a group's commands in order: `revision` is the last one used, and `nextRevision` is the lowest that the next
+// entry may use, normally one more. *Log time* is the leader's clock in milliseconds as stored in log entries, which
+// decides key expiry. The *bootstrap id* is a hash of a cluster's name and initial node ids. The *cluster id* is
+// random, and is chosen by the first leader.
 import { EraftError } from '../base/errors.js';
 import { loadAddon, toEraftError } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
@@ -65,8 +68,8 @@ export interface InspectedSnapshot {
   readonly sessions: number;
   readonly largestValueBytes: number;
   /**
-   * A description of the keys that a cluster restored from this file would lack, or '' if it is complete. Absent for
-   * the snapshots inside a data directory.
+   * A description of the key ranges that a cluster restored from this file would lack, or '' if there are none. Absent
+   * for the snapshots inside a data directory.
    */
   readonly missingRanges?: string;
 }
@@ -85,7 +88,7 @@ export interface InspectedLog {
   readonly groups: readonly InspectedLogGroup[];
 }
 
-/** The flushed state of one group in the store. Later entries are only in the WAL. */
+/** The flushed state of one group in the store, as of the log entry at `index`. Later entries are only in the WAL. */
 export interface InspectedStoreGroup {
   readonly group: number;
   readonly index: number;
@@ -178,13 +181,15 @@ export async function restoreDataDir(
 
 /**
  * Performs unsafe recovery: builds a data directory for a new cluster with the membership `conf`, from all data of a
- * surviving node, including uncommitted entries. The new directory is swapped in the next time that the survivor's
- * directory is opened with the same node id and bootstrap id.
+ * surviving node, including uncommitted entries. The node must be stopped, and the caller must have opened its
+ * directory as a `Storage`. The new directory replaces the survivor's at the next open with the same node id and
+ * bootstrap id.
  *
- * @param survivorToken - The `Storage.token` that identifies the survivor's open storage within this process.
- * @param snapshotIds - The ids of the survivor's snapshots that are newer than their group's log.
- * @param options - `dir` is the survivor's data directory.
- * @returns The path at which the old data is kept after the swap.
+ * @param storageHandle - The `token` of that `Storage`, a number by which the addon finds it.
+ * @param pendingSnapshotIds - The snapshots that the survivor had received from a leader but not yet installed. Their
+ *   data is used, because it is newer than their group's log.
+ * @param options - `dir` is the survivor's data directory, and `directoryId` is the id for the new one.
+ * @returns The path at which the old data is kept after it is replaced.
  * @throws {@link EraftError} `ERAFT_CONFIG`, `ERAFT_DATA_DAMAGED`, `ERAFT_CANNOT_APPLY`, `ERAFT_IO` or
  *   `ERAFT_DISK_FULL`. Nothing has changed in these cases.
  */

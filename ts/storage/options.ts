@@ -8,15 +8,19 @@ import type { EngineOptions } from './native.js';
 
 /**
  * Settings for the memory and disk use of the WAL and of the RocksDB database. Sizes are in bytes. A *record* is an
- * encoded log entry. A `shared` store is one whose data directory several processes use.
+ * encoded log entry. Some defaults are smaller for a *shared directory*, in which one process runs the node and other
+ * local processes connect to it.
  */
 export interface StorageTuning {
   /**
    * The size of a WAL segment file: a multiple of 4096, and at least twice the largest record. Log compaction deletes
-   * whole segments. Default: 64 MiB. A `shared` store defaults to the minimum, about 8 MiB.
+   * whole segments. Default: 64 MiB, or the minimum of about 8 MiB for a shared directory.
    */
   readonly segmentBytes: number;
-  /** The size of the recent log records that are cached in memory for replication and apply. Default: 64 MiB. */
+  /**
+   * The size of the in-memory cache of the log's tail (its newest records), which serves replication and apply.
+   * Default: 64 MiB.
+   */
   readonly tailBytes: number;
   /**
    * The size at which a WAL write (a frame) stops taking further log entries. It bounds how long a vote waits behind
@@ -42,8 +46,8 @@ export interface StorageTuning {
   /** The number of threads for reads that miss the caches. Default: 2. */
   readonly readThreads: number;
   /**
-   * Committed entries up to this total size are applied synchronously on the JavaScript thread, and larger amounts on a
-   * background thread. With zero, all are applied in the background. Default: 64 KiB.
+   * Committed entries up to this total size are applied inline, that is, synchronously on the JavaScript thread. Larger
+   * amounts are applied on a background thread. With zero, all are applied in the background. Default: 64 KiB.
    */
   readonly inlineBytesMax: number;
   /**
@@ -62,8 +66,8 @@ export interface StorageTuning {
    */
   readonly responsesBytesMax: number;
   /**
-   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Default: 128 MiB. A
-   * `shared` store defaults to 1 MiB.
+   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Default: 128 MiB, or 1
+   * MiB for a shared directory.
    */
   readonly flushLogBytes: number;
   /** The maximum number of RocksDB snapshots that scans may hold at a time. Default: 64. */
@@ -95,7 +99,7 @@ export const STORAGE_DEFAULTS: StorageTuning = {
 const POLL_MICROS_MAX = 10_000;
 
 /**
- * Checks the type and range of each setting. The addon checks that the sizes are consistent with each other.
+ * Checks the type and range of each setting. The native addon checks that the sizes are consistent with each other.
  *
  * @throws {@link EraftError} `ERAFT_CONFIG` for an invalid setting.
  */
@@ -151,8 +155,8 @@ export interface StorageOptions extends Optional<StorageTuning> {
   readonly mustExist?: boolean | undefined;
   /**
    * Whether to record a random id for each start (an incarnation), so that peers can detect that the directory was
-   * replaced by an older copy. Needed if the node has or may get peers. Default: the value of `repair`, which is also
-   * meant only for nodes with peers.
+   * replaced by an older copy. Needed if the node has or may get peers. Default: true if `repair` is enabled, because
+   * `repair` implies that the node has peers.
    */
   readonly trackIncarnations?: boolean | undefined;
   /**
@@ -166,8 +170,8 @@ export interface StorageOptions extends Optional<StorageTuning> {
    */
   readonly repair?: boolean | undefined;
   /**
-   * Random bytes from which the storage engine derives new ids and the WAL's salt, as 64 hex digits. They must differ
-   * on each start. Default: from the operating system.
+   * Random bytes, as 64 hex digits, from which the storage engine derives new ids and the salt that tells current WAL
+   * frames from stale ones. They must differ on each start. Default: from the operating system.
    */
   readonly entropy?: string | undefined;
 }

@@ -9,12 +9,13 @@ export interface SnapshotAnnouncement {
   readonly id: string;
   readonly index: number;
   readonly term: number;
+  /** The number of chunks. */
   readonly chunks: number;
   /** The size of the whole file. */
   readonly bytes: number;
 }
 
-/** Tells the engine to keep the membership that the snapshot contains. */
+/** An empty Raft configuration tells the storage engine to keep the one that the snapshot contains. */
 const NO_CONF = new Uint8Array(0);
 
 /**

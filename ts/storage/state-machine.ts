@@ -6,8 +6,8 @@ import { callNative, type Engine, type EngineDescriptor, type EngineTxnLock, toE
  */
 export const RESULT_RECORD_HEADER_BYTES = 32;
 /**
- * The size of the header of each batch in `takeResults` and `read`: length u32, tag u32 (a request id; zero in
- * `takeResults`). Batches are padded to 8 bytes.
+ * The size of the header of each batch (one client's commands or reads) in `takeResults` and `read`: length u32, tag
+ * u32 (a request id; zero in `takeResults`). Batches are padded to a multiple of 8 bytes.
  */
 export const BATCH_HEADER_BYTES = 8;
 /**
@@ -44,8 +44,8 @@ export type TransactionLockInfo = Readonly<EngineTxnLock>;
  */
 export interface StateMachine {
   /**
-   * Executes the committed entries up to `to` in memory, once each and in log order. The results are queued for this
-   * thread's `takeResults`. Reads do not see the changes until `apply`.
+   * Executes the committed entries up to index `to` in memory, once each and in log order. The results are queued for
+   * the calling thread to collect with `takeResults`. Reads do not see the changes until `apply`.
    *
    * @returns True if the work is complete. False if it was queued for a background thread, in which case
    *   `StorageOptions.onProgress` signals completion.
@@ -96,8 +96,8 @@ export interface StateMachine {
   readChanges(group: number, tag: number, request: Uint8Array): void;
   /**
    * Adds up the sizes of keys and values from `startKey` on, until the total reaches `bytes` or a few milliseconds have
-   * passed. The response under `tag` is the total as a u32, followed by the last key counted. It is empty if there are
-   * no keys from `startKey` on.
+   * passed. The response under `tag` is the total as a u32, followed by the last key counted. The response is empty if
+   * there are no keys from `startKey` on.
    */
   measureSize(group: number, tag: number, startKey: Uint8Array, bytes: number): void;
   /** Searches for expired keys. The response under `tag` is a CommandBatch that deletes some of them, or is empty. */
@@ -128,16 +128,19 @@ export interface StateMachine {
   appliedIndex(group: number): number;
   /** Returns the revision of the last applied command. Revisions number a group's commands in order. */
   revision(group: number): number;
-  /** Returns the cluster id in the applied state, as 32 hex digits, or '' if there is none yet. Each call allocates. */
+  /**
+   * Returns the cluster id in the applied state, as 32 hex digits, or '' if there is none yet. Each call allocates a
+   * new string.
+   */
   clusterId(group: number): string;
   /**
    * Returns the group's key range, or null if the group has no local state or has applied nothing yet. Each call
-   * allocates.
+   * allocates a new object.
    */
   keyRange(group: number): GroupRange | null;
   /**
-   * Returns the cross-shard transaction locks in the applied state that are on this group's keys, or that belong to a
-   * transaction which it coordinates. Each call allocates.
+   * Returns two kinds of cross-shard transaction locks from the applied state: those on this group's keys, and those of
+   * the transactions that this group coordinates. Each call allocates a new array.
    */
   transactionLocks(group: number): TransactionLockInfo[];
   /** Returns the last applied index that is durable in the store, which is the limit for `LogStore.compact`. */
@@ -155,6 +158,7 @@ export class NativeStateMachine implements StateMachine {
   }
 
   execute(group: number, to: number): boolean {
+    // `callNative` converts the addon's errors to `EraftError`.
     return callNative(() => this.#engine.execute(group, to));
   }
 

@@ -20,15 +20,16 @@ import type { StateMachine } from './state-machine.js';
 /**
  * The state of one group's log and store when the data directory was opened.
  *
- * If `damaged` is set, only a prefix of the log was recovered, and entries or a vote that this replica acknowledged may
- * be lost. `damaged.highestTerm` and `damaged.highestIndex` are the highest term and index of which the disk has any trace.
- * If `damaged.known` is false, even later ones may have been lost.
+ * If `damaged` is set, only a prefix of the log was recovered, and the replica may have lost a vote or entries that it
+ * acknowledged. `damaged.highestTerm` and `damaged.highestIndex` are the highest term and index of which the disk has
+ * any trace. If `damaged.known` is false, even later ones may have been lost.
  *
  * The replica may vote and acknowledge again once a leader whose term is at least `highestTerm` has sent it all entries
  * up to `highestIndex`, and `setRepaired` was called.
  */
 export type GroupRecovery = Readonly<EngineGroup>;
 export type LogDamage = Readonly<EngineDamage>;
+/** Identifies the data directory and the node that it belongs to. */
 export type StorageIdentity = Readonly<EngineIdentity>;
 /** The storage engine's counters and gauges. */
 export type StorageStats = Readonly<EngineStats>;
@@ -39,16 +40,18 @@ export type DurableLog = Readonly<EngineDurable>;
 
 /**
  * A group that a shard split has created on this node. Its index, term and timestamp are those of the split entry in
- * the parent's log, and its own log starts after that index. The numbering of its commands continues from `revision`,
- * and `conf` is its encoded Raft membership.
+ * the parent's log, and its own log starts after that index. Its revisions (the sequence numbers of its commands)
+ * continue from `revision`, and `conf` is its encoded Raft membership.
  */
 export type SplitChild = Readonly<EngineSplitChild>;
-/** Marks a replica, and all replicas of its group with lower ids, as permanently removed from this node. */
+/**
+ * Marks a replica, and all earlier replicas of its group (those with lower ids), as permanently removed from this node.
+ */
 export type ReplicaTombstone = Readonly<EngineTombstone>;
 
 /** The storage engine's progress counters. Every `poll` reuses the same object, so do not retain it. */
 export interface StorageProgress {
-  /** All WAL submissions up to this sequence number, which `LogStore.submit` returns, are durable. */
+  /** `LogStore.submit` returns a WAL sequence number for each write. All writes up to this number are durable. */
   durableSeq: number;
   /**
    * The terms and votes up to this WAL sequence number are durable. It can exceed `durableSeq`, because they are
@@ -66,16 +69,19 @@ export interface StorageProgress {
   syncPendingMicros: number;
   /** The size of the command results that are queued for `StateMachine.takeResults`. */
   resultsBytes: number;
-  /** The size of the responses to asynchronous operations that are queued for `Storage.takeResponses`. */
+  /** The size of the responses that are queued for `Storage.takeResponses`. */
   responsesBytes: number;
-  /** The sizes on disk. The store's size is refreshed only periodically. */
+  /** The sizes of the WAL and the store on disk. The store's size is refreshed only periodically. */
   logBytes: number;
   storeBytes: number;
-  /** The bytes that are submitted but not yet durable. */
+  /** The bytes that are submitted to the WAL but not yet durable. */
   queuedBytes: number;
   /** When this counter changes, a group's `StateMachine.appliedIndex` may have advanced. */
   applyCount: number;
-  /** When this counter changes, a group's `StateMachine.flushedIndex` may have advanced. */
+  /**
+   * When this counter changes, a group's `StateMachine.flushedIndex` (its last applied index that is durable) may have
+   * advanced.
+   */
   flushCount: number;
   /** The number of groups that splits have created since startup. When it changes, call `takeSplitChildren`. */
   splitCount: number;
@@ -102,32 +108,33 @@ export interface Storage {
    */
   takeSplitChildren(): readonly SplitChild[];
   /**
-   * Returns whether a split has created a group that `takeSplitChildren` has not returned yet. `StateMachine.keyRange`
-   * may already show the parent's reduced range.
+   * Returns whether a split has created a group that `takeSplitChildren` has not returned yet. In the meantime,
+   * `StateMachine.keyRange` may already show that the parent, the group that was split, has lost those keys.
    */
   hasUnreportedSplitChild(): boolean;
   /**
    * Deletes the group's state, log and snapshots, and writes a tombstone for `replicaId` and all lower ids. Once that
    * is durable, `takeResponses` returns an empty response with `tag`, a request id that the caller chooses. The group
-   * must not be used until then. It can later return to this node through a snapshot, with a higher replica id.
+   * must not be used until then. This node can later get a new replica of the group, with a higher id, from a snapshot.
    */
   removeReplica(group: number, replicaId: number, tag: number): void;
   /** Returns the tombstones of all removed replicas. */
   tombstones(): readonly ReplicaTombstone[];
   /**
-   * Reads the progress counters, and re-arms `StorageOptions.onProgress`, which fires at most once between polls. Call
-   * it once per event-loop iteration.
+   * Reads the progress counters, and re-arms the `StorageOptions.onProgress` callback, which fires at most once between
+   * polls. Call `poll` once per event-loop iteration.
    */
   poll(): StorageProgress;
   /** Returns the error with which the storage failed, or undefined if it has not failed. */
   failure(): EraftError | undefined;
   /**
-   * Moves the queued responses of asynchronous operations, such as `fetch`, `read`, `scan` and snapshot calls, to
-   * `out`. Each is { length u32, tag u32, status u32, zero u32, bytes, padding to 8 }. The tag is the request id that
-   * the caller passed to the operation. A nonzero status is the numeric code of an error, and the bytes are its
-   * message.
+   * Moves the queued responses of asynchronous operations (log fetches, reads, scans and snapshot calls) to `out`, from
+   * offset `outStart`. Each is { length u32, tag u32, status u32, zero u32, bytes, padding to a multiple of 8 bytes }.
+   * The tag is the request id that the caller passed to the operation. A nonzero status is the numeric code of an
+   * error, and the bytes are its message.
    *
-   * @returns The number of bytes written, in whole responses. Zero if there are none, or -n if `out` needs n bytes.
+   * @returns The number of bytes written, in whole responses. Zero if there are none, or -n if `out` is too small and
+   *   needs n bytes.
    */
   takeResponses(out: Uint8Array, outStart: number): number;
   /**
@@ -145,9 +152,9 @@ export interface Storage {
   /** Returns statistics for metrics. Each call allocates. */
   stats(): StorageStats;
   /**
-   * Returns the applied index and a 24-digit hex checksum of the group's data, its client sessions with the results
-   * that they keep for retries, and its index, term and revision. All replicas have the same digest at the same index.
-   * This reads the whole group on the calling thread, so it is meant for tests and tools.
+   * Returns the applied index and a 24-digit hex checksum of the group's applied state: its keys and values, the
+   * results that it keeps for clients' retries (sessions), and its index, term and revision. All replicas have the same
+   * digest at the same index. This reads the whole group on the calling thread, so it is meant for tests and tools.
    */
   digest(group: number): StorageDigest;
   /**
@@ -164,15 +171,18 @@ export interface Storage {
    * store write, a read, a snapshot chunk or maintenance. Returns false if there was none.
    */
   step(): boolean;
-  /** In stepped mode, sets the clock by which the RocksDB snapshots of abandoned scans expire, in milliseconds. */
+  /**
+   * In stepped mode, sets the simulated time in milliseconds. It decides when an abandoned scan's RocksDB snapshot
+   * expires.
+   */
   setNow(ms: number): void;
   /**
    * Simulates a power failure on an in-memory disk, and closes the storage. `seed` decides which unsynced writes are
    * lost or torn.
    */
   crash(seed: number): void;
-  /** Injects `fault` into the n-th file operation from now on an in-memory disk, counting from 1. */
+  /** On an in-memory disk, injects `fault` into the n-th file operation after this call, counting from 1. */
   failOperation(n: number, fault: DiskFault): void;
-  /** Sets the capacity of an in-memory disk, like `setMemoryDiskCapacity`. */
+  /** Limits the WAL, and separately the store, to `bytes` on an in-memory disk. Pass -1 to remove the limit. */
   setCapacity(bytes: number): void;
 }

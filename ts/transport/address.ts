@@ -34,6 +34,7 @@ export function isLoopback(host: string): boolean {
  */
 export function parseHostPort(text: string): HostPort {
   const match = /^(?:\[([^\]]+)\]|([^:[\]]+)):(\d{1,5})$/.exec(text);
+  // The groups are the IPv6 host, any other host, and the port. Without a match, `port` is NaN.
   const port = Number(match?.[3]);
   const host = match?.[1] ?? match?.[2];
   if (host === undefined || !(port <= 65_535)) {

@@ -3,6 +3,7 @@ import { malformed } from '../proto/table-reader.js';
 
 const INITIAL_BYTES = 256 * 1024;
 
+/** Receives one frame. `kind` is a `PEER_FRAME` value. */
 export type FrameSink = (kind: number, head: Uint8Array, tail: Uint8Array) => void;
 
 /**
@@ -14,7 +15,10 @@ export type FrameSink = (kind: number, head: Uint8Array, tail: Uint8Array) => vo
  * `frameBytesMax`.
  */
 export class FrameReader {
-  /** The maximum size of a frame. The connection raises it once the handshake has identified the peer. */
+  /**
+   * The maximum size of a frame's head and tail together. The connection raises it once the handshake has identified
+   * the peer.
+   */
   frameBytesMax: number;
   readonly #initialBytes: number;
   #buffer: Uint8Array;
@@ -39,8 +43,8 @@ export class FrameReader {
   }
 
   /**
-   * Consumes `bytes` bytes that were written to `freeSpace()`, and passes each complete frame to `sink`. A frame is
-   * valid only during that call.
+   * Consumes `byteCount` bytes that were written to `freeSpace()`, and passes each complete frame to `sink`. The
+   * frame's `head` and `tail` point into the buffer, so `sink` must not keep them.
    * @throws EraftError `ERAFT_BAD_REQUEST` if a frame is invalid.
    */
   onReceived(bytes: number, sink: FrameSink): void {
@@ -80,6 +84,7 @@ export class FrameReader {
     const prefix = readPeerPrefix(this.#buffer, offset, this.frameBytesMax);
     if (prefix.sequence !== this.#nextFrameNumber)
       throw malformed(`received frame number ${prefix.sequence}, expected ${this.#nextFrameNumber}`);
+    // Frame numbers wrap around at 32 bits.
     this.#nextFrameNumber = (this.#nextFrameNumber + 1) >>> 0;
     return prefix;
   }

@@ -9,8 +9,9 @@ import type { Refusal } from './peer-error.js';
 
 /** The local state against which a peer's hello is validated. */
 export interface LocalIdentity {
+  /** A hash of the cluster's name and initial nodes, like etcd's initial cluster token. */
   readonly bootstrapId: string;
-  /** Empty if the cluster id is not known yet. */
+  /** The random id that the cluster commits after its first election. Empty if this node does not know it yet. */
   readonly clusterId: string;
   readonly nodeId: NodeId;
   readonly directoryId: DirectoryId;
@@ -50,6 +51,7 @@ export function validateHello(local: LocalIdentity, hello: PeerHello, dialledId:
     const reason = `the address of node ${dialledId} leads to node ${node}`;
     return refusal('ERAFT_CONFIG', reason);
   }
+  // `hello.to` is the id of the node that the peer expects to be talking to.
   if (hello.to !== local.nodeId) {
     const reason = `node ${node} dialled node ${hello.to} but reached node ${local.nodeId}`;
     return refusal(
@@ -62,8 +64,8 @@ export function validateHello(local: LocalIdentity, hello: PeerHello, dialledId:
 }
 
 /**
- * Compares the bootstrap ids, which are a hash of the cluster's name and initial nodes. Also compares the cluster ids
- * if both sides have one; a node learns its cluster id from the log.
+ * Compares the bootstrap ids. Also compares the cluster ids (`cluster` in the hello) if both sides have one; a node
+ * learns its cluster id from the log.
  */
 function checkCluster(local: LocalIdentity, { node, bootstrapId, cluster }: PeerHello): Refusal | null {
   const publicReason = 'this node belongs to a different cluster';
@@ -82,8 +84,9 @@ function checkCluster(local: LocalIdentity, { node, bootstrapId, cluster }: Peer
 function checkDirectoryIds(local: LocalIdentity, { node, directoryId, knownDirectoryId }: PeerHello): Refusal | null {
   const recordedDirectoryId = local.memberDirectoryId(node);
   const code = 'ERAFT_IDENTITY_MISMATCH';
-  // `knownDirectoryId` is the directory id that the peer has recorded for this node. Check it first: a node that was
-  // wiped knows no members, and the next check would wrongly tell its peers that they were removed.
+  // `knownDirectoryId` is the directory id that the peer has recorded for this node, or null if it has none. Check it
+  // first: if this node was wiped, it knows no members, so the next check would wrongly tell its peers that they were
+  // removed.
   if (knownDirectoryId !== null && knownDirectoryId !== local.directoryId) {
     const reason = `node ${local.nodeId} has directory id ${local.directoryId}, but node ${node} expects ${knownDirectoryId}: ${DIRECTORY_REPLACED}`;
     const publicReason = `node ${local.nodeId} has a different data directory than node ${node} expects`;
@@ -109,6 +112,7 @@ function checkDirectoryIds(local: LocalIdentity, { node, directoryId, knownDirec
 }
 
 function checkVersion({ level }: LocalIdentity, hello: PeerHello): Refusal | null {
+  // An error message if the peer's version of eraft does not support `level`, and otherwise empty.
   const reason = checkBuildNotTooOld(level, hello);
   return reason === '' ? null : refusal('ERAFT_VERSION', `node ${hello.node}: ${reason}`);
 }

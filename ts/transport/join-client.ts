@@ -9,8 +9,8 @@ import { FrameReader } from './frame-reader.js';
 import { TcpConnection } from './tcp-connection.js';
 
 /**
- * Sends a request to join a cluster, on behalf of a node that is not a member yet. It goes to an existing node's port
- * for node-to-node traffic, but is encoded in the client protocol.
+ * Sends a request to join a cluster, on behalf of a node that is not a member yet. The request is encoded in the client
+ * protocol, but goes to an existing node's port for node-to-node traffic.
  *
  * @param request - A complete frame of the client protocol.
  * @returns The response, as a frame of the client protocol.
@@ -24,7 +24,7 @@ export function sendJoinRequest(
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const target = parseHostPort(address);
-    // The expected node id is zero, which accepts the certificate of any node.
+    // Zero is passed as the expected node id, so that the certificate of any node is accepted.
     const socket = tls?.connect(target, 0) ?? connect(target);
     const unexpected = (): never => {
       throw new Error('unexpected frame instead of a join response');
@@ -46,6 +46,7 @@ export function sendJoinRequest(
     });
     socket.on('data', (chunk) => connection.push(chunk));
     socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
+      // The second argument is bulk data to send after the message. A join request has none.
       connection.send(encodeJoinFrame(PEER_FRAME.joinRequest, request), /* tail */ []);
       connection.flush();
     });

@@ -89,8 +89,8 @@ export class MemoryHub {
   }
 
   /**
-   * Drops all frames from `from` to `to`. Existing connections stay open, as with TCP, but no new ones are made. A
-   * dropped hello is sent again when the partition heals, because nodes do not repeat their hellos.
+   * Drops all frames from `from` to `to`. Existing connections stay open, as with TCP, but no new ones are made. The
+   * hub resends a dropped hello when the partition heals, because nodes do not repeat their hellos.
    */
   partitionOneWay(from: NodeId, to: NodeId): void {
     this.#link(from, to).isPartitioned = true;
@@ -225,6 +225,7 @@ export class MemoryHub {
     if (a.eventLoop.paused || b.eventLoop.paused) return;
     const helloOfA = a.handler.hello(b.id);
     const helloOfB = b.handler.hello(a.id);
+    // `a` plays the dialling side. `validateHello` returns null to accept the peer.
     const refusalByB = b.handler.validateHello(helloOfA, /* dialledId */ null);
     const refusalByA = a.handler.validateHello(helloOfB, /* dialledId */ b.id);
     if (refusalByB !== null || refusalByA !== null) {
@@ -247,6 +248,10 @@ function deliverHello(from: MemoryNetwork, to: MemoryNetwork): void {
   if (from.handler !== null) to.handler?.onHello(from.handler.hello(to.id));
 }
 
+/**
+ * Reports a refused handshake to both nodes. Only the refuser can trust the refusal; the other node could have received
+ * a forged one, and is told only the public reason.
+ */
 function refuse(refuser: MemoryNetwork, refused: MemoryNetwork, refusal: Refusal): void {
   refuser.reportPeerError(refused.id, refusedLocally(refusal, /* isAuthenticated */ true));
   refused.reportPeerError(
@@ -272,7 +277,10 @@ export class MemoryNetwork implements Network {
   handler: NetworkHandler | null = null;
   readonly #hub: MemoryHub;
   readonly #connected = new Set<NodeId>();
-  /** Peers whose frames are discarded, because a corrupted length makes them look like the rest of an earlier frame. */
+  /**
+   * Peers whose frames are discarded. After a corrupted length field, a real connection would wait for the rest of that
+   * frame, and would take later frames for it.
+   */
   readonly #desynchronized = new Set<NodeId>();
   readonly #peerErrors = new Map<NodeId, string>();
   readonly #counts = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0, dropped: 0 };
@@ -300,7 +308,10 @@ export class MemoryNetwork implements Network {
     return queued;
   }
 
-  /** Addresses are ignored. The handshake refuses nodes that are not peers. */
+  /**
+   * Disconnects the nodes that are not in `peers`, and tries to connect to all others; the handshake refuses non-peers.
+   * The addresses are ignored.
+   */
   setPeers(peers: PeerAddresses): void {
     for (const id of this.#connected) if (!peers.has(id)) this.#hub.disconnect(this.id, id);
     if (this.handler !== null) this.#hub.attach(this);
@@ -343,6 +354,7 @@ export class MemoryNetwork implements Network {
 
   markConnected(id: NodeId): void {
     this.#connected.add(id);
+    // Null clears the error that was reported earlier.
     if (this.#peerErrors.delete(id)) this.handler?.onPeerError(id, null);
     this.handler?.onConnected(id, /* connected */ true);
   }
@@ -375,7 +387,7 @@ export class MemoryNetwork implements Network {
    */
   receiveCorrupted(from: NodeId, frame: Uint8Array, mutate: (wire: Uint8Array) => void): void {
     const wire = copySlice(frame, 0, frame.length);
-    // The new reader expects the first frame of a connection, which has the number 0.
+    // Frames are numbered per connection, and the new `FrameReader` below expects number 0.
     stampPeerFrameSequence(wire, 0);
     mutate(wire);
     const reader = new FrameReader(LIMITS.peerFrameBytesMax);

@@ -16,7 +16,7 @@ import type { PeerError, Refusal } from './peer-error.js';
 
 /** A pending request to join the cluster, from a node that is not a member yet. */
 export interface JoinRequest {
-  /** The node id in the sender's certificate. Absent or zero if it presented none. */
+  /** The node id in the sender's TLS certificate. Absent or zero if it presented none. */
   readonly node?: number;
   /** True while the sender is still connected. */
   readonly isOpen: boolean;
@@ -36,20 +36,23 @@ export interface NetworkHandler {
   /** Called with each accepted hello, during the handshake or later. */
   onHello(hello: PeerHello): void;
   /**
-   * Two nodes have one connection per direction. Called with true when both connections lead to the same process of the
-   * peer, and with false when that ends. Frames sent before a disconnection may be lost. If the peer reconnects or
-   * restarts, the disconnection is always reported first.
+   * Called when peer `id` becomes connected or disconnected. Two nodes have one connection per direction, and a peer
+   * counts as connected while both connections lead to the same process. Frames sent before a disconnection may be
+   * lost. If the peer reconnects or restarts, the disconnection is always reported first.
    */
   onConnected(id: NodeId, connected: boolean): void;
-  /** Called once per change of a peer's error. Null means that the error has cleared. */
+  /** Called whenever the error of the connection to a peer changes. Null means that the error has cleared. */
   onPeerError(id: NodeId, error: PeerError | null): void;
-  /** Called once per change, with the reason why the peer port is not listening, or with an empty string once it is. */
+  /**
+   * Called whenever the state of this node's listening port changes. `problem` says why it cannot listen, and is empty
+   * once it is listening.
+   */
   onListenStatus(problem: string): void;
   /** Called with a join request, encoded in the client protocol. `frame` is valid only during the call. */
   onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
   /**
-   * Called with each received frame. `head` and `tail` are valid only during the call. Throwing marks the frame as
-   * invalid and closes the connection.
+   * Called with each received frame. `kind` is the message type from the frame's prefix. `head` and `tail` are valid
+   * only during the call. Throwing marks the frame as invalid and closes the connection.
    */
   onFrame(from: NodeId, kind: number, head: Uint8Array, tail: Uint8Array): void;
 }
@@ -67,6 +70,7 @@ export interface PeerCounters {
   readonly receivedBytes: number;
   /** Frames dropped because there was no connection or the queue was full. */
   readonly dropped: number;
+  /** Received frames that were rejected as invalid. */
   readonly invalidFrames: number;
   /** Connections that this node refused during the handshake. */
   readonly refused: number;

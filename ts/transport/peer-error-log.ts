@@ -7,8 +7,7 @@ import { type PeerError, type Refusal, refusedByPeer, refusedLocally } from './p
 import type { TcpConnection } from './tcp-connection.js';
 import type { Peer } from './tcp-peer.js';
 
-// The minimum time between two changes to a peer's error that are caused by unauthenticated connections claiming to be
-// that peer.
+// Unauthenticated connections that claim to be a peer may change that peer's error at most once in this time.
 const UNAUTHENTICATED_UPDATE_INTERVAL_MS = 1_000;
 const ERROR_EXPIRY_MS = 10_000; // a connected peer's error is cleared if it does not recur in this time
 const LOG_INTERVAL_MS = 10_000;
@@ -30,8 +29,8 @@ export interface PeerErrorLogOptions {
 }
 
 /**
- * Tracks why each peer is not connected, or what is wrong despite a connection. Reports these errors to the
- * `NetworkHandler` when they change, and logs invalid connections at a limited rate.
+ * Tracks why each peer is not connected, or what is wrong despite a connection. Calls `onPeerError` when such an error
+ * changes, and logs invalid connections at a limited rate.
  */
 export class PeerErrorLog {
   readonly #options: PeerErrorLogOptions;
@@ -42,8 +41,8 @@ export class PeerErrorLog {
   }
 
   /**
-   * Sets a peer's current error. Null clears it. Failures to reach the peer at one of its less likely (fallback)
-   * addresses are expected, and are ignored.
+   * Sets a peer's current error. Null clears it. A peer can have several known addresses. Failures to reach it at any
+   * but the most likely one (`isFallbackAddress`) are expected, and are ignored.
    */
   report(peer: Peer, peerError: PeerError | null): void {
     if (peerError !== null && peer.isFallbackAddress && WRONG_ADDRESS_ERRORS.has(peerError.code)) return;
@@ -63,7 +62,10 @@ export class PeerErrorLog {
     if (peer.error !== null && this.#options.clock.now() - peer.errorAt > ERROR_EXPIRY_MS) this.report(peer, null);
   }
 
-  /** Refuses a peer on a connection that this node dialled. */
+  /**
+   * Refuses a peer on a connection that this node dialled. The peer is sent only `publicReason`; the more detailed
+   * `reason` is for the local operator.
+   */
   refuseOutgoing(peer: Peer, connection: TcpConnection, refusal: Refusal): void {
     peer.refused++;
     this.report(peer, refusedLocally(refusal, /* isAuthenticated */ true));
@@ -73,8 +75,8 @@ export class PeerErrorLog {
   /**
    * Refuses an incoming connection because of its hello, the handshake message that identifies the sender.
    *
-   * @param peer - The peer whose id the hello claims. The sender may be that peer with a wrong data directory or
-   *   option, but also an impostor. If the real peer is connected, the refusal is therefore only logged.
+   * @param peer - The peer whose id the hello claims. The sender may be that peer, misconfigured, or it may be an
+   *   impostor. If the real peer is connected, the refusal is therefore only logged.
    */
   refuseIncoming(peer: Peer | undefined, connection: TcpConnection, hello: PeerHello, refusal: Refusal): void {
     connection.refuse({ ...refusal, reason: refusal.publicReason });

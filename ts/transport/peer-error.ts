@@ -6,8 +6,9 @@ import type { HostPort } from './address.js';
 import type { TcpConnection } from './tcp-connection.js';
 
 /**
- * The reason why this node refuses a peer. It inherits `code`, `reason` and `subjectNode`, which is the node whose data
- * directory is not the expected one, or zero for any other cause.
+ * The reason why this node refuses a peer, in a private and a public version. `PeerRefusal`, the form that is sent over
+ * the network, has only an error `code`, one `reason`, and `subjectNode`. If the refusal is about a node that has an
+ * unexpected data directory, `subjectNode` is that node's id, and otherwise it is zero.
  */
 export interface Refusal extends PeerRefusal {
   /**
@@ -17,13 +18,16 @@ export interface Refusal extends PeerRefusal {
   readonly publicReason: string;
 }
 
-/** The reason why a peer is disconnected, or a problem that exists despite a connection. */
+/**
+ * The reason why a peer is disconnected. A connected peer can have an error too, for example when a second process
+ * tries to connect under its node id.
+ */
 export interface PeerError extends PeerRefusal {
   /** Whether this node refused the peer, the peer refused this node, or the peer is unreachable. */
   readonly source: 'local' | 'peer' | 'network';
   /**
-   * True if the error comes from this node's own check of a known peer, or from a peer that has completed the
-   * handshake. An unauthenticated error could be forged, so it may be displayed but must have no other effect.
+   * True if this node itself found the error while checking a known peer, or if the peer reported it after completing
+   * the handshake. An unauthenticated error could be forged, so it may be displayed but must have no other effect.
    */
   readonly isAuthenticated: boolean;
 }

@@ -23,7 +23,9 @@ export interface PeerListenerOptions {
   readonly tls?: TlsContext | undefined;
   /** The handlers for every accepted connection. */
   readonly events: ConnectionEvents;
-  /** Called once per change, with the reason why the port is not listening, or with an empty string once it is. */
+  /**
+   * Called when the listening status changes. `problem` says why the port is not listening, and is empty once it is.
+   */
   readonly onListenStatus: (problem: string) => void;
 }
 
@@ -83,6 +85,7 @@ export class PeerListener {
     this.#tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'nodes',
       onAccepted: (socket) => this.#startConnection(socket),
+      // Builds the message that tells a rejected peer why its TLS connection was refused.
       encodeRejection: encodeTlsRefusal,
     });
   }
@@ -115,12 +118,13 @@ export class PeerListener {
     this.#unauthenticated.delete(connection);
     this.#joinRequests.add(connection);
     handler.onJoinRequest(request, {
+      // The node id in the sender's TLS certificate, or zero if there is none.
       node: authenticatedNodeId(connection.socket),
       get isOpen() {
         return connection.isOpen;
       },
       respond: (frame) => {
-        connection.send(encodeJoinFrame(PEER_FRAME.joinReply, frame), /* tail */ []);
+        connection.send(encodeJoinFrame(PEER_FRAME.joinReply, frame), /* no bulk data */ []);
         connection.end('answered');
       },
     });

@@ -19,16 +19,23 @@ import type { FrameReader } from './frame-reader.js';
 export interface ConnectionEvents {
   onHello(connection: TcpConnection, peerHello: PeerHello): void;
   onRefusal(connection: TcpConnection, peerRefusal: PeerRefusal): void;
+  /**
+   * Called for each frame after the handshake. `kind` is a `PEER_FRAME`, `head` is the message, and `tail` is its
+   * optional bulk data.
+   */
   onFrame(connection: TcpConnection, kind: number, head: Uint8Array, tail: Uint8Array): void;
   /**
-   * Called with a new node's request to join the cluster, or with the response. Both are frames of the client protocol.
+   * Called with a new node's request to join the cluster, or with the response. Both are encoded as in the protocol
+   * between clients and nodes, and need no handshake.
    */
   onJoinFrame(connection: TcpConnection, kind: number, clientFrame: Uint8Array): void;
   onInvalidFrame(connection: TcpConnection, error: unknown): void;
   onClosed(connection: TcpConnection, reason: string): void;
 }
 
-/** The connection is closed if its send queue makes no progress for this many watchdog ticks. */
+/**
+ * The connection is closed if its send queue makes no progress for this many ticks of `TcpNetwork`'s watchdog timer.
+ */
 const STALLED_TICKS_MAX = 20;
 /**
  * A frame must arrive within this many watchdog ticks, plus one tick for each `BYTES_PER_TICK_MIN` bytes of its size.
@@ -38,7 +45,8 @@ const BYTES_PER_TICK_MIN = 16 * KiB;
 
 /**
  * One TCP connection between nodes. It sends and receives frames, and decodes only those of the handshake: a hello,
- * which identifies the sender, or a refusal. Timeouts are counted in ticks of `TcpNetwork`'s watchdog timer.
+ * which identifies the sender, or a refusal, which rejects the connection. Timeouts are counted in ticks of
+ * `TcpNetwork`'s watchdog timer.
  */
 export class TcpConnection {
   /** The peer's node id. On an accepted connection, it is zero until the handshake completes. */
@@ -55,12 +63,13 @@ export class TcpConnection {
   sentBytes = 0;
   receivedFrames = 0;
   receivedBytes = 0;
-  /** This counter and the next are in watchdog ticks. */
+  /** Watchdog ticks since data was last received. `ticksSinceSend` is the same for sending. */
   ticksSinceReceive = 0;
   ticksSinceSend = 0;
   #stalledTicks = 0;
   /** The total bytes that had left the send queue at the last tick. */
   #drainedBytes = 0;
+  /** The ticks for which the frame that is being received has been incomplete. */
   #partialFrameTicks = 0;
   /** The value of `receivedFrames` at the last tick. */
   #framesAtLastTick = 0;
@@ -85,7 +94,7 @@ export class TcpConnection {
     socket.on('close', () => this.close(''));
   }
 
-  /** The remote address and port, for messages. */
+  /** The remote address and port, for log and error messages. */
   get remoteAddress(): string {
     return `${this.socket.remoteAddress}:${this.socket.remotePort}`;
   }
@@ -108,8 +117,8 @@ export class TcpConnection {
 
   /**
    * Returns true if a partly received frame has timed out. Called once per watchdog tick. Incoming bytes alone do not
-   * prove progress: after a corrupted length, all later frames look like the rest of one frame. Large frames get more
-   * time, to allow for slow networks.
+   * prove progress: if a frame's length field is corrupted, all later frames look like the rest of that frame. Large
+   * frames get more time, to allow for slow networks.
    */
   checkFrameTimeout(): boolean {
     const { partialBytes } = this.#reader;
@@ -121,17 +130,17 @@ export class TcpConnection {
 
   /**
    * Sends a ping if the connection is idle, and closes the connection if the peer has stopped reading. Called once per
-   * watchdog tick on sending connections.
+   * watchdog tick, but only for the connection on which this node sends to the peer.
    */
   checkSendQueue(): void {
     const queued = this.queuedBytes;
-    // Measure drained bytes, not the queue length: with TLS, each write stays queued for an event-loop turn.
+    // A non-empty queue alone does not show a stall: with TLS, each write stays queued for one event-loop iteration.
     const drained = this.sentBytes - queued;
     this.#stalledTicks = queued > 0 && drained === this.#drainedBytes ? this.#stalledTicks + 1 : 0;
     this.#drainedBytes = drained;
     if (this.#stalledTicks > STALLED_TICKS_MAX) this.close('the peer has stopped reading');
     else if (queued === 0 && ++this.ticksSinceSend > 1) {
-      this.send(encodeRaftFrame([]), /* tail */ []); // A frame without messages serves as the ping.
+      this.send(encodeRaftFrame([]), /* tail */ []); // A frame without Raft messages serves as the ping.
       this.flush();
     }
   }
@@ -151,13 +160,17 @@ export class TcpConnection {
     this.#read(() => this.#reader.push(chunk, this.#handleFrame), chunk.length);
   }
 
-  /** Queues a frame, given as its start and its bulk data (`tail`). `flush` writes all queued frames at once. */
+  /**
+   * Queues a frame. `prefixAndHead` is its fixed-size prefix and its message, and `tail` is its bulk data. `onWritten`
+   * is called once the last part of `tail` is written. `flush` writes all queued frames at once.
+   */
   send(prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): void {
     if (this.#closed) return;
     if (!this.#corked) {
       this.#corked = true;
       this.socket.cork();
     }
+    // The frames of a connection are numbered modulo 2^32.
     stampPeerFrameSequence(prefixAndHead, this.sentFrames >>> 0);
     this.socket.write(prefixAndHead);
     this.sentBytes += prefixAndHead.length;

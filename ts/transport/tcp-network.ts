@@ -36,7 +36,7 @@ export interface TcpNetworkOptions {
   readonly logger: Logger;
   /** The size limit of each peer's send queue. Frames beyond it are dropped. */
   readonly queueBytesMax: number;
-  /** If false, connections do not keep the process running. */
+  /** If false, connections do not keep the process running. This is unrelated to TCP keep-alive. */
   readonly keepAlive: boolean;
   readonly tls?: TlsContext | undefined;
   /** The interval of the watchdog timer, which closes dead connections and sends pings on idle ones. */
@@ -48,7 +48,7 @@ const WATCHDOG_INTERVAL_MS = 500;
 // connecting and for the handshake.
 const SILENT_TICKS_MAX = 6;
 const STABLE_TICKS = 10; // after being connected for this many watchdog ticks, a peer's backoff is reset
-const DIAL_BACK_INTERVAL_MS = 1_000; // the minimum time between two immediate dial-backs to a peer
+const DIAL_BACK_INTERVAL_MS = 1_000; // the minimum time between two redials of a peer by `#dialBack`
 
 const PEER_RESTARTED_REASON = 'a new process of the peer has connected';
 
@@ -118,6 +118,10 @@ export class TcpNetwork implements Network {
     if (peer.connected) this.#handler?.onConnected(peer.id, false);
   }
 
+  /**
+   * Queues a frame until `flush`. `prefixAndHead` is its fixed-size prefix and its message, and `tail` is its bulk
+   * data. Returns false if the frame was dropped.
+   */
   send(to: NodeId, prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
     const peer = this.#peers.get(to);
     const connection = peer?.sendConnection;
@@ -140,7 +144,7 @@ export class TcpNetwork implements Network {
     this.#unflushed.clear();
   }
 
-  /** Sends a new hello to all peers. */
+  /** Sends a new hello to all peers. Call it after the hello's contents have changed. */
   announce(): void {
     const handler = this.#handler;
     if (handler === null) return;
@@ -209,6 +213,7 @@ export class TcpNetwork implements Network {
   #dialBack(peer: Peer): void {
     const now = this.#options.clock.now();
     const { receiveConnection } = peer;
+    // An earlier dial counts as stuck if it is still connecting after a watchdog tick.
     const stuck = receiveConnection?.socket.connecting === true && receiveConnection.ticksSinceReceive > 0;
     if ((receiveConnection !== undefined && !stuck) || now - peer.lastDialBackAt < DIAL_BACK_INTERVAL_MS) return;
     peer.lastDialBackAt = now;
@@ -255,7 +260,7 @@ export class TcpNetwork implements Network {
       peer.addToTotals(connection);
       peer.receiveConnection = undefined;
       this.#updateConnected(peer);
-      if (this.#closed || peer.receiveConnection !== undefined) return; // a dial-back has already replaced the connection
+      if (this.#closed || peer.receiveConnection !== undefined) return; // `#updateConnected` may have redialled
       if (this.#options.tls?.isOptional === true && closedDuringTlsHandshake(connection)) {
         this.#dial(peer, null); // The peer may not have TLS enabled yet, so retry in plaintext.
         return;
@@ -293,7 +298,8 @@ export class TcpNetwork implements Network {
         peer.receiveConnection !== undefined &&
         peer.receiveConnection.incarnation !== hello.incarnation
       ) {
-        // A second process claims the id of a connected peer. It waits until `#checkDuplicate` can tell why.
+        // A second process claims the id of a connected peer. Its connection is parked until `#checkDuplicate` can tell
+        // a restart from a copied data directory.
         peer.duplicate?.connection.close('superseded by a newer connection for the same node');
         peer.duplicate = { connection, hello, receivedBytes: peer.receiveConnection.receivedBytes, ticksWaited: 0 };
         return;
@@ -332,6 +338,7 @@ export class TcpNetwork implements Network {
     peer.sendConnection?.close('replaced by a newer connection');
     if (peer.receiveConnection?.isEstablished === true && peer.receiveConnection.incarnation !== hello.incarnation)
       peer.receiveConnection.close(PEER_RESTARTED_REASON);
+    // The size limit for incoming frames stays small, because this connection only sends.
     connection.establish(peer.id, hello.incarnation, PEER_HELLO_BYTES_MAX);
     connection.sendHello(handler.hello(peer.id));
     peer.sendConnection = connection;
@@ -376,9 +383,11 @@ export class TcpNetwork implements Network {
     if (connected === peer.connected) return;
     peer.connected = connected;
     peer.connectedTicks = 0;
+    // Null clears the peer's error.
     if (connected) this.#errorLog.report(peer, null);
     const handler = this.#handler;
     handler?.onConnected(peer.id, connected);
+    // If a second process with this node id is waiting and the first has disconnected, the peer has restarted.
     const { duplicate } = peer;
     peer.duplicate = undefined;
     if (!connected && handler !== null && duplicate?.connection.isOpen === true)
@@ -404,6 +413,7 @@ export class TcpNetwork implements Network {
       );
     } else if (receiveConnection?.checkFrameTimeout() === true)
       receiveConnection.close('timed out waiting for the rest of a frame');
+    // Sends a ping if the connection is idle, and closes it if the peer has stopped reading.
     sendConnection?.checkSendQueue();
     if (peer.duplicate !== undefined && this.#handler !== null)
       this.#checkDuplicate(this.#handler, peer, peer.duplicate);

@@ -8,20 +8,25 @@ import type { PeerError } from './peer-error.js';
 import type { TcpConnection } from './tcp-connection.js';
 
 /**
- * A connection from a second process with the id of a connected peer. The connection is held until the first process
- * proves to be alive or dead.
+ * A connection from a second process that claims the node id of a connected peer. It is put on hold. If the first
+ * process keeps sending, the second one is refused. If the first one's connection ends, the second one takes over.
  */
 export interface DuplicateConnection {
   readonly connection: TcpConnection;
+  /** The second process's handshake message. */
   readonly hello: PeerHello;
-  /** The bytes received from the first process when the second one connected. */
+  /**
+   * The total bytes received from the first process at the time the second one connected. If the total grows, the first
+   * process is alive.
+   */
   readonly receivedBytes: number;
+  /** How long the connection has been on hold, in ticks of `TcpNetwork`'s watchdog timer. */
   ticksWaited: number;
 }
 
 /**
- * The connection state of one other node, for `TcpNetwork`: the receiving connection, the sending connection, and their
- * counters.
+ * The connection state of one other node, for `TcpNetwork`. Two nodes dial each other, and use each of the two
+ * connections for one direction of traffic.
  */
 export class Peer {
   readonly id: NodeId;
@@ -40,10 +45,14 @@ export class Peer {
   /** The value of `isFullyConnected` that was last reported to the `NetworkHandler`. */
   connected = false;
   redialTimer: Timer | undefined;
-  /** When an incoming connection last made this node dial back at once. */
+  /**
+   * When this node last dialled the peer without waiting for the backoff, because the peer had just connected. Used to
+   * limit the rate of such dials.
+   */
   lastDialBackAt = Number.NEGATIVE_INFINITY;
   /** The error that was last reported to the `NetworkHandler`. */
   error: PeerError | null = null;
+  /** When an error last occurred or was cleared. An old `error` expires. */
   errorAt = Number.NEGATIVE_INFINITY;
   /** The number of ticks of `TcpNetwork`'s watchdog timer since the peer connected. */
   connectedTicks = 0;
@@ -60,8 +69,8 @@ export class Peer {
   }
 
   /**
-   * The address to dial next, or null if none is known. Rotates through the known addresses and the one in the peer's
-   * hello.
+   * The address to dial next, or null if none is known. Rotates through the known addresses and the one that the peer
+   * advertised in `hello`.
    */
   get address(): HostPort | null {
     const addresses = this.#allAddresses;
@@ -92,8 +101,8 @@ export class Peer {
   }
 
   /**
-   * True if both connections are established, and lead to the same process: their incarnation ids, which change at each
-   * restart, are equal.
+   * True if both connections are established and lead to the same process. `incarnation` is a random id that changes
+   * each time the peer restarts.
    */
   get isFullyConnected(): boolean {
     return (

@@ -30,8 +30,8 @@ function evenVotersWarning(voters: number): string {
 }
 
 /**
- * Formats the nodes, marking the leader with `*`. `directoryId` is the id of a node's data directory, or null if it never
- * started.
+ * Formats the nodes, marking the leader with `*`. `directoryId` is the id of a node's data directory, or null if it
+ * never started.
  */
 function nodeTable(nodes: readonly NodeInfo[]): string {
   const rows = [['id', 'role', 'connected', 'client address', 'peer address']];

@@ -36,16 +36,18 @@ export type { Configuration, ShardInfo } from './placement.js';
 
 /** Options for {@link Cluster.lead}. */
 export type LeadOptions = CallOptions & {
-  /** Makes the node the preferred leader of this shard. Default: leadership of the meta group is transferred. */
+  /**
+   * If set, the node becomes the preferred leader of this shard. If omitted, it becomes the leader of the meta group.
+   */
   readonly shard?: number | undefined;
 };
 
 /**
  * Administers a cluster: its nodes, and the placement of its shards. Available as `store.cluster` and `client.cluster`.
  *
- * Unless noted otherwise, a change resolves once it has taken effect, with the resulting nodes or shards. A change is
- * not cancelled when the call times out or is aborted: the error then has the outcome `unknown`, and the change may
- * still complete. Repeating a change that has already been made is harmless.
+ * Unless noted otherwise, a call that makes a change resolves once the change has taken effect, and returns the
+ * resulting nodes or shards. A change is not cancelled when the call times out or is aborted: the error's `outcome` is
+ * then `unknown`, and the change may still complete. Repeating a change that has already been made is harmless.
  *
  * With access control enabled, listing requires the `monitor` right and changes require `admin`; otherwise the call
  * rejects with `ERAFT_FORBIDDEN`.
@@ -212,8 +214,9 @@ export class ClusterAdmin implements Cluster {
       { type: 'lead', shard: validatePositiveInteger(shard, 'shard'), node: validatePositiveInteger(node, 'node') },
       callOptions,
     );
-    // The change has been made, so an interrupted listing must not report it as not applied. Passing no options makes
-    // that hold even if the signal is already aborted.
+    // The change has been made, so an error while listing the nodes must not say that it was not applied.
+    // `awaitAdminChange` gets no options, because it would take an already aborted signal to mean that nothing was
+    // sent.
     return await awaitAdminChange(this.nodes(callOptions), undefined);
   }
 
@@ -272,7 +275,8 @@ export class ClusterAdmin implements Cluster {
       { type: 'limits', ...validateSplitLimits(limits) },
       options,
     );
-    // The reply has only the limits that an operator has set. The others have their defaults.
+    // The reply has only the limits that an operator has set. `effectiveSplitLimits` fills in the defaults of the
+    // others.
     return effectiveSplitLimits((await awaitAdminChange(request, options)).splitLimits);
   }
 
@@ -323,9 +327,9 @@ export async function awaitAdminChange<T>(request: Promise<T>, options: CallOpti
   } catch (error) {
     if (!EraftError.is(error) || !wasSent) throw error;
     const { code, message, cause } = error;
-    // A read timeout would claim that nothing has changed. ERAFT_TIMEOUT has the outcome `unknown`.
+    // ERAFT_READ_TIMEOUT would tell the caller that nothing has changed. ERAFT_TIMEOUT has the outcome `unknown`.
     if (code === 'ERAFT_READ_TIMEOUT') throw new EraftError('ERAFT_TIMEOUT', message, { cause });
-    // The change itself may have revoked the caller's token and thereby closed the connection.
+    // The change itself may have revoked the caller's access token and thereby closed the connection.
     if (code === 'ERAFT_UNAUTHENTICATED') throw new EraftError(code, message, { cause, outcome: 'unknown' });
     if (code !== 'ERAFT_ABORTED' && code !== 'ERAFT_CLOSED') throw error;
     throw new EraftError(code, 'stopped waiting for the change; it may still be applied', {

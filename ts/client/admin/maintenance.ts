@@ -75,8 +75,8 @@ async function* backupChunks(
       yield reply.data;
     }
   } finally {
-    // Cancel the unfinished backup with the special chunk index END_OF_BACKUP, without waiting. If the request is lost,
-    // the node releases the backup after a timeout.
+    // Cancel the unfinished backup by requesting the special chunk index END_OF_BACKUP, and ignore the response. If the
+    // request is lost, the node releases the backup after a timeout.
     if (!isComplete && nodeId !== 0) fetchChunk(END_OF_BACKUP).catch(() => undefined);
   }
 }
@@ -106,6 +106,10 @@ export async function compactAllNodes(
   }
 }
 
+/**
+ * Sends `frame` and decodes the response. `description` names the request in error messages. `kind` and `responseKind`
+ * are the `FRAME` types of the request and the response.
+ */
 export type SendAdminRequest = <T>(
   description: string,
   kind: number,
@@ -125,8 +129,8 @@ export function createAdminSender(deps: AdminDeps, options: CallOptions | undefi
   return async (description, kind, responseKind, frame, decode) => {
     deps.assertOpen();
     const deadline = deps.clock.now() + timeoutMs;
-    // Stay on this connection. If the client switched to the leader now, it would resend the request there and start
-    // the work twice.
+    // Keep the client from switching to the leader's connection during the request, because it would resend the request
+    // there and start the work twice. With `generation: undefined`, it is still retried after a reconnect.
     const unpin = deps.channel.pinConnection();
     return await deps.singleRequests
       .send({ frame, kind, responseKind, description, deadline, signal, generation: undefined, decode })

@@ -19,9 +19,9 @@ export interface ShardInfo {
   readonly learners: readonly number[];
   /** The id of the node that leads the shard, or `null` if it has no leader. */
   readonly leader: number | null;
-  /** The approximate size on each node's disk, in bytes. */
+  /** The approximate size of one replica on disk, in bytes. */
   readonly bytes: number;
-  /** True if `Cluster.move` has fixed the shard's nodes. `Cluster.release` resets it. */
+  /** True if an operator has chosen the shard's nodes with `Cluster.move`. `Cluster.release` resets it. */
   readonly pinned: boolean;
   /**
    * The nodes requested with `Cluster.move`. They differ from `nodes` while the shard is moving, or while a target node
@@ -74,8 +74,8 @@ function decodeBase64(base64: string): OwnedBytes {
 }
 
 /**
- * Checks whether a move would reduce a shard's replicas to fewer than the three that survive the loss of a node. The
- * CLI and the HTTP API require confirmation for such a move.
+ * Warns if a move would reduce a shard's replica count to below three, the minimum for surviving the loss of a node.
+ * The CLI and the HTTP API require confirmation for such a move.
  *
  * @param targetNodes - The target node ids, without duplicates.
  * @returns The warning, or an empty string if the move needs no confirmation.

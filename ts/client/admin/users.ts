@@ -133,6 +133,7 @@ export class UserAdmin implements Users {
   async issue(name: string, options: CallOptions & TokenTimes = {}): Promise<IssuedToken> {
     validateOptionNames('issue', options, ['ttlMs', 'retireMs', ...CALL_OPTION_NAMES]);
     const { ttlMs, retireMs, ...callOptions } = options;
+    // The secret is generated here, and only its hash is sent.
     const token = `eraft_${randomBytes(32).toString('base64url')}`;
     const hash = hashToken(token);
     const user = await this.#change({ type: 'issue', name, hash, ttlMs, retireMs }, callOptions);
@@ -149,15 +150,20 @@ export class UserAdmin implements Users {
 
   /** Makes a change, and returns the user's state after it, or undefined if the user no longer exists. */
   async #change(request: UserChange, options: CallOptions | undefined): Promise<User | undefined> {
-    // `change` is a random id, which lets the cluster recognize a retry of this change.
+    // The `change` field is a random id, which lets the cluster recognize a retry of this request.
     const response = this.#request<{ users: User[] }>({ ...request, change: randomBytes(8).toString('hex') }, options);
+    // If the wait is interrupted, `awaitAdminChange` rejects with the outcome `unknown`. The response lists only the
+    // affected user.
     return (await awaitAdminChange(response, options)).users[0];
   }
 
   #request<T>(request: UsersRequest, options: CallOptions | undefined): Promise<T> {
-    // Users are stored in the meta group, the Raft group for the cluster's metadata. The request id is set later.
+    // Users are stored in the meta group, the Raft group for the cluster's metadata. The request id is filled in when
+    // the frame is sent.
     const frame = encodeJson(request, FRAME.users, META_GROUP, /* request id */ 0);
     const decode = (body: Uint8Array): T => decodeJson(body, LIMITS.clientFrameBytesMax) as T;
+    // The arguments are a description for error messages, the frame kinds of the request and of its response, the
+    // request, and the decoder of the response.
     return createAdminSender(this.#deps, options)(
       'the user management request',
       FRAME.users,

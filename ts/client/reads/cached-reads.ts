@@ -14,8 +14,8 @@ export type ReadCached = (key: Bytes, isLinearizable: boolean) => OwnedBytes | u
 /** Limits cached reads to about a millisecond per turn. A read costs 1, plus 1 for each KiB of its value. */
 const BUDGET_PER_TURN = 1_024;
 /**
- * If this many gets took the batched path in one turn, the next turn uses no cached reads. A large batch is cheaper per
- * key, because the CPU can wait for the memory accesses of several keys at once.
+ * If this many `get` calls skipped the cached read in one turn, the next turn uses no cached reads. A large batch is
+ * cheaper per key, because the CPU can overlap the memory accesses of several keys.
  */
 const BATCH_THRESHOLD = 256;
 
@@ -29,7 +29,7 @@ const BATCH_THRESHOLD = 256;
 export class CachedReads {
   readonly #read: ReadCached;
   #budget = BUDGET_PER_TURN;
-  /** The number of gets in this turn that skipped the cached read. */
+  /** The number of `get` calls in this turn that skipped the cached read. */
   #bypassed = 0;
 
   constructor(read: ReadCached) {
@@ -38,8 +38,8 @@ export class CachedReads {
 
   get(key: Bytes, { consistency, minRevision }: ReadMode): ReturnType<ReadCached> {
     const isLinearizable = consistency === CONSISTENCY.linearizable;
-    // A cached read cannot check `minRevision`. A linearizable read needs no check, because it sees the latest
-    // revision.
+    // `minRevision` is the oldest version of the data that the caller accepts, or zero for any. A cached read cannot
+    // check it. A linearizable read needs no check, because it sees the latest data.
     if (this.#budget <= 0 || (minRevision > 0 && !isLinearizable)) {
       this.#bypassed++;
       return null;
@@ -49,6 +49,7 @@ export class CachedReads {
     return value;
   }
 
+  /** Called at the end of a turn. Sets the budget for the next one. */
   endTurn(): void {
     this.#budget = this.#bypassed < BATCH_THRESHOLD ? BUDGET_PER_TURN : 0;
     this.#bypassed = 0;

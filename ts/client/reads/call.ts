@@ -10,7 +10,10 @@ export interface ReadLocation {
   readonly lastError: EraftError | undefined;
 }
 
-/** The results of get, getEntry, getMany and has, respectively. An *entry* is a key with its value and revision. */
+/**
+ * What a read returns: 'value' for get, 'entry' for getEntry, 'entries' for getMany, and 'existence' for has. An
+ * *entry* is a key with its value and revision.
+ */
 export type ReadResultKind = 'value' | 'entry' | 'entries' | 'existence';
 
 /** One get, getEntry, has or getMany call. Its keys are consecutive in one read batch. */
@@ -41,7 +44,10 @@ export class ReadCall extends Call {
     this.keyCount = keyCount;
   }
 
-  /** Called when the read times out or is aborted. Returns undefined, because only writes have an outcome to report. */
+  /**
+   * Called when the read times out or is aborted. A write would return whether it may have been applied; a read has
+   * nothing to report.
+   */
   withdraw(): undefined {
     return undefined; // The keys stay in the batch, and their results are discarded.
   }
@@ -88,8 +94,8 @@ export function readTimeoutError(description: string, cause: EraftError | undefi
 
 /**
  * Returns true if a read should be resent to the same Raft group. Reads have no side effects, so all transient errors
- * and node failures qualify. Two errors do not: the snapshot that the read uses is gone, or the shard has split and the
- * read must be routed again.
+ * and node failures qualify, including those after which a write's outcome would be unknown. Two errors do not: the
+ * snapshot that the read uses is gone, or the shard has split and the read must be routed again.
  */
 export function isRetryableRead(error: EraftError): boolean {
   if (error.code === 'ERAFT_SNAPSHOT_LOST' || error.code === 'ERAFT_WRONG_SHARD') return false;

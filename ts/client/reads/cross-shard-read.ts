@@ -1,5 +1,6 @@
 // One getMany call whose keys span several shards. It reads in rounds; a round sends one read to each shard in
-// parallel. cross-shard-reads.ts repeats rounds until it has a consistent result.
+// parallel. The caller (cross-shard-reads.ts) repeats rounds until two of them agree. If they keep disagreeing, it
+// reads from a *cross-shard snapshot*, a point-in-time view of several shards.
 import { type Bytes, copyBytes, type OwnedBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
@@ -11,9 +12,9 @@ import { type ReadParams, responseTooLarge } from './pipeline.js';
 /** The result of one round, in the order of the call's keys. */
 export interface RoundResult {
   /**
-   * For an existing key, its revision. For a missing key, the node sends an *absence token* in place of the revision: a
-   * number that changes whenever the key may have been written. It is stored negated, so that it never equals a
-   * revision. Zero if the node sent no token.
+   * A number per key, for comparing rounds. For an existing key, it is its revision. For a missing key, the node sends
+   * an *absence token* instead, which changes whenever the key may have been written. The token is stored negated, so
+   * that it never equals a revision, and is zero if the node sent none.
    */
   readonly versions: number[];
   readonly values: (OwnedBytes | undefined)[];
@@ -22,6 +23,7 @@ export interface RoundResult {
 }
 
 export interface CrossShardReadDeps {
+  /** Tracks the client's unsettled calls. Its `settle` marks a call as done, and returns false if it already was. */
   readonly pending: PendingCalls;
   /** Returns the limit on the total size of a call's values, which is the same as for a single shard. */
   bytesMax(): number;
@@ -47,7 +49,8 @@ export class ShardReadCall extends ReadCall {
     resolve: () => void,
     reject: (error: unknown) => void,
   ) {
-    // `keyIndexes` stands in for the keys, which only the overridden `decodeResult` would read.
+    // The base class reads its `keys` argument only in `decodeResult`, which this class overrides. So `keyIndexes` is
+    // passed as a placeholder.
     super(parent.deadline, resolve, reject, 'entries', parent.codec, keyIndexes, keyIndexes.length);
     this.#keyIndexes = keyIndexes;
     this.#result = result;
@@ -64,13 +67,11 @@ export class ShardReadCall extends ReadCall {
   }
 }
 
+/** As the call's `ReadLocation`, it supplies the `lastError` that explains a timeout. */
 export class CrossShardRead implements ReadLocation {
   readonly call: ReadCall;
   readonly keys: readonly Uint8Array[];
-  /**
-   * The error of the last failed attempt to open a cross-shard snapshot, the point-in-time view that is the fallback if
-   * rounds keep disagreeing.
-   */
+  /** The error of the last failed attempt to open a cross-shard snapshot. */
   snapshotError: EraftError | undefined;
   readonly #deps: CrossShardReadDeps;
   #shardCalls: ShardReadCall[] = [];
@@ -99,7 +100,7 @@ export class CrossShardRead implements ReadLocation {
     const keysByGroup = new Map<number, { shard: Shard; keyIndexes: number[]; keys: Bytes[] }>();
     for (const [keyIndex, key] of this.keys.entries()) {
       const shard = shardMap.shardForKey(key);
-      // Only a snapshot's shard map can lack a key.
+      // The client's shard map covers all keys, but the map of a cross-shard snapshot may not.
       if (shard === undefined) return Promise.resolve(undefined);
       const shardKeys = keysByGroup.get(shard.group) ?? { shard, keyIndexes: [], keys: [] };
       keysByGroup.set(shard.group, shardKeys);
@@ -116,7 +117,7 @@ export class CrossShardRead implements ReadLocation {
     return new Promise((resolve, reject) => {
       let remaining = keysByGroup.size;
       const fail = (error: unknown): void => {
-        // Abandon the other reads: `settle` marks them as done without resolving or rejecting them.
+        // Abandon the other reads, without resolving or rejecting them.
         for (const shardCall of shardCalls) pending.settle(shardCall);
         if (EraftError.is(error) && RESTART_ROUND_CODES.includes(error.code)) resolve(undefined);
         else reject(error);

@@ -30,7 +30,7 @@ const LATER_ROUND_PARAMS: ReadParams = {
   minRevision: 0,
   flags: READ_FLAG.absenceTokens,
 };
-/** The number of failed comparisons after which a call falls back to a snapshot. */
+/** A call tries a snapshot each time that this many more comparisons of two rounds have failed. */
 const COMPARISONS_MAX = 3;
 /** Once a call has run for this long, it falls back to a snapshot after any failed comparison. */
 const COMPARING_MS_MAX = 200;
@@ -70,7 +70,7 @@ export class CrossShardReads {
   /** The shard sets for which a snapshot is being opened. */
   readonly #openingSnapshots = new Set<string>();
   #separateSnapshotsUntil = Number.NEGATIVE_INFINITY;
-  /** The number of keys of the calls that wait for a snapshot. */
+  /** The total number of keys in the calls that wait for a snapshot. It counts toward the client's read queue limit. */
   waitingKeys = 0;
 
   constructor(
@@ -85,7 +85,7 @@ export class CrossShardReads {
     this.#singleRequests = singleRequests;
   }
 
-  /** Runs a call that is already registered as pending, and settles it. */
+  /** Runs a getMany call, and resolves or rejects it. The caller has already added it to `deps.pending`. */
   submit(call: ReadCall, keys: readonly Bytes[]): void {
     this.#read(call, keys).catch((error) => this.#deps.pending.reject(call, error));
   }
@@ -101,6 +101,8 @@ export class CrossShardReads {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
     const startedAt = this.#deps.turn.now();
     const read = new CrossShardRead(this.#readDeps, call, keys);
+    // Versions cached by earlier calls can replace the first round. `readRound` returns undefined if it must be
+    // repeated.
     let previousVersions =
       this.#versionCache.getAll(read.keys) ?? (await read.readRound(this.#shardMap, FIRST_ROUND_PARAMS))?.versions;
     for (let rounds = 1; !call.isSettled; rounds++) {
@@ -123,6 +125,7 @@ export class CrossShardReads {
   /** Queues a read for the next snapshot. Resolves with undefined if the snapshot could not be opened or was lost. */
   #readFromSnapshot(read: CrossShardRead): Promise<RoundResult | undefined> {
     this.waitingKeys += read.keys.length;
+    // Make sure that `flush` runs at the end of this event-loop turn.
     this.#deps.turn.scheduleEnd();
     const shardSet = [...new Set(read.keys.map((key) => this.#shardMap.shardForKey(key).group))].sort().join();
     return new Promise((resolve, reject) => this.#waiters.push({ read, shardSet, resolve, reject }));
@@ -144,6 +147,7 @@ export class CrossShardReads {
       }
       this.waitingKeys -= waiter.read.keys.length;
       if (waiter.read.call.isSettled) waiter.resolve(undefined);
+      // Append to the set's list, or create the list.
       else if (!waitersByShardSet.get(shardSet)?.push(waiter)) waitersByShardSet.set(shardSet, [waiter]);
     }
     for (const [shardSet, waiters] of waitersByShardSet) void this.#serveFromSnapshot(shardSet, waiters);
@@ -184,8 +188,8 @@ export class CrossShardReads {
 
   /**
    * Returns one single-key range per shard. A snapshot covers whole shards anyway, and the caller may lack permission
-   * to read a wider range. The exclusive end of each range is its key followed by a zero byte, with which
-   * `Buffer.concat` pads.
+   * to read a wider range. The exclusive end of each range is its key followed by a zero byte, which `Buffer.concat`
+   * adds as padding.
    */
   #snapshotRanges(waiters: readonly SnapshotWaiter[]): Range[] {
     const keyByGroup = new Map<number, Uint8Array>();

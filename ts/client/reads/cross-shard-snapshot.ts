@@ -22,7 +22,7 @@ import type { SingleRequests } from '../single-request.js';
 export interface CrossShardSnapshotOptions {
   /** The key ranges to include. They must not overlap. */
   readonly ranges: readonly Range[];
-  /** True for a short-lived snapshot that serves one round of point reads. */
+  /** True if the snapshot serves a single `getMany` call instead of a scan. The node then uses a short idle timeout. */
   readonly isShortLived: boolean;
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
@@ -45,8 +45,8 @@ export class CrossShardSnapshotHandle {
     this.id = id;
     this.generation = channel.generation;
     this.#channel = channel;
-    // A request normally names its shard's `neighbor`, the next shard in key order, so that nodes can reject it if the
-    // shard has split. A snapshot keeps its original ranges after a split, so 0 disables that check.
+    // `neighbor` is normally the group of the next shard in key order. A split changes it, so a node can detect that
+    // the client's shard map is stale. 0 disables that check, because a snapshot keeps its ranges after a split.
     this.#shards = shards.map((entry) => ({
       ...entry,
       shard: { ...rangeFromHex(entry), group: entry.group, neighbor: 0 },

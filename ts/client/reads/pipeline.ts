@@ -29,7 +29,10 @@ import { isRetryableRead, type ReadCall, type ReadLocation } from './call.js';
 export interface ReadParams {
   /** A `CONSISTENCY` value. */
   readonly consistency: number;
-  /** The revision that the replica must have applied. For a read from a cross-shard snapshot, the snapshot's id. */
+  /**
+   * The revision (a shard's command counter) that the serving replica must have reached. A read from a cross-shard
+   * snapshot, a point-in-time view of several shards, reuses this field for the snapshot's id.
+   */
   readonly minRevision: number;
   /** A combination of `READ_FLAG` bits. */
   readonly flags: number;
@@ -66,11 +69,16 @@ interface OpenBatch {
   /** The shard's key range and group, as the client knew them when it routed the reads. */
   readonly shard: Shard;
   readonly params: ReadParams;
+  /** The encoded keys of `calls`, in a buffer from `scratchPool`. */
   readonly scratch: ReadKeyBuffer;
+  /** The API calls, such as `get`, whose keys are in the batch. */
   readonly calls: ReadCall[];
 }
 
-/** An encoded batch. It is resent until it gets a response or all of its calls are settled. */
+/**
+ * An encoded batch. It is resent until it gets a response or all of its calls are settled, for example by a timeout. As
+ * the `ReadLocation` of its calls, it supplies the `lastError` that explains such a timeout.
+ */
 class ReadBatch implements ResponseHandler, ReadLocation {
   readonly responseKind = FRAME.readReply;
   isInFlight = false;
@@ -105,6 +113,7 @@ class ReadBatch implements ResponseHandler, ReadLocation {
     this.#owner.onBatchRejected(this, error);
   }
 
+  /** Called if the connection failed before the response arrived. The next `flush` resends the batch. */
   onLost(): void {
     this.isInFlight = false;
   }
@@ -114,11 +123,14 @@ const FRAME_BYTES_MAX = LIMITS.clientFrameBytesMax;
 
 export class ReadPipeline implements ReadLocation {
   readonly group: number;
+  /** Tracks how long this group's reads have waited without progress, so that new reads can be limited. */
   readonly stallDetector = new StallDetector();
   readonly #deps: PipelineDeps;
   readonly #owner: ReadPipelineOwner;
   readonly #backoff: Backoff;
-  /** Counts the unanswered batches, including those that wait for a retry. */
+  /**
+   * Counts this group's unanswered batches, including those that wait for a retry, against the shared in-flight limit.
+   */
   readonly #quota: GroupInflight;
   /** The unsent batches. New reads go to the last one with matching parameters. */
   #openBatches: OpenBatch[] = [];
@@ -165,8 +177,8 @@ export class ReadPipeline implements ReadLocation {
   #currentBatch(shard: Shard, params: ReadParams): OpenBatch {
     for (let i = this.#openBatches.length - 1; i >= 0; i--) {
       const openBatch = this.#openBatches[i];
-      // `neighbor`, the next shard in key order, changes with each split. Nodes use it to reject reads that were routed
-      // with an outdated map, so reads from before and after a split must not share a batch.
+      // `neighbor` identifies the next shard in key order, and changes with each split. It is sent with the batch so
+      // that the node can detect outdated routing. Reads from before and after a split therefore cannot share a batch.
       if (openBatch?.shard.neighbor === shard.neighbor && sameParams(openBatch.params, params)) return openBatch;
     }
     return this.#startBatch(shard, params);
@@ -184,7 +196,7 @@ export class ReadPipeline implements ReadLocation {
     const { keyBytesMax } = this.#deps.channel.limits;
     try {
       for (const key of keys) {
-        // An oversized key is not copied. `add` returns the key's encoded size.
+        // The first test avoids copying an oversized key. `add` copies the key and returns its size in bytes.
         const bytes = key.length > keyBytesMax ? key.length : scratch.add(key);
         if (bytes > keyBytesMax) throw keyTooLarge(bytes, keyBytesMax);
         if (bytes === 0) throw keyEmpty();
@@ -203,8 +215,8 @@ export class ReadPipeline implements ReadLocation {
   }
 
   /**
-   * Resends failed batches, then sends new ones as far as the quota allows. Called at the end of a turn and after a
-   * backoff.
+   * Resends failed batches, then sends new ones as far as the in-flight limit allows. Called at the end of an
+   * event-loop turn (requested with `turn.scheduleEnd`) and after a backoff.
    */
   flush(): void {
     const { channel } = this.#deps;
@@ -213,7 +225,7 @@ export class ReadPipeline implements ReadLocation {
       if (batch.isInFlight) continue;
       if (!batch.isAwaited) {
         this.#removeBatch(batch);
-        this.#deps.turn.scheduleEnd(); // Other batches may be waiting for the freed quota.
+        this.#deps.turn.scheduleEnd(); // Other batches may be waiting for the freed capacity.
       } else if (channel.isUp) this.#send(batch);
     }
     while (this.#openBatches.length > 0 && channel.isUp && this.#quota.hasCapacity) {
@@ -264,19 +276,19 @@ export class ReadPipeline implements ReadLocation {
     this.#removeBatch(batch);
     this.#lastError = undefined;
     this.stallDetector.recordProgress();
-    // Resetting the backoff cancels the retry of rejected batches, so a flush is needed.
+    // Resetting the backoff also cancels its pending retry, so in that case a flush is scheduled below.
     const wasBackingOff = this.#backoff.isWaiting;
     this.#backoff.reset();
     if (entries.hasOmittedValues && (batch.params.flags & READ_FLAG.noValues) === 0)
       this.#handleTruncatedResponse(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
-    // Reads for other groups may also be waiting for the freed quota.
+    // Reads for other groups may also be waiting for the in-flight capacity that this batch has freed.
     if (wasBackingOff || this.#openBatches.length > 0 || this.#owner.backlog.keys > 0) this.#deps.turn.scheduleEnd();
   }
 
   /**
-   * Settles a call with its entries. Always advances the reader past them, even if the call is already settled or
-   * decoding fails.
+   * Resolves a call with its keys' results, the next `call.keyCount` items of `entries`. Always advances `entries` past
+   * them, even if the call is already settled or decoding fails.
    */
   #settle(call: ReadCall, entries: EntryReader): void {
     if (call.isSettled) {
@@ -325,7 +337,8 @@ export class ReadPipeline implements ReadLocation {
         batchBytesLeft = this.#deps.channel.limits.frameBytesMax / 2 - bytes;
       }
       this.enqueue(batch.shard, call, keys.slice(start, index), batch.params);
-      if (batchBytesLeft < 0) this.#startBatch(batch.shard, batch.params); // This read is so large that it needs a batch of its own.
+      // This read is so large that it needs a batch of its own.
+      if (batchBytesLeft < 0) this.#startBatch(batch.shard, batch.params);
     }
     this.#deps.turn.scheduleEnd();
   }
@@ -339,10 +352,11 @@ export class ReadPipeline implements ReadLocation {
     }
     this.#lastError = error;
     const allowsStaleData = batch.params.consistency === CONSISTENCY.stale;
-    // No return: this error is retryable, so the backoff below sends the new batches.
+    // Execution continues below: `ERAFT_KEY_LOCKED` is retryable, so the new batches are sent after the backoff.
     if (error.code === 'ERAFT_KEY_LOCKED' && (batch.calls.length > 1 || allowsStaleData))
       this.#splitBlockedBatch(batch);
     if (isRetryableRead(error)) {
+      // If the node itself has failed, drop the connection so that the retry can reach another node.
       if (isNodeFailure(error)) this.#deps.channel.fail(error);
       this.#backoff.wait(() => this.flush());
       return;

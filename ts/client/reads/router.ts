@@ -1,6 +1,6 @@
-// Routes each point read to the pipeline of the Raft group that has its keys, which sends it at the end of the
-// event-loop turn. Reads are unordered and can be retried freely. A route is *stale* if the shard has split since the
-// client fetched its shard map.
+// Routes each point read to the pipeline (send queue) of the Raft group that has its keys. A pipeline sends its reads
+// at the end of the *turn*, the current iteration of the event loop. Reads are unordered and can be retried freely. A
+// route is *stale* if the shard has split since the client fetched its shard map.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
@@ -39,7 +39,9 @@ interface MisroutedReads {
 }
 
 export class ReadRouter implements ChannelListener, ReadPipelineOwner {
+  /** The total size of the unsent reads in all pipelines, and their shared encoding buffers. */
   readonly backlog: ReadBacklog = { keys: 0, bytes: 0, scratchPool: new BufferPool(() => new ReadKeyBuffer()) };
+  /** Limits the requests that all pipelines together have in flight. */
   readonly inflight: InflightLimiter;
   readonly #deps: PipelineDeps;
   readonly #shardMap: ClientShardMap;
@@ -49,6 +51,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   #misrouted: MisroutedReads[] = [];
   readonly #canSend = (): boolean => this.#deps.channel.isUp;
 
+  /** @param singleRequests - Sends the unbatched requests that cross-shard reads need. */
   constructor(deps: PipelineDeps, shardMap: ClientShardMap, singleRequests: SingleRequests, limits: ReadLimits) {
     const { channel } = deps;
     this.#deps = deps;
@@ -63,7 +66,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
     shardMap.onChange(() => this.#onShardMapChanged());
   }
 
-  /** Accepts a read. If this throws an EraftError, the read was not accepted. */
+  /** Accepts a read, whose result will settle `call`. If this throws an EraftError, the read was not accepted. */
   submit(call: ReadCall, keys: readonly Bytes[], params: ReadParams, signal: AbortSignal | undefined): void {
     // Check the limits once per call, not once per shard, so that a cross-shard read is never rejected halfway.
     const queuedKeys = this.backlog.keys + this.#crossShard.waitingKeys;
@@ -76,6 +79,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
     const shard = this.#commonShard(keys);
     if (shard !== undefined) this.#submitTo(shard, call, keys, params, signal);
     else {
+      // The keys span several shards. `pending` tracks each call until it is settled.
       this.#deps.pending.add(call, signal);
       this.#crossShard.submit(call, keys);
     }
@@ -84,6 +88,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   /** Returns the shard that has all of the keys, or undefined if they span several shards. */
   #commonShard(keys: readonly Bytes[]): Shard | undefined {
     const shardMap = this.#shardMap;
+    // `onlyShard` is set if the store has a single shard.
     if (shardMap.onlyShard !== undefined) return shardMap.onlyShard;
     const shard = shardMap.shardForKey(keys[0] ?? '');
     for (let i = 1; i < keys.length; i++)
@@ -114,8 +119,8 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   /**
    * Adds a read to its shard's pipeline.
    *
-   * @param isQueueHalfFull - If true, `admit` rejects a read for a shard that has stopped responding, which keeps the
-   *   other half of the queue for other shards.
+   * @param isQueueHalfFull - If true, `stallDetector.admit` rejects the read if the shard has stopped responding. That
+   *   reserves the other half of the queue for other shards.
    * @throws EraftError if the read is rejected.
    */
   #enqueue(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, isQueueHalfFull = false): void {
@@ -126,8 +131,8 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   }
 
   /**
-   * Reroutes reads that `shard` rejected. If the map still has that shard unchanged, the reads wait until `markStale`
-   * has fetched a newer map.
+   * Reroutes reads that `shard` rejected. If the shard map does not show the split yet, `markStale` fetches a newer
+   * map, and the reads wait for it.
    */
   onStaleRoute(shard: Shard, reads: readonly UnbatchedRead[]): void {
     if (this.#shardMap.isCurrent(shard)) {
@@ -141,7 +146,8 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   #reroute({ call, keys, params }: UnbatchedRead): void {
     if (call.isSettled) return;
     try {
-      // This read is one shard's part of a cross-shard read. The error makes that read start again with the new map.
+      // A `ShardReadCall` is one shard's part of a cross-shard read. The error makes the whole read start again with
+      // the new map.
       if (call instanceof ShardReadCall) throw new EraftError('ERAFT_WRONG_SHARD', 'a shard has split');
       const shard = this.#commonShard(keys);
       if (shard === undefined) this.#crossShard.submit(call, keys);
@@ -163,13 +169,13 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
     this.#pipelines.flush(this.#canSend);
   }
 
-  /** Called when the transport has connected. */
+  /** Called when the connection to the cluster is established. */
   onUp(): void {
     for (const pipeline of this.#pipelines.all()) pipeline.onUp();
     this.#deps.turn.scheduleEnd();
   }
 
-  /** Called when the transport has ended permanently. */
+  /** Called when the connection has closed permanently. */
   onEnded(): void {
     for (const pipeline of this.#pipelines.all()) pipeline.onEnded();
   }

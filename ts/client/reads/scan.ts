@@ -83,7 +83,7 @@ function parseScanOptions(options: ScanOptions | undefined, timeoutMs: number): 
   validateOptionNames('scan', options, OPTION_NAMES);
   if (options?.limit !== undefined) validateInteger(options.limit, 'limit', /* min */ 0);
   const pageBytes = options?.pageBytes ?? PAGE_BYTES_DEFAULT;
-  validateInteger(pageBytes, 'pageBytes', 1, LIMITS.scanPageBytesMax);
+  validateInteger(pageBytes, 'pageBytes', /* min */ 1, LIMITS.scanPageBytesMax);
   const mode = resolveReadMode(options);
   return {
     range: resolveRange(options ?? {}),
@@ -116,8 +116,8 @@ async function* scanPages<K, V>(
     unpinConnection?.();
     [state.readSnapshot, state.crossShardSnapshot, unpinConnection] = [undefined, undefined, undefined];
   };
-  // Release the snapshot as soon as the signal aborts, because the caller may never request another page. A derived
-  // signal avoids Node's leak warning about many listeners on one signal.
+  // Release the snapshot as soon as the signal aborts, because the caller may never request another page. Listen on a
+  // derived signal, because Node warns of a leak if many scans add listeners to the caller's signal.
   const signal = plan.snapshot && plan.signal !== undefined ? AbortSignal.any([plan.signal]) : undefined;
   signal?.addEventListener('abort', release);
   try {
@@ -126,7 +126,8 @@ async function* scanPages<K, V>(
       const { page, shard, generation } = await traced(deps.traceSource, 'scan', /* key */ undefined, fetchNext);
       const { entries, lastKey, hasMore } = page;
       const { range, crossShardSnapshot } = state;
-      const holdsReadSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore; // The node releases the snapshot after the last page.
+      // The node itself releases a read snapshot after the last page.
+      const holdsReadSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore;
       state.readSnapshot = holdsReadSnapshot ? { id: page.snapshotId, shard, generation } : undefined;
       // Keep the client from switching to another node while the snapshot is open.
       if (holdsReadSnapshot) unpinConnection ??= deps.channel.pinConnection();
@@ -154,8 +155,9 @@ interface LastPage {
 }
 
 /**
- * A read snapshot on a node, or one shard's part of a cross-shard snapshot. It is tied to the shard's range at the time
- * when it was opened, and to one connection: `generation` counts the client's reconnects.
+ * A read snapshot on a node, or one shard's part of a cross-shard snapshot. It is valid only for the key range that
+ * `shard` had when the snapshot was opened, and only on one connection. `generation` identifies that connection: it is
+ * the client's reconnect count.
  */
 interface ReadSnapshot {
   readonly id: number;
@@ -239,6 +241,7 @@ async function fetchPage<K, V>(
         continue;
       }
       if (error.code !== 'ERAFT_WRONG_SHARD') throw error;
+      // A snapshot cannot be continued in another shard.
       if (readSnapshot !== undefined) throw snapshotLost();
       await shardMap.waitForRefresh(shard, PAGE_REQUEST, deadline, plan.signal);
     }
@@ -255,6 +258,7 @@ async function fetchPageFromShard<K, V>(
 ): Promise<FetchedPage<K, V>> {
   const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
   const { linearizable, reverse, keysOnly, pageBytes } = plan;
+  // `SNAPSHOT.open` asks the node to open a new read snapshot.
   const snapshotId = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
   const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
   const minRevision = Math.max(plan.minRevision, lastPageRevision);
@@ -275,8 +279,8 @@ async function fetchPageFromShard<K, V>(
     kind: FRAME.scan,
     responseKind: FRAME.scanPage,
     group: shard.group,
-    // Nodes use `neighbor`, the next shard in key order, to reject a request if its shard has split. A snapshot keeps
-    // its range after a split, so 0 disables that check.
+    // `neighbor` is the group of the next shard in key order. A split changes it, so a node can detect that the
+    // client's shard map is stale. 0 disables that check, because a snapshot keeps its range after a split.
     neighbor: state.readSnapshot === undefined ? shard.neighbor : 0,
     description: PAGE_REQUEST,
     // `fetchPage` handles this error, by switching to a linearizable read.
@@ -303,7 +307,7 @@ type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 function copyPage(body: Uint8Array, limit: number, snapshotId: number): Page<OwnedBytes, OwnedBytes> {
   const page = decodeScanPage(body);
   if (page.entries.count > limit) throw malformed(`${page.entries.count} entries in a page with a limit of ${limit}`);
-  // Real snapshot ids are greater than the special values in `SNAPSHOT`.
+  // The special values `SNAPSHOT.none` and `SNAPSHOT.open` are lower than every real snapshot id.
   if (snapshotId !== SNAPSHOT.none && page.more && page.snapshot <= SNAPSHOT.open)
     throw malformed('snapshot page without a snapshot id');
   const entries: RawEntry[] = [];

@@ -3,13 +3,18 @@
 import { createHash } from 'node:crypto';
 import { WebSocketProtocolError } from './message-reader.js';
 
+/** The limit on the size of the server's HTTP response to the upgrade request. */
 export const RESPONSE_BYTES_MAX = 16 * 1024;
 export const HEADERS_END = '\r\n\r\n';
 
 /** The constant that RFC 6455 appends to the key to compute Sec-WebSocket-Accept. */
 const ACCEPT_GUID = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
 
-/** @param key - The Sec-WebSocket-Key: 16 random bytes in base64. */
+/**
+ * @param address - The server's `host:port`.
+ * @param key - The Sec-WebSocket-Key: 16 random bytes in base64.
+ * @param token - The client's access token, if any.
+ */
 export function buildUpgradeRequest(address: string, path: string, key: string, token?: string): string {
   const lines = [
     `GET ${path} HTTP/1.1`,
@@ -24,8 +29,8 @@ export function buildUpgradeRequest(address: string, path: string, key: string, 
 }
 
 /**
- * The server rejected the upgrade with an HTTP error. The message is the response body if it is usable, and otherwise
- * names the status.
+ * The server rejected the upgrade with an HTTP error. The message is `text`, the reason from the response body, or
+ * names the status if `text` is empty.
  */
 export class HandshakeRejectedError extends WebSocketProtocolError {
   readonly status: number;
@@ -36,7 +41,10 @@ export class HandshakeRejectedError extends WebSocketProtocolError {
   }
 }
 
-/** Returns the body length of a response that rejects the upgrade, or 0 if the response accepts it. */
+/**
+ * Returns the body length of a response that rejects the upgrade, or 0 if the response accepts it. `head` is the status
+ * line and the headers.
+ */
 export function rejectionBodyBytes(head: string): number {
   if (/^HTTP\/1\.1 101/.test(head)) return 0;
   return Number(/\r\ncontent-length: *(\d+)/i.exec(head)?.[1] ?? 0);
@@ -52,7 +60,7 @@ export function validateUpgradeResponse(head: string, body: string, key: string)
   const [status = '', ...lines] = head.split('\r\n');
   const code = /^HTTP\/1\.1 (\d{3})(?: |$)/.exec(status)?.[1];
   if (code === undefined) throw invalidHandshake('the response is not HTTP');
-  // A node gives its reason in one short line of text. Drop any other body, such as a proxy's HTML error page.
+  // An eraft node gives its reason in one short line of text. Drop any other body, such as a proxy's HTML error page.
   if (code !== '101')
     throw new HandshakeRejectedError(Number(code), /^[^<\n]{1,400}\n?$/.test(body) ? body.trim() : '');
   const headers = new Map<string, string>();

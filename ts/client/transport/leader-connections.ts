@@ -27,9 +27,13 @@ export interface LeaderConnectionsOptions {
 const CONNECTIONS_MAX = 32;
 /** A connection that is unused for this long is closed. */
 const IDLE_MS = 30_000;
-/** The backoff also delays the first attempt, because many clients learn of a new leader at the same time. */
+/**
+ * The delay before dialling. It also applies to the first attempt, so that the many clients that learn of a new leader
+ * at the same time do not all connect at once.
+ */
 const BACKOFF = { initialMs: 200, maxMs: 30_000 };
 
+/** The requests that may be sent over a leader connection. */
 const DIRECT_FRAME_KINDS: ReadonlySet<number> = new Set([FRAME.write, FRAME.read, FRAME.watch]);
 
 export class LeaderConnections {
@@ -45,15 +49,17 @@ export class LeaderConnections {
     this.#options = options;
   }
 
-  /** Records the leader of a group. */
+  /**
+   * Records the leader of a group. If the leader has no valid `host:port` address, the group uses the main connection.
+   */
   setShardLeader(group: number, leader: Leader): void {
     if (isEndpoint(leader.address)) this.#leaders.set(group, leader);
     else this.#leaders.delete(group);
   }
 
   /**
-   * Sends a write, watch or point read directly to its shard's leader. Requests that may read from a snapshot must use
-   * the main connection, whose node holds the snapshot.
+   * Sends a write, watch or point read directly to its shard's leader. Reads from a cross-shard snapshot (a
+   * point-in-time view of several shards) must use the main connection, whose node holds that snapshot.
    *
    * @param mainNodeId - The id of the node at the other end of the main connection.
    * @returns False if the caller must send the frame over the main connection.
@@ -68,7 +74,8 @@ export class LeaderConnections {
   }
 
   /**
-   * Called when a frame that is being delivered shows that its node has failed. Fails that frame's connection.
+   * Called from within `onFrame` if the frame shows that its sender has failed. Closes the connection on which that
+   * frame arrived, with `reason`.
    *
    * @returns False if that frame did not come from a leader connection.
    */
@@ -91,7 +98,7 @@ export class LeaderConnections {
     const existing = this.#connections.get(address);
     if (existing !== undefined || this.#connections.size >= CONNECTIONS_MAX) return existing;
     const deliver = (frame: Uint8Array, isLeader: boolean): void => {
-      // The next response that names the group's leader restores the entry.
+      // Forget the outdated leader. `setShardLeader` is called again when a response names the new one.
       if (!isLeader) this.#leaders.delete(readFrameHeader(frame).group);
       this.#dispatching = connection;
       try {
@@ -116,6 +123,7 @@ class LeaderConnection {
   readonly #deliver: DeliverFrame;
   readonly #onIdle: () => void;
   readonly #backoff: Backoff;
+  /** The ids of the requests that await a response, used as a set. */
   readonly #unanswered = new NumberMap<true>();
   #socket: NodeSocket | undefined;
   /** True if `send` was called since the last idle check. */
@@ -178,7 +186,8 @@ class LeaderConnection {
 
   #onFrame(socket: NodeSocket, frame: Uint8Array): void {
     if (isMetaLeaderFrame(frame)) {
-      // Only the main connection follows the meta group's leader. Here the frame matters only if this node was removed.
+      // Only the main connection tracks the meta group's leader. Here the frame matters only if it says that its sender
+      // was removed from the cluster.
       if (decodeLeader(frameBody(frame)).removed === true)
         socket.fail(new EraftError('ERAFT_UNAVAILABLE', 'the node was removed from the cluster'));
       return;
@@ -187,10 +196,10 @@ class LeaderConnection {
     const code = frame[0] === FRAME.error ? decodeError(frameBody(frame)).code : undefined;
     const isLeader = code !== 'ERAFT_NOT_LEADER';
     this.#deliver(frame, isLeader);
-    if (socket !== this.#socket) return; // Delivering the frame failed this connection.
+    if (socket !== this.#socket) return; // The connection was closed during `#deliver`.
     this.#unanswered.remove(readFrameHeader(frame).request);
-    // After any other error, start a backoff with no action. Until it ends, `send` leaves requests to the main
-    // connection, whose node may have newer routing information.
+    // After an error other than ERAFT_NOT_LEADER, pause this connection for one backoff delay. Meanwhile `send` leaves
+    // requests to the main connection, whose node may have newer routing information.
     if (code !== undefined && isLeader) this.#backoff.wait(() => undefined);
   }
 

@@ -27,8 +27,8 @@ export class WebSocketProtocolError extends Error {
 }
 
 /**
- * Receives parsed frames. Payloads point into the reader's buffer and are valid only during the call. The reader does
- * not check that text messages are valid UTF-8.
+ * Receives parsed messages and control frames. Payloads point into the reader's buffer and are valid only during the
+ * call. The reader does not check that text messages are valid UTF-8.
  */
 export interface MessageSink {
   onMessage(payload: Uint8Array, binary: boolean): void;
@@ -121,7 +121,7 @@ export class MessageReader {
     this.#final = (firstByte & FINAL_BIT) !== 0;
     this.#opcode = firstByte & 0x0f;
     this.#headerBytes = 2;
-    // The mask bit need not be cleared: a masked frame is rejected below.
+    // The top bit of this byte is the mask bit. It need not be cleared, because a masked frame is rejected below.
     let length = secondByte;
     // 126 and 127 mean that a 16-bit or 64-bit length follows.
     if (secondByte === 126) {
@@ -196,6 +196,7 @@ export class MessageReader {
 /** Validates the payload of a close frame and returns its status code. @throws WebSocketProtocolError */
 function parseCloseCode(payload: Buffer): number | undefined {
   if (payload.length === 0) return undefined;
+  // A one-byte payload is malformed. Code 0 makes the check below reject it.
   const code = payload.length < 2 ? 0 : payload.readUInt16BE(0);
   // RFC 6455, section 7.4: 1004 to 1006 must never be sent, and 3000 to 4999 are for libraries and applications.
   const isStandardCode = code >= 1000 && code <= 1014 && code !== 1004 && code !== 1005 && code !== 1006;

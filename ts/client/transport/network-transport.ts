@@ -55,8 +55,8 @@ export interface ConnectionListener {
   /** The client's cluster has been replaced by another one. No further events follow. */
   onEnded(): void;
   /**
-   * A full round has ended with errors that retrying cannot fix, such as rejected credentials. The transport still
-   * retries.
+   * A full round has ended with errors that are unlikely to go away by themselves, such as rejected credentials. The
+   * transport still retries.
    */
   onPermanentFailure(reason: EraftError): void;
 }
@@ -70,7 +70,10 @@ const STABLE_CONNECTION_MS = 1_000;
  */
 const LEADERLESS_MS = 1_500;
 
-/** The minimum time between attempts to dial a leader. It limits flapping while nodes disagree about the leader. */
+/**
+ * The minimum time between attempts to dial (*follow*) a leader. It limits flapping while nodes disagree about the
+ * leader.
+ */
 const FOLLOW_INTERVAL_MS = 100;
 
 /**
@@ -94,6 +97,7 @@ export class NetworkTransport implements ClientTransport {
   readonly #options: NetworkTransportOptions;
   readonly #listener: ConnectionListener;
   readonly #backoff: Backoff;
+  /** Receives frames and connection changes for the request layer. Undefined before `open` and after `close`. */
   #events: TransportEvents | undefined;
   #stopWatchingTls: (() => void) | undefined;
   #clusterId: string;
@@ -105,12 +109,11 @@ export class NetworkTransport implements ClientTransport {
   /** The socket that becomes the main connection if its handshake succeeds. */
   #diallingSocket: NodeSocket | undefined;
   #leader: Leader | undefined;
-  /**
-   * The index of the next endpoint to dial. The two fields below count this round's attempts and its permanent
-   * failures.
-   */
+  /** The index of the next endpoint to dial. */
   #nextEndpointIndex: number;
+  /** The number of endpoints dialled in this round. */
   #attempts = 0;
+  /** The number of this round's attempts that failed with an `isPermanentError`. */
   #permanentFailures = 0;
   /** Set if a node rejected the credentials in this round. */
   #authError: EraftError | undefined;
@@ -126,8 +129,8 @@ export class NetworkTransport implements ClientTransport {
   /** The earliest time at which a leader may be dialled. */
   #leaderDialNotBefore = Number.NEGATIVE_INFINITY;
   /**
-   * The number of active `pinConnection` calls. Each keeps the client on its current node, which holds state for it,
-   * such as a scan's snapshot.
+   * The number of active `pinConnection` calls. Each keeps the client on its current node, because that node holds
+   * state such as a scan's snapshot.
    */
   #pinCount = 0;
   /** True if the connected node was removed from the cluster, and so cannot serve requests. */
@@ -153,6 +156,7 @@ export class NetworkTransport implements ClientTransport {
 
   open(events: TransportEvents): void {
     this.#events = events;
+    // The callback runs when the certificate files are reloaded.
     this.#stopWatchingTls = this.#options.tls?.watch((caRemoved) => {
       if (!caRemoved) return;
       const reason = new EraftError('ERAFT_UNAVAILABLE', 'a certificate authority is no longer trusted');
@@ -163,10 +167,14 @@ export class NetworkTransport implements ClientTransport {
   }
 
   send(frame: Uint8Array): void {
+    // Prefer a direct connection to the shard's leader. `send` returns false if it did not take the frame.
     if (!this.#leaderConnections.send(frame, this.#mainSocket?.welcome?.node)) this.#mainSocket?.send(frame);
   }
 
-  /** Fails the connection whose frame is being delivered, and otherwise the main connection. */
+  /**
+   * Closes a connection with `reason`. If called while a frame from a shard leader's connection is being handled, it
+   * closes that connection, and otherwise the main one.
+   */
   fail(reason: EraftError): void {
     if (!this.#leaderConnections.fail(reason)) this.#mainSocket?.fail(reason);
   }
@@ -176,7 +184,8 @@ export class NetworkTransport implements ClientTransport {
   }
 
   /**
-   * Records the addresses that a node reported. If its list may be incomplete, previously discovered ones are kept too.
+   * Records the comma-separated addresses that a node reported. Unless `isComplete` is set, previously discovered ones
+   * are kept too.
    */
   updateEndpoints(endpoints: string, isComplete: boolean): void {
     const configured = this.#options.endpoints;
@@ -352,9 +361,11 @@ export class NetworkTransport implements ClientTransport {
     if (socket !== this.#diallingSocket) return;
     this.#diallingSocket = undefined;
     if (this.#mainSocket !== undefined) {
-      // A switch to another node has failed. Keep the current connection, unless the leader has changed again.
+      // A switch to another node has failed, and the current connection stays. If the failed node is not the latest
+      // known leader, dial that leader.
       if (this.#leader?.address !== socket.address) this.#switchToLeader();
-      else if (this.#isNodeRemoved) this.reportNoLeader(); // A removed node may never report another leader, so search for one.
+      // A removed node may never report another leader, so search for one.
+      else if (this.#isNodeRemoved) this.reportNoLeader();
       return;
     }
     if (isPermanentError(reason)) this.#permanentFailures++;
@@ -362,7 +373,7 @@ export class NetworkTransport implements ClientTransport {
     if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#authError = reason;
     this.#listener.onConnectFailed(reason, socket.address);
     this.#events?.onDown(reason);
-    // A round dials all known endpoints, but the checks after it use only these configured ones.
+    // A round dials both configured and discovered endpoints. The checks at its end use only the configured ones.
     const { endpoints } = this.#options;
     if (this.#attempts < this.#endpoints.length) {
       this.#dialNext();
@@ -387,7 +398,8 @@ export class NetworkTransport implements ClientTransport {
    * only be down.
    */
   #reportForeignCluster(cause: EraftError): void {
-    // Report `cause` last, because it is more informative than the errors of the unreachable endpoints.
+    // Call `onDown` again, so that `cause` is the latest error. It is more informative than the errors of the
+    // unreachable endpoints.
     this.#events?.onDown(cause);
     if (this.#options.clock.now() - this.#disconnectedAt < FOREIGN_CLUSTER_MS) return;
     const message =

@@ -1,4 +1,5 @@
-// One WebSocket connection to one node, including the eraft handshake (hello and welcome) and liveness checks.
+// One WebSocket connection to one node, including liveness checks and the eraft handshake, in which the client sends a
+// *hello* frame and the node answers with a *welcome* frame.
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -25,8 +26,8 @@ export type Dial = (options: WebSocketOptions, events: WebSocketEvents) => Messa
 export const dialWebSocket: Dial = (options, events) => new WebSocketClient(options, events);
 
 /**
- * Wraps `dial` so that each connection uses the current token. If reading the token fails later, the last valid token
- * is used. Throws if the first read fails.
+ * Wraps `dial` so that each connection uses the current authentication token. The token is read once now, which may
+ * throw, and again for each connection. If a later read fails, the last valid token is used.
  */
 export function withToken(dial: Dial, source: TokenSource | undefined): Dial {
   if (source === undefined) return dial;
@@ -36,7 +37,7 @@ export function withToken(dial: Dial, source: TokenSource | undefined): Dial {
     try {
       token = readToken();
     } catch {
-      // Keep the previous token. Its file may be in the middle of being replaced.
+      // Keep the previous token. `source` may read a file that is being replaced right now.
     }
     return dial({ ...options, token }, events);
   };
@@ -51,7 +52,7 @@ export interface SocketOptions {
   readonly name: string;
   /** The time allowed for connecting, up to the node's welcome frame. */
   readonly connectTimeoutMs: number;
-  /** The node is pinged after this long without traffic, and disconnected if the same time passes again. */
+  /** The node is pinged after this long without traffic, and disconnected if it stays silent for as long again. */
   readonly silenceMs: number;
   readonly clock: Clock;
   readonly dial: Dial;
@@ -62,7 +63,7 @@ export interface SocketOptions {
 
 export interface SocketEvents {
   onWelcome(socket: NodeSocket, welcome: Welcome): void;
-  /** Delivers a frame that arrived after the handshake. It is valid only during the call. */
+  /** Delivers a frame that arrived after the handshake. The bytes of `frame` are valid only during the call. */
   onFrame(socket: NodeSocket, frame: Uint8Array): void;
   /** Reports that the connection has failed. Called at most once, as the last event, and not after `close()`. */
   onClosed(socket: NodeSocket, reason: EraftError): void;
@@ -75,6 +76,7 @@ export class NodeSocket {
   readonly #socket: MessageSocket;
   #welcome: Welcome | undefined;
   #isClosed = false;
+  /** The connect timeout until the handshake is complete, and then the next liveness check. */
   #timer: Timer | undefined;
   /** True if anything has arrived since the last liveness check. */
   #hasReceived = false;
@@ -122,6 +124,7 @@ export class NodeSocket {
           this.send(encodeHello({ ...versions, features, cluster, client: name }));
         },
         onMessage: (payload, binary) => this.#onMessage(payload, binary),
+        // A ping or pong has arrived.
         onActivity: () => {
           this.#hasReceived = true;
         },
@@ -202,7 +205,8 @@ function connectionError(address: string, reason: string, cause?: unknown): Eraf
   if (cause instanceof HandshakeRejectedError && cause.status === 401)
     return new EraftError('ERAFT_UNAUTHENTICATED', `${address}: ${reason}`);
   const forbidden = cause instanceof HandshakeRejectedError && cause.status === 403;
-  // A node reports a TLS problem with status 403 and a body that starts with the error code.
+  // `describeTlsError` recognizes a failed TLS handshake. A node can also reject the client for a TLS problem
+  // afterwards, with status 403 and a body (`reason`) that starts with the error code.
   if (describeTlsError(cause) !== undefined || (forbidden && reason.startsWith('ERAFT_TLS: ')))
     return new EraftError('ERAFT_TLS', `${address}: ${reason.replace('ERAFT_TLS: ', '')}`);
   return new EraftError(forbidden ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', `${address}: ${reason}`, { cause });

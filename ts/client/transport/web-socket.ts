@@ -41,6 +41,7 @@ export interface WebSocketEvents {
 export interface WebSocketOptions {
   /** The server's address as host:port, in the format that `parseEndpoints` accepts. */
   readonly address: string;
+  /** The access token, which is sent in the handshake. */
   readonly token?: string | undefined;
   readonly path: string;
   /** The maximum size of a received message. */
@@ -48,7 +49,7 @@ export interface WebSocketOptions {
   readonly tls?: TlsContext | undefined;
 }
 
-/** The size of the buffer in which the messages of one tick are combined into one write. */
+/** The size of the buffer in which messages are combined into one write. */
 const SEND_BUFFER_BYTES = 64 * 1024;
 const HEADER_BYTES_MAX = 14;
 const FINAL_BIT = 0x80;
@@ -93,15 +94,15 @@ export class WebSocketClient implements MessageSink {
         buffer: () => this.#reader.freeSpace(),
         callback: (bytes, buffer) => {
           this.#onData(bytes, buffer);
-          // False would pause the socket.
+          // Returning false would pause the socket.
           return true;
         },
       },
     };
     this.#socket = tls?.connect(target) ?? connect(target);
-    // The client's pending calls keep the process alive with their timers. An idle client should not, so the socket is
-    // unref'd. For a host name with several addresses, each attempt creates a new handle, which has to be unref'd
-    // again.
+    // An idle client should not keep the process alive, so the socket is unref'd; pending calls do so with their own
+    // timers. For a host name with several addresses, each connection attempt creates a new native handle, which has to
+    // be unref'd again.
     for (const event of ['connectionAttempt', 'connect']) this.#socket.on(event, () => this.#socket.unref());
     this.#socket.unref();
     const readyEvent = tls === undefined ? 'connect' : 'secureConnect';
@@ -167,7 +168,7 @@ export class WebSocketClient implements MessageSink {
       this.#handshakeResponse = response;
       return;
     }
-    // If oversized headers have no end, `head` is empty and fails validation.
+    // If the size limit was reached before the end of the headers, `head` is empty and fails validation.
     const head = response.toString('latin1', 0, Math.max(headersEnd, 0));
     const bodyOffset = headersEnd + HEADERS_END.length;
     if (response.length < Math.min(bodyOffset + rejectionBodyBytes(head), RESPONSE_BYTES_MAX)) {
@@ -178,6 +179,7 @@ export class WebSocketClient implements MessageSink {
     this.#handshakeResponse = EMPTY;
     this.#state = 'open';
     this.#events.onOpen();
+    // Any bytes after the headers are already WebSocket frames.
     this.#reader.push(response.subarray(bodyOffset));
   }
 
@@ -199,8 +201,8 @@ export class WebSocketClient implements MessageSink {
   }
 
   /**
-   * Answers a ping, unless the server is not reading: the replies to a flood of pings could then exhaust memory. Once
-   * the server reads again, the queued data shows it that this client is alive.
+   * Answers a ping, unless the server is not reading: the replies to a flood of pings could then exhaust memory. The
+   * pong is not needed then, because the queued data will prove that this client is alive.
    */
   #pong(payload: Uint8Array): void {
     if (this.#socket.writableLength <= QUEUED_BYTES_MAX) this.#writeFrame(OPCODE.pong, payload);

@@ -30,8 +30,8 @@ export interface WatchDeps extends ScanDeps {
 }
 
 /**
- * A change whose key and value are still bytes. `kind` is a `CHANGE` value, such as put or delete. `ChangeHeader` in
- * proto/command.fbs describes all fields.
+ * A change whose key and value are still bytes. `kind` is a `CHANGE` value, such as put or delete. `cause` is 0 for an
+ * ordinary write and 1 for expiry, and other values identify Redis commands.
  */
 export interface RawChange {
   readonly kind: number;
@@ -43,8 +43,8 @@ export interface RawChange {
 
 /**
  * One response from a change log. `nextPosition` is where the next request continues, and `endPosition` is the current
- * end of the log. `nextUnsentKey` is where a watch's initial scan of existing keys continues, or empty if no scan is in
- * progress.
+ * end of the log. A watch may begin with a scan of the existing keys: `nextUnsentKey` is where that scan continues, or
+ * empty if none is in progress.
  */
 export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUnsentKey' | 'endPosition'> {
   readonly changes: readonly RawChange[];
@@ -55,8 +55,8 @@ export interface CommandResult {
   /** The numeric result, such as a lock's fencing token. */
   readonly number: number;
   /**
-   * The current end of the shard's change log (`position`), and the end of the shard's key range (`end`). Returned when
-   * a watch starts, and when a lock must be waited for.
+   * The position at which the shard's change log currently ends, together with the shard's id and end key. Returned
+   * when a watch starts, and when a lock must be waited for.
    */
   readonly logEnd: ReturnType<typeof decodeChangeLogEnd> | undefined;
 }
@@ -67,7 +67,8 @@ const COMMAND_RESULT_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
   decode(_call, result): CommandResult {
     assertCommandOk(result, 'the request');
-    // The log's end is encoded like a stored key: the position as its revision, and the other fields as its value.
+    // The server reuses the result fields of a key lookup: `revision` holds the position, and the value holds the rest
+    // of `logEnd`.
     const hasLogEnd = result.present && !result.isValueOmitted;
     return {
       number: result.number,
@@ -122,6 +123,7 @@ function copyPage(body: Uint8Array): ChangePage {
   const changes: RawChange[] = [];
   while (page.next()) {
     const { kind, cause, revision, keyStart, valueStart, valueEnd } = page;
+    // In `body`, the value directly follows the key. `copy` takes an offset and a length.
     const key = copier.copy(keyStart, valueStart - keyStart);
     changes.push({ kind, cause, revision, key, value: copier.copy(valueStart, valueEnd - valueStart) });
   }
@@ -133,6 +135,7 @@ export function isTransientError(error: unknown): error is EraftError {
   return EraftError.is(error) && error.code !== 'ERAFT_ABORTED' && (error.retryable || error.outcome === 'unknown');
 }
 
+/** Returns true if the change log no longer has the requested position. */
 export function isHistoryLost(error: unknown): boolean {
   return EraftError.is(error) && error.code === 'ERAFT_HISTORY_LOST';
 }

@@ -13,7 +13,10 @@ import type { ChangeLogPosition } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
 import type { Range } from '../range.js';
 
-/** The key range and change-log position of a watch within one shard. */
+/**
+ * The part of a watch that lies in one shard: the key range `[first, end)`, the shard's Raft `group`, and the
+ * `position` in its change log.
+ */
 export interface ShardCursor extends ChangeLogPosition, Range {
   /**
    * The key at which the watch continues its initial scan, which sends the keys that existed when it started. Empty if
@@ -23,6 +26,7 @@ export interface ShardCursor extends ChangeLogPosition, Range {
 }
 
 const EMPTY = new Uint8Array(0);
+/** Captures, in order: `group`, `position`, `first` and `nextUnsentKey`. */
 const SHARD_CURSOR_PATTERN = /^([1-9]\d{0,9})\.(\d{1,15})\.([\w-]*)\.([\w-]*)$/;
 
 /**
@@ -34,8 +38,9 @@ export function firstKeyOf({ first }: Range): Uint8Array {
 }
 
 /**
- * Applies a shard split to a cursor. `key` is the split key, and `group` is the Raft group of the new shard: keys from
- * `key` upward continue at the start of its change log. An empty `end` means that the range has no upper bound.
+ * Applies a shard split to a cursor, and returns the one or two cursors that replace it. Keys from `splitKey` upward
+ * continue in the new shard, `group`, at the start of its change log. An empty `end` means that the range has no upper
+ * bound.
  */
 export function splitShardCursor(shardCursor: ShardCursor, key: Uint8Array, group: number): ShardCursor[] {
   const { first, end, nextUnsentKey } = shardCursor;
@@ -73,9 +78,11 @@ export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
     new TypeError('invalid cursor: pass an unmodified cursor string from a watch batch');
   const fromBase64Url = (text = ''): Uint8Array => new Uint8Array(Buffer.from(text, 'base64url'));
   const [cluster = '', encodedEnd, ...segments] = typeof cursor === 'string' ? cursor.split('~') : [];
+  // A cluster id is 32 hexadecimal digits.
   if (!/^[\da-f]{32}$/.test(cluster) || segments.length === 0) throw invalidCursor();
   const fields = segments.map((text) => SHARD_CURSOR_PATTERN.exec(text));
   const shardCursors = fields.map((match, i) => {
+    // Both are NaN if the segment does not match.
     const [group, position] = [Number(match?.[1]), Number(match?.[2])];
     if (match === null || group > UINT32_MAX) throw invalidCursor();
     return {
@@ -83,7 +90,7 @@ export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
       group,
       position,
       first: fromBase64Url(match[3]),
-      // Each shard ends at the first key of the next one.
+      // Each shard ends at the first key (capture 3) of the next one.
       end: fromBase64Url(fields[i + 1]?.[3] ?? encodedEnd),
       nextUnsentKey: fromBase64Url(match[4]),
     };
@@ -94,6 +101,7 @@ export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
       ({ first, end }, i) => compareBytes(first, end) < 0 || (end.length === 0 && i === shardCursors.length - 1),
     );
   if (
+    // The last condition rejects a group that appears twice.
     !isAscending ||
     !shardCursors.every(isScanKeyInRange) ||
     new Set(shardCursors.map(({ group }) => group)).size < shardCursors.length

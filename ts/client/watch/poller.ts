@@ -1,12 +1,14 @@
 // Long-polls the change logs of all shards that overlap a watched range. A change log lists the recent changes of one
-// shard, and a *shard cursor* is the watch's position in it.
+// shard, and a *shard cursor* is the watch's position in it. A watch may begin with an *initial scan* of the existing
+// keys. The cursor's `nextUnsentKey` is where that scan continues, or empty if none is in progress.
 //
 // SAFETY: every change is delivered once, and the changes of one key are delivered in order.
 // Claim:   this holds whichever replicas respond, and whichever messages are lost.
 // Why:     each shard cursor has one request in flight, which carries its position, and only the response advances it.
-//          A change log is identical on all replicas. A key belongs to one shard cursor, and moves to another only at
-//          the split's position in the log, after all earlier changes were delivered.
-// Assumes: a replica rejects a position if any later change has been discarded (native/core/src/store/watch/change_log.rs).
+//          A change log is identical on all replicas. A key belongs to one shard cursor. It moves to another only when
+//          that cursor reaches a shard split in the change log, after all earlier changes were delivered.
+// Assumes: a replica rejects a position if any later change has been discarded
+//          (native/core/src/store/watch/change_log.rs).
 // Tested:  test/scenarios/watch.test.ts
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
@@ -65,9 +67,9 @@ export async function startCursors(
 }
 
 /**
- * Starts a watch on a range that the shard map places in one shard. The `retainChanges` command enables the shard's
- * change log, and returns `logEnd`: the log's last position and the shard's current end key. If that key shows that the
- * shard has split, the rest of the range is started recursively.
+ * Starts a watch on a range that lies within one shard, according to the shard map. The `retainChanges` command enables
+ * the shard's change log, and returns `logEnd`: the log's last position and the shard's current end key. If that key
+ * shows that the shard has split, the watch on the rest of the range is started recursively.
  */
 async function startCursorsInShard(
   deps: WatchDeps,
@@ -85,6 +87,7 @@ async function startCursorsInShard(
       if (!isTransientError(error)) throw error;
       // Retry if there is time for the delay, which jitter can double.
       if (deps.clock.now() + 2 * RETRY_DELAY_MS < deadline) return undefined;
+      // An unknown outcome means that the command may have been applied.
       const reason = error.outcome === 'unknown' ? 'the request timed out' : error.message;
       throw new EraftError('ERAFT_UNAVAILABLE', `cannot start the watch, which requires a write: ${reason}`, {
         cause: error,
@@ -154,8 +157,8 @@ export async function* pollChanges(
 }
 
 /**
- * `nextUnsentKey` is where the initial scan of existing keys continues. On a page without changes, it matters only
- * whether the scan has ended, which empties that key; so comparing lengths is enough.
+ * Returns true if the page has changes or moves the cursor. Of `nextUnsentKey`, only the length is compared: on a page
+ * without changes, all that matters is whether the initial scan has ended, which empties that key.
  */
 function hasProgress({ position, nextUnsentKey }: ShardCursor, page: ChangePage): boolean {
   return (

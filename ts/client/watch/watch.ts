@@ -13,6 +13,7 @@ import { isHistoryLost, isTransientError, type RawChange, type WatchDeps } from 
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
 import { assertChangesRetained, pollChanges, startCursors } from './poller.js';
 
+/** A bit mask of the kinds of change that a watch reports. */
 const CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);
 const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', 'signal', 'timeoutMs'];
 
@@ -32,8 +33,8 @@ interface WatchPlan {
 type StartedWatch = readonly [plan: WatchPlan, shardCursors: readonly ShardCursor[]];
 
 /**
- * Fixes the watch's start position immediately, but does not poll until the watch is iterated. Errors are thrown by the
- * iteration.
+ * Starts at once to determine the position from which changes are reported, but does not poll for changes until the
+ * watch is iterated. Errors are thrown by the iteration.
  */
 export function createWatch<K, V>(deps: WatchDeps, codec: Codec<K, V>, options: WatchOptions | undefined): Watch<K, V> {
   const started = startWatch(deps, options);
@@ -79,8 +80,9 @@ function parseWatchRange(options: WatchOptions): Range {
 }
 
 /**
- * Returns cursors at the current end of each shard's change log. A non-empty `nextUnsentKey` requests the initial scan
- * from that key.
+ * Returns cursors at the current end of each shard's change log, the history from which watches are served. With
+ * `initial`, each cursor's `nextUnsentKey`, the key at which its initial scan continues, is the first key of its range.
+ * It is empty if there is nothing to scan.
  */
 async function cursorsFromNow(
   deps: WatchDeps,
@@ -119,6 +121,7 @@ async function* batchesUntilCancelled<K, V>(
   const cancel = (): void => controller.abort();
   let signal: AbortSignal | undefined;
   let removeAbortListener: (() => void) | undefined;
+  // Closing the client cancels the watch.
   deps.closeHooks.add(cancel);
   try {
     const [plan, shardCursors] = await started;
@@ -127,6 +130,7 @@ async function* batchesUntilCancelled<K, V>(
     removeAbortListener = onAbort(signal, cancel);
     yield* streamBatches(deps, codec, { ...plan, signal: controller.signal }, shardCursors);
   } catch (error) {
+    // An abort through the caller's signal is an error, but any other cancellation ends the watch silently.
     if (signal?.aborted) throw abortError(signal, /* outcome */ undefined);
     if (!controller.signal.aborted) throw error;
   } finally {
@@ -160,6 +164,7 @@ async function* streamBatches<K, V>(
     } catch (error) {
       if (!plan.initial || !isHistoryLost(error)) throw error;
     }
+    // Polling ends only with an error: here, the changes after the cursors have been discarded.
     cursors = await restartWatch(deps, plan);
     yield createBatch([{ type: 'reset' }], cursors);
   }

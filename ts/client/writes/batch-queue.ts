@@ -1,7 +1,8 @@
-// Batches of writes that have not been sent yet, and the queue (one per pipeline) in which they wait while too many
-// bytes are in flight or the transport is down. Each API call is encoded as one or more commands, and is *pending*
-// until its promise is settled. *Sealing* a batch builds its *frame*, the message that is sent: the fixed-size headers
-// of all commands, followed by their keys and values (the *data*).
+// Batches of writes that have not been sent yet, and the queue in which they wait while too many bytes are in flight or
+// the transport is down. Each write pipeline (pipeline.ts), which sends to one Raft group, has one queue. Each API call
+// is encoded as one or more commands, and is *pending* until its promise is settled. *Sealing* a batch builds its
+// *frame*, the message that is sent: the fixed-size headers of all commands, followed by their keys and values (the
+// *data*).
 import type { EraftError, Outcome } from '../../base/errors.js';
 import {
   allocateWriteFrame,
@@ -52,7 +53,7 @@ class FrameSource implements CommandSource {
   }
 }
 
-/** A write that was taken out of its batch in order to be routed again. */
+/** A write that was taken out of its batch, so that its destination shard can be chosen again. */
 export interface UnbatchedWrite {
   readonly call: WriteCall;
   readonly commands: readonly DecodedCommand[];
@@ -78,11 +79,12 @@ export class QueuedBatch implements WriteLocation {
   calls: WriteCall[] = [];
   /** The number of deleteRange commands in the batch. */
   deleteRangeCount = 0;
-  /** Undefined once the batch is sealed and accepts no more calls. */
+  /** The buffer into which new calls are encoded. Undefined once the batch is dequeued and accepts no more calls. */
   scratch: CommandBuffer | undefined;
   #frameSource: FrameSource | undefined;
   /**
-   * True if the frame was built for `calls`. False after `extractCall`, whose batch borrows the frame of a larger one.
+   * True if the frame holds exactly `calls`. False in a batch made by `extractCall`, which borrows the frame of the
+   * original batch.
    */
   #isFrameCurrent = false;
 
@@ -97,8 +99,8 @@ export class QueuedBatch implements WriteLocation {
   }
 
   /**
-   * Accounts for a call that timed out or was aborted. Its commands stay in the batch until `seal` leaves them out. A
-   * queued write is known to be not applied, even if it was sent before and requeued.
+   * Accounts for a call that timed out or was aborted. Its commands stay in the batch until `seal` leaves them out. The
+   * outcome is always 'not-applied', because a batch is queued only if no earlier transmission of it can be applied.
    */
   withdraw(call: WriteCall): Outcome {
     this.#queue.uncountCall(call);
@@ -170,8 +172,8 @@ export class QueuedBatch implements WriteLocation {
 }
 
 /**
- * The size of the unsent writes of all groups, and a pool of encoding buffers. The router checks its limits against
- * this before it accepts a write.
+ * The count and size of the unsent writes of all groups, and a pool of encoding buffers. The write router (router.ts)
+ * checks these totals against its limits before it accepts a write.
  */
 export class WriteBacklog {
   calls = 0;
@@ -271,8 +273,8 @@ export class WriteQueue {
   }
 
   /**
-   * Returns a dequeued batch to its original position. The caller must be sure that no copy that was sent can ever be
-   * applied.
+   * Returns a dequeued batch to its original position. The caller must be sure that no earlier transmission of the
+   * batch can ever be applied.
    */
   requeue(batch: QueuedBatch): void {
     let index = this.#batches.length;

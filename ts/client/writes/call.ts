@@ -11,7 +11,7 @@ import type { RangeDeletion } from './range-deletion.js';
 
 /** The queue or batch that currently holds a write. */
 export interface WriteLocation {
-  /** Removes a call that timed out or was aborted, and returns whether it is known to be not applied. */
+  /** Removes a call that timed out or was aborted. Returns 'not-applied', or 'unknown' if it may still be applied. */
   withdraw(call: WriteCall): Outcome;
   /** True if the writes here may still be applied, even if their calls have already been rejected. */
   readonly isInDoubt?: boolean;
@@ -35,7 +35,8 @@ export interface ResultDecoder {
 export class WriteCall extends Call {
   readonly decoder: ResultDecoder;
   /**
-   * The keys for the entries in the result, in the caller's encoding: the written key, or the keys of the conditions.
+   * The keys to put in the returned entries, in the caller's encoding: the written key, or for a transaction the keys
+   * of its conditions.
    */
   readonly keys: readonly unknown[];
   readonly codec: Codec<unknown, unknown>;
@@ -44,11 +45,14 @@ export class WriteCall extends Call {
   /** A sequence number that gives the order in which writes were called. */
   order = 0;
   /**
-   * True if a node has refused the write because a cross-shard transaction has kept one of its keys locked for a long
-   * time. The call is still pending, and is retried apart from other writes.
+   * True if a node has refused the write because a cross-shard transaction has kept one of the write's keys locked for
+   * a long time. The call is still pending, and is retried separately from other writes.
    */
   isBlocked = false;
-  /** This field and the next three locate the call's command headers and data within its batch. */
+  /**
+   * This field and the next three locate the call in its encoded batch, which has an array of fixed-size command
+   * headers and a data area for keys and values.
+   */
   firstHeader = 0;
   headerCount = 0;
   dataOffset = 0;
@@ -69,7 +73,7 @@ export class WriteCall extends Call {
     this.keys = keys;
   }
 
-  /** True if the call is pending, or if it was rejected early but its batch was sent and may still be applied. */
+  /** True if the call is pending, or if it has been rejected although its batch was sent and may still be applied. */
   get mayStillApply(): boolean {
     return !this.isSettled || this.location?.isInDoubt === true;
   }
@@ -80,6 +84,7 @@ export class WriteCall extends Call {
     return (this.decoder.deletion?.count ?? 0) > 0 ? 'unknown' : outcome;
   }
 
+  /** Rejects the promise. If a deleteRange has already deleted some keys, the error says so. */
   override rejectNow(error: unknown): void {
     super.rejectNow(this.decoder.deletion === undefined ? error : this.decoder.deletion.withPartialOutcome(error));
   }
@@ -94,15 +99,18 @@ export class WriteCall extends Call {
     if (cause?.code === 'ERAFT_DISK_FULL' || cause?.code === 'ERAFT_OVERLOADED') {
       return new EraftError(cause.code, cause.message, { cause });
     }
-    // An error with an unknown outcome came from an earlier write. This write was never sent, so that error's message
-    // would be misleading.
+    // This write was never sent, so a `cause` with an unknown outcome belongs to an earlier write. Its message would be
+    // misleading here.
     if (cause?.outcome === 'unknown')
       return new EraftError('ERAFT_UNAVAILABLE', 'the write was not sent: earlier requests were not confirmed');
     const reason = cause?.message ?? 'the cluster has not responded yet';
     return new EraftError('ERAFT_UNAVAILABLE', `the write was not sent: ${reason}`, { cause });
   }
 
-  /** Resolves the promise. Call it only after `PendingCalls.settle` has returned true. */
+  /**
+   * Resolves the promise. Call it only after `PendingCalls.settle` has returned true, which shows that the call was
+   * still pending.
+   */
   resolve(value: unknown): void {
     this.#resolve(value as never);
   }
@@ -180,6 +188,7 @@ export const REVISION_ONLY_DECODER: ResultDecoder = {
   },
 };
 
+/** For a put or delete that also returns the key's previous entry. */
 export const PREVIOUS_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
   decode(call, result, revision): WriteResult<unknown> {
@@ -204,6 +213,7 @@ export const INCREMENT_DECODER: ResultDecoder = {
   },
 };
 
+/** For `touch`, which changes a key's TTL. */
 export const TOUCH_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
   decode(_call, result) {

@@ -50,9 +50,9 @@ export interface Footprint {
   readonly hashes: readonly number[];
   readonly shards: readonly Shard[];
   /**
-   * The default coordinator. For a `transact` command, it is the shard with the highest group id; for other commands,
-   * the shard of the first key. All clients choose alike, so writes to the same keys reach one coordinator and share
-   * its transaction locks.
+   * The default coordinator. For a `transact` command, it is the shard with the highest Raft group id; for other
+   * commands, the shard of the first key. All clients use this rule, so their writes to the same keys reach the same
+   * coordinator, which can then lock the keys once for all of them.
    */
   readonly coordinator: Shard;
 }
@@ -99,21 +99,20 @@ export class CrossShardWrites {
   /** The writes outside the plain pipelines, in the order of their submission. `prune` removes finished ones. */
   #tracked: TrackedWrite[] = [];
   readonly #trackedByKeyHash = new Map<number, TrackedWrite[]>();
-  /**
-   * The key hashes of writes that wait in the router (router.ts) for earlier writes. The next two fields hold the
-   * shards of those writes, by group, and the ranges of waiting deleteRange calls.
-   */
+  /** The key hashes of *waiting* writes, which the router (router.ts) holds back until earlier writes have finished. */
   readonly #waitingKeyHashes = new Set<number>();
+  /** The shards of the waiting writes, by group id. */
   readonly #waitingShards = new Map<number, Shard>();
+  /** The key ranges of the waiting deleteRange calls. */
   #waitingRanges: Range[] = [];
-  /** The ranges of the deletions in detached pipelines. */
+  /** The key ranges of the deleteRange calls in detached pipelines. */
   readonly #detachedDeletions = new Map<WriteCall, Range>();
   /** For each isolated group, the time at which its isolation ends. See `ISOLATION_MS`. */
   readonly #isolatedUntil = new Map<number, number>();
 
   constructor(createPipeline: (shard: Shard) => WritePipeline) {
-    // A request normally names its shard's `neighbor`, the next shard in key order, so that nodes can reject it if the
-    // shard has split. A coordinator stays valid after a split, so 0 disables that check.
+    // A request normally names its shard's `neighbor`, the group id of the next shard in key order, so that nodes can
+    // reject it if the shard has split. A coordinator stays valid after a split, so the check is disabled by passing 0.
     const createForCoordinator = (shard: Shard): WritePipeline => createPipeline({ ...shard, neighbor: 0 });
     this.#crossShardPipelines = new PipelinePool(createForCoordinator);
     this.#blockedPipelines = new PipelinePool(createForCoordinator);
@@ -158,7 +157,8 @@ export class CrossShardWrites {
     if (earlierPipeline === undefined)
       return shards.length > 1 ? this.#crossShardPipelines.getOrCreate(isolatedShard ?? coordinator) : 'plain';
     if (
-      // Do not queue behind a coordinator that has stopped responding, or that an isolated shard has replaced.
+      // Do not queue in a pipeline whose coordinator has stopped responding, or if an isolated shard must coordinate
+      // this write instead.
       earlierPipeline.stallDetector.isStalled(now) ||
       (isolatedShard !== undefined && isolatedShard.group !== earlierPipeline.group)
     )
@@ -182,8 +182,8 @@ export class CrossShardWrites {
       if (this.#waitingKeyHashes.has(hash)) return 'wait';
       const earlier = this.#unfinishedWrites(hash)?.at(-1);
       if (earlier === undefined) continue;
-      // A settled call here has timed out or was aborted, but may still be applied. The last test finds earlier writes
-      // that are spread over two pipelines.
+      // A settled call here has timed out or was aborted, but may still be applied. The last condition is true if the
+      // earlier writes are in two different pipelines.
       if (earlier.call.isSettled || earlier.pipeline.isDetached || earlier.pipeline !== (pipeline ?? earlier.pipeline))
         return 'wait';
       pipeline = earlier.pipeline;
@@ -193,8 +193,9 @@ export class CrossShardWrites {
 
   /**
    * Returns true if a single-shard write may be queued in the cross-shard pipeline that holds earlier writes to its
-   * key. One of the earlier writes must be a pending cross-shard write; otherwise a busy key would never return to the
-   * plain pipeline. Appends are excluded, because the key's whole value would be copied to the coordinator.
+   * key. One of those must be a pending cross-shard write. Otherwise single-shard writes to a busy key could keep
+   * following each other, and never return to the plain pipeline. Appends are excluded, because the key's whole value
+   * would be copied to the coordinator.
    */
   #canFollowCrossShardWrite(hashes: readonly number[], kind: number): boolean {
     const isPendingCrossShard = ({ shards, call }: TrackedWrite): boolean => shards.length > 1 && !call.isSettled;
@@ -234,6 +235,7 @@ export class CrossShardWrites {
 
   /** Tracks a write in a detached pipeline, so that later writes to its keys wait for its response. */
   trackDetached(pipeline: WritePipeline, call: WriteCall, footprint: Footprint): void {
+    // `deletion` is set only for a deleteRange call. `remaining` is the part of its range that is not confirmed yet.
     const { deletion } = call.decoder;
     if (deletion === undefined) this.#track({ ...footprint, call, pipeline });
     else this.#detachedDeletions.set(call, deletion.remaining);
@@ -253,6 +255,7 @@ export class CrossShardWrites {
 
   #track(tracked: TrackedWrite): void {
     this.#tracked.push(tracked);
+    // Append to the key's list, or create the list.
     for (const hash of tracked.hashes)
       if (!this.#trackedByKeyHash.get(hash)?.push(tracked)) this.#trackedByKeyHash.set(hash, [tracked]);
   }
@@ -293,8 +296,8 @@ export class CrossShardWrites {
   /**
    * Stops tracking writes that a pipeline has handed back unapplied, and returns them without their cross-shard flag.
    *
-   * @param blockingGroup - The shard whose keys could not be locked, which is isolated (see `ISOLATION_MS`). 0 if there
-   *   is none.
+   * @param blockingGroup - The shard whose keys could not be locked, or 0 if there is none. This call isolates it (see
+   *   `ISOLATION_MS`).
    */
   untrack(writes: readonly UnbatchedWrite[], blockingGroup: number, now: number): UnbatchedWrite[] {
     const calls = new Set(writes.map(({ call }) => call));

@@ -1,6 +1,6 @@
-// Checks the size limits of a write and encodes it into a queue, before the API call returns. A write is one command,
-// or for a transaction several. Each command takes one fixed-size header in the batch's `scratch` buffer, and its key
-// and value go to the buffer's data section.
+// Checks the size limits of a write (a `WriteCall`) and encodes it into a queued batch, before the API call returns. A
+// plain write is one command. A transaction is a `transact` command followed by its sub-commands. A batch is encoded in
+// its `scratch` buffer, which has a fixed-size header for each command, and a data section for the keys and values.
 
 import { LIMITS } from '../../base/limits.js';
 import { COMMAND, type CommandBuffer } from '../../proto/command-batch.js';
@@ -20,8 +20,8 @@ export class WriteEncoder {
   }
 
   /**
-   * Encodes a write into the open batch, or into a new one if it does not fit. If this throws an EraftError, the write
-   * was not queued.
+   * Encodes a write into the queue's current batch, or into a new one if it does not fit. If this throws an EraftError,
+   * the write was not queued.
    */
   enqueue(call: WriteCall, commands: readonly Command[]): void {
     const { queue } = this;
@@ -32,7 +32,8 @@ export class WriteEncoder {
       queue.addCall(batch, call);
       return;
     }
-    // The failed attempt has recorded the call's size. A call that passes this check fits in an empty batch.
+    // Even though it failed, `#tryEncode` has stored the encoded size in `call`. If that size is within the limit, the
+    // second `#tryEncode` below cannot fail.
     if (singleCallBatchBytes(call) > LIMITS.batchBytesMax)
       throw batchTooLarge(singleCallBatchBytes(call), LIMITS.batchBytesMax, 'bytes');
     const newBatch = queue.startBatch();
@@ -44,9 +45,13 @@ export class WriteEncoder {
     return Math.min(LIMITS.batchCommandsMax, this.#channel.limits.batchCommandsMax);
   }
 
-  /** Appends the commands to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
+  /**
+   * Appends the commands to a batch, and stores their position and size in `call`. Returns false, and leaves the batch
+   * unchanged, if they do not fit.
+   */
   #tryEncode(batch: QueuedBatch, call: WriteCall, commands: readonly Command[]): boolean {
     const { scratch } = batch;
+    // A sealed batch has already been encoded for sending, and has no `scratch` buffer.
     if (scratch === undefined) throw new Error('cannot add a call to a sealed batch');
     const isDeleteRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.
     if (isDeleteRange && batch.deleteRangeCount >= LIMITS.batchRangesMax) return false;
@@ -69,10 +74,11 @@ export class WriteEncoder {
   #encodeOne(scratch: CommandBuffer, command: Command): void {
     const { keyBytesMax, valueBytesMax } = this.#channel.limits;
     const { kind, key, value } = command;
-    // The value of a deleteRange is its end key, and that of a Redis command holds its arguments.
+    // A deleteRange carries its end key in `value`, and a Redis command carries its arguments there.
     const valueLimit =
       kind === COMMAND.deleteRange ? keyBytesMax : kind === COMMAND.redis ? LIMITS.batchBytesMax : valueBytesMax;
-    // Reject oversized input before copying it. A string's UTF-8 size is never less than its length.
+    // Reject oversized input before copying it. A string's UTF-8 size can exceed its length, so the sizes are checked
+    // again after encoding.
     if (key.length > keyBytesMax) throw keyTooLarge(key.length, keyBytesMax);
     if (value.length > valueLimit) throw valueTooLarge(value.length, valueLimit);
     // `parts` is the number of sub-commands that follow, and `number` is the numeric argument, such as a TTL.

@@ -47,7 +47,7 @@ import { SendWindow } from './send-window.js';
 import { type BatchOwner, SessionBatch, WriteSession, WriteSessions, writesInBatch } from './session.js';
 import { markBlockedCalls, settleApplied, settleWithoutStoredResults } from './settle.js';
 
-/** The pipeline's interface to the router. */
+/** The pipeline's interface to the router, which assigns each write to the pipeline of its shard. */
 export interface WritePipelineOwner {
   /** The size of the unsent writes of all groups. */
   readonly backlog: WriteBacklog;
@@ -59,12 +59,13 @@ export interface WritePipelineOwner {
    * Returns writes to the router because a cross-shard transaction has locked some of their keys, or because they must
    * wait for earlier writes. None of them was or will be applied.
    *
-   * @param blockingGroup - The shard whose keys could not be locked, or 0 if no particular shard is the cause.
+   * @param blockingGroup - If the blocked batch is itself a cross-shard transaction, the other shard in which it could
+   *   not lock its keys. Otherwise 0.
    */
   onBlocked(blockingGroup: number, writes: readonly UnbatchedWrite[]): void;
   /**
-   * Asks the router to stop sending new writes to a pipeline, because a transaction lock blocks one of its batches in
-   * doubt, possibly for a long time.
+   * Asks the router to stop sending new writes to a pipeline. Called if a batch is in doubt and also blocked by a
+   * transaction lock, possibly for a long time.
    *
    * @param unfinished - All writes in the pipeline's sessions that may still be applied.
    */
@@ -84,8 +85,11 @@ export class WritePipeline implements BatchOwner {
   readonly #queue: WriteQueue;
   readonly #encoder: WriteEncoder;
   readonly #backoff: Backoff;
+  /** Congestion control: adapts the limit on this group's bytes in flight to the response times. */
   readonly #window = new SendWindow();
-  /** Counts the copies in flight, including those of batches that have left their session. */
+  /**
+   * This group's share of `owner.inflight`. It counts every copy in flight, even of a batch that has left its session.
+   */
   readonly #quota: GroupInflight;
   readonly #sessions = new WriteSessions();
   #isRegistering = false;
@@ -209,8 +213,9 @@ export class WritePipeline implements BatchOwner {
     const { deadline } = batch;
     // The deadline is 0 if no caller is waiting any more.
     const timeoutMs = deadline === 0 ? this.#deps.timeoutMs : deadline - turn.now();
-    // Nodes use `neighbor`, the next shard in key order, to reject a request early if its shard has split. Only the log
-    // can decide the outcome of a batch in doubt, so for such a batch 0 disables that check.
+    // `neighbor` is the group of the next shard in key order. A split changes it, so a node can reject a request that
+    // was routed with a stale shard map. A batch in doubt (`maybeProposed`) sends 0 to disable that check, because only
+    // the log can decide its outcome.
     const neighbor = batch.maybeProposed ? 0 : batch.shard.neighbor;
     channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
   }
@@ -257,15 +262,21 @@ export class WritePipeline implements BatchOwner {
     this.#deps.turn.scheduleEnd();
   }
 
+  /**
+   * Continues a call that its applied batch did not finish. A deleteRange, whose progress is kept in
+   * `decoder.deletion`, goes on in the next shard. Any other such call is a transaction whose conditions failed, and
+   * whose result did not fit into the response. It changed nothing, so it is safe to repeat.
+   */
   #resubmit(batch: SessionBatch, call: WriteCall): void {
     if (call.decoder.deletion === undefined) this.#queue.requeue(batch.contents.extractCall(call));
     else this.#owner.continueDeletion(call);
   }
 
   /**
-   * Handles a batch that was rejected because its shard has split. No copy of it can be applied any more: its keys have
-   * moved, or every copy was rejected. Later batches cannot be applied either, because this batch leaves a gap in the
-   * sequence. Earlier batches are resent until they get a response.
+   * Handles a batch whose shard has split. The caller has established that no copy of it can be applied: either the log
+   * has reported that its keys have moved, or nodes have rejected every copy before proposing it. Later batches cannot
+   * be applied either, because this batch leaves a gap in the sequence. Earlier batches are resent until they get a
+   * response.
    */
   #onStaleRoute(batch: SessionBatch): void {
     this.#owner.onStaleRoute(this, batch.shard, this.#takeWritesFrom(batch));
@@ -294,14 +305,14 @@ export class WritePipeline implements BatchOwner {
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
     // Without permission, no retry can reach the log, so the outcome of an earlier copy stays unknown.
     const isUnresolvable = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
-    // In the third branch, `error.shard` is a shard whose keys a cross-shard transaction could not lock.
+    // `error.shard` is set if the batch is a cross-shard transaction that could not lock its keys in that shard.
     if (batch.session.isExpired || isUnresolvable || error.code === 'ERAFT_SESSION_EXPIRED')
       this.#onSessionUnknown(batch);
     else if (!error.retryable && !batch.maybeProposed && !isNodeFailure(error)) this.#rejectBatch(batch, error);
     else if (error.shard !== undefined && error.shard !== this.group) this.#onBlocked(batch, error.shard);
     else this.#retryLater(error);
-    // Give up on a blocked batch that has no waiting callers. Otherwise it could delay later batches for as long as a
-    // shard is unavailable.
+    // If no caller waits for a blocked batch, take it out of its session. Requeuing drops its calls, which are all
+    // settled. Otherwise it could delay later batches for as long as a shard is unavailable.
     const isStuck = error.code === 'ERAFT_KEY_LOCKED' || error.code === 'ERAFT_UNAVAILABLE';
     if (isStuck && !batch.hasLeftSession && batch.certainlyNotProposed && !batch.isAwaited) {
       this.#requeueFrom(batch);
@@ -310,9 +321,10 @@ export class WritePipeline implements BatchOwner {
   }
 
   /**
-   * Handles a batch that was not applied because a cross-shard transaction has locked some of its keys. If the batch is
-   * not in doubt and the response names newly blocked calls, its writes go back to the router, which separates those
-   * calls from the others.
+   * Handles a batch that was not applied because a cross-shard transaction has locked some of its keys. The response
+   * says which calls are blocked. If one of them was not known to be blocked, the writes go back to the router, which
+   * separates the blocked calls from the others. A batch in doubt must stay in its session, so the pipeline is detached
+   * instead.
    */
   #onKeyLocked(batch: SessionBatch, result: ResultReader): void {
     batch.onRejected(new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction'));

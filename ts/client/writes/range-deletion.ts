@@ -10,7 +10,10 @@ export class RangeDeletion {
   readonly reverse: boolean;
   /** The part of the range whose deletion has not been confirmed yet. */
   remaining: Range;
-  /** The part of `remaining` beyond the current shard. Later writes to it wait for this deletion. */
+  /**
+   * The part of `remaining` that is left once the current shard is done. The client holds back its later writes to
+   * these keys, so that the deletion cannot remove them.
+   */
   afterCurrentShard: Range = EMPTY_RANGE;
   /** The number of keys deleted so far. */
   count = 0;
@@ -33,8 +36,9 @@ export class RangeDeletion {
     const isLimited = this.#limitLeft < Number.POSITIVE_INFINITY;
     return {
       kind: COMMAND.deleteRange,
+      // The direction matters only if a limit can stop the deletion early.
       flags: this.reverse && isLimited ? COMMAND_FLAG.fromEnd : 0,
-      // No sub-commands follow.
+      // `parts` counts sub-commands, and this command has none.
       parts: 0,
       // The key and the value hold the bounds of the range. `number` is the most keys to delete, or -1 for no limit.
       key: first,
@@ -55,8 +59,8 @@ export class RangeDeletion {
   }
 
   /**
-   * Adjusts the error from one shard if earlier shards have already deleted keys, so that the call is not reported as
-   * not applied.
+   * Returns the error to report for the whole call when one shard fails. If earlier shards have already deleted keys,
+   * it must not claim that nothing was applied.
    */
   withPartialOutcome(error: unknown): unknown {
     if (this.count === 0 || !EraftError.is(error)) return error;

@@ -13,8 +13,9 @@ import { WriteSession } from './session.js';
 const TIMEOUT_MS_MIN = 1_000;
 
 /**
- * The result of a registration: the session, an error, or a string if the shard has split or the connection was lost.
- * If a session was created despite an error, it is never used and is eventually evicted.
+ * The result of a registration: the session, an error, `'wrong-shard'` if the shard has split, or `'lost'` if the
+ * connection was lost. If the cluster created a session despite an error, that session is never used and is eventually
+ * evicted.
  */
 export type RegistrationResult = WriteSession | EraftError | 'wrong-shard' | 'lost';
 
@@ -29,7 +30,7 @@ export function registerSession(
   const handler: ResponseHandler = {
     responseKind: FRAME.writeReply,
     onResponse(body) {
-      // Registration is a command in the log, and its revision becomes the session id.
+      // Registration is a command in the Raft log. Its revision (the command's sequence number) becomes the session id.
       const { status, firstRevision } = new ResultReader(body);
       if (status === BATCH_STATUS.wrongShard) callback('wrong-shard');
       else if (status !== BATCH_STATUS.applied || firstRevision === 0)
@@ -42,14 +43,19 @@ export function registerSession(
     },
     onLost: () => callback('lost'),
   };
-  // Time out before the earliest waiting write does, so that the write's error can name the cause. Without the minimum,
-  // a nearly expired write would register a session and abandon it at once.
+  // Time out no later than the earliest pending call, so that the error of a waiting write can name the cause. But
+  // allow at least `TIMEOUT_MS_MIN`, or a nearly expired write would register a session and abandon it at once.
+  // `turn.now()` is the current time.
   const requestTimeoutMs = Math.min(timeoutMs, Math.max(TIMEOUT_MS_MIN, pending.earliestDeadline - turn.now()));
-  // `neighbor`, the next shard in key order, lets the node detect that the shard has split.
+  // `neighbor` is the next shard in key order, as the client knows it. If the node knows a different one, the shard has
+  // split, and the node rejects the request.
   channel.send(encodeRegisterFrame(secret), FRAME.write, shard.group, requestTimeoutMs, handler, shard.neighbor);
 }
 
-/** Converts a registration timeout into a `not-applied` error: the writes that wait for the session were never sent. */
+/**
+ * Converts a registration timeout into an error that reports the waiting writes as not applied, since they were never
+ * sent.
+ */
 function registrationTimeoutError({ group }: Shard, cause: EraftError): EraftError {
   const message = `shard ${group} is not committing writes and may have lost its quorum. Run eraft status to find unreachable nodes`;
   return new EraftError('ERAFT_UNAVAILABLE', message, { cause });

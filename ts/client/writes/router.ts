@@ -1,16 +1,22 @@
-// Routes each write to a pipeline (pipeline.ts) of the Raft group that has its keys. A shard's *plain* pipeline carries
-// its ordinary writes, and a *detached* pipeline accepts no new ones; cross-shard.ts describes all kinds. A write that
-// could overtake an earlier write to the same key waits in the router.
+// Routes each write of a client to a *pipeline* (pipeline.ts), which sends writes in order to one Raft group. A write
+// that could overtake an earlier write to the same key waits in the router. A shard can have four kinds of pipeline:
+//
+// - The *plain* pipeline carries its ordinary writes.
+// - The *cross-shard* pipeline carries the multi-shard writes for which this shard runs the two-phase commit.
+// - The *blocked* pipeline carries writes that ran into a lock which a cross-shard transaction has held for a long
+//   time.
+// - A *detached* pipeline accepts no new writes, and only finishes those that it has.
 //
 // SAFETY: writes to one key are applied in call order and at most once, however often the key's shard splits.
 // Claim:   a write enters a pipeline only if every earlier write to its key is ahead of it in that pipeline or has
 //          received a response.
 // Why:     a range has one plain pipeline at a time. When a new shard map or the group itself reports that the range
 //          has split, the pipeline drains: later writes to the whole old range wait until everything sent through it
-//          has received a response. Writes that it returns as definitely not applied are routed first. Likewise, a
-//          deleteRange that spans shards holds back later writes to the shards that it has not reached.
-// Assumes: shards only split. ERAFT_WRONG_SHARD is final, and is returned only for a batch that did not consume its
-//          sequence number (docs/protocol.md, "Shards").
+//          has received a response. Writes that the group rejected as not applied are rerouted before those later
+//          writes. Likewise, a deleteRange that spans shards holds back later writes to the shards that it has not
+//          reached.
+// Assumes: shards split but never merge. A batch that is rejected with ERAFT_WRONG_SHARD was not applied in that group
+//          and never will be (docs/protocol.md, "Shards").
 // Tested:  test/client/shards-random.test.ts, against groups that split at random times.
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -38,11 +44,13 @@ export interface WriteLimits {
 export class WriteRouter implements ChannelListener, WritePipelineOwner {
   /** The size of the unsent writes of all groups. */
   readonly backlog = new WriteBacklog();
+  /** The limit on the frames and bytes in flight, which all groups share. */
   readonly inflight: InflightLimiter;
   readonly #deps: PipelineDeps;
   readonly #shardMap: ClientShardMap;
   readonly #limits: WriteLimits;
   readonly #plainPipelines: PipelinePool<WritePipeline>;
+  /** Owns the cross-shard and blocked pipelines, and tracks by key all writes outside the plain pipelines. */
   readonly #crossShard: CrossShardWrites;
   /**
    * For each group, the lowest `WriteCall.order` that is unfinished in its plain pipeline. A cache, cleared at each
@@ -69,7 +77,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     this.#plainPipelines = new PipelinePool((shard) => new WritePipeline(deps, this, shard));
     this.#crossShard = new CrossShardWrites((shard) => new WritePipeline(deps, this, shard));
     const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
-    // `onlyShard` is undefined if the map has several shards.
+    // The second argument tells the limiter whether there are several shards.
     this.inflight = new InflightLimiter(framesMax, () => shardMap.onlyShard === undefined);
     shardMap.onChange(() => this.#onShardMapChanged());
   }
@@ -80,6 +88,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     if (calls >= this.#limits.queueCommandsMax || bytes >= this.#limits.queueBytesMax) throw this.#queueFullError();
     call.order = ++this.#lastOrder;
     const { onlyShard } = this.#shardMap;
+    // `decoder.deletion` is set only for a deleteRange call, and holds its progress through the shards.
     const isUnconstrained = call.decoder.deletion === undefined && !this.#hasBarriers();
     if (onlyShard !== undefined && isUnconstrained)
       this.#plainPipelines.getOrCreate(onlyShard).enqueue(call, commands); // Fast path: no routing is needed.
@@ -87,6 +96,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
       this.#waiting.add(call, commands);
       this.#shardMap.refreshIfStale();
     }
+    // `pending` tracks the call's timeout and abort signal. `scheduleEnd` makes `flush` run at the end of this turn.
     this.#deps.pending.add(call, signal);
     this.#deps.turn.scheduleEnd();
   }
@@ -101,7 +111,8 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   #route(call: WriteCall, commands: readonly Command[], isQueueHalfFull = false): boolean {
     const { deletion } = call.decoder;
     if (deletion !== undefined) return this.#routeDeletion(call, deletion, isQueueHalfFull);
-    // `isBlocked`: an earlier attempt ran into a key that a cross-shard transaction has kept locked for a long time.
+    // Route by key if the write may span shards, if other writes are being tracked by key, or if an earlier attempt ran
+    // into a long-held transaction lock (`isBlocked`).
     if (this.#shardMap.onlyShard === undefined && (commands.length > 1 || this.#crossShard.isInUse || call.isBlocked))
       return this.#routeByKeys(call, commands, isQueueHalfFull);
     return this.#enqueuePlain(this.#shardMap.shardForKey(commands[0]?.key ?? ''), call, commands, isQueueHalfFull);
@@ -109,15 +120,18 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
 
   #enqueuePlain(shard: Shard, call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): boolean {
     const pipeline = this.#plainPipelines.getOrCreate(shard);
+    // Throws if the shard has stopped responding and the queue is half full.
     pipeline.stallDetector.admit(pipeline, this.#deps.turn.now(), isQueueHalfFull);
     if (this.#hasBarriers() && this.#isBehindBarrier(shard, call.order)) return false;
     pipeline.enqueue(call, commands);
-    // A rerouted write may be older than the cached minimum. `?? 0` leaves a group without a cached value uncached.
+    // A rerouted write may be older than the cached minimum. If the group has no cached minimum, `?? 0` skips the
+    // update.
     if (this.#earliestPlainOrder.size > 0 && call.order < (this.#earliestPlainOrder.get(shard.group) ?? 0))
       this.#earliestPlainOrder.set(shard.group, call.order);
     return true;
   }
 
+  /** Like `#route`, for a deleteRange. It visits one shard at a time, so this routes it to the next of its shards. */
   #routeDeletion(call: WriteCall, deletion: RangeDeletion, isQueueHalfFull: boolean): boolean {
     const shard = this.#shardMap.onlyShard ?? this.#shardMap.firstShardOf(deletion.remaining, deletion.reverse);
     deletion.startShard(shard);
@@ -149,6 +163,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
       this.#crossShard.trackWaiting(footprint);
       return false;
     }
+    // Unless it is 'detached', `route` is now a cross-shard or blocked pipeline.
     if (route === 'detached') this.#enqueueDetached(call, commands, footprint);
     else {
       route.stallDetector.admit(route, now, isQueueHalfFull);
@@ -158,8 +173,8 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   }
 
   /**
-   * Gives a write its own detached pipeline. Used if a transaction lock blocks a write that no coordinator can execute,
-   * such as a deleteRange.
+   * Gives a write its own detached pipeline, where it waits for a transaction lock without delaying other writes. Used
+   * for writes that cannot run as a cross-shard transaction, such as a deleteRange.
    */
   #enqueueDetached(call: WriteCall, commands: readonly Command[], footprint: Footprint): void {
     const pipeline = this.#plainPipelines.createExtra(footprint.coordinator);
@@ -265,6 +280,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     this.#deps.turn.scheduleEnd();
   }
 
+  /** Called by a pipeline whose `shard` has split. It hands back `writes`, none of which was applied. */
   onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void {
     this.#draining.add(from);
     this.#returnToWaiting(writes);
@@ -273,6 +289,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     this.#deps.turn.scheduleEnd();
   }
 
+  /** Called by a pipeline to hand back unapplied `writes` that wait for a transaction lock, or for earlier writes. */
   onBlocked(blockingGroup: number, writes: readonly UnbatchedWrite[]): void {
     this.#returnToWaiting(writes, blockingGroup);
     this.#shouldRerouteWaiting = true;
@@ -281,13 +298,18 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     this.#deps.turn.scheduleEnd();
   }
 
+  /**
+   * Stops routing new writes to a pipeline that is stuck behind a transaction lock. Its unsent writes are rerouted.
+   *
+   * @param unfinished - The writes that it has sent and that may still be applied.
+   */
   detach(pipeline: WritePipeline, unfinished: readonly UnbatchedWrite[]): void {
     if (this.#shardMap.onlyShard !== undefined) {
       this.#shardMap.refresh(); // A transaction lock implies several shards, so the map is out of date.
       return;
     }
     pipeline.isDetached = true;
-    // If this was a plain pipeline, its writes are not tracked by key yet.
+    // `removePipeline` returns false for a plain pipeline, whose writes are not tracked by key yet.
     if (!this.#crossShard.removePipeline(pipeline)) {
       this.#plainPipelines.remove(pipeline);
       this.#earliestPlainOrder.clear();
@@ -302,6 +324,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     this.#waiting.addReturned(this.#crossShard.untrack(writes, blockingGroup, this.#deps.turn.now()));
   }
 
+  /** Called when a deleteRange has finished in one shard and must continue in the next. */
   continueDeletion(call: WriteCall): void {
     call.isBlocked = false;
     // `#routeDeletion` builds the command for the next shard.
@@ -314,11 +337,13 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     return [...this.#plainPipelines.all(), ...this.#crossShard.pipelines];
   }
 
+  /** Called when the channel to the cluster can send again. */
   onUp(): void {
     for (const pipeline of this.#allPipelines) pipeline.onUp();
     this.#deps.turn.scheduleEnd();
   }
 
+  /** Called when the channel to the cluster has ended. */
   onEnded(): void {
     for (const pipeline of this.#allPipelines) pipeline.onEnded();
   }

@@ -2,8 +2,8 @@
 import { KiB, MiB } from '../../base/limits.js';
 
 /**
- * The maximum bytes in flight. It is checked before a frame is sent, so the last frame may overshoot it. It is well
- * below a node's limit of 64 MiB per connection.
+ * The maximum bytes in flight. It is checked before a frame (one batch of writes) is sent, so the last frame may
+ * overshoot it. It is well below a node's limit of 64 MiB per connection.
  */
 export const INFLIGHT_BYTES_MAX = 16 * MiB;
 const INFLIGHT_BYTES_MIN = 64 * KiB;
@@ -13,13 +13,13 @@ const INFLIGHT_BYTES_INITIAL = 2 * MiB;
 const SLOW_MS = 500;
 
 /**
- * Limits the bytes in flight to what the cluster can acknowledge in about half a second. More would only queue on the
- * node, time out and be resent. Waiting in the client is free, and a write that times out there is known to be not
- * applied.
+ * Limits the bytes in flight to what the cluster can acknowledge in about half a second. Further writes would only
+ * queue on the node, time out and be resent. It is better that they wait in the client, where a write that times out
+ * has certainly not been applied.
  *
  * The window is halved after a slow response or an overload error, at most once for the requests that were in flight
- * together. Otherwise it grows by a quarter per round trip. This is delay-based multiplicative increase and decrease,
- * since the bottleneck is a queue that all clients share.
+ * together. Otherwise it grows by a quarter per round trip. Unlike TCP, it thus reacts to delay rather than loss,
+ * because the bottleneck is a queue on the node.
  */
 export class SendWindow {
   #windowBytes = INFLIGHT_BYTES_INITIAL;
@@ -30,6 +30,7 @@ export class SendWindow {
     return inflightBytes < this.#windowBytes;
   }
 
+  /** @param requestBytes - The size of the request that was answered. */
   onResponse(bytes: number, sentAt: number, now: number): void {
     if (now - sentAt > SLOW_MS) this.onCongestion(sentAt, now);
     else if (this.#windowBytes < INFLIGHT_BYTES_MAX)

@@ -1,6 +1,7 @@
 // Write sessions. A session numbers its batches, so that a batch is applied once however often it is sent (Raft thesis,
-// §6.3). A *copy* is one transmission of a batch. A batch is *in doubt* while a copy may have reached the log without a
-// response arriving. pipeline.ts sends the batches and handles their responses.
+// §6.3). A *copy* is one transmission of a batch, and a *call* is one write that the application has requested. A batch
+// is *in doubt* while it may still be applied and has no result. A *pipeline* (pipeline.ts) sends the batches for one
+// shard and handles their responses.
 import type { EraftError, Outcome } from '../../base/errors.js';
 import type { SessionCredentials } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
@@ -37,7 +38,7 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
   isInFlight = false;
   /** The time at which the last copy was sent. */
   sentAt = 0;
-  /** True if a copy was lost or failed with an unknown outcome, so that the batch may be in the log now or later. */
+  /** True if a copy was lost or failed with an unknown outcome, so that it may be in the Raft log now or later. */
   maybeProposed = false;
   /** True if the last copy was rejected because it arrived before an earlier batch of the session. */
   followsGap = false;
@@ -54,14 +55,17 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
     for (const call of contents.calls) call.location = this;
   }
 
-  /** True if every copy was rejected as `not-applied`, so that the batch is not in the log and cannot get there. */
+  /**
+   * True if every copy so far was rejected as `not-applied`, so that the batch cannot reach the log unless it is sent
+   * again.
+   */
   get certainlyNotProposed(): boolean {
     return !this.isInFlight && !this.maybeProposed;
   }
 
   /**
-   * True for as long as the batch is in its session. This errs on the safe side: even a batch whose copies were all
-   * rejected will be sent again.
+   * True if the batch may still be applied. This holds for as long as it is in its session, even if it is
+   * `certainlyNotProposed`, because it will then be sent again.
    */
   get isInDoubt(): boolean {
     return !this.hasLeftSession;
@@ -109,7 +113,10 @@ export function writesInBatch({ frame, contents }: SessionBatch): UnbatchedWrite
 
 /** A registered session. Its batches are applied in sequence without gaps, so a missing batch blocks all later ones. */
 export class WriteSession implements SessionCredentials {
-  /** The session id, which is the revision of its registration. */
+  /**
+   * The session id. It is the revision (the shard's sequence number for commands) of the command that registered the
+   * session.
+   */
   readonly id: number;
   /** Sent with every batch, so that no other client can use the session. */
   readonly secret: Uint8Array;
@@ -158,8 +165,8 @@ export class WriteSession implements SessionCredentials {
         isEarlierInFlight = true;
         continue;
       }
-      // While an earlier batch is still in flight, this one would overtake it again. It is resent only behind an
-      // earlier batch that this loop has just resent.
+      // A `followsGap` batch was rejected for overtaking an earlier one. Resending it while an earlier batch is in
+      // flight could repeat that, so skip it, unless this loop has just resent an earlier batch for it to follow.
       if (batch.followsGap && isEarlierInFlight && !hasResent) continue;
       hasResent = true;
       yield batch;
@@ -184,7 +191,7 @@ export class WriteSession implements SessionCredentials {
 export class WriteSessions {
   /** The session that receives new batches. */
   current: WriteSession | undefined;
-  /** Sessions that receive no new batches, but still have batches in doubt. */
+  /** Sessions that receive no new batches, but still have batches without a result. */
   retired: WriteSession[] = [];
 
   get batches(): SessionBatch[] {

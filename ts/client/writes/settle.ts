@@ -1,5 +1,8 @@
 // Distributes the results of a batch of writes to its pending calls. `pending.settle` only marks a call as settled and
 // returns true if it was still pending; `call.resolve` then resolves its promise.
+//
+// Each call is one command, and a batch's commands have consecutive revisions (write sequence numbers). `ResultReader`
+// is a cursor over their results, which `next` advances.
 import { EraftError } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import type { PendingCalls } from '../call.js';
@@ -9,9 +12,9 @@ import type { SessionBatch } from './session.js';
 /**
  * Settles the calls of an applied batch.
  *
- * @returns The calls that must be submitted again. These are deletions that continue in another shard, and failed
- *   transactions for which the current values of the failed conditions' keys did not fit in the response. Such a
- *   transaction changed nothing, so it is safe to repeat in a batch of its own.
+ * @returns The calls that must be submitted again, of which there are two kinds. One is a range deletion that has more
+ *   keys to delete. The other is a failed transaction whose response had no room for the current values of the keys
+ *   that it compared. It changed nothing, so it is safe to repeat in a batch of its own.
  */
 export function settleApplied(batch: SessionBatch, result: ResultReader, pending: PendingCalls): WriteCall[] {
   const toResubmit: WriteCall[] = [];
@@ -33,7 +36,10 @@ export function settleApplied(batch: SessionBatch, result: ResultReader, pending
   return toResubmit;
 }
 
-/** Settles a call whose response has no results. This is expected only for writes that return just their revision. */
+/**
+ * Settles a call when the response carries only the first revision and no per-call results. This is expected only for
+ * writes that return just their revision.
+ */
 function settleWithoutResult(call: WriteCall, revision: number, pending: PendingCalls): void {
   if (call.decoder.returnsOnlyRevision) {
     if (pending.settle(call)) call.resolve({ revision });
@@ -54,10 +60,12 @@ function settleOne(
   try {
     value = call.decoder.decode(call, result, revision);
   } catch (error) {
+    // A failed transaction's values did not fit in the response. They may fit if it is sent alone.
     if (error instanceof EntriesOmittedError && !isOnlyCall) return false;
     pending.reject(call, toCallError(error, revision));
     return true;
   }
+  // `deletion` is the progress of a `deleteRange` call, and is undefined for other calls.
   if (call.decoder.deletion?.isComplete === false) return false;
   if (pending.settle(call)) call.resolve(value);
   return true;
@@ -76,8 +84,8 @@ function toCallError(error: unknown, revision: number): unknown {
 }
 
 /**
- * Settles a batch that was applied earlier, and whose results the cluster no longer stores. Writes that return only a
- * revision still succeed, because it can be derived from the batch's first revision.
+ * Settles a retried batch that had already been applied, and whose results the cluster no longer stores. Writes that
+ * return only a revision still succeed, because it can be derived from the batch's first revision.
  */
 export function settleWithoutStoredResults(batch: SessionBatch, result: ResultReader, pending: PendingCalls): void {
   const { calls } = batch.contents;
@@ -98,8 +106,9 @@ export function settleWithoutStoredResults(batch: SessionBatch, result: ResultRe
 }
 
 /**
- * Marks the calls whose keys are locked by a cross-shard transaction. The response to a blocked batch has one result
- * per call, whose status is `ok` unless the call is blocked. Returns true if any call was newly marked.
+ * Handles the response to a batch that was refused because a cross-shard transaction has locked some of its keys. The
+ * response has one result per call, whose status is `ok` unless the call's keys are locked. Sets `isBlocked` on the
+ * calls with locked keys, so that they are retried apart from the others. Returns true if it was newly set on any call.
  */
 export function markBlockedCalls({ contents }: SessionBatch, result: ResultReader): boolean {
   const newlyBlocked = contents.calls.filter(

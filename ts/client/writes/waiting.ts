@@ -1,5 +1,6 @@
-// Holds writes that cannot be routed yet, in call order. They wait for earlier writes or for a newer shard map. They
-// count towards the *backlog*, the total size of the client's unsent writes.
+// Holds, in call order, the writes that cannot be handed to their shard's send pipeline yet. They wait for earlier
+// writes, or for the client to learn where their shard is. They count towards the *backlog*, the total size of the
+// client's unsent writes.
 import { EraftError } from '../../base/errors.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
@@ -22,7 +23,8 @@ export class WaitingWrites implements WriteLocation {
   }
 
   /**
-   * Adds a new write. It passes through a temporary queue, so that it is validated and copied like any other write.
+   * Adds a new write. It passes through a temporary queue, because enqueuing is what validates a write and copies its
+   * bytes.
    * @throws EraftError if it exceeds a size limit.
    */
   add(call: WriteCall, commands: readonly Command[]): void {
@@ -38,6 +40,7 @@ export class WaitingWrites implements WriteLocation {
   }
 
   #insert({ call, commands }: UnbatchedWrite): void {
+    // The call remembers its holder, so that it can `withdraw` itself.
     call.location = this;
     this.#writes.set(call, commands);
     this.#backlog.add(call);
@@ -55,7 +58,9 @@ export class WaitingWrites implements WriteLocation {
     }
   }
 
-  /** Removes a call that timed out or was aborted. */
+  /**
+   * Removes a call that timed out or was aborted, and returns its outcome: a waiting write is known to be not applied.
+   */
   withdraw(call: WriteCall): 'not-applied' {
     this.#writes.delete(call);
     this.#backlog.remove(call);

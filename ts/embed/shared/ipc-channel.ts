@@ -13,6 +13,7 @@ import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { NodeState } from '../node-handle.js';
 
+/** The state of the owner's node, with its Raft term and whether it can serve requests. */
 export interface OwnerStatus extends NodeState {
   readonly term: number;
   readonly isReady: boolean;
@@ -62,7 +63,7 @@ export class IpcChannel {
   constructor(socket: Socket, events: IpcChannelEvents) {
     this.#socket = socket.unref();
     this.#events = events;
-    socket.on('error', () => undefined); // 'close' follows
+    socket.on('error', () => undefined); // ignored, because a 'close' event follows
     socket.on('end', () => socket.destroy());
     socket.on('close', () => events.onClose());
     socket.on('data', (chunk) => {
@@ -70,6 +71,7 @@ export class IpcChannel {
         this.#receive(chunk);
       } catch (error) {
         socket.destroy();
+        // These two kinds of error mean that the other process sent a malformed message. Anything else is a bug.
         if (!EraftError.is(error) && !(error instanceof SyntaxError)) throw error;
       }
     });
@@ -83,6 +85,7 @@ export class IpcChannel {
     const socket = this.#socket;
     if (!socket.writable) return;
     const bytes = Buffer.allocUnsafe(LENGTH_BYTES + message.length);
+    // `writeUInt32LE` writes the length, and returns the offset after it.
     bytes.set(message, bytes.writeUInt32LE(message.length));
     if (socket.writableCorked === 0) {
       socket.cork();
@@ -112,7 +115,7 @@ export class IpcChannel {
       if (remaining.length < this.#neededBytes) break;
       const message = remaining.subarray(LENGTH_BYTES, this.#neededBytes);
       remaining = remaining.subarray(this.#neededBytes);
-      // The spread below turns any JSON value, even null, into an object.
+      // The spread turns any JSON value, even null, into an object, so that the handler can safely read `kind`.
       if (message[0] === CONTROL_MESSAGE_TAG)
         this.#events.onControlMessage({ ...JSON.parse(message.toString('utf8', 1)) });
       else this.#events.onFrame(message);

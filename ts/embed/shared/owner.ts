@@ -24,14 +24,19 @@ const CONNECTIONS_MAX = 4_096;
 
 export class DirectoryOwner {
   readonly node: KvNode;
+  /** See the constructor. */
   readonly #onMessage: (controlMessage: IpcMessage) => void;
   readonly #connections = new Set<IpcConnection>();
   /** The latest broadcast: a status, or the node's failure. A new client receives it first. */
   #lastMessage: IpcMessage;
+  /** The current Raft term of the meta group, which stores the cluster's metadata. */
   #term: number;
   #stopListening: (() => Promise<void>) | undefined;
 
-  /** @param onMessage - Receives the same status messages as the IPC clients, for the Store in this process. */
+  /**
+   * @param onMessage - Receives the same messages as the IPC clients, on behalf of the embedded `Store` in this
+   *   process.
+   */
   constructor(node: KvNode, onMessage: (controlMessage: IpcMessage) => void) {
     this.node = node;
     this.#onMessage = onMessage;
@@ -47,7 +52,7 @@ export class DirectoryOwner {
       this.#broadcast({ kind: 'failed', error: serializeError(error) });
     });
     node.service.onLeaderReachability(broadcastStatus);
-    // The cluster has *formed* once it has bootstrapped and has a cluster id.
+    // `whenFormed` calls back once the cluster has bootstrapped and has a cluster id.
     node.service.whenFormed(broadcastStatus);
   }
 
@@ -58,8 +63,8 @@ export class DirectoryOwner {
   }
 
   /**
-   * Closes the node without sending its shutdown errors to the IPC clients. They are disconnected once the directory is
-   * unlocked, and resend their requests to the next owner.
+   * Closes the node. Its pending requests then fail, but the IPC clients are not sent those errors. The clients are
+   * disconnected once the directory is unlocked, and resend their requests to the next owner.
    */
   async close(): Promise<void> {
     await this.node.transferLeadership();
@@ -95,6 +100,7 @@ export class DirectoryOwner {
     if (this.#lastMessage.kind === 'failed' || isDeepStrictEqual(controlMessage, this.#lastMessage)) return;
     this.#lastMessage = controlMessage;
     for (const connection of this.#connections) connection.sendControl(controlMessage);
+    // `#onMessage` receives nothing until `listen` has succeeded.
     if (this.#stopListening !== undefined) this.#onMessage(controlMessage);
   }
 }
@@ -106,6 +112,7 @@ class IpcConnection implements Requester {
   readonly channel: IpcChannel;
   readonly #socket: Socket;
   readonly #node: KvNode;
+  /** The client's identity and permissions. Undefined if authentication failed. */
   readonly #caller: Caller | undefined;
 
   constructor(socket: Socket, node: KvNode, onClosed: () => void) {
@@ -123,7 +130,8 @@ class IpcConnection implements Requester {
       socket.resume();
       if (this.alive) node.service.resumeReads();
     });
-    // IPC clients have no credentials and no remote address. The socket file's permissions restrict who can connect.
+    // IPC clients have no credentials and no remote address, hence the empty `socket`. The socket file's permissions
+    // restrict who can connect.
     const caller = node.service.access.authenticate({ protocol: 'ipc', socket: {} });
     if (EraftError.is(caller)) {
       this.sendControl({ kind: 'failed', error: serializeError(caller) });
@@ -154,6 +162,7 @@ class IpcConnection implements Requester {
   #onFrame(frame: Uint8Array): void {
     if (!this.alive || this.#caller === undefined) return;
     const { group, request } = readFrameHeader(frame);
+    // `framePermissions` is a function that returns the permissions which a frame requires.
     const rejection = this.#caller.authorize(framePermissions, frame);
     if (rejection === undefined) this.#node.service.handle(frame, this);
     else this.reply(encodeError(rejection, group, request));
@@ -161,8 +170,7 @@ class IpcConnection implements Requester {
 
   #onControlMessage(controlMessage: IpcMessage): void {
     if (controlMessage.kind !== 'getMetrics' || this.#caller === undefined) return;
-    // `authorize` takes a function from a request to the permissions that it requires. `OBSERVE` allows reading
-    // metrics.
+    // `OBSERVE` is the permission to read metrics.
     const rejection = this.#caller.authorize(() => [OBSERVE], controlMessage);
     if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#node.metrics() });
     else this.sendControl({ kind: 'metricsError', error: serializeError(rejection) });

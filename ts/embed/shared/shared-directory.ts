@@ -55,7 +55,8 @@ const clock = systemClock({ keepAlive: false });
 
 export class SharedDirectory implements NodeHandle {
   /**
-   * Starts without a service. It is attached to the local node or to the IPC client once the owner's status is known.
+   * Carries the Store's requests. It has no destination until the owner's status is known, and is then attached to the
+   * local node or to the IPC client.
    */
   readonly transport = new LocalTransport(undefined);
   readonly events = new EventEmitter<NodeHandleEvents>();
@@ -69,6 +70,7 @@ export class SharedDirectory implements NodeHandle {
     isReady: false,
   };
   readonly #options: KvNodeOptions;
+  /** How long `metrics` waits for the owner's response. */
   readonly #timeoutMs: number;
   readonly #releaseKeepAlive: (() => void) | undefined;
   readonly #ownershipLoop: Promise<void>;
@@ -91,6 +93,8 @@ export class SharedDirectory implements NodeHandle {
     this.#options = { ...options, dir: resolve(options.dir) };
     this.#timeoutMs = timeoutMs;
     this.#releaseKeepAlive = options.keepAlive === true ? keepAlive() : undefined;
+    // While this process is an IPC client, it periodically runs an in-memory node, so that V8 has already compiled the
+    // code that a takeover needs.
     this.#stopWarmUp = startWarmUp(this.#options.dir, clock, () => this.#ipcClient !== undefined);
     this.#ownershipLoop = this.#runOwnershipLoop().catch((error: EraftError) => this.#fail(error));
   }
@@ -147,6 +151,7 @@ export class SharedDirectory implements NodeHandle {
    */
   async #waitUntilOpen(timeoutMs: number): Promise<void> {
     if (await this.#waitFor(() => this.#isConnected, timeoutMs)) return;
+    // This process may be the one that is recovering. Wait until it has finished, or has failed to get the lock.
     await this.#waitFor(() => this.#isConnected || this.#lockError !== undefined, /* no timeout */ undefined);
     if (this.#isConnected) return;
     const reason = `Its owner did not respond within ${timeoutMs} ms: that process was opened without shared: true, or it is busy or suspended`;
@@ -166,7 +171,7 @@ export class SharedDirectory implements NodeHandle {
       const elapsedMs = clock.now() - ownerlessSince;
       if (clock.now() >= nextLockAttemptAt) {
         if (await this.#tryBecomeOwner(elapsedMs)) return;
-        // Back off, to leave the CPU to the new owner while it recovers.
+        // Another process probably has the lock. Back off, to leave the CPU to it while it recovers.
         nextLockAttemptAt = clock.now() + Math.min(RETRY_DELAY_MS.max, elapsedMs);
       }
       if (await this.#runAsIpcClient()) {
@@ -178,7 +183,10 @@ export class SharedDirectory implements NodeHandle {
     }
   }
 
-  /** Tries to lock the directory and open the node. Returns false if the lock or a port is still in use. */
+  /**
+   * Tries to lock the directory and open the node. Returns false if the lock or a port is still in use. `elapsedMs` is
+   * how long this process has been without an owner.
+   */
   async #tryBecomeOwner(elapsedMs: number): Promise<boolean> {
     // A known node id means that an earlier owner has sent its status.
     const isTakeover = this.state.nodeId !== 0;
@@ -192,6 +200,7 @@ export class SharedDirectory implements NodeHandle {
       },
     );
     if (node === undefined) return false;
+    // The owner reports its status to this process with the same messages that it sends to IPC clients.
     const owner = new DirectoryOwner(node, (message) => this.#onMessage(message, node.service));
     this.#owner = owner;
     try {
@@ -246,7 +255,7 @@ export class SharedDirectory implements NodeHandle {
         'ERAFT_DATA_MISMATCH',
         `${dir} belongs to node ${status.nodeId}, not ${id}; correct the id or dir option`,
       );
-    // An empty cluster id is not known yet, and so cannot conflict.
+    // An empty cluster id means that the id is not known yet, so it cannot conflict.
     if (this.state.clusterId === '' || [this.state.clusterId, ''].includes(status.clusterId)) return undefined;
     return new EraftError(
       'ERAFT_WRONG_CLUSTER',
@@ -256,7 +265,8 @@ export class SharedDirectory implements NodeHandle {
 
   #applyStatus(status: OwnerStatus, service: FrameService): void {
     const previous = this.state;
-    // Send no requests until the new owner has confirmed the cluster id.
+    // A new owner may not know the cluster id yet. Stay detached, and so send no requests, until it has reported the
+    // id.
     if (status.clusterId === '' && previous.clusterId !== '') return;
     this.state = status;
     if (!this.#isConnected) {

@@ -34,14 +34,15 @@ export async function listenOnSocketFile(
   onSocket: (socket: Socket) => void,
 ): Promise<() => Promise<void>> {
   const socketDir = join(dir, SOCKET_DIR);
-  // Errors are ignored. If an existing file cannot be deleted, the next `listen` fails and reports that.
+  // Errors are ignored here. If an existing file cannot be deleted, the next `listen` fails and reports the problem.
   const removeSocket = () => unlink(join(socketDir, SOCKET_FILE)).catch(() => undefined);
   const server = createServer(onSocket).unref();
   server.on('error', () => undefined); // If accepting a client fails, that client retries.
   try {
     await mkdir(socketDir, { recursive: true, mode: 0o700 });
     await Promise.all([chmod(socketDir, 0o700), removeSocket()]);
-    // Without `exclusive`, the primary process of node:cluster would listen on behalf of its worker.
+    // If this process is a node:cluster worker, `exclusive` makes it listen itself instead of through the primary
+    // process.
     await withShortPath(socketDir, (path) => once(server.listen({ path, exclusive: true }), 'listening'));
   } catch (cause) {
     server.close();
@@ -79,6 +80,7 @@ export async function connectToSocketFile<T>(dir: string, onSocket: (socket: Soc
 async function withShortPath<T>(socketDir: string, use: (path: string) => Promise<T>): Promise<T> {
   const fits = (directory: string): boolean => Buffer.byteLength(join(directory, SOCKET_FILE)) <= PATH_BYTES_MAX;
   if (fits(socketDir)) return await use(join(socketDir, SOCKET_FILE));
+  // Use /tmp if the path would still be too long under `tmpdir()`. `XXXXXX` stands for the suffix that `mkdtemp` adds.
   const tempDir = await mkdtemp(join(fits(join(tmpdir(), 'eraft-XXXXXX', SOCKET_DIR)) ? tmpdir() : '/tmp', 'eraft-'));
   try {
     await symlink(socketDir, join(tempDir, SOCKET_DIR));

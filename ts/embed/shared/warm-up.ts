@@ -11,11 +11,14 @@ import { KvNode } from '../../kv/kv-node.js';
 import { deleteMemoryDisk, openStorage } from '../../storage/index.js';
 import { SOCKET_DIR } from './socket-file.js';
 
-/** Short-lived programs exit before the first warm-up. */
+/** The delay lets short-lived programs exit without paying for a warm-up. */
 const INITIAL_DELAY_MS = 500;
 const INTERVAL_MS = 60_000;
 
-/** Runs a warm-up periodically while `isStandby` returns true. Returns a function that stops it. */
+/**
+ * Runs a warm-up periodically, but skips it whenever `isStandby` returns false. `dir` is the data directory. Returns a
+ * function that stops the warm-ups.
+ */
 export function startWarmUp(dir: string, clock: Clock, isStandby: () => boolean): () => void {
   const run = (): void => {
     if (isStandby()) warmUp(dir).catch(() => undefined); // best effort: a takeover works without it
@@ -26,8 +29,9 @@ export function startWarmUp(dir: string, clock: Clock, isStandby: () => boolean)
 }
 
 /**
- * Runs one warm-up. Its node keeps all files in memory, but RocksDB still creates an empty directory on disk. That is
- * placed in `SOCKET_DIR`, the subdirectory that holds the socket for the other processes.
+ * Runs one warm-up. Its node keeps all files in an in-memory file system (a *memory disk*), but RocksDB still creates
+ * an empty directory on the real disk. That directory is placed in `SOCKET_DIR`, the subdirectory of `dir` that holds
+ * the socket through which the processes communicate.
  */
 export async function warmUp(dir: string): Promise<void> {
   const memoryStorageId = randomUUID();

@@ -65,12 +65,14 @@ export class MembershipHandler {
       const reason = `peers cannot reach node ${multiRaft.membership.id}, because it was started without --peer-listen (option: listen)`;
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot join: ${reason}. Restart that node with the option`);
     }
-    // A join request has an id only if the node has a certificate.
+    // A join request has an id only if the joining node has a certificate. One is required if TLS is enabled and not
+    // optional.
     if (request.type === 'join' && request.id === undefined && this.#context.tls?.isOptional === false)
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
     pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : 0);
     // From here on, a timeout must report that the change may have been applied.
     pending.dispatchState = 'dispatched';
+    // False once the request has been answered or its client has disconnected.
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     const finish = (outcome: EraftError | GroupConf): void => {
       if (EraftError.is(outcome)) this.#context.reject(pending, outcome);
@@ -80,8 +82,8 @@ export class MembershipHandler {
       const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
       // A join replaces an unreachable learner that has the same address, but only if that learner hosts no shards.
       const membershipChange = request.type === 'join' ? { ...request, hostsShards } : request;
-      // The change may wait for a long time behind another one. Meanwhile the store may split for the first time, which
-      // may place shards on the drained node. So `isReady` checks again that the node is empty.
+      // The change may wait for a long time behind another one. If the key space is split for the first time in the
+      // meantime, the new shards may be placed on the drained node. So `isReady` checks again that the node is empty.
       multiRaft.changes.request(
         membershipChange,
         isWanted,
@@ -162,8 +164,11 @@ export class MembershipHandler {
   }
 
   #reply(pending: PendingRequest, conf: GroupConf): void {
+    // `index` is the log index of the configuration.
     const { clusterId, index } = this.#context.multiRaft.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
+    // The next unused node id, the target number of voters, the feature level (like etcd's cluster version), and the
+    // size and load above which shards split.
     const { nextId, voters, level, splitLimits } = conf;
     const reply: MembersReply = {
       cluster: clusterId,
@@ -181,6 +186,7 @@ export class MembershipHandler {
   #nodeInfo({ members }: GroupConf, id: ReplicaId): NodeInfo {
     const { multiRaft, network } = this.#context;
     const isLocalNode = id === multiRaft.membership.id;
+    // A bit set. A member that is neither a voter nor a learner is only in the outgoing half of a joint configuration.
     const role = members.get(id)?.role ?? 0;
     return {
       id,

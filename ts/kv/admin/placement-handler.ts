@@ -8,8 +8,9 @@ import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
 /**
- * The bytes budgeted for one group's state in the WAL. Each WAL segment starts with the states of all groups on the
- * node. These may fill at most one eighth of the segment, which limits the number of shards.
+ * The bytes budgeted for one group's Raft state in the write-ahead log. Each of its files (segments) starts with the
+ * states of all groups on the node. These states may fill at most one eighth of the segment, which limits the number of
+ * shards.
  */
 const GROUP_STATE_BYTES = 512;
 const TIMEOUT_PREFIX = 'the placement request timed out, but may still complete';
@@ -19,16 +20,19 @@ const DISK_ADVICE = {
   degraded: 'was recently full or stalled. Wait ten minutes',
 } as const;
 
-/** A node that is being drained for removal. Draining stops when the removal request is abandoned. */
+/**
+ * A node that is being drained of its shards, so that it can be removed. `isWanted` returns false once no request waits
+ * for the removal request any more, and draining then stops.
+ */
 interface DrainingNode {
   readonly node: number;
   readonly isWanted: () => boolean;
 }
 
 /**
- * Handles requests to list, split or move shards by passing them to the placement controller, which decides on which
- * nodes each shard's replicas and leader are. Runs on the leader of the meta group, the Raft group that stores the
- * cluster's metadata.
+ * Handles requests to list, split or move shards by passing them to the placement controller, which chooses the nodes
+ * for each shard's replicas and leader. Runs on the leader of the meta group, the Raft group that stores the cluster's
+ * metadata.
  */
 export class PlacementHandler {
   readonly #context: KvContext;
@@ -44,7 +48,8 @@ export class PlacementHandler {
       metaGroupId: multiRaft.metaReplica.groupId,
       metaGroupConf: () => multiRaft.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
-      // After the first split, the meta group holds only system keys (cluster metadata).
+      // The meta group holds all keys until the first split. From then on its range is marked `system`: it holds only
+      // cluster metadata.
       isSharded: () => stateMachine.keyRange(multiRaft.metaReplica.groupId)?.system === true,
       isLeader: () => multiRaft.metaReplica.isEstablishedLeader,
       nodes: () => this.#planNodes(),
@@ -58,6 +63,7 @@ export class PlacementHandler {
   handle(body: Uint8Array, pending: PendingRequest): void {
     const request = decodePlacementRequest(body);
     const { group, requestId } = pending;
+    // From here on, the request may take effect even if it times out.
     pending.dispatchState = 'dispatched';
     pending.timeoutReason = () => this.#timeoutReason(request);
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
@@ -65,14 +71,15 @@ export class PlacementHandler {
       // The outcome is either the resulting placement of all shards, or an error.
       if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, requestId));
       else if (request.type === 'autoSplit')
-        // A shard's leader sent this request, and its rejection is routine. Unlike `reject`, `fail` does not count in
-        // the rejection metric.
+        // A shard's leader sent this request, and its rejection is routine. `pending.fail` only sends the error,
+        // whereas `context.reject` also counts it in the metrics.
         pending.fail(outcome);
       else this.#context.reject(pending, outcome);
     });
   }
 
   #timeoutReason(request: PlacementRequest): string {
+    // `move` chooses the nodes of a shard, and `lead` its leader.
     if (request.type !== 'move' && request.type !== 'lead') return `${TIMEOUT_PREFIX}. Retry`;
     const { shard } = request;
     if (this.#context.multiRaft.shardMap.find(shard)?.leader === 0)
@@ -98,6 +105,7 @@ export class PlacementHandler {
     return health === 'healthy' ? '' : `the disk of node ${id} ${DISK_ADVICE[health]}`;
   }
 
+  /** Returns whether `id` is this node (`membership.id`) or a connected peer. */
   #isReachable(id: number): boolean {
     return id === this.#context.multiRaft.membership.id || this.#context.network.connected(id);
   }
@@ -134,12 +142,13 @@ export class PlacementHandler {
     this.#controller.failAll(makeError);
   }
 
-  /** Describes each node, as input to the placement controller's planning. */
+  /** Describes each node, as input to the placement controller. */
   #planNodes(): PlanNode[] {
     const { multiRaft, limits } = this.#context;
     const { ids } = multiRaft.membership;
     const eligible = new Set(ids.filter((id) => this.#ineligibilityReason(id) === ''));
-    // Replace an unreachable node only if enough eligible nodes remain: a replica that may return is better than none.
+    // The replicas of a node that stays unreachable are replaced, but only if enough eligible nodes remain: a replica
+    // that may come back is better than none.
     const canReplace = eligible.size >= this.#controller.replicationFactor;
     return ids.map((id) => {
       const isReplaced =

@@ -64,9 +64,8 @@ export class SystemKeyClient implements SystemKeys {
 }
 
 /**
- * Submits `frame`, and resolves with a copy of the response body.
- *
- * @throws EraftError (rejects) The error in an error response.
+ * Submits `frame`, and resolves with a copy of the response body. `responseKind` is the expected `FRAME` value, which
+ * is the first byte of a frame. Rejects with an EraftError if the node sends an error response.
  */
 export function requestBody(
   submit: (frame: Uint8Array, requester: Requester) => void,
@@ -78,6 +77,7 @@ export function requestBody(
       if (response[0] === responseKind) resolve(frameBody(new Uint8Array(response)));
       else if (response[0] === FRAME.error) reject(decodeError(frameBody(response)));
     };
+    // `alive` tells the node that the requester still wants the response.
     submit(frame, { alive: true, reply });
   });
 }

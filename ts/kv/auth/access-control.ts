@@ -43,6 +43,7 @@ export class SingleKeyRange implements KeyRange {
   }
 
   get end(): Uint8Array {
+    // Appends a zero byte, which gives the next key in sort order.
     return Buffer.concat([this.first], this.first.length + 1);
   }
 }
@@ -70,18 +71,21 @@ export type AclScope = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
 export interface Identity {
   readonly name: string;
   /**
-   * Decides each permission. With `'everything'`, a request's permissions are computed only if a quota or outdated user
-   * data needs them.
+   * Returns whether the identity has a permission. `'everything'` grants all of them, which usually saves computing the
+   * permissions that a request requires.
    */
   readonly permits: 'everything' | ((permission: Permission) => boolean);
-  /** Default: no keys, unless the identity is permitted everything. */
+  /** The key prefixes that the identity's scripts may access. Default: none. Ignored if `permits` is `'everything'`. */
   readonly aclScope?: AclScope;
   readonly quota?: Quota | undefined;
   /** The response to a `whoami` request: the user's name, rights and token. */
   readonly whoami?: Whoami;
   /** Returns whether the same credentials would still be accepted, with the same rights. Default: always true. */
   readonly isStillValid?: () => boolean;
-  /** Returns whether this node's user data is old enough to have missed a revocation. Default: always false. */
+  /**
+   * Returns whether this node's copy of the user accounts is so old that it may lack a revocation. Default: always
+   * false.
+   */
   readonly mayBeOutdated?: () => boolean;
   /** Limits the identity's use of the node's shared resources. Default: no limit. */
   readonly fairShare?: FairShare | undefined;
@@ -118,7 +122,10 @@ export const ALLOW_ALL_POLICY: AccessPolicy = () => UNRESTRICTED;
 export const OBSERVE: Permission = { right: 'observe' };
 export const ADMIN: Permission = { right: 'admin' };
 export const ALL_KEYS: KeyRange = { first: new Uint8Array(0), end: new Uint8Array(0) };
-/** Read permission for an empty range. Any caller with at least one readable prefix has it. */
+/**
+ * Read permission for an empty range, required by scripts that declare no keys. Any caller with at least one readable
+ * prefix has it.
+ */
 export const READ_EMPTY_RANGE: Permission = {
   right: 'read',
   keys: { first: new Uint8Array(1), end: new Uint8Array(1) },
@@ -192,6 +199,7 @@ function unauthenticatedError(credentials: Credentials | undefined): EraftError 
   return new EraftError('ERAFT_UNAUTHENTICATED', `this node does not accept ${description}`);
 }
 
+/** A key that is quoted in an error message is cut to this size. */
 const ERROR_KEY_BYTES_MAX = 100;
 const RIGHT_DESCRIPTIONS = {
   read: 'read these keys',
@@ -250,7 +258,7 @@ export class Caller {
   }
 
   /**
-   * Checks a request against the caller's permissions and quota, and charges it to the quota.
+   * Checks a request of size `bytes` against the caller's permissions and quota, and charges it to the quota.
    *
    * @returns Undefined if the request may be served. Otherwise ERAFT_FORBIDDEN, ERAFT_OVERLOADED,
    *   ERAFT_UNAUTHENTICATED, ERAFT_UNAVAILABLE, or the EraftError that `permissionsOf` threw.
@@ -284,7 +292,7 @@ export class Caller {
       'ERAFT_FORBIDDEN',
       `${this.name} may not ${RIGHT_DESCRIPTIONS[missing.right]}`,
     );
-    this.#audit.logDenial(this.#actor, forbiddenError); // logged before the key is added, to keep keys out of the log
+    this.#audit.logDenial(this.#actor, forbiddenError); // this version omits the key, which must not be logged
     if (!('keys' in missing && missing.keys instanceof SingleKeyRange)) return forbiddenError;
     const key = JSON.stringify(Buffer.from(missing.keys.first.subarray(0, ERROR_KEY_BYTES_MAX)).toString());
     const batchNote = permissions.length > 1 ? ', so the whole batch was rejected' : '';
@@ -317,7 +325,7 @@ export class Caller {
     return (outcome) => this.#audit.logAction(actor, action, outcome);
   }
 
-  /** Closes the caller, and notifies its listener, if its credentials are no longer valid. */
+  /** If the caller's credentials are no longer valid, closes the caller and calls the connection's `onRevoked`. */
   revalidate(): void {
     if (this.#identity.isStillValid?.() !== false) return;
     this.close();

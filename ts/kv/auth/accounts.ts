@@ -5,8 +5,9 @@
 // Claim:   a node with the `auth` option accepts only its root token, or the token or certificate of a user.
 // Why:     `auth` is an option of the node, not part of the replicated data. A user table that is not loaded yet,
 //          unreadable, or missing from a backup is treated as empty.
-// Limits: a partitioned node may miss a revocation. So users are allowed only stale reads and status requests while the
-// table is unconfirmed: after startup, and once the last confirmation is `CONFIRMATION_VALID_MS` old.
+// Limits:  a partitioned node may miss a revocation. So while the table is unconfirmed, users are allowed only stale
+//          reads and status requests. That is the case after startup, and once the last confirmation is
+//          `CONFIRMATION_VALID_MS` old.
 // Tested:  test/auth
 import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
@@ -42,7 +43,9 @@ const ROOT_IDENTITY: Identity = {
 };
 
 export class Accounts {
+  /** The hash of the root token, which is set in the node's options and grants all rights. */
   readonly #rootHash: string | undefined;
+  /** A monotonic clock. `#unixMs` is the wall clock, by which tokens expire. */
   readonly #clock: Clock;
   readonly #unixMs: () => number;
   /** The accounts by user name. Undefined until the user table has been loaded. */
@@ -64,10 +67,12 @@ export class Accounts {
     return this.#rootHash !== undefined || [...(this.#byName?.values() ?? [])].some(({ rights }) => rights.admin);
   }
 
+  /** Maps credentials to an identity. Rejects them by returning undefined or a more specific error. */
   readonly policy: AccessPolicy = (protocol, credentials) => {
     // A process that can reach the IPC socket can also read the data directory.
     if (protocol === 'ipc') return UNRESTRICTED;
     if (credentials === undefined) return undefined;
+    // `secret` is a token, and `certificate` is the name in the client's TLS certificate.
     const { user, secret, certificate = '' } = credentials;
     const identity =
       secret === '' ? this.#identityForCertificate(certificate) : this.#identityForTokenHash(hashToken(secret));
@@ -95,7 +100,7 @@ export class Accounts {
       .sort((a, b) => b - a);
   }
 
-  /** Records that all user changes made before `time`, on the node's clock, have been loaded. */
+  /** Records that the in-memory table includes all changes made before `time`, a reading of `#clock`. */
   markConfirmed(time: number): void {
     this.#confirmedAt = Math.max(this.#confirmedAt, time);
   }
@@ -128,6 +133,7 @@ export class Accounts {
   }
 }
 
+/** Builds the response to a `whoami` request. */
 function whoamiOf({ name, rights }: Account, token: TokenInfo | null): Whoami {
   return { name, ...rights, authenticated: true, token };
 }
@@ -137,6 +143,7 @@ function createAccount(name: string, rights: Rights, clock: Clock): Account {
   const write = rights.write.map(prefixToBytes);
   // The accessible key prefixes. A writable prefix is also readable.
   const aclScope = { write, read: [...write, ...rights.read.map(prefixToBytes)] };
+  // A permission without keys is `observe` (status and metrics), which the `monitor` right grants, or `admin`.
   const permits = (permission: Permission): boolean =>
     'keys' in permission
       ? aclScope[permission.right].some((prefix) => prefixCovers(prefix, permission.keys))
@@ -148,6 +155,7 @@ function createAccount(name: string, rights: Rights, clock: Clock): Account {
     permits: admin ? 'everything' : permits,
     aclScope,
     quota,
+    // Limits the user's share of the node's resources, so that some are left for other users.
     fairShare: admin ? undefined : new FairShare(),
   };
 }
@@ -157,6 +165,7 @@ function prefixCovers(prefix: Uint8Array, keys: KeyRange): boolean {
   if (keys instanceof SingleKeyRange) return startsWith(keys.first, prefix);
   const { first, end } = keys;
   if (end.length > 0 && equalBytes(first, end)) return true; // the range is empty
+  // The lowest key above all keys with this prefix, if there is one. An empty `end` means unbounded.
   const upperBound = prefixEnd(prefix);
   return (
     startsWith(first, prefix) && (upperBound === undefined || (end.length > 0 && compareBytes(end, upperBound) <= 0))

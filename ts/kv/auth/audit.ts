@@ -5,7 +5,9 @@ import { AUDIT_MESSAGE, type Logger } from '../../base/logger.js';
 
 export interface AuditActor {
   readonly user?: string;
+  /** The id of the access token with which the user authenticated. It is not the secret. */
   readonly tokenId?: string | undefined;
+  /** The protocol over which the request arrived, such as HTTP or Redis. */
   readonly protocol: string;
   /** The caller's network address. */
   readonly remote: string | undefined;
@@ -34,6 +36,7 @@ export class AuditLog {
     this.#clock = clock;
   }
 
+  /** @param outcome - `ok`, an error code, or `unknown` if the action may or may not have taken effect. */
   logAction(actor: AuditActor, action: AuditAction, outcome: string): void {
     this.#logger.info(AUDIT_MESSAGE, withoutUndefined({ ...action, outcome, ...actor }));
   }

@@ -16,8 +16,8 @@ export class FrameAuditor {
   /** For each audited request id, the function that logs its outcome. */
   readonly #pendingActions = new Map<number, (outcome: string) => void>();
   /**
-   * The id of the last compaction job, or -1. Clients poll a job until it finishes, and only the first request is
-   * audited.
+   * The id of the last log compaction job that the client requested, or -1. A client polls a job by repeating its
+   * request, and only the first request is audited.
    */
   #lastCompactionJob = -1;
 
@@ -31,6 +31,7 @@ export class FrameAuditor {
       const action = this.#actionOf(caller, frame);
       if (action !== undefined) this.#pendingActions.set(readRequestId(frame), caller.beginAudit(action));
     } catch (error) {
+      // A frame that cannot be decoded is audited too. Its first byte is the frame kind.
       if (!EraftError.is(error)) throw error;
       this.#pendingActions.set(
         readRequestId(frame),
@@ -60,7 +61,7 @@ export class FrameAuditor {
     switch (frame[0]) {
       case FRAME.members: {
         const request = decodeMembersRequest(frameBody(frame));
-        // The limits for automatic shard splits travel in a membership request, but are audited as a shard action.
+        // A `limits` request sets the thresholds for automatic shard splits, so it is audited under `shards`.
         return changeAction(request.type === 'limits' ? 'shards' : 'nodes', request, /* readOnlyOperation */ 'list');
       }
       case FRAME.placement: {
@@ -71,11 +72,12 @@ export class FrameAuditor {
       case FRAME.users:
         return userAction(decodeUsersRequest(frameBody(frame)));
       case FRAME.backup:
+        // A backup is downloaded in many requests. Audit only the first.
         return decodeBackupRequest(frameBody(frame)).chunkIndex === 0 ? { action: 'backup' } : undefined;
       case FRAME.compact: {
         const previousJob = this.#lastCompactionJob;
         this.#lastCompactionJob = decodeCompactRequest(frameBody(frame));
-        // Operators know a compaction job as `snapshot`: each node takes one and compacts its log.
+        // The audit log calls a compaction job `snapshot`, because each node takes a snapshot to compact its log.
         return previousJob === this.#lastCompactionJob ? undefined : { action: 'snapshot' };
       }
       case FRAME.write: {
@@ -92,8 +94,8 @@ export class FrameAuditor {
 }
 
 /**
- * Returns the audit action `subject.type` for a request. Undefined if its type is `readOnlyOperation`, which is not
- * audited.
+ * Returns an audit action with a name such as `nodes.add`: the subject, followed by the request's type. Returns
+ * undefined if that type is `readOnlyOperation`, because reads are not audited.
  */
 function changeAction(
   subject: string,
@@ -104,9 +106,10 @@ function changeAction(
 }
 
 function userAction(request: UsersRequest): AuditAction | undefined {
-  // Only requests that modify users have a `change` id.
+  // Only requests that modify users have a `change` field, an id by which retries are detected.
   if (!('change' in request)) return undefined;
-  // Keep the change id and the token's hash out of the log. A token is logged by its public id.
+  // Keep the change id out of the log. If the request issues an access token, log the token's public id instead of its
+  // hash.
   const { type, change: _, hash, ...details } = { hash: '', ...request };
   return { action: `users.${type}`, details: hash === '' ? details : { ...details, id: tokenIdFromHash(hash) } };
 }

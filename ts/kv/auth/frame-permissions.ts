@@ -16,17 +16,23 @@ import { ADMIN, ALL_KEYS, asStaleReads, keyPermission, OBSERVE, type Permission 
 const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
 /** `register` opens a session. `transact` only groups the commands that follow it, which are checked individually. */
 const KEYLESS_COMMANDS = kinds('register', 'transact');
-/** The conditions of transactions, and `retainChanges`, which makes a shard record its changes for a watch. */
+/**
+ * The conditions of transactions, and `retainChanges`, which makes a shard record its changes for a watch. All of them
+ * need read access to their key.
+ */
 const READ_COMMANDS = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'retainChanges');
 const WRITE_COMMANDS = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
 /**
- * A bit mask of the change kinds for which a watch needs read access only to the watched range. Redis pub/sub messages
- * and lock grants are also delivered as changes, but their keys are not data keys, so watching them requires read
- * access to all keys.
+ * A bit mask of the change kinds that concern stored keys (`touch` changes a key's expiry). A watch for only these
+ * needs read access just to the watched range. Redis pub/sub messages and lock grants are also delivered as changes,
+ * but their keys do not name stored data, so watching them requires read access to all keys.
  */
 const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch) | (1 << CHANGE.split);
 
-/** @throws EraftError ERAFT_BAD_REQUEST */
+/**
+ * Returns the permissions that the sender must all have. An empty list allows every caller. @throws EraftError
+ * ERAFT_BAD_REQUEST
+ */
 export function framePermissions(frame: Uint8Array): readonly Permission[] {
   const { kind, group } = readFrameHeader(frame);
   const body = frameBody(frame);
@@ -43,6 +49,7 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
         .map(commandPermission);
     case FRAME.read: {
       const permissions = decodeReadKeys(body).map((key) => keyPermission('read', key));
+      // `asStaleReads` sets `isStale`, which marks reads that do not involve the leader.
       return decodeReadSummary(body).linearizable ? permissions : asStaleReads(permissions);
     }
     case FRAME.scan: {
@@ -51,11 +58,13 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
     }
     case FRAME.crossShardSnapshot: {
       const request = decodeCrossShardSnapshotRequest(body);
+      // A cross-shard snapshot is a point-in-time view of several key ranges, whose bounds are sent in hexadecimal.
       if (request.type === 'open') return request.ranges.map((range) => ({ right: 'read', keys: rangeFromHex(range) }));
       return request.type === 'close' ? [] : [ADMIN];
     }
     case FRAME.watch:
       return watchPermissions(decodeChangeRequest(body, group));
+    // `OBSERVE` is the right to view the cluster's status and layout.
     case FRAME.status:
       return [OBSERVE];
     case FRAME.members:

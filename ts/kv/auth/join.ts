@@ -1,4 +1,4 @@
-// Handles join requests, which arrive on the peer port from nodes that are not members yet.
+// Handles join requests, which arrive on the peer (node-to-node) port from nodes that are not members yet.
 import { EraftError } from '../../base/errors.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
@@ -39,11 +39,12 @@ function dispatchAudited(deps: JoinDeps, frame: Uint8Array, connection: JoinRequ
   auditor.onRequest(caller, frame);
   deps.handle(frame, {
     get alive() {
-      if (!connection.isOpen) auditor.abandon(); // there is no disconnect event, so log the outcome as unknown here
+      // `alive` is polled in place of a disconnect event; this logs the outcome as unknown
+      if (!connection.isOpen) auditor.abandon();
       return connection.isOpen;
     },
     reply: (response) => {
-      // skip an unsolicited leader hint, which is useful only on a long-lived connection
+      // Skip the extra frame that tells a client the leader's address. It is useful only on a long-lived connection.
       if (response[0] === FRAME.leader) return;
       auditor.onResponse(response);
       connection.respond(response);
@@ -68,13 +69,15 @@ function authenticateByToken({ access }: JoinDeps, frame: Uint8Array): Caller | 
   const secret = decodeJoinToken(frameBody(frame));
   const caller = access.authenticate({
     protocol: 'peer',
+    // No remote address is available for the audit log.
     socket: {},
     credentials: secret ? { user: '', secret } : undefined,
   });
   if (EraftError.is(caller)) return caller;
+  // Checks that the caller has the permissions that `framePermissions` requires for this frame.
   const error = caller.authorize(framePermissions, frame);
-  // Releases the caller's connection quota. The closed caller is still used, but only to name the user in the audit
-  // log.
+  // `authenticate` counted a connection against the user's quota, and `close` releases it. The closed caller is still
+  // used, but only to name the user in the audit log.
   caller.close();
   return error ?? caller;
 }

@@ -7,13 +7,15 @@ const RATES = ['requestsPerSecond', 'bytesPerSecond'] as const;
 type CountedResource = 'connections' | 'watches';
 
 /**
- * A user's rate limits and resource limits. A request of any size is admitted while some of the current second's budget
- * remains. It may overdraw the budget, so that even a request larger than the limit is served eventually.
+ * A user's rate limits and resource limits. Each rate is a token bucket that holds one second's worth of its limit. A
+ * request of any size is admitted while the bucket is not empty. It may overdraw the bucket, so that even a request
+ * larger than the limit is served eventually.
  */
 export class Quota {
   readonly #name: string;
   readonly #limits: UserLimits;
   readonly #clock: Clock;
+  /** For a rate, the tokens taken from its bucket and not yet refilled. Otherwise, the number currently open. */
   readonly #used = { requestsPerSecond: 0, bytesPerSecond: 0, connections: 0, watches: 0 };
   #refilledAt: number;
 
@@ -25,8 +27,8 @@ export class Quota {
   }
 
   /**
-   * Refills the rate budgets, by reducing their usage for the time that has passed. Returns ERAFT_OVERLOADED if one of
-   * them is exhausted.
+   * Refills the buckets for the time that has passed. Returns ERAFT_OVERLOADED if one of them has less than one token
+   * left.
    */
   checkRates(): EraftError | undefined {
     const now = this.#clock.now();
@@ -59,7 +61,8 @@ export class Quota {
 
 /**
  * Tracks one user's use of the resource pools that all users of a node share. A user may hold at most three times the
- * amount that remains free, so capacity is always left for other users. A pool is identified by an arbitrary object.
+ * amount that remains free, so at most 75% of a pool, and capacity is always left for other users. Each pool is
+ * identified by an object of the caller's choice.
  */
 export class FairShare {
   readonly #usedByPool = new Map<object, number>();

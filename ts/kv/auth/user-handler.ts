@@ -15,17 +15,20 @@ import { applyUserChange, toUser, type UserTable } from './user-table.js';
 export interface UserOptions {
   /** Whether access control is enabled. */
   readonly auth: boolean;
-  /** A token that grants all rights on this node, whatever the user table holds. */
+  /** A token that grants all rights on this node, regardless of the stored users. */
   readonly rootToken: string | undefined;
-  /** The access policy of a node without `auth`. Default: every caller may do everything. */
+  /** The access policy to use if `auth` is false. Default: every caller may do everything. */
   readonly policy: AccessPolicy | undefined;
   /** The wall clock that decides token expiry. */
   readonly unixMs: () => number;
 }
 
-/** Sends a request to a peer. Returns false if the peer is unreachable. */
+/** Sends a request to the node `to`. `requester` receives the response. Returns false if the node is unreachable. */
 type SendToPeer = (frame: Uint8Array, requester: Requester, to: number) => boolean;
-/** `change` is a random id that the client chooses, so that a retry is recognized. */
+/**
+ * A user change with its id. The field `change` is that id, which the client chooses at random so that a retry is
+ * recognized.
+ */
 type UserChangeRequest = UserChange & { readonly change: string };
 
 const QUEUED_CHANGES_MAX = 256;
@@ -45,6 +48,7 @@ export class UserHandler {
   readonly access: AccessControl;
   readonly #context: KvContext;
   readonly #userStore: UserStore;
+  /** Keeps this node's copy of the user table up to date. Undefined if access control is disabled. */
   readonly #refresher: UserRefresher | undefined;
   readonly #unixMs: () => number;
   readonly #sendToPeer: SendToPeer;
@@ -108,13 +112,17 @@ export class UserHandler {
   }
 
   async #applyChange(request: UserChangeRequest, pending: PendingRequest): Promise<UserTable> {
-    // From here on, a timeout must report that the change may have been applied.
+    // These two fields make a later timeout report that the change may have been applied.
     pending.isAdminChange = true;
     pending.dispatchState = 'dispatched';
+    // Retry until the request times out or its client disconnects. `releaseIfAbandoned` then returns true, and releases
+    // the request's share of the node's request budget.
     while (!pending.releaseIfAbandoned()) {
       const { revision, table } = await this.#userStore.readLatest();
+      // `table.changes` holds the ids of recent changes. If this id is among them, the request is a retry.
       if (table.changes.includes(request.change)) return table;
-      // Loading the table closes the callers whose rights it revokes, which may include this one.
+      // Putting this table version into force marks each caller (authenticated connection) as closed if its rights are
+      // revoked. That may include the sender of this request.
       this.#refresher?.loadIfNewer({ revision, table });
       if (pending.requester.caller?.isClosed)
         throw new EraftError(
@@ -132,7 +140,7 @@ export class UserHandler {
 
   /**
    * Makes all nodes reload the user table, so that a change is in force before its response is sent. A node that does
-   * not respond in time learns of the change from its log.
+   * not respond in time learns of the change later, through Raft replication.
    */
   async #refreshAllNodes(): Promise<void> {
     // The id of this node, and those of all nodes.

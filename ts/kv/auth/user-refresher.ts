@@ -8,8 +8,8 @@ const LEADER_POLL_MS = 2_000;
 const ignore = (): void => undefined;
 
 /**
- * Keeps the in-memory accounts of a node with access control in sync with the replicated user table. The table's
- * revision is a version number that grows with each change.
+ * Keeps a node's in-memory accounts in sync with the replicated user table. Used only if access control is enabled. The
+ * table's revision is a version number that grows with each change.
  *
  * The refresher polls the local store, which works without a quorum. It also queries the leader every few seconds and
  * when a peer reports a change, so that a node with a long apply backlog does not use outdated users. The table with
@@ -37,7 +37,7 @@ export class UserRefresher {
   }
 
   tick(now: number): void {
-    // True if a token has expired since the last tick.
+    // If a token has expired since the last tick, disconnect the clients whose credentials are no longer valid.
     if (this.#accounts.removeExpired()) this.#access.revalidateCallers();
     if (this.#revision >= 0 && now - this.#localPolledAt < LOCAL_POLL_MS) return;
     this.#localPolledAt = now;
@@ -70,7 +70,7 @@ export class UserRefresher {
     }
   }
 
-  /** If there is no leader, the read waits until one is elected. */
+  /** Refreshes from the leader. If there is none, waits until one is elected. */
   async #pollLeader(now: number): Promise<void> {
     this.#isPollingLeader = true;
     try {

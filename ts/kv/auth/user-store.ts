@@ -23,7 +23,11 @@ export class UserStore {
     this.#context = context;
   }
 
-  /** Reads the table linearizably, which requires a quorum of the meta group. */
+  /**
+   * Reads the table linearizably, which requires a quorum of the meta group. The table is read with a scan that returns
+   * at most one entry. `requestBody` submits a request to this node, and resolves with the body of the response, which
+   * must have the given frame type.
+   */
   async readLatest(): Promise<VersionedUserTable> {
     return this.#decodeTable(
       await requestBody(this.#context.submit, encodeUsersScan(/* keysOnly */ false), FRAME.scanPage),
@@ -35,10 +39,12 @@ export class UserStore {
     return this.#decodeTable(await this.#scanLocal(/* keysOnly */ false));
   }
 
+  /** Returns the revision of the table as this node has applied it. */
   async localRevision(): Promise<number> {
     return revisionOf(await this.#scanLocal(/* keysOnly */ true));
   }
 
+  /** Returns the table's revision from a linearizable read. */
   async latestRevision(): Promise<number> {
     return revisionOf(await requestBody(this.#context.submit, encodeUsersScan(/* keysOnly */ true), FRAME.scanPage));
   }
@@ -47,7 +53,7 @@ export class UserStore {
   async compareAndSwap(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
     const results = new ResultReader(await requestBody(this.#context.submit, frame, FRAME.writeReply));
-    // The command's numeric result is 1 if it replaced the table.
+    // `next` moves to the only command's result. Its `number` is 1 if it replaced the table.
     return results.next() && results.number === 1;
   }
 
@@ -67,6 +73,7 @@ export class UserStore {
       const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);
       try {
         stateMachine.scan(multiRaft.metaReplica.groupId, tag, body, 0, body.length);
+        // Have the event loop collect the response.
         multiRaft.requestTurn();
       } catch (error) {
         multiRaft.tags.release(tag);

@@ -12,6 +12,7 @@ import {
   validateUserName,
 } from '../../proto/users.js';
 
+/** An access token of a user. Only its hash is stored, and its public id is derived from the hash. */
 interface StoredToken extends Omit<TokenInfo, 'id'> {
   readonly hash: string;
 }
@@ -29,7 +30,7 @@ export interface UserTable {
 }
 
 export const NO_USERS: UserTable = { users: [], changes: [] };
-/** The user name of a caller that presents a node's root token. */
+/** The user name of a caller that presents a node's root token, its built-in administrator credential. */
 export const ROOT = 'root';
 
 /** `default` is the user name that Redis clients send when none is configured. */
@@ -37,8 +38,8 @@ const RESERVED_NAMES = [ROOT, 'anonymous', 'default'];
 const TOKENS_MAX = 16;
 const CHANGE_IDS_KEPT = 1_024;
 /**
- * The size limit of the user list. It is 32 KiB below the limit of a stored value, which leaves room for the change
- * ids. So a change that removes a user or token always fits.
+ * The size limit of the encoded `users` list. It is 32 KiB below the limit of a stored value, which leaves room for the
+ * change ids. Recording a change id thus never makes the table too large, and users and tokens can always be removed.
  */
 const USERS_BYTES_MAX = LIMITS.valueBytesMax - 32 * KiB;
 
@@ -120,8 +121,8 @@ function applyChangeToUser({ users }: UserTable, request: UserChange, now: numbe
 }
 
 /**
- * Returns the user's tokens with the new token added and expired tokens removed. If `retireMs` is set, the existing
- * tokens expire within that time.
+ * Returns the user's tokens with the new token added and expired tokens removed. If `retireMs` is set, the user's older
+ * tokens expire after at most that long, which lets a token be rotated.
  */
 function tokensAfterIssue(
   user: StoredUser,

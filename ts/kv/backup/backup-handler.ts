@@ -13,7 +13,10 @@ const BACKUPS_MAX = 8;
  * `BACKUPS_MAX` is reached.
  */
 const IDLE_TIMEOUT_MS = 60_000;
-/** When `BACKUPS_MAX` is reached, backups count as idle after this long, and each client keeps only one idle backup. */
+/**
+ * When `BACKUPS_MAX` is reached, a backup counts as idle after this long without a request, and each client may keep
+ * only one idle backup.
+ */
 const EVICTION_IDLE_MS = 2_000;
 
 /** A chunk is sent once it has at least this many bytes. */
@@ -26,7 +29,9 @@ class BackupSession {
   lastRequestAt = 0;
   /** The sender of the most recent request. */
   requester: Requester | null = null;
-  /** The most recent request. It reports `#timeoutReason` if it times out. */
+  /**
+   * The most recent request. If it times out, `#timeoutReason` is its error message; null selects the default message.
+   */
   #lastRequest: PendingRequest | null = null;
   #timeoutReason: string | null = null;
   /** True once all data has been read. The session is kept in case the last response was lost. */
@@ -66,7 +71,8 @@ class BackupSession {
   }
 
   close(): void {
-    this.#source.return().catch(() => undefined); // ignore a failure of the read that is still in progress
+    // ends the stream, and ignores a failure of a read that is still in progress
+    this.#source.return().catch(() => undefined);
   }
 
   async #readChunk(): Promise<Uint8Array> {
@@ -96,7 +102,10 @@ export class BackupHandler {
     this.#source = source;
   }
 
-  /** Handles a backup request that is addressed to this node, or to no particular node. */
+  /**
+   * Handles a backup request that is addressed to this node, or to no particular node. The special chunk index
+   * `END_OF_BACKUP` closes the backup.
+   */
   handle({ backupId: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: PendingRequest): void {
     const { clock, multiRaft } = this.#context;
     const respond = (data: Uint8Array): void =>
@@ -114,7 +123,7 @@ export class BackupHandler {
     });
   }
 
-  /** Closes idle backups. Called on every tick. */
+  /** Closes the backups that have exceeded `IDLE_TIMEOUT_MS`. Called periodically. */
   sweep(now: number): void {
     for (const [id, { lastRequestAt }] of this.#sessions)
       if (now - lastRequestAt > IDLE_TIMEOUT_MS) this.#closeSession(id);
@@ -134,9 +143,11 @@ export class BackupHandler {
         `this node is already serving the maximum of ${BACKUPS_MAX} backups. Retry later`,
       );
     }
+    // The source retries an unavailable shard only while the session is still open.
     const isWanted = (): boolean => this.#sessions.get(id) === session;
     const metaGroup = this.#context.multiRaft.metaReplica.groupId;
-    // Zero means that no shard is being waited for. It and the meta group (cluster metadata) use the default message.
+    // Names the awaited shard in timeout errors. The default message is used for zero (no shard) and for the meta
+    // group, which holds the cluster's metadata.
     const onWaitingFor = (shard: number): void =>
       session.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
     const session: BackupSession = new BackupSession(
@@ -161,8 +172,8 @@ export class BackupHandler {
   }
 
   /**
-   * Counts the unfinished single-shard backups, or the unfinished whole backups. A whole backup waits for single shards
-   * from other nodes, so a shared limit could deadlock.
+   * Counts the unfinished backups of one kind: single-shard or whole. Each kind has its own limit. A whole backup waits
+   * for single-shard backups on other nodes, so a shared limit could deadlock.
    */
   #activeCount(isSingleShard: boolean): number {
     return [...this.#sessions.values()].filter(

@@ -54,7 +54,7 @@ export class BackupSource {
   /**
    * Streams a backup of all shards.
    *
-   * @param shouldRetry - Called before each retry of an unavailable shard.
+   * @param shouldRetry - Called before each retry of an unavailable shard. Returns false to give up.
    * @param onShard - Called with the shard that the backup is currently waiting for or reading.
    * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST if a node becomes unreachable before its shards have been read.
    */
@@ -62,14 +62,16 @@ export class BackupSource {
     // No data has been sent yet, so an overload is reported to the client instead of being retried.
     const mayRetry = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
     const firstChunk = yield* this.#streamWithRetry(() => this.#streamMetaGroup(), mayRetry);
-    // If the snapshot's header shows client keys instead of cluster metadata, the store is unsplit and the backup is
-    // complete.
+    // The first chunk starts with the snapshot's header. If that shows client keys instead of cluster metadata (system
+    // keys), the store is unsplit and the backup is complete.
     if (firstChunk !== undefined && !holdsSystemKeys(firstChunk)) return;
     const unboundedRange = { first: '', end: '' };
+    // Take a cross-shard snapshot: a point-in-time view, for which each shard's leader pins a RocksDB snapshot.
     const { id, shards } = await this.#snapshotCoordinator.acquire([unboundedRange], shouldRetry, onShard);
     try {
       for (const { group, node } of shards) {
         onShard(group);
+        // `membership.id` is this node's id.
         const isLocal = node === this.#context.multiRaft.membership.id;
         const open = (): ByteStream =>
           isLocal ? this.streamLocalShard(id, group) : this.#streamRemoteShard(id, group, node);
@@ -137,12 +139,14 @@ export class BackupSource {
   async #hasUsers(): Promise<boolean> {
     const { multiRaft, stateMachine } = this.#context;
     const userStore = new UserStore(this.#context);
+    // A `leader` of 0 means that none is known.
     const revision =
       multiRaft.metaReplica.raft.leader === 0
         ? await userStore.localRevision()
         : (await userStore.readLatest()).revision;
     if (revision === 0) return false;
     if (
+      // The local replica must have applied both the first split and the latest change to the users.
       stateMachine.keyRange(multiRaft.metaReplica.groupId)?.system === true &&
       (await userStore.localRevision()) >= revision
     )
@@ -152,6 +156,7 @@ export class BackupSource {
 
   /** Streams one shard, chunk by chunk, from the node that holds its read snapshot. */
   async *#streamRemoteShard(snapshotId: number, group: number, node: number): ByteStream {
+    // A random non-zero id, by which the other node recognizes the requests of this transfer.
     const backupId = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
     let isComplete = false;
     try {
@@ -166,6 +171,7 @@ export class BackupSource {
       }
     } finally {
       const closeRequest = encodeBackupRequest({ backupId, node, chunkIndex: END_OF_BACKUP }, group);
+      // End an unfinished transfer, and ignore the response.
       if (!isComplete) this.#context.submit(closeRequest, { alive: true, reply: () => undefined });
     }
   }

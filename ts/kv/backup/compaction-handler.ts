@@ -14,8 +14,8 @@ interface Job {
 }
 
 /**
- * Handles compaction requests, which make every node take a snapshot and compact its log. The client chooses a job id,
- * and repeats the request with that id to poll for the result.
+ * Handles an operator's request to make every node take a snapshot and compact its Raft log. The client chooses a job
+ * id, and repeats the request with that id to poll for the result.
  */
 export class CompactionHandler {
   readonly #context: KvContext;
@@ -68,10 +68,12 @@ export class CompactionHandler {
   #pollPeer(node: ReplicaId, jobId: number, timeoutMs: number): Promise<Compaction> {
     const unreachableStatus: Compaction = { node, state: 'unreachable' };
     return new Promise((resolve) => {
+      // A peer replies with a list that holds only its own status. Any other frame is an error.
       const reply = (frame: Uint8Array): void => {
         const [status] = frame[0] === FRAME.compactReply ? decodeCompactReply(frameBody(frame)) : [];
         resolve(status ?? unreachableStatus);
       };
+      // `alive: true` says that this requester never disconnects.
       if (!this.#sendToPeer(encodeCompactRequest(jobId), { alive: true, reply }, node, timeoutMs))
         resolve(unreachableStatus);
     });

@@ -17,7 +17,11 @@ export class SnapshotHandler {
     this.#multiRaft = multiRaft;
   }
 
-  /** Takes a snapshot of the locally applied state, and compacts the log except for its most recent entries. */
+  /**
+   * Takes a snapshot of each replica on this node, and compacts its log except for the most recent entries. Returns the
+   * snapshot info of the meta group (the Raft group with the cluster's metadata), with `bytes` set to the total size of
+   * all snapshots.
+   */
   compact(): Promise<SnapshotInfo> {
     return this.#multiRaft.compact();
   }

@@ -28,15 +28,16 @@ import { BARRIER_TIMEOUT_MS, PIN_TIMEOUT_MS, type SnapshotParticipant } from './
 const RETRY_MS_MIN = 10;
 const RETRY_MS_MAX = 500;
 /**
- * A snapshot pauses writes, which need time to run in between. After each snapshot, a coordinator therefore waits for
+ * Taking a snapshot pauses writes. To give writes time between snapshots, a coordinator waits after each one for
  * `COOLDOWN_FACTOR` × the snapshot's duration × the number of nodes that have recently coordinated snapshots.
  */
 const COOLDOWN_FACTOR = 2;
+/** The longest cooldown equals the longest time for which one snapshot can pause writes. */
 const COOLDOWN_MS_MAX = BARRIER_TIMEOUT_MS;
-/** The smallest snapshot id. Scan requests give 0 and 1 special meanings (`SNAPSHOT` in proto/scan-frames.ts). */
+/** The smallest snapshot id. In a scan request, 0 means "no snapshot" and 1 means "open a new one". */
 const ID_MIN = 2;
 
-/** Sends a request to a peer. Returns false if the peer is unreachable. */
+/** Sends a request to a peer, whose response goes to `requester`. Returns false if the peer is unreachable. */
 export type SendToPeer = (frame: Uint8Array, requester: Requester, to: number, deadlineMs: number) => boolean;
 
 /** A caller that is waiting for the next snapshot. */
@@ -98,12 +99,14 @@ export class SnapshotCoordinator {
         return { id, shards };
       } catch (error) {
         if (this.#closeError !== null) throw this.#closeError;
+        // ERAFT_FRAME_TOO_LARGE means that the list of shards does not fit in a message, so a retry cannot help.
         if (!EraftError.is(error) || error.code === 'ERAFT_FRAME_TOO_LARGE' || !isWanted()) throw error;
       }
       await this.#sleep(waitMs);
     }
   }
 
+  /** Drops the snapshot on all of its nodes once every caller that shares it has released it. */
   release(id: number): void {
     const snapshot = this.#openSnapshots.get(id);
     if (snapshot === undefined || --snapshot.refCount > 0) return;
@@ -111,14 +114,14 @@ export class SnapshotCoordinator {
     this.#broadcast(snapshot.nodeByGroup.values(), { type: 'drop', id });
   }
 
-  /** Returns the node that holds the read snapshot of `group`. */
+  /** Returns the node that holds the read snapshot of `group` in the snapshot `id`. */
   nodeOf(id: number, group: number): number | undefined {
     return this.#openSnapshots.get(id)?.nodeByGroup.get(group);
   }
 
   /**
-   * Renews open snapshots on their nodes, because a backup may not read a shard until hours after the snapshot was
-   * taken.
+   * Renews open snapshots on their nodes, which otherwise drop them after `PIN_TIMEOUT_MS`. A backup may reach a shard
+   * only hours after the snapshot was taken.
    */
   tick(now: number): void {
     for (const [id, snapshot] of this.#openSnapshots) {
@@ -192,7 +195,7 @@ export class SnapshotCoordinator {
     return id;
   }
 
-  /** Runs one step on `node`. Returns the number of active coordinators that the node has seen. */
+  /** Runs one step on `node`. Returns the number of coordinators that the node has recently seen. */
   async #runStep(node: number, step: SnapshotStep): Promise<number> {
     if (this.#closeError !== null) throw this.#closeError;
     // `membership.id` is this node's id.
@@ -211,7 +214,10 @@ export class SnapshotCoordinator {
     );
   }
 
-  /** Sends a step without waiting for responses. A node that misses it drops the snapshot after a timeout. */
+  /**
+   * Sends a `drop` or `renew` step without waiting for responses. A node that misses it drops the snapshot after a
+   * timeout.
+   */
   #broadcast(nodes: Iterable<number>, step: SnapshotStep): void {
     for (const node of new Set(nodes)) this.#runStep(node, step).catch(() => undefined);
   }
@@ -229,6 +235,7 @@ export class SnapshotCoordinator {
 function mergeShards(requests: readonly SnapshotRequest[]): PinnedShard[] {
   const shardsByGroup = new Map<number, PinnedShard>();
   for (const shard of requests.flatMap(({ shards }) => shards)) {
+    // A shard's first key never changes, so a split shows only in `end`.
     const { node, end } = shardsByGroup.get(shard.group) ?? shard;
     if (node !== shard.node || end !== shard.end)
       throw new EraftError('ERAFT_UNAVAILABLE', `shard ${shard.group} has split or changed its leader`);

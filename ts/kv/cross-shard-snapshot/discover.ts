@@ -1,5 +1,6 @@
 // The first phase of a cross-shard snapshot, a point-in-time view of several shards (see coordinator.ts). Finds the
-// shards that cover the keys, and checks that their leaders are available before any writes are paused.
+// shards that cover the keys, and checks that their leaders are available. Later phases pause the writes of these
+// shards, and *pin* a RocksDB snapshot on each.
 
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
@@ -19,11 +20,11 @@ import { awaitResponse } from '../responses.js';
 import { BARRIER_TIMEOUT_MS } from './participant.js';
 
 /**
- * Probes the leader of each shard that overlaps `ranges`.
+ * Asks the leader of each shard that overlaps `ranges` for the shard's current key range.
  *
- * @param onWaitingFor - Called with a shard that has not responded yet.
- * @returns The shards to pin, in key order, as their leaders describe them.
- * @throws EraftError (rejects)
+ * @param onWaitingFor - Called at the start and after each response, with the id of a shard that has yet to respond.
+ * @returns The shards to pin, in key order.
+ * @throws EraftError if a leader does not respond, or the shards do not cover `ranges`.
  */
 export async function discoverShards(
   context: KvContext,
@@ -39,9 +40,11 @@ export async function discoverShards(
   };
   const probe = async (group: number): Promise<void> => {
     const frame = encodeCrossShardSnapshotRequest({ type: 'probe' });
-    // A shard that cannot respond within the time limit of the later write pause would make the snapshot fail anyway.
+    // The timeout is the longest time for which writes may be paused. A slower shard would make the snapshot fail
+    // anyway.
     writeFrameHeader(frame, /* offset */ 0, FRAME.crossShardSnapshot, group, /* requestId */ 0, BARRIER_TIMEOUT_MS);
     const response = await awaitResponse(
+      // `submit` routes the frame to the shard's leader, and delivers the response to `requester`.
       (requester) => context.submit(frame, requester),
       FRAME.crossShardSnapshotReply,
       decodeCrossShardSnapshot,
@@ -74,7 +77,10 @@ function groupsCovering(map: ShardMap, ranges: readonly HexKeyRange[]): Set<numb
   return groups;
 }
 
-/** Returns whether the shards cover the range without a gap. An empty `end` means unbounded. */
+/**
+ * Returns whether the shards cover the range without a gap. An empty `end` means unbounded. Keys are hex strings, which
+ * sort like their bytes.
+ */
 function coversRange(shards: readonly PinnedShard[], { first, end }: HexKeyRange): boolean {
   for (let shard = findShardForKey(shards, first); shard !== undefined; shard = findShardForKey(shards, shard.end)) {
     if (shard.end === '' || (end !== '' && end <= shard.end)) return true;

@@ -24,8 +24,8 @@ import { type SendToPeer, SnapshotCoordinator } from './coordinator.js';
 import { SnapshotParticipant } from './participant.js';
 
 /**
- * The idle timeout of a short-lived snapshot. It also applies to any snapshot before its first read, because the client
- * may have given up.
+ * The idle timeout of a snapshot that serves a single `getMany` call. It also applies to any snapshot before its first
+ * read, because the client may have given up.
  */
 const SHORT_IDLE_TIMEOUT_MS = 10_000;
 const CLIENT_REFS_MAX = 4_096;
@@ -65,13 +65,14 @@ export class CrossShardSnapshotHandler {
   }
 
   /**
-   * Handles a client's request to open or close a snapshot, or a step of the snapshot protocol.
+   * Handles a client's request to open or close a snapshot, or a step of the snapshot protocol from the node that
+   * coordinates it. A `probe` step checks that a shard is ready to take part.
    *
    * @throws ERAFT_BAD_REQUEST
    */
   handle(request: CrossShardSnapshotRequest, pending: PendingRequest): void {
     const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : 0;
-    // Node 0 stands for a sender that is not a peer. A probe from this node's own coordinator also arrives that way.
+    // `node` is 0 if the sender is not a peer: it is a client, or this node's own coordinator sending a probe.
     if (node === 0 && !['open', 'probe', 'close'].includes(request.type))
       throw malformed('a cross-shard snapshot step, which only nodes may send');
     this.#execute(request, pending, node)
@@ -93,6 +94,7 @@ export class CrossShardSnapshotHandler {
       );
       return EMPTY_SNAPSHOT;
     }
+    // `runStep` returns how many nodes have recently coordinated snapshots on this node.
     return { ...EMPTY_SNAPSHOT, activeCoordinators: await this.#participant.runStep(request, node) };
   }
 
@@ -104,6 +106,7 @@ export class CrossShardSnapshotHandler {
     if (ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
     const ref = { requester: pending.requester, isShortLived, id: 0, expiresAt: 0 };
     this.#admit(ref);
+    // `group` is a shard that has not answered its probe yet, or 0 once all have.
     const onWaitingFor = (group: number): void => {
       pending.timeoutReason =
         group === 0
@@ -111,6 +114,8 @@ export class CrossShardSnapshotHandler {
           : `shard ${group} is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
     };
     try {
+      // `releaseIfAbandoned` returns true if the request was already answered or its client has disconnected. The
+      // coordinator then gives up.
       const snapshot = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onWaitingFor);
       ref.id = snapshot.id;
       ref.expiresAt = this.#context.clock.now() + SHORT_IDLE_TIMEOUT_MS;
@@ -121,9 +126,9 @@ export class CrossShardSnapshotHandler {
   }
 
   /**
-   * Adds the reference, or throws ERAFT_OVERLOADED. There are `readSnapshotsMax` slots, and a client must hold fewer
-   * snapshots than there are free slots, so that one client cannot take them all. Short-lived snapshots have their own
-   * slots, so that scans cannot starve `getMany`.
+   * Adds the reference, or throws ERAFT_OVERLOADED. At most `readSnapshotsMax` snapshots may be open. A client gets
+   * another one only while it holds fewer than remain available, so that it cannot take them all. Short-lived snapshots
+   * are counted separately, so that scans cannot starve `getMany`.
    */
   #admit(ref: ClientRef): void {
     const { readSnapshotsMax } = this.#deps;
@@ -150,7 +155,7 @@ export class CrossShardSnapshotHandler {
     const body = frameBody(frame);
     const readSummary = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
     if (readSummary === null ? pending.kind !== FRAME.scan : !readSummary.isFromCrossShardSnapshot) return false;
-    // A read has no field for the snapshot id, and reuses `minRevision` for it.
+    // A point read has no field for the snapshot id, and carries it in `minRevision`.
     const id = readSummary?.minRevision ?? decodeScanRequest(body).snapshot;
     const node =
       this.coordinator.nodeOf(id, pending.group) ?? (this.#participant.has(id) ? multiRaft.membership.id : 0);
@@ -166,8 +171,8 @@ export class CrossShardSnapshotHandler {
       );
     }
     // The storage engine finds the read snapshot by the requested key, so any group can serve the read. Use the meta
-    // group (cluster metadata), which every node has. A minimum revision of -1 means that the read does not wait for
-    // any write.
+    // group (cluster metadata), which every node has. The -1 in both calls is the minimum revision, and means that the
+    // read does not wait for any write.
     if (readSummary === null)
       shards.metaShard.reads.addScan(body, /* linearizable */ false, -1, pending, /* onSnapshotMissing */ null);
     else shards.metaShard.reads.addRead(body, { ...readSummary, minRevision: -1 }, pending);

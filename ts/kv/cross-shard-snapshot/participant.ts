@@ -11,17 +11,18 @@ import { awaitResponse } from '../responses.js';
 import type { Shard } from '../shard.js';
 
 /**
- * A snapshot that is not validated this long after its first step is dropped, because its coordinator may have failed.
+ * A snapshot that is not validated this long after its drain step is dropped, because its coordinator may have failed.
  */
 export const BARRIER_TIMEOUT_MS = 1_500;
 /** Pinned read snapshots are dropped if their coordinator does not renew them for this long. */
 export const PIN_TIMEOUT_MS = 60_000;
-/** The limit on the snapshots of all coordinators together. */
+/** The limit on the cross-shard snapshots that are open on this node, from all coordinators together. */
 const SNAPSHOTS_MAX = 4_096;
 
 /** A node counts as an active coordinator for this long after it last started a snapshot. */
 const COORDINATOR_ACTIVE_MS = 3 * BARRIER_TIMEOUT_MS;
 
+/** A linearizable read of no keys, which only confirms leadership. */
 const EMPTY_READ_FRAME = new ReadKeyBuffer().encodeFrame(CONSISTENCY.linearizable, /* flags */ 0, /* minRevision */ 0);
 
 /** A shard, and the term in which this node leads it. */
@@ -31,6 +32,7 @@ interface Leadership {
 }
 
 interface BarrierShard extends Leadership {
+  /** The end of the shard's key range as the probe step saw it, in hexadecimal. It changes if the shard splits. */
   readonly endKey: string;
   /** The last log index in the shard's read snapshot. Zero until it is pinned. */
   pinnedIndex: number;
@@ -80,8 +82,9 @@ export class SnapshotParticipant {
   }
 
   /**
-   * Checks, without blocking writes, that the shard could join a snapshot promptly. Its linearizable read also waits
-   * until overdue keys have expired, so that the snapshot does not contain them.
+   * Checks, without blocking writes, that the shard could join a snapshot promptly. Returns the shard's key range. The
+   * linearizable read in `#confirmLeadership` also waits until expired keys have been deleted, so that the snapshot
+   * does not contain them.
    */
   async probe(group: number): Promise<PinnedShard> {
     const { clock, multiRaft } = this.#context;
@@ -107,8 +110,9 @@ export class SnapshotParticipant {
    * Runs one step of the snapshot protocol.
    *
    * @param coordinator - The node that sent the step.
-   * @returns The number of active coordinators that this node has seen.
-   * @throws EraftError (rejects) if the snapshot is invalid.
+   * @returns The number of active coordinators that this node has seen. The more there are, the longer each waits
+   *   between its snapshots.
+   * @throws EraftError (rejects) if the step fails, for example because a shard has split or changed its leader.
    */
   async runStep(step: SnapshotStep, coordinator: number): Promise<number> {
     const { id } = step;
@@ -151,8 +155,8 @@ export class SnapshotParticipant {
   }
 
   /**
-   * Pauses all writes, and pins a read snapshot once the log is applied. This cannot block a transaction, because all
-   * shards of the snapshot are drained.
+   * Pauses all writes, and pins a read snapshot once the log is applied. The pause cannot stall a cross-shard
+   * transaction halfway, because after the drain step none holds a lock in the snapshot's shards.
    */
   async #pin(id: number): Promise<void> {
     const { targets, releaseCallbacks, deadline } = this.#requireBarrier(id);
@@ -214,6 +218,7 @@ export class SnapshotParticipant {
       else if (now > wait.deadline)
         wait.reject(snapshotError(replica.groupId, 'did not finish its pending writes in time'));
       else {
+        // Still waiting. If there are entries that can be applied, apply them now.
         if (replica.applier.isIdle) continue;
         replica.applyNow();
         applyRequested = true;
@@ -260,7 +265,8 @@ export class SnapshotParticipant {
 
   /**
    * Returns the ids of the locks that cross-shard transactions hold on this shard's keys. The state machine also lists
-   * the locks that this shard's own transactions hold in other shards, and those are filtered out.
+   * locks in other shards, for the transactions that this shard executes. Their `coordinator` (of the transaction, not
+   * of a snapshot) is this group, and they are filtered out.
    */
   #txnLockNames(group: number): string[] {
     const locks = this.#context.stateMachine.transactionLocks(group);

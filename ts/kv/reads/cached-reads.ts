@@ -1,4 +1,5 @@
-// Synchronous reads of one value from memory, without a request frame or I/O. Available only in the node's own process.
+// Synchronous reads of one value from memory, without encoding a request or doing I/O. Available only in the node's own
+// process.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import { CACHED_READ } from '../../storage/index.js';
@@ -6,7 +7,7 @@ import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
 import { checkLocalReadsAllowed } from './read-executor.js';
 
-/** The value. Undefined if the key does not exist, and null on a cache miss, which requires an ordinary read. */
+/** The key's value; undefined if the key does not exist; or null on a cache miss, which requires an ordinary read. */
 export type CachedValue = OwnedBytes | undefined | null;
 
 export class CachedReads {
@@ -22,9 +23,9 @@ export class CachedReads {
   }
 
   /**
-   * Returns the locally applied value, which reflects every write that this node has acknowledged.
+   * Returns the locally applied value, which reflects every write that this node has acknowledged to a client.
    *
-   * @throws EraftError if this node must not serve reads from its local data.
+   * @throws EraftError if the data directory is not the one that the cluster has recorded for this node.
    */
   getCached(key: Bytes): CachedValue {
     const error = checkLocalReadsAllowed(this.#context.multiRaft);
@@ -52,8 +53,9 @@ export class CachedReads {
   }
 
   /**
-   * Reads a value from the state machine's memory. `stateMachine.getCached` returns the value's length, or a negative
-   * code. If the buffer is too small, the code is `CACHED_READ.bufferTooSmall` minus the required size.
+   * Reads a value from the state machine's memory. `stateMachine.getCached` copies the value into the buffer and
+   * returns its length, or returns a negative code. If the value needs a larger buffer of n bytes, the code is
+   * `CACHED_READ.bufferTooSmall - n`.
    */
   #lookUp(inputKey: Bytes, isLinearizable: boolean): CachedValue {
     const key = this.#encodeKey(inputKey);
@@ -79,8 +81,9 @@ export class CachedReads {
   }
 
   /**
-   * Finds the shard of the key that `#encodeKey` has just written to `#keyBuffer`. If the shard map is stale, the state
-   * machine reports a miss. Before the first split, all keys are in the meta group.
+   * Finds the shard of the key that `#encodeKey` has just written to `#keyBuffer`. A stale shard map is harmless,
+   * because the state machine reports a miss for a key that has moved. Before the first split, all keys are in the meta
+   * group, the cluster's initial Raft group.
    */
   #shardOf(key: Uint8Array): Shard | undefined {
     const { shardMap, metaReplica } = this.#context.multiRaft;
@@ -104,7 +107,7 @@ function canSkipReadIndex({ replica, expiry }: Shard): boolean {
     replica.isEstablishedLeader &&
     replica.raft.conf.allVoters.length === 1 &&
     replica.raft.conf.isVoter(replica.raft.id) &&
-    // Reads are delayed while a key is due to expire but is still visible.
+    // If a key's TTL has run out but its deletion is not applied yet, the read must wait.
     !expiry.shouldDelayReads()
   );
 }

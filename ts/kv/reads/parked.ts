@@ -7,13 +7,18 @@ import type { PendingScan, ReadRound } from './read-round.js';
 
 /** A read or scan that is paused because its connection cannot accept the response yet. */
 export interface ParkedRead {
-  /** The batch of reads in which the request arrived. It becomes invalid if its replica stops or loses leadership. */
+  /**
+   * The reads that share one leadership check (ReadIndex) with this one. The round becomes invalid if the replica stops
+   * or loses leadership.
+   */
   readonly round: ReadRound;
+  /** Tracks the request until it has a response. */
   readonly pending: PendingRequest;
+  /** The encoded request. */
   readonly body: Uint8Array;
   /**
-   * The id of the callback that receives the storage engine's result. Zero for a scan, which registers its callback
-   * when it starts.
+   * The id of the callback that receives the storage engine's result. Zero for a scan, whose callback is registered
+   * only when the scan starts.
    */
   readonly tag: number;
   /** Null for a point read. */
@@ -31,7 +36,10 @@ interface SinkQueues {
   largeReads: ParkedRead[];
 }
 
-/** Returns whether a sink can accept a response of this size class now. */
+/**
+ * Returns whether a sink can accept a large or a small response now. `sendCapacity` is the size of response that it
+ * accepts: 'any', 'small' or 'none'.
+ */
 export function canAccept(
   { sendCapacity = 'any' }: { readonly sendCapacity?: SendCapacity },
   isLarge: boolean,
@@ -55,7 +63,8 @@ export class ParkedReads {
   }
 
   /**
-   * Removes and returns up to one small and one large read from each sink that has capacity for it or has disconnected.
+   * Removes and returns up to one small and one large read per sink. A read is ready if its sink can accept the
+   * response, or has disconnected.
    */
   takeReady(): ParkedRead[] {
     const ready: ParkedRead[] = [];
@@ -67,9 +76,10 @@ export class ParkedReads {
     return ready;
   }
 
-  /** Removes the reads that have timed out, whose requester has disconnected, or whose round is no longer valid. */
+  /** Removes the reads that have timed out, whose client has disconnected, or whose `round` is no longer valid. */
   sweep(onRemoved: (parked: ParkedRead) => void): void {
     const shouldKeep = (parked: ParkedRead): boolean => {
+      // A request is abandoned if it already has a response, such as a timeout, or if its client has disconnected.
       if (!parked.pending.releaseIfAbandoned() && !parked.round.isInvalid) return true;
       onRemoved(parked);
       return false;

@@ -12,7 +12,7 @@ const OUTPUT_BUFFER_BYTES = 256 * 1024;
 const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 /**
  * The offset of the first result in the output buffer. Each result has a short prefix, which is later overwritten by
- * the longer frame header. This offset leaves space for the difference.
+ * the longer header of the response frame (message). This offset leaves space for the difference.
  */
 const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
 
@@ -22,8 +22,8 @@ const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
  */
 const TURN_BYTES = 4 * 1024 * 1024;
 /**
- * The per-turn budget for unparked reads: those that resume after waiting for a slow client. They are usually large,
- * and are served after the other reads.
+ * The per-turn budget for unparked reads: those that resume after being set aside (see `ReadExecutor`). They are
+ * usually large, and are served after the other reads.
  */
 const UNPARKED_TURN_BYTES = 1024 * 1024;
 /** The maximum number of reads in one call to the storage engine. */
@@ -72,19 +72,19 @@ export class ReadExecutor {
    */
   readonly #asyncReads: PendingRequest[] = [];
   /**
-   * The request bodies of in-flight reads whose sink can accept only a small response. If the response turns out to be
-   * large, the read is parked and repeated.
+   * The request bodies of in-flight reads whose sink can accept only a small response (up to `SMALL_RESPONSE_BYTES`).
+   * If the response turns out to be large, the read is parked and repeated.
    */
   readonly #bodiesForRetry = new Map<PendingRequest, Uint8Array>();
   readonly #largeResponseSinks = new WeakSet<ResponseSink>(); // sinks whose last response was large
-  #isRunSmallOnly = false; // limits the next run (see `#nextRunEnd`) to small responses
+  #isRunSmallOnly = false; // whether the current run (see `#selectNextRun`) is limited to small responses
   #readyRounds: ReadRound[] = [];
   #unparkedRounds: ReadRound[] = [];
   #turnBytesLeft = TURN_BYTES;
   #unparkedTurnBytesLeft = UNPARKED_TURN_BYTES;
   #output = new Uint8Array(OUTPUT_BUFFER_BYTES);
 
-  /** @param parkedBudget - The budget for reads that wait for send capacity. */
+  /** @param parkedBudget - Limits the number and total size of the requests that wait for their sink to drain. */
   constructor(context: KvContext, parkedBudget: RequestBudget) {
     this.#context = context;
     this.#parkedBudget = parkedBudget;
@@ -117,7 +117,8 @@ export class ReadExecutor {
   }
 
   /**
-   * Drops the parked reads that have timed out, whose requester has disconnected, or whose round is no longer valid.
+   * Drops the parked reads that have timed out, whose requester has disconnected, or whose replica has stopped or lost
+   * the leadership that they rely on.
    */
   sweep(): void {
     this.#parked.sweep(({ tag, pending }) => {
@@ -186,7 +187,8 @@ export class ReadExecutor {
     const frame = bytes.subarray(start - FRAME_HEADER_BYTES, end);
     if (!round.isInvalid) pending.reply(frame);
     else {
-      pending.onReply?.(frame, /* isDelivered */ false); // `onReply` then closes any RocksDB snapshot that the scan pinned
+      // `onReply` then closes any RocksDB snapshot that the scan pinned.
+      pending.onReply?.(frame, /* isDelivered */ false);
       this.#context.rejectNotLeader(pending);
     }
   }
@@ -246,8 +248,9 @@ export class ReadExecutor {
   }
 
   /**
-   * Selects the next run: consecutive reads that go to the storage engine in one call. Skips leading reads that are
-   * abandoned or must be parked. Returns the offset in the round's buffer (`slab`) at which the run ends.
+   * Selects the next run: consecutive reads that go to the storage engine in one call. Skips leading reads that must be
+   * parked or are abandoned (already answered, or their client has disconnected). Sets `#isRunSmallOnly`, and returns
+   * the offset in the round's buffer (`slab`) at which the run ends.
    */
   #nextRunEnd(round: ReadRound, isUnparked: boolean): number {
     const { reads, slab } = round;
@@ -263,13 +266,17 @@ export class ReadExecutor {
       if (end > round.nextOffset && (mustSkip || isSmallOnly !== this.#isRunSmallOnly)) return end;
       this.#isRunSmallOnly = isSmallOnly;
       // A read that is expected to be large is parked even if it would fit, so that it runs alone and after the others.
+      // `isLarge` is false because its size is not known yet.
       if (mustSkip) this.#parkNextRead(round, /* isLarge */ false);
       end += paddedReadBytes(length);
     }
     return end;
   }
 
-  /** Parks the round's next read, or drops it if it is abandoned. */
+  /**
+   * Parks the round's next read, or drops it if it is abandoned. With `isLarge`, the read stays parked until its sink
+   * can accept a large response.
+   */
   #parkNextRead(round: ReadRound, isLarge: boolean): void {
     const { slab } = round;
     const pending = round.reads[round.nextRead] as PendingRequest;
@@ -284,8 +291,8 @@ export class ReadExecutor {
 
   /**
    * Executes the round's reads up to the offset `end`, and responds to them. Requests and results both start with a u32
-   * length and a u32 tag. The engine returns minus the required size if the output buffer is too small, and an empty
-   * result for a read that continues on a read thread.
+   * length and a u32 tag. The engine returns the number of bytes written, or the negated required size if the output
+   * buffer is too small. An empty result means that the read continues on a read thread.
    */
   #readRun(round: ReadRound, end: number): void {
     const { stateMachine, multiRaft } = this.#context;
@@ -321,6 +328,7 @@ export class ReadExecutor {
         this.#asyncReads.push(pending);
         if (this.#isRunSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
       } else {
+        // Releasing a tag returns the callback that was registered for it.
         const complete = multiRaft.tags.release(u32At(output, offset + 4));
         complete?.(/* status */ 0, output, start, start + length);
       }
@@ -333,6 +341,7 @@ export class ReadExecutor {
     const { pending, body, onSnapshotMissing } = scan;
     if (pending.releaseIfAbandoned()) return;
     if (!canAccept(pending.sink, /* isLarge */ true)) {
+      // The scan has no tag yet.
       this.#park({ round, pending, body, tag: 0, scan, isLarge: true });
       return;
     }
@@ -343,6 +352,7 @@ export class ReadExecutor {
       this.#onAsyncDone(pending);
       this.#scansInFlight -= 1;
       const isSnapshotMissing = errorCodeFromWire(status) === 'ERAFT_SNAPSHOT_LOST';
+      // `onSnapshotMissing` returns true if it has taken over the request.
       if (isSnapshotMissing && onSnapshotMissing?.() === true) return;
       this.respond(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, status, bytes, start, end);
     });
@@ -354,7 +364,8 @@ export class ReadExecutor {
   #park(parked: ParkedRead): void {
     const { pending, tag } = parked;
     const { sink } = pending;
-    // Only a read that waits for its client is charged to the parked budget.
+    // Only a read that waits for its client is charged to `#parkedBudget`. `moveToBudget` returns false if that is
+    // full.
     if (!canAccept(sink, parked.isLarge) && !pending.moveToBudget(this.#parkedBudget)) {
       this.#context.multiRaft.tags.release(tag);
       const message = 'too many reads are waiting for clients that are not consuming their responses. Retry later';

@@ -13,14 +13,16 @@ import { ReadRound } from './read-round.js';
 import { RevisionWaits } from './revision-waits.js';
 
 /**
- * The maximum number of ReadIndex rounds in flight, each of which holds a buffer. While the quorum is slow or
- * unreachable, further reads accumulate in one open round.
+ * The maximum number of rounds (batches of reads, see `ReadQueue`) that await a ReadIndex response. Each holds a
+ * buffer. While the quorum is slow or unreachable, further reads accumulate in the open round, which has not been sent
+ * yet.
  */
 const ROUNDS_MAX = 64;
 
 /** The state that the read queues of all groups share. */
 export interface SharedReadState {
   readonly executor: ReadExecutor;
+  /** The limit on the number and total size of the node's pending reads. */
   readonly readBudget: RequestBudget;
   /**
    * The limit on reads that wait because of their client: either for a minimum revision that the client requested, or
@@ -54,8 +56,10 @@ export class ReadQueue {
   #openRound: ReadRound | null = null; // the linearizable reads of this turn
   #openStaleRound: ReadRound | null = null; // the stale reads of this turn
   #confirmed: ReadRound[] = []; // waiting for apply, in index order
+  /** The stale reads that wait for their minimum revision to be applied. */
   readonly #revisionWaits: RevisionWaits;
   readonly #expiry: KeyExpiry;
+  /** Measures the shard's load, for automatic splits. */
   readonly #meter: LoadMeter;
   #nextReadId = 1;
 
@@ -81,8 +85,9 @@ export class ReadQueue {
   }
 
   /**
-   * Queues a ReadBatch. `body` is valid only during the call. Linearizable reads ignore `minRevision`, because they see
-   * all committed writes.
+   * Queues a ReadBatch. `body` is valid only during the call. A stale read waits until the shard has applied
+   * `minRevision` (a revision is the sequence number of a command). Linearizable reads ignore it, because they see all
+   * committed writes.
    */
   addRead(body: Uint8Array, { linearizable, minRevision, keyCount }: ReadSummary, pending: PendingRequest): void {
     if (!this.#admit(pending, body.length)) return;
@@ -93,6 +98,7 @@ export class ReadQueue {
     else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
     else {
       const copy = copySlice(body, 0, body.length);
+      // While the read waits, `coversKeys` detects whether a split has moved its keys to another shard.
       const resume = (): void => this.#addToRound(this.#staleRound(), copy, pending);
       this.#revisionWaits.add({ pending, minRevision, coversKeys: readKeyCoverage(copy), resume });
     }
@@ -102,8 +108,8 @@ export class ReadQueue {
   /**
    * Queues a ScanRequest. `body` is valid only during the call.
    *
-   * @param minRevision - The shard revision (a counter of its commands) that a stale scan waits for. Pass -1 to never
-   *   wait, as for a scan of an open read snapshot (a pinned RocksDB snapshot).
+   * @param minRevision - As in `addRead`. Pass -1 to never wait, as for a scan of an open read snapshot (a pinned
+   *   RocksDB snapshot).
    * @param onSnapshotMissing - Called if the read snapshot is not on this node. Returns true if it has handled the
    *   request.
    */
@@ -173,21 +179,22 @@ export class ReadQueue {
     const replica = this.#replica;
     const { applier } = replica;
     this.#serveStale();
-    // Reject an invalid round without waiting: a leader that stepped down because of its disk may never apply the
-    // round's index.
+    // A round is invalid if the replica has stopped or lost its leadership. Pass it on at once, for the executor to
+    // reject: a leader that stepped down because of a disk problem may never apply the round's index.
     for (let round = this.#confirmed[0]; round !== undefined; round = this.#confirmed[0]) {
       if (round.readIndex > applier.applied && !round.isInvalid) break;
       this.#confirmed.shift();
       this.#shared.executor.add(round);
     }
-    // Stop if no read can be unblocked by applying the log, whose last command has `lastRevision`. Applying early would
-    // only cause many small RocksDB writes.
+    // Return unless a read waits for an entry that is already in the log, whose last command has `lastRevision`.
+    // Otherwise, applying early would only cause many small RocksDB writes.
     if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (applier.isIdle) return false;
     replica.applyNow();
     return true;
   }
 
+  /** Fails all queued reads. `inDoubt` (the request may have taken effect) is always false for a read. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
     const rounds = [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound];
@@ -204,6 +211,7 @@ export class ReadQueue {
     return revision <= this.#revisionWaits.appliedRevision;
   }
 
+  /** Counts the request against `readBudget` and returns true, or rejects it and returns false. */
   #admit(pending: PendingRequest, bytes: number): boolean {
     const error = checkLocalReadsAllowed(this.#context.multiRaft);
     if (error !== null) {
@@ -245,6 +253,8 @@ export class ReadQueue {
   }
 
   #newRound(): ReadRound {
+    // Term zero means that the round does not depend on leadership. `requestReadIndex` sets a linearizable round's
+    // term.
     return new ReadRound(this.#replica, this.#context.multiRaft.bufferPool, /* term */ 0);
   }
 

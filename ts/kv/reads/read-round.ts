@@ -6,35 +6,38 @@ import type { PendingRequest } from '../pending-request.js';
 /** The size of the prefix of each read in `ReadRound.slab`: a u32 length and a u32 tag (a callback id). */
 export const READ_PREFIX_BYTES = 8;
 
-/** A request for a page of keys, or a watch's request for a page of recent changes. */
+/** A request for a page of keys, or a watch's request for a page of recent changes. `body` is the encoded request. */
 export interface PendingScan {
   readonly pending: PendingRequest;
   readonly body: Uint8Array;
   /**
-   * Called if the pinned RocksDB snapshot from which the scan reads is not on this node. Returns true if it has handled
-   * the request.
+   * For a scan that continues from a pinned RocksDB snapshot: called if this node does not have that snapshot. Returns
+   * true if it has handled the request; otherwise the client receives the error.
    */
   readonly onSnapshotMissing: (() => boolean) | null;
 }
 
 /**
- * The reads of one group that share a ReadIndex request, in arrival order. A round with `term` zero holds stale reads,
- * which do not depend on leadership.
+ * The reads of one group that share a ReadIndex request, in arrival order. A round with `term` zero instead holds stale
+ * reads, which are served from local state on any replica.
  */
 export class ReadRound {
   readonly replica: Replica<PendingRequest>;
   /**
-   * A pooled buffer with the point reads in the storage engine's format: a sequence of { length u32, tag u32,
-   * ReadBatch, padding to 8 bytes }. The tag identifies the callback that receives the result.
+   * A pooled buffer with the point reads in the storage engine's format: a sequence of { length u32, tag u32, body,
+   * padding to 8 bytes }. The body is one client request, an encoded `ReadBatch` of keys. The tag identifies the
+   * callback that receives the result.
    */
   readonly slab: Slab;
   readonly reads: PendingRequest[] = [];
   readonly scans: PendingScan[] = [];
+  /** The Raft term in which this replica must still be the leader, or zero for stale reads. */
   term: number;
   /** The log index that must be applied before the reads run. */
   readIndex = 0;
-  /** The slab offset of the first unserved read. `nextRead` is its position in `reads`. */
+  /** The slab offset of the first read that has not been served yet. */
   nextOffset = 0;
+  /** The index of that read in `reads`. */
   nextRead = 0;
 
   constructor(replica: Replica<PendingRequest>, buffers: BufferPool, term: number) {

@@ -14,7 +14,8 @@ interface OpenSnapshot {
 
 /**
  * Tracks which client holds each read snapshot, a pinned RocksDB snapshot from which a scan reads all its pages. Closes
- * the snapshots of disconnected clients, and stops one client from using up all `max` slots.
+ * the snapshots of disconnected clients. At most `max` snapshots can be open, and no single client may take all these
+ * slots.
  */
 export class ReadSnapshotTracker {
   readonly #max: number;
@@ -44,7 +45,7 @@ export class ReadSnapshotTracker {
    *   client can thus take at most half of the slots that the others leave.
    */
   trackScan(pending: PendingRequest, snapshotId: number): void {
-    // A forwarding node has already applied this limit to its own clients.
+    // A `PeerRequester` is a node that forwards its clients' requests. It has already applied the limit to them.
     if (snapshotId === SNAPSHOT.open && !this.#opening.has(pending) && !(pending.requester instanceof PeerRequester)) {
       const heldByClient = this.#countHeldBy(pending.requester);
       const totalCount = this.#open.size + this.#opening.size;
@@ -65,13 +66,14 @@ export class ReadSnapshotTracker {
   /** Closes the read snapshots that are idle, or whose clients have disconnected. */
   sweep(): void {
     const now = this.#clock.now();
+    // A request is abandoned if it already has a response, such as a timeout, or if its client has disconnected.
     for (const pending of this.#opening) if (pending.releaseIfAbandoned()) this.#opening.delete(pending);
     this.#closeMatching(({ requester, lastUsedAt }) => !requester.alive || now - lastUsedAt > this.#idleMs);
   }
 
   /**
-   * Closes the read snapshots that were opened for forwarding nodes. Called on loss of leadership, because those nodes
-   * will send further requests, including close requests, to the new leader.
+   * Closes the group's read snapshots that were opened for requests which other nodes forwarded. Called on loss of
+   * leadership, because those nodes will send further requests, including close requests, to the new leader.
    */
   closeForwarded(group: number): void {
     this.#closeMatching((entry) => entry.group === group && entry.requester instanceof PeerRequester);
@@ -92,14 +94,20 @@ export class ReadSnapshotTracker {
     return count;
   }
 
+  /**
+   * Updates the open snapshots from a scan's response. `isDelivered` is false if the request has already timed out or
+   * its client has disconnected.
+   */
   #onReply(pending: PendingRequest, requestedId: number, frame: Uint8Array, isDelivered: boolean): void {
     this.#opening.delete(pending);
     if (frame[0] !== FRAME.scanPage) return;
+    // `more` is true if further pages follow, and `snapshot` is the read snapshot's id.
     const { more, snapshot } = decodeScanPage(frameBody(frame));
     // The storage engine releases the snapshot itself after the last page.
     if (!more) this.#open.delete(requestedId);
     else if (isDelivered)
       this.#open.set(snapshot, { group: pending.group, requester: pending.requester, lastUsedAt: this.#clock.now() });
-    else if (requestedId === SNAPSHOT.open) this.#closeSnapshot(snapshot, pending.group); // the client never received its id
+    // The client never received its id.
+    else if (requestedId === SNAPSHOT.open) this.#closeSnapshot(snapshot, pending.group);
   }
 }

@@ -14,10 +14,11 @@ interface RevisionWait {
   readonly pending: PendingRequest;
   minRevision: number;
   /**
-   * Detects that a split has moved the keys. Revisions are per shard, so this shard might then never reach
-   * `minRevision`.
+   * Returns whether a key range contains the read's keys. If a split has moved them, the wait must end: revisions are
+   * per shard, so this shard might never reach `minRevision`.
    */
   readonly coversKeys: CoversKeys;
+  /** Continues processing the read. */
   readonly resume: () => void;
 }
 
@@ -25,18 +26,20 @@ interface RevisionWait {
  * The stale (non-linearizable) reads of one group that wait until the local replica has applied their `minRevision`.
  *
  * A revision counts the commands of one shard. A client may pass a revision from another shard, which this shard might
- * never reach. So this class asks the leader for its current revision (a probe), and no read waits for a higher one.
+ * never reach. So this class sends a *probe*, a scan that only asks for the leader's current revision, and no read
+ * waits for a higher revision than that.
  */
 export class RevisionWaits {
   readonly #context: KvContext;
   readonly #replica: Replica<PendingRequest>;
+  /** Limits the number and total size of the waiting reads. */
   readonly #budget: RequestBudget;
   #waits: RevisionWait[] = [];
   /** The waits for which no revision probe has been sent to the leader yet. */
   #unprobed: RevisionWait[] = [];
   #isProbing = false;
   #lowestAwaited = Number.POSITIVE_INFINITY;
-  #lastRange: GroupRange | null = null; // as of the last `#checkWaits`
+  #lastRange: GroupRange | null = null; // the group's key range at the last `#checkWaits`
 
   constructor(context: KvContext, replica: Replica<PendingRequest>, budget: RequestBudget) {
     this.#context = context;
@@ -79,20 +82,23 @@ export class RevisionWaits {
     pending.timeoutReason = `node ${multiRaft.membership.id} has ${missingDescription} yet`;
     this.#waits.push(wait);
     this.#lowestAwaited = Math.min(this.#lowestAwaited, minRevision);
-    // The meta group (group 1) serves user keys only before the first split. No other shard exists then, so no probe is
-    // needed.
+    // The cluster's initial group serves user keys only before the first split. No other shard exists then, so the
+    // revision cannot come from one, and no probe is needed.
     if (this.#replica === multiRaft.metaReplica) return;
     this.#unprobed.push(wait);
     // Probe at once if the revision is beyond the end of the local log. Otherwise the next tick is soon enough.
     if (minRevision > this.#replica.lastRevision) this.#probeLeader();
   }
 
-  /** Resumes the reads whose revision has been applied. Called in each turn. */
+  /** Resumes the reads whose revision has been applied. Called in each event-loop turn. */
   resumeReady(): void {
     if (!this.isEmpty && this.#lowestAwaited <= this.appliedRevision) this.#checkWaits();
   }
 
-  /** Drops abandoned reads, and resumes those whose keys have moved so that they fail. Called once per tick. */
+  /**
+   * Drops the reads that have timed out or lost their client, and resumes those whose keys have moved, which then fail.
+   * Called once per tick.
+   */
   sweep(): void {
     if (this.isEmpty) return;
     this.#checkWaits();
@@ -110,8 +116,8 @@ export class RevisionWaits {
     const { appliedRevision } = this;
     this.#lowestAwaited = Number.POSITIVE_INFINITY;
     const range = this.#context.stateMachine.keyRange(this.#replica.groupId);
-    // There may be many waits, so their keys are checked only after a split. A split either lowers `end`, or leaves the
-    // group with cluster metadata only (`system`).
+    // There may be many waits, so their keys are checked only after a split. A split either lowers the range's `end`,
+    // or sets `system` because the group keeps only cluster metadata.
     const isRangeUnchanged =
       range === null || (range.system === this.#lastRange?.system && equalBytes(range.end, this.#lastRange.end));
     this.#lastRange = range;
@@ -144,7 +150,7 @@ export class RevisionWaits {
     if (range === null) return;
     const probed = this.#unprobed.splice(0).filter(({ coversKeys }) => coversKeys(range));
     const reply = (response: Uint8Array): void => {
-      // A leader frame is only a routing hint. The actual response follows.
+      // `FRAME.leader` only says who the leader is. The actual response follows.
       if (response[0] === FRAME.leader) return;
       this.#isProbing = false;
       if (response[0] === FRAME.scanPage) this.#capMinRevisions(probed, decodeScanPage(frameBody(response)).revision);
@@ -161,6 +167,7 @@ export class RevisionWaits {
     if (this.isEmpty) return;
     for (const wait of probed) wait.minRevision = Math.min(wait.minRevision, leaderRevision);
     this.#lowestAwaited = Math.min(this.#lowestAwaited, leaderRevision);
+    // Request a turn, in which `resumeReady` resumes the reads.
     this.#replica.schedule();
     this.#probeLeader();
   }

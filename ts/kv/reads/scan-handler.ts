@@ -19,12 +19,14 @@ export interface ScanHandlerDeps {
   readonly shards: ReadonlyMap<number, Shard>;
   readonly forwarder: Forwarder;
   readonly readSnapshotsMax: number;
+  /** A read snapshot that is not used for this long is closed. */
   readonly readSnapshotIdleMs: number;
 }
 
 /**
  * Handles scan requests, each of which reads one page of keys. A scan may read all its pages from one read snapshot (a
- * pinned RocksDB snapshot). Its pages are then routed to the node that holds the snapshot: this node or the leader.
+ * pinned RocksDB snapshot). The requests for its later pages are then routed to the node that holds the snapshot: this
+ * node or the leader.
  */
 export class ScanHandler {
   readonly readSnapshots: ReadSnapshotTracker;
@@ -51,18 +53,20 @@ export class ScanHandler {
   }
 
   /**
-   * Handles a scan request. A page of an existing read snapshot needs neither ReadIndex nor a minimum revision, because
-   * its contents were fixed when the snapshot was opened.
+   * Handles a scan request. A linearizable scan needs a ReadIndex on the leader, and a stale scan waits until the shard
+   * has applied the write numbered `minRevision`. A page of an existing read snapshot needs neither, because its
+   * contents were fixed when the snapshot was opened.
    */
   handle(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
-    // Registers the scan to be retried later, in case it hits a transaction's lock.
+    // Registers the scan to be retried later, in case it hits a key that a cross-shard transaction has locked.
     shard.transactions.retryIfBlocked(frame, pending);
-    // `SNAPSHOT.open` requests a new snapshot. Any value other than the two sentinels is the id of an existing one.
+    // `snapshot` is `SNAPSHOT.none`, `SNAPSHOT.open` to request a new read snapshot, or the id of an existing one.
     const usesExistingSnapshot = snapshot !== SNAPSHOT.none && snapshot !== SNAPSHOT.open;
     if (snapshot !== SNAPSHOT.none) this.readSnapshots.trackScan(pending, snapshot);
     if (linearizable && !usesExistingSnapshot) {
+      // Runs the callback if this node is the leader, and otherwise forwards the request to the leader.
       this.#leaderDispatcher.dispatch(frame, pending, shard, () =>
         shard.reads.addScan(body, /* linearizable */ true, /* minRevision */ 0, pending, /* onSnapshotMissing */ null),
       );
@@ -86,6 +90,7 @@ export class ScanHandler {
   handleCloseSnapshot(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
     const snapshotId = decodeCloseReadSnapshot(frameBody(frame));
     this.readSnapshots.forget(snapshotId);
+    // A request that must not be forwarded closes the snapshot only on this node.
     if (pending.isLeaderOnly) this.#deps.context.stateMachine.closeReadSnapshot(snapshotId);
     else this.#closeSnapshot(snapshotId, shard.replica.groupId);
     pending.reply(
@@ -94,8 +99,8 @@ export class ScanHandler {
   }
 
   /**
-   * Called if the scan's read snapshot is not on this node. The leader has it if the first page was forwarded. Returns
-   * false if the request could not be forwarded.
+   * Called if the scan's read snapshot is not on this node. The leader has the snapshot if the request for the first
+   * page was forwarded to it. Returns false if this request could not be forwarded.
    */
   #forwardToLeader(frame: Uint8Array, pending: PendingRequest, { replica: { raft } }: Shard): boolean {
     if (raft.role === 'leader' || raft.leader === 0) return false;

@@ -7,7 +7,7 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
 
-/** The fewest requests in flight at which `forward` searches for abandoned ones. */
+/** The lower limit of `#sweepThreshold`. */
 const SWEEP_THRESHOLD_MIN = 1024;
 
 interface ForwardedRequest {
@@ -33,6 +33,7 @@ export class Forwarder {
   /** The ids in `#inFlight` that belong to watches. */
   readonly #watchIds = new Set<number>();
   #nextId: number;
+  // With this many requests in flight, `forward` first removes the abandoned ones.
   #sweepThreshold = SWEEP_THRESHOLD_MIN;
 
   constructor(context: KvContext) {
@@ -46,8 +47,8 @@ export class Forwarder {
   }
 
   /**
-   * Forwards a copy of `frame`, or rejects the request if too many are in flight. Watches may use only half of that
-   * limit.
+   * Forwards a copy of `frame`, or rejects the request if `forwardFramesMax` requests are in flight. A watch is
+   * rejected at half that number.
    *
    * @returns True if the request was forwarded or rejected. False if `target` is unreachable or its queue is full, in
    *   which case the caller still owns the request.
@@ -74,8 +75,9 @@ export class Forwarder {
     this.#inFlight.add(forwardId, { pending, target });
     if (pending.isWatch) this.#watchIds.add(forwardId);
     pending.dispatchState = 'dispatched';
-    // The request no longer holds memory here, and `forwardFramesMax` limits it from now on.
+    // Stop counting the request against this node's memory limit for requests. Its frame is no longer kept here.
     pending.releaseBudget();
+    // The metrics do not count status queries.
     if (pending.kind !== FRAME.status) counters.forwarded++;
     multiRaft.requestNetworkFlush();
     return true;
@@ -88,7 +90,7 @@ export class Forwarder {
   onResponse(peer: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
     const { requestId: forwardId } = decodeForward(head);
     const forwarded = this.#inFlight.get(forwardId);
-    if (forwarded?.target !== peer) return; // the request has been abandoned
+    if (forwarded?.target !== peer) return; // the request has already failed or was abandoned
     this.#remove(forwardId);
     forwarded.pending.reply(frame);
   }

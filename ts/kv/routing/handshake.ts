@@ -8,6 +8,7 @@ import type { PendingRequest } from '../pending-request.js';
 
 export interface HandshakeOptions {
   readonly nodeId: ReplicaId;
+  /** The version of eraft, not of the protocol. */
   readonly version: string;
   /**
    * The maximum number of outstanding write frames, and separately of read frames, per connection. Sent in the Welcome
@@ -63,7 +64,8 @@ export class HandshakeHandler {
 
   /**
    * While the cluster id is unknown, makes the meta group (the Raft group with the cluster's metadata) apply its
-   * committed entries immediately, because one of them may set the id. Returns whether there were entries to apply.
+   * committed entries immediately, because one of them may set the id. Returns true if it did so, and false if the id
+   * is known or there was nothing to apply.
    */
   requestApplyUntilFormed(): boolean {
     const { membership, metaReplica } = this.#context.multiRaft;
@@ -77,7 +79,10 @@ export class HandshakeHandler {
     this.sweep();
   }
 
-  /** Responds to the waiting Hellos once the cluster has an id, and rejects those that have timed out. */
+  /**
+   * Once the cluster has an id, runs the `whenFormed` callbacks and responds to the waiting Hellos. Until then, rejects
+   * the Hellos that have timed out. Called on each tick and after entries are applied.
+   */
   sweep(): void {
     if (this.#waitingHellos.length + this.#formedCallbacks.length === 0) return;
     const { clock, multiRaft } = this.#context;
@@ -138,7 +143,8 @@ function welcomeFrame(options: HandshakeOptions, clusterId: string, hello: Hello
   const { nodeId, version, inflightBatchesMax } = options;
   return encodeWelcome({
     version: Math.min(hello.versionMax, PROTOCOL_VERSION_MAX),
-    // The only optional feature is `direct`: this node rejects requests that it would otherwise forward to the leader.
+    // The only optional feature is `direct`. A client that asks for it contacts leaders itself, so this node rejects
+    // its requests instead of forwarding them to the leader.
     features: hello.features & FEATURE.direct,
     cluster: clusterId,
     node: nodeId,

@@ -27,9 +27,9 @@ export class LeaderDispatcher {
   }
 
   /**
-   * Handles the request locally if this replica leads, and forwards it if the leader is reachable. Otherwise, and
-   * during a leadership transfer, the request is queued. A request whose sender expects this node to lead
-   * (`isLeaderOnly`) is normally rejected instead of forwarded.
+   * Calls `handleLocally` if this replica is the leader, and forwards the request if the leader is reachable.
+   * Otherwise, and during a leadership transfer, the request is queued. A request whose sender expects this node to be
+   * the leader (`isLeaderOnly`) is rejected instead of forwarded, except in the two cases above.
    */
   dispatch(
     frame: Uint8Array,
@@ -40,6 +40,8 @@ export class LeaderDispatcher {
     const { raft } = replica;
     const isLeaderOnly = pending.isLeaderOnly;
     const mustQueue = !isLeaderOnly && !leaderWaitQueue.isEmpty; // never overtake queued requests
+    // Replica id 0 means none: `transferee` is 0 unless a leadership transfer is in progress, and `leader` is 0 if
+    // unknown.
     if (mustQueue || raft.transferee !== 0) leaderWaitQueue.enqueue(frame, pending);
     else if (raft.role === 'leader') handleLocally();
     else if (isLeaderOnly && !this.#canReachTransferee(replica) && !isFromNonMember(replica, pending))
@@ -51,8 +53,8 @@ export class LeaderDispatcher {
   }
 
   /**
-   * Returns whether this replica transferred its leadership in the previous term, and the successor is reachable. The
-   * successor is the known leader, or else the target of that transfer.
+   * Returns whether this replica transferred its leadership in the previous term, and its successor is reachable. The
+   * successor is the current leader if one is known, and otherwise the target of that transfer.
    */
   #canReachTransferee({ raft }: Replica<PendingRequest>): boolean {
     return raft.transferredLastTerm && this.#context.network.connected(nodeOf(raft.leader || raft.lastTransferee));
@@ -63,5 +65,6 @@ export class LeaderDispatcher {
  * Returns whether the request was forwarded by a node that has no replica of the group, and so may not know the leader.
  */
 function isFromNonMember({ conf }: Replica<PendingRequest>, { requester }: PendingRequest): boolean {
+  // `sink.node` is the forwarding node. `replicaOnNode` returns 0 if the Raft configuration has no replica there.
   return requester instanceof PeerRequester && replicaOnNode(conf, requester.sink.node) === 0;
 }

@@ -9,20 +9,26 @@ import type { Requester } from '../requester.js';
 export interface LeaderHint {
   /** The leader's node id. Zero if no leader is known. */
   readonly id: ReplicaId;
-  /** The leader's client address. Empty if it is unknown. */
+  /** The address at which the leader serves clients. Empty if it is unknown. */
   readonly address: string;
-  /** True if this node has been removed from the cluster. The hint then names a member that may not be the leader. */
+  /**
+   * True if the local node has been removed from the cluster. The hint then redirects clients to any remaining member,
+   * which may not be the leader.
+   */
   readonly removed?: boolean;
 }
 
 export type LeaderListener = (leader: LeaderHint, endpoints: string) => void;
 
-/** Holds the current leader hint of one group, and sends it to clients and subscribers. */
+/**
+ * Holds the current leader hint of one Raft group. Sends it to clients, and reports changes to listeners in this
+ * process.
+ */
 export class LeaderHints {
   readonly #nodeId: ReplicaId;
   readonly #group: number;
   readonly #listeners = new Set<LeaderListener>();
-  #notified = new WeakSet<Requester>(); // the requesters that have received the current hint
+  #notified = new WeakSet<Requester>(); // the request senders, such as client connections, that have the current hint
   #hint: LeaderHint = { id: 0, address: '' };
   #endpoints = '';
 
@@ -35,7 +41,7 @@ export class LeaderHints {
     return this.#hint;
   }
 
-  /** The client addresses of the members, as a comma-separated list of `host:port`. */
+  /** The addresses at which the group's members serve clients, as a comma-separated list of `host:port`. */
   get endpoints(): string {
     return this.#endpoints;
   }
@@ -45,13 +51,13 @@ export class LeaderHints {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Updates the hint and notifies the subscribers. Returns whether there is a new leader. */
+  /** Updates the hint and the endpoints, and notifies the listeners. Returns whether there is a new leader. */
   update(leader: LeaderHint, endpoints: string): boolean {
     const { id } = leader;
     const previousId = this.#hint.id;
     const isSame = isDeepStrictEqual(leader, this.#hint);
     if (isSame && endpoints === this.#endpoints) return false;
-    // Keep the old object if it is equal, because subscribers compare hints by identity.
+    // Keep the old object if it is equal, because listeners compare hints by identity.
     if (!isSame) this.#hint = leader;
     this.#endpoints = endpoints;
     this.#notified = new WeakSet();

@@ -33,7 +33,10 @@ export class LeaderTracker {
     return this.#shards.metaShard.leaderHints;
   }
 
-  /** True if the leader of any group is available. Shards keep serving while the meta group has no leader. */
+  /**
+   * True if the meta group's leader is reachable, or any shard has a known leader. Shards keep serving while the meta
+   * group has no leader.
+   */
   get canReachAnyLeader(): boolean {
     const { shardMap, metaReplica } = this.#options.multiRaft;
     const { id } = this.metaGroupHints.leader;
@@ -67,7 +70,7 @@ export class LeaderTracker {
   tick(): void {
     for (const listener of this.#tickListeners) listener();
     this.refreshAddresses();
-    // The hint of a removed node rotates through the members over time.
+    // A node that was removed from the cluster points clients to a different member from time to time.
     if (this.#options.multiRaft.membershipState === 'removed') this.refreshHints(this.#shards.metaShard);
   }
 
@@ -88,6 +91,7 @@ export class LeaderTracker {
    */
   refreshHints({ replica, leaderHints }: Shard): void {
     const { membership, membershipState } = this.#options.multiRaft;
+    // The node to which this one last handed its leadership, or zero.
     const transferee = nodeOf(replica.raft.lastTransferee);
     const leader = nodeOf(replica.raft.leader);
     const membersWithAddress = membership.ids.filter((member) => this.addressOf(member) !== '');
@@ -98,6 +102,7 @@ export class LeaderTracker {
       : leader;
     const endpoints = membersWithAddress.map((member) => this.addressOf(member)).join(',');
     const hint = { id, address: this.addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
+    // `update` returns true if there is a new leader.
     if (leaderHints.update(hint, endpoints)) this.#options.counters.leaderChanges++;
   }
 

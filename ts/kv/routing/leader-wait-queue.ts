@@ -5,11 +5,13 @@ import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import { rejectIfStaleRoute } from './stale-route.js';
 
 interface QueuedRequest {
+  /** The encoded request. */
   readonly frame: Uint8Array;
+  /** The request's state, and the means to respond to it. */
   readonly pending: PendingRequest;
 }
 
-/** A FIFO queue of requests that wait until their group has a known and reachable leader. */
+/** A FIFO queue of requests that wait until their Raft group has a known and reachable leader. */
 export class LeaderWaitQueue {
   readonly #budget: RequestBudget;
   readonly #context: KvContext;
@@ -45,15 +47,17 @@ export class LeaderWaitQueue {
   }
 
   /**
-   * Passes the pending requests to `dispatch` in order. If `dispatch` queues one again, the remaining requests stay
-   * queued after it.
+   * Takes the requests out of the queue, and passes them to `dispatch` in order. If `dispatch` queues one again, it
+   * stops there, and the remaining requests stay queued behind that one.
    */
   release(dispatch: (frame: Uint8Array, pending: PendingRequest) => void): void {
     const requests = this.#requests;
     this.#requests = [];
     for (const [i, { frame, pending }] of requests.entries()) {
+      // Skip a request that already has a response, such as a timeout, or whose requester has disconnected.
       if (pending.releaseIfAbandoned()) continue;
-      pending.releaseBudget(); // otherwise its own charge could stop it from being queued again
+      // Stop counting the request in `#budget`. Otherwise it could find the budget full when it is queued again.
+      pending.releaseBudget();
       dispatch(frame, pending);
       // The queue is non-empty only if `dispatch` has queued the request again.
       if (this.#requests.length === 0) continue;
@@ -64,7 +68,8 @@ export class LeaderWaitQueue {
 
   /** Removes the requests that have timed out, whose requester has disconnected, or whose shard has split. */
   sweep(): void {
-    // The filter runs twice, because `rejectIfStaleRoute` completes further requests.
+    // `rejectIfStaleRoute` rejects a request if its shard has split since it was routed. The second filter removes the
+    // requests that it has rejected.
     const isPending = ({ pending }: QueuedRequest): boolean => !pending.releaseIfAbandoned();
     for (const { frame, pending } of this.#requests.filter(isPending))
       rejectIfStaleRoute(this.#context, frame, pending);

@@ -22,8 +22,10 @@ export function explainNoLeader(
   const { multiRaft, network, nodeId } = localNode;
   const { leader, conf } = raft;
   if (leader !== 0) return undefined;
+  // `problem` is a warning for the operator, such as the reason why this node does not take part in Raft.
   if (multiRaft.problem !== '') return `this node has no leader: ${multiRaft.problem}`;
   const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));
+  // `allVoters` includes the old voters of a joint configuration. `nodeOf` maps a replica id to its node's id.
   const unreachable = conf.allVoters.filter((id) => !isReachable(id)).map(nodeOf);
   const unreachableList = unreachable.map((id) => describeUnreachableNode(id, localNode)).join(' and ');
   // Treat each reachable voter as a granted vote, to test whether they form a quorum.
@@ -32,8 +34,8 @@ export function explainNoLeader(
     const quorum = Math.floor(length / 2) + 1;
     const isMetaGroup = group === multiRaft.metaReplica.groupId;
     const problem = isMetaGroup ? 'there is no leader' : `shard ${group} has no leader`;
-    // The meta group stores the cluster's metadata. `system` is true once it holds nothing else, because the user keys
-    // have been split off into other shards.
+    // The meta group stores the cluster's metadata, and at first also all user keys. `system` is true once the user
+    // keys have been split off into other shards.
     const recoveryCommand =
       multiRaft.shardMap.find(group)?.system === true
         ? 'run eraft backup while the shards are still available, then eraft restore'
@@ -43,6 +45,7 @@ export function explainNoLeader(
       : 'Start the unreachable nodes. Shards that still have a quorum are not affected';
     return `${problem}: a quorum needs ${quorum} of ${length} nodes, but this node cannot reach ${unreachableList}. ${advice}`;
   }
+  // An uninitialized node has never voted or acknowledged an entry.
   if (multiRaft.membership.state === 'uninitialized' && unreachable.length > 0) {
     return `there is no leader yet: a new cluster forms only when all its nodes are running, but this node cannot reach ${unreachableList}`;
   }

@@ -8,7 +8,8 @@ import type { KvContext } from '../context.js';
 import type { Requester, ResponseSink } from '../requester.js';
 
 /**
- * Above this many queued bytes, only small responses are sent to a peer, because Raft messages share the same queue.
+ * Above this many queued bytes, the sink reports capacity for small responses only, because Raft messages share the
+ * peer's send queue.
  */
 const UNSENT_BYTES_MAX = 4 * MiB;
 
@@ -17,7 +18,9 @@ export class PeerRequesters {
   readonly #onCapacity: () => void;
   readonly #sinks = new Map<number, PeerSink>();
 
-  /** @param onCapacity - Called when a large response has been sent, which frees send capacity. */
+  /**
+   * @param onCapacity - Called when a large response has left the send queue, so that there may be room for another.
+   */
   constructor(context: KvContext, onCapacity: () => void) {
     this.#context = context;
     this.#onCapacity = onCapacity;
@@ -54,8 +57,9 @@ class PeerSink implements ResponseSink {
   sendResponse(forwardId: number, frame: Uint8Array): void {
     const { network, multiRaft } = this.#context;
     const copy = copySlice(frame, 0, frame.length);
+    // The header format is shared with requests. A response has no deadline.
     const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId, deadlineMs: 0 }, copy);
-    // The last argument is called once the frame has been sent.
+    // The last argument is a callback for when the frame has left the send queue.
     network.send(this.node, head, [copy], frame.length > SMALL_RESPONSE_BYTES ? this.#onCapacity : undefined);
     multiRaft.requestNetworkFlush();
   }

@@ -6,8 +6,9 @@ import type { Forwarder } from './forwarder.js';
 import { LeaderWaitQueue } from './leader-wait-queue.js';
 
 /**
- * Routes requests for groups that have no replica on this node. It forwards them to a node with a replica, or queues
- * them until such a node is reachable.
+ * Routes requests for Raft groups (shards) that have no replica on this node. It forwards them to a node with a
+ * replica, or queues them until such a node is reachable. In its methods, `frame` is the encoded request, and `pending`
+ * tracks the request until it has a response.
  */
 export class RemoteShardRouter {
   readonly #context: KvContext;
@@ -15,7 +16,7 @@ export class RemoteShardRouter {
   readonly #budget: RequestBudget;
   readonly #addressOf: (node: number) => string;
   readonly #queues = new Map<number, LeaderWaitQueue>();
-  /** For each requester and group, the node that the last leader hint named. */
+  /** For each requester (client connection) and group, the node id last sent by `#sendLeaderHint`. */
   readonly #sentHints = new WeakMap<Requester, Map<number, number>>();
 
   /**
@@ -29,7 +30,10 @@ export class RemoteShardRouter {
     this.#addressOf = addressOf;
   }
 
-  /** Forwards or queues a request. A watch is never queued: it is rejected, so that the client tries another node. */
+  /**
+   * Forwards or queues a request. A watch (a request that waits for changes to keys) is never queued. If it cannot be
+   * forwarded, it is rejected, so that the client tries another node.
+   */
   route(frame: Uint8Array, pending: PendingRequest): void {
     if (pending.isWatch) {
       if (!this.#tryForward(frame, pending)) this.#context.rejectNotLeader(pending);
@@ -42,18 +46,21 @@ export class RemoteShardRouter {
   }
 
   /**
-   * Retries the queued requests of groups that have become reachable. Called on each tick.
+   * Retries the queued requests of groups that have become reachable. Called on each Raft tick.
    *
-   * @param reroute - Routes a request again. If it still cannot be forwarded, it returns to the queue through `route`.
+   * @param reroute - Routes a request again. A request that still cannot be forwarded returns to the queue through
+   *   `route`.
    */
   retryWaiting(reroute: (frame: Uint8Array, pending: PendingRequest) => void): void {
     for (const [group, queue] of [...this.#queues]) {
+      // Drop the requests that have timed out, whose client has disconnected, or whose shard has split.
       queue.sweep();
       if (this.#reachableNodeOf(group) !== 0) queue.release(reroute);
       if (queue.isEmpty) this.#queues.delete(group);
     }
   }
 
+  /** Returns false if no node can take the request now. The caller must then queue or reject it. */
   #tryForward(frame: Uint8Array, pending: PendingRequest): boolean {
     const target = this.#reachableNodeOf(pending.group);
     if (target === 0 || !this.#forwarder.forward(frame, pending, target)) return false;
@@ -62,15 +69,15 @@ export class RemoteShardRouter {
   }
 
   /**
-   * Sends the client the address of `target` as a leader hint, so that it can connect to that node directly. The hint
-   * is not repeated until the target changes.
+   * Sends the client a *leader hint*: the address of `target`, so that it can connect to that node directly. `target`
+   * may be a follower if the leader is unreachable. The hint is not repeated until the target changes.
    */
   #sendLeaderHint({ requester, group }: PendingRequest, target: number): void {
     const hints = this.#sentHints.get(requester) ?? new Map<number, number>();
     const address = this.#addressOf(target);
     if (hints.get(group) === target || address === '' || !requester.alive) return;
     this.#sentHints.set(requester, hints.set(group, target));
-    requester.reply(encodeLeader({ id: target, address }, /* endpoints */ '', group));
+    requester.reply(encodeLeader({ id: target, address }, /* endpoints: none */ '', group));
   }
 
   /**

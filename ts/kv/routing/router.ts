@@ -61,6 +61,8 @@ const DEADLINE_MS_MAX = 600_000;
 /**
  * Routes each request frame to a local handler, to the leader of its Raft group, or to a queue where it waits for a
  * leader. Every request passes through here: from clients, from forwarding peers, and from this node itself.
+ * `pending.isLeaderOnly` means "do not forward". It is set for requests that a peer has sent, and for those of clients
+ * that connect to leaders directly (`markDirect`).
  */
 export class Router {
   readonly #deps: RouterDeps;
@@ -132,7 +134,8 @@ export class Router {
   handleForwarded(frame: Uint8Array, requester: Requester, deadlineMs: number): void {
     const header = readFrameHeader(frame);
     const pending = this.#createPending(requester, header, deadlineMs);
-    // The peer expects this node to be the leader, so the request is normally rejected rather than forwarded again.
+    // The peer expects this node to be the leader. If it is not, the request is rejected rather than forwarded again,
+    // unless this node has just transferred leadership or the peer has no replica of the group.
     pending.isLeaderOnly = true;
     this.#route(frame, header, pending);
   }
@@ -140,13 +143,15 @@ export class Router {
   /** Routes a request again after it has waited on this node. */
   reroute(frame: Uint8Array, pending: PendingRequest): void {
     pending.timeoutReason = null;
+    // While it waited, the request counted against the memory limit for waiting requests.
     pending.releaseBudget();
     if (!pending.releaseIfAbandoned()) this.#route(frame, readFrameHeader(frame), pending);
   }
 
   /** Called when a replica's role or leader has changed. */
   onRoleChange(shard: Shard): void {
-    // Forwarding nodes will send their further scan pages to the new leader, so release the snapshots pinned for them.
+    // Peers that forward a scan will request its next pages from the new leader, so release the RocksDB snapshots that
+    // this node pinned for those scans.
     if (shard.replica.raft.role !== 'leader') this.#scans.readSnapshots.closeForwarded(shard.replica.groupId);
     this.releaseWaiting(shard);
   }
@@ -166,6 +171,7 @@ export class Router {
   /** Routes the requests that were waiting for a leader, if the shard now has one. */
   releaseWaiting({ replica, leaderWaitQueue }: Shard): void {
     const { leader, transferee } = replica.raft;
+    // Zero means none. `transferee` is the target of a leadership transfer in progress.
     if (leaderWaitQueue.isEmpty || leader === 0 || transferee !== 0) return;
     leaderWaitQueue.release((frame, pending) => this.#route(frame, readFrameHeader(frame), pending));
   }
@@ -193,6 +199,7 @@ export class Router {
       const { shards, multiRaft, context } = this.#deps;
       // A route is stale if the shard has split since the sender chose it.
       if (rejectIfStaleRoute(context, frame, pending)) return;
+      // Takes the reads that name a cross-shard snapshot, a point-in-time view of several shards.
       if (this.#deps.crossShardSnapshots.tryHandleRead(frame, pending)) return;
       const metaGroup = multiRaft.metaReplica.groupId;
       const shard = shards.get(CLUSTER_FRAME_KINDS.has(header.kind) ? metaGroup : header.group);
@@ -270,9 +277,9 @@ export class Router {
   #onRead(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
     const body = frameBody(frame);
     const readSummary = decodeReadSummary(body);
-    // Registers the read to be retried later, in case it hits a transaction's lock.
+    // This only installs a hook: if the read below hits a transaction's lock, it waits and is retried.
     shard.transactions.retryIfBlocked(frame, pending);
-    // `tryHandleRead` has already taken the reads of every cross-shard snapshot that is still open.
+    // If the snapshot were still open, `#route` would have passed this read to `tryHandleRead`.
     if (readSummary.isFromCrossShardSnapshot)
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
@@ -284,9 +291,10 @@ export class Router {
   }
 
   /**
-   * Routes a request for a cross-shard snapshot, a point-in-time view of several shards. Only a probe, which checks
-   * that a shard is ready to take part, is forwarded to the leader. Some other types are reserved for nodes. Forwarding
-   * would let a client run them, because a forwarded request appears to come from a node.
+   * Routes a request for a cross-shard snapshot, a point-in-time view of several shards. A `probe` request, which
+   * checks that a shard is ready to take part, goes to the shard's leader. The other request types are never forwarded:
+   * all but `open` and `close` are reserved for nodes, and forwarding would make a client's request appear to come from
+   * a node.
    */
   #onCrossShardSnapshot(frame: Uint8Array, pending: PendingRequest, shard: Shard | undefined): void {
     const request = decodeCrossShardSnapshotRequest(frameBody(frame));
@@ -329,8 +337,8 @@ export class Router {
   }
 
   /**
-   * Responds to a peer (`isLeaderOnly`) with this node's compaction result, and to a client with the results of all
-   * nodes.
+   * Starts or polls a compaction job. A request that must not be forwarded (`isLeaderOnly`), such as a peer's, gets
+   * only this node's result. Any other request gets the results of all nodes.
    */
   #onCompact(frame: Uint8Array, pending: PendingRequest): void {
     const jobId = decodeCompactRequest(frameBody(frame));
@@ -349,7 +357,10 @@ export class Router {
     return Math.max(1, (pending.deadline - this.#deps.context.clock.now()) / 2);
   }
 
-  /** Responds to a peer (`isLeaderOnly`) with this node's status, and to a client with the status of all nodes. */
+  /**
+   * A request that must not be forwarded (`isLeaderOnly`), such as a peer's, gets only this node's status. Any other
+   * request gets the status of all nodes.
+   */
   #onStatus(pending: PendingRequest): void {
     const { group, requestId } = pending;
     const respond = (status: unknown): void =>

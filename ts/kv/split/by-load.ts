@@ -2,10 +2,11 @@ import type { KeySpan, LoadMeter } from './load-meter.js';
 import { findSplitKey, MAX_DEVIATION, type SplitDecision } from './split-key.js';
 
 /**
- * The number of periods for which the load must exceed the limit: one to detect it, one to choose a split key, and one
- * to verify that key.
+ * The number of consecutive measurement periods for which a shard's load must exceed the limit before it is split: one
+ * to detect the load, one to choose a split key, and one to verify that key.
  */
 export const LOAD_PERIODS = 3;
+/** The fewest sampled operations on which a decision is based. Each is a `KeySpan`: its lowest and highest key. */
 const SAMPLE_SIZE_MIN = 16;
 /**
  * The largest fraction of operations that may span the split key. A cross-shard transaction costs as much as several
@@ -30,7 +31,7 @@ export class LoadSplitCheck {
     this.#containsKey = containsKey;
     this.#periodStart = now;
     this.#operationsAtPeriodStart = meter.operations;
-    // Discards any sample that an earlier check has started.
+    // The meter outlives this object, so discard any sample that an earlier `LoadSplitCheck` has started.
     meter.finishSample();
   }
 
@@ -39,16 +40,16 @@ export class LoadSplitCheck {
   }
 
   /**
-   * Ends the current period. Returns null if the load is within `limit` operations per second, or has not exceeded it
-   * for long enough.
+   * Ends the current period. Returns a split key, or the reason why a split would not help. Returns null if the load is
+   * within `limit` operations per second, or has not exceeded it for long enough.
    */
   endPeriod(now: number, limit: number): SplitDecision | null {
     const count = this.#meter.operations - this.#operationsAtPeriodStart;
     const isOverLimit = 1_000 * count > limit * (now - this.#periodStart);
     const previousSample = this.#previousSample;
     const currentSample = this.#meter.finishSample().flatMap((span) => {
-      // A transaction may include keys of other shards, so keep only the bounds that are in this shard. If only one
-      // remains, it serves as both.
+      // A transaction may include keys of other shards, so keep its lowest and highest key only if they are in this
+      // shard. If just one is, it serves as both.
       const [minKey, maxKey = minKey] = [span.minKey, span.maxKey].filter(this.#containsKey);
       return minKey === undefined || maxKey === undefined ? [] : { minKey, maxKey };
     });
@@ -56,7 +57,7 @@ export class LoadSplitCheck {
     this.#operationsAtPeriodStart += count;
     this.#previousSample = isOverLimit ? currentSample : [];
     if (!isOverLimit) return null;
-    // Expect as many operations in the next period as in this one.
+    // Spread the next sample over as many operations as this period had.
     this.#meter.startSample(count);
     return Math.min(previousSample.length, currentSample.length) < SAMPLE_SIZE_MIN
       ? null
@@ -65,11 +66,12 @@ export class LoadSplitCheck {
 }
 
 /**
- * Chooses a split key from one sample, and verifies that it also divides the next sample evenly. A single sample always
- * has a median, even if the hot range moves.
+ * Chooses a split key from one sample, and verifies that it also divides the next sample evenly. One sample is not
+ * enough: its median divides it evenly even if the hot range keeps moving.
  */
 function chooseSplitKey(previousSample: readonly KeySpan[], currentSample: readonly KeySpan[]): SplitDecision {
   const keys = previousSample.flatMap(({ minKey, maxKey }) => [minKey, maxKey]).sort();
+  // A key near the median, or undefined if one key dominates the sample.
   const key = findSplitKey(keys.map((sampledKey) => ({ key: sampledKey, weight: 1 })));
   if (key === undefined)
     return {
@@ -80,7 +82,8 @@ function chooseSplitKey(previousSample: readonly KeySpan[], currentSample: reado
   const fractionAbove = currentSample.filter(({ minKey }) => minKey >= key).length / currentSample.length;
   if (1 - fractionBelow - fractionAbove > CROSS_SHARD_FRACTION_MAX)
     return { reason: 'many transactions would span both halves. Give keys that change together a common prefix' };
-  // A key that is `MAX_DEVIATION` away from the median makes the two sides differ by twice that.
+  // The key may be off the median by the fraction `MAX_DEVIATION` of the operations, which makes the two sides differ
+  // by twice that.
   if (Math.abs(fractionBelow - fractionAbove) > 2 * MAX_DEVIATION)
     return {
       reason:

@@ -10,7 +10,10 @@ import { findSplitKey, type SplitDecision, type WeightedKey } from './split-key.
  * only if the estimate plus this slack is below the size limit.
  */
 const MEMTABLE_SLACK_BYTES = 64 * MiB;
-/** The scan proceeds in spans of this fraction of the size limit. The end of each span is a candidate split key. */
+/**
+ * To measure a shard, its keys are scanned in *spans*, runs of consecutive keys. Each span holds this fraction of the
+ * shard size limit, and its last key is a candidate split key.
+ */
 const SPAN_FRACTION = 1 / 64;
 /** A scan stops after this multiple of the size limit. A much larger shard is split repeatedly, one piece at a time. */
 const SCAN_FACTOR_MAX = 1.5;
@@ -38,14 +41,16 @@ interface SizeIndicators {
 export class SizeSplitCheck {
   readonly #context: KvContext;
   readonly #group: number;
+  /** Counts the bytes that are written to the shard. */
   readonly #meter: LoadMeter;
   readonly #limit: number;
   /**
-   * The indicators at the last two calls of `checkEstimate`, oldest first. A scan may miss the writes between the two,
-   * which may not be applied yet. So the next scan's threshold counts from the older `written`.
+   * The indicators at the last two calls of `checkEstimate`, oldest first. Writes that were counted between the two
+   * calls may not be applied yet, so a scan may miss them. `#rescanThreshold` is therefore based on the older
+   * `written`.
    */
   #recentIndicators: readonly [SizeIndicators, SizeIndicators];
-  /** A new scan is due when either indicator reaches its value here. */
+  /** A new scan is due when the current `estimate` or `written` reaches the field of the same name here. */
   #rescanThreshold: SizeIndicators = { estimate: 0, written: 0 };
 
   constructor(context: KvContext, group: number, meter: LoadMeter, limit: number) {
@@ -58,8 +63,8 @@ export class SizeSplitCheck {
   }
 
   /**
-   * Returns `small` if the shard is clearly within the limit, `unchanged` if it has changed too little since the last scan,
-   * and `scanDue` if it needs a scan.
+   * Takes RocksDB's current size estimate for the shard. Returns `small` if the shard is clearly within the limit,
+   * `unchanged` if it has changed too little since the last scan, and `scanDue` if it needs a scan.
    */
   checkEstimate(estimate: number): 'small' | 'unchanged' | 'scanDue' {
     const written = this.#meter.writtenBytes;
@@ -71,8 +76,9 @@ export class SizeSplitCheck {
   }
 
   /**
-   * Scans the shard from its first key `start`, in the background and with throttling. Returns null if the shard is
-   * within the limit, or if `isWanted` returns false.
+   * Scans the shard from its first key `start`, in the background and with throttling. Returns the key at which to
+   * split, or the reason why there is none. Returns null if the shard is within the limit, or if `isWanted` returns
+   * false, which cancels the scan.
    */
   async measure(start: string, isWanted: () => boolean): Promise<SplitDecision | null> {
     const [{ written }, { estimate }] = this.#recentIndicators;
@@ -83,10 +89,12 @@ export class SizeSplitCheck {
       if (!isWanted()) return null;
       const span = await this.#measureSpan(first, spanBytes);
       if (span === null) break;
-      // A span that ran out of time before reaching `spanBytes` is merged into the next one.
+      // A span's `weight` is its size in bytes. If the previous span ran out of time before reaching `spanBytes`, merge
+      // it into this one.
       const shortSpan = (spans.at(-1)?.weight ?? spanBytes) < spanBytes ? spans.pop() : undefined;
       spans.push({ key: span.key, weight: span.weight + (shortSpan?.weight ?? 0) });
       bytes += span.weight;
+      // Appending a zero byte gives the next possible key.
       first = `${span.key}\0`;
     }
     const isOverLimit = bytes > this.#limit;
@@ -98,8 +106,8 @@ export class SizeSplitCheck {
   }
 
   /**
-   * Scans about `bytes` bytes from `first`, or for a few milliseconds. Returns the last key and the exact size of that
-   * span, or null if no key is left.
+   * Scans from the key `first` until it has read about `bytes` bytes or a few milliseconds have passed. Returns the
+   * last key and the exact size of that span, or null if no key is left.
    */
   #measureSpan(first: string, bytes: number): Promise<WeightedKey | null> {
     const { multiRaft, stateMachine, clock } = this.#context;
@@ -116,6 +124,7 @@ export class SizeSplitCheck {
       });
       try {
         stateMachine.measureSize(this.#group, tag, Buffer.from(first, 'latin1'), Math.min(bytes, UINT32_MAX));
+        // Schedules an iteration of the node's processing loop.
         multiRaft.requestTurn();
       } catch (error) {
         multiRaft.tags.release(tag);

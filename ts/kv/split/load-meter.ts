@@ -7,7 +7,7 @@ import { frameBody } from '../../proto/frame.js';
 import { decodeReadKeys } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 
-/** The smallest and the largest key of one operation. */
+/** The smallest and the largest key of one operation, as Latin-1 strings (one character per byte). */
 export interface KeySpan {
   readonly minKey: string;
   readonly maxKey: string;
@@ -22,14 +22,14 @@ const NEVER = Number.POSITIVE_INFINITY;
 
 /**
  * Counts the operations that a shard's leader receives, and samples their keys, for splitting by load (by-load.ts).
- * Counting costs one addition per request frame. Keys are decoded only for the few frames that are sampled.
+ * Counting costs one addition per request. Keys are decoded only for the few requests that are sampled.
  */
 export class LoadMeter {
   operations = 0;
   writtenBytes = 0;
   readonly #random: Random;
   readonly #sample: KeySpan[] = [];
-  /** The value of `operations` at which the next operation is sampled. */
+  /** The next sampling point: the request that raises the `operations` counter above this value is sampled. */
   #nextSampleAt = NEVER;
   /** The average number of operations between two sampled ones. */
   #sampleInterval = 0;
@@ -38,6 +38,7 @@ export class LoadMeter {
     this.#random = random;
   }
 
+  /** `frame` is a whole request with its header. `onRead` and `onScan` receive only the body. */
   onWrite(frame: Uint8Array, commandCount: number): void {
     this.writtenBytes += frame.length;
     this.#count(commandCount, frame, decodeWriteOperations);
@@ -73,14 +74,18 @@ export class LoadMeter {
     }
   }
 
-  /** Adds a random operation of the request for each sampling point that the request has passed. */
+  /**
+   * Samples one of a request's operations, at random, for each sampling point that the counter passed with this
+   * request.
+   */
   #addToSample(operations: ReturnType<OperationDecoder>): void {
     for (
       let drawn = 0;
       this.#nextSampleAt < this.operations && drawn < Math.min(SAMPLE_SIZE, operations.length);
       drawn++
     ) {
-      this.#nextSampleAt += 2 * this.#sampleInterval * this.#random(); // a random interval avoids aliasing with a periodic load
+      // A random interval avoids aliasing with a periodic load.
+      this.#nextSampleAt += 2 * this.#sampleInterval * this.#random();
       const keys = operations[Math.floor(this.#random() * operations.length)] ?? [];
       if (keys.length > 0) this.#sample.push({ minKey: extremeKey(keys, -1), maxKey: extremeKey(keys, 1) });
     }
@@ -96,7 +101,10 @@ function extremeKey(keys: readonly Uint8Array[], direction: number): string {
 const decodeReadOperations: OperationDecoder = (body) =>
   decodeReadKeys(body).map((key) => (key.length > 0 ? [key] : []));
 
-/** A scan counts as one operation, on the key at which it starts. */
+/**
+ * A scan of the range `[first, end)` counts as one operation, on the key at which it starts. An empty bound is
+ * unbounded.
+ */
 const decodeScanOperations: OperationDecoder = (body) => {
   const { first, end, reverse } = decodeScanRequest(body);
   const start = reverse && end.length > 0 ? end : first;

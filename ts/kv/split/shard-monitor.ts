@@ -16,7 +16,10 @@ import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
 import { SizeSplitCheck } from './by-size.js';
 import type { SplitDecision } from './split-key.js';
 
-/** Every this many retries, the shard is scanned without asking the controller first, because it may have shrunk. */
+/**
+ * A retry of a split by size normally asks the placement controller before it scans the shard (see `scanSize`). One in
+ * this many retries scans without asking, because the shard may have shrunk.
+ */
 const RETRIES_PER_RESCAN = 100;
 
 /**
@@ -26,6 +29,7 @@ const RETRIES_PER_RESCAN = 100;
 export class ShardSplitMonitor {
   readonly #context: KvContext;
   readonly #shard: Shard;
+  /** The shard's key range. Keys are Latin-1 strings, and an empty `#end` is unbounded. */
   readonly #start: string;
   readonly #end: string;
   readonly #term: number;
@@ -59,9 +63,11 @@ export class ShardSplitMonitor {
     const { isEstablishedLeader, isStopped, raft, groupId } = this.#shard.replica;
     const { size, load } = effectiveSplitLimits(multiRaft.membership.conf.splitLimits);
     const descriptor = multiRaft.shardMap.find(groupId);
-    // `system` means that the first split has left this group with only cluster metadata.
+    // `system` is true for a group that holds only cluster metadata, because a split has moved all of its user keys
+    // away.
     const isUnchanged =
       descriptor?.end === this.#end && !descriptor.system && size === this.#limits.size && load === this.#limits.load;
+    // An established leader has applied all entries of earlier terms.
     return isUnchanged && isEstablishedLeader && !isStopped && raft.term === this.#term;
   }
 
@@ -75,7 +81,7 @@ export class ShardSplitMonitor {
     await this.#applyDecision({ by: 'load', limit }, this.#loadCheck.endPeriod(now, limit));
   }
 
-  /** Returns whether `scanSize` should run. */
+  /** Returns whether `scanSize` should run. `estimate` is the shard's approximate size in bytes. */
   isSizeScanDue(now: number, estimate: number): boolean {
     const sizeState = this.#sizeCheck?.checkEstimate(estimate);
     if (sizeState === 'small') this.#blockedSplits.delete('size');
@@ -97,7 +103,8 @@ export class ShardSplitMonitor {
       this.#lastSizeAttemptAt === null || ++this.#sizeRetryCount % RETRIES_PER_RESCAN === 0
         ? ''
         : await this.#requestSplit(exceededLimit, /* no key: check only */ '');
-    this.#lastSizeAttemptAt = this.#context.clock.now(); // set before the scan, so that a failed scan also delays the retry
+    // Set before the scan, so that a failed scan also delays the retry.
+    this.#lastSizeAttemptAt = this.#context.clock.now();
     // Report the rejection only if an earlier scan has shown that the shard is too large.
     if (reason !== '' && !this.#blockedSplits.has('size')) return;
     const decision = reason === '' ? await this.#sizeCheck.measure(this.#start, () => this.isValid) : { reason };
@@ -110,7 +117,10 @@ export class ShardSplitMonitor {
     return this.#context.limits.splitAfterMs / LOAD_PERIODS;
   }
 
-  /** Requests the split if `decision` has a key, and updates `#blockedSplits`. Null means that no split is needed. */
+  /**
+   * Requests the split if `decision` has a key, and updates `#blockedSplits`. A null `decision` means that no split is
+   * needed.
+   */
   async #applyDecision(exceededLimit: ExceededLimit, decision: SplitDecision | null): Promise<void> {
     if (!this.isValid) return;
     const reason =
@@ -140,6 +150,7 @@ export class ShardSplitMonitor {
       return '';
     } catch (error) {
       if (!EraftError.is(error)) throw error;
+      // The controller rejects a split with ERAFT_BAD_REQUEST.
       return error.code === 'ERAFT_BAD_REQUEST'
         ? error.message
         : `the last split attempt failed (${error.code}) and will be retried`;

@@ -24,8 +24,8 @@ export class AutoSplitter {
   readonly #shards: ReadonlyMap<number, Shard>;
   readonly #monitors = new WeakMap<Shard, ShardSplitMonitor>();
   /**
-   * The shards that need a size scan. Evenly filled shards become due together, so they are scanned one at a time. The
-   * first one is being scanned.
+   * The shards that wait for a scan of their keys, because they may exceed the size limit. Many can become due at once,
+   * so they are scanned one at a time. The first one is being scanned.
    */
   readonly #sizeScanQueue = new Set<ShardSplitMonitor>();
   /** The remainder of the current pass over the shards. */
@@ -38,7 +38,7 @@ export class AutoSplitter {
     this.#passStartedAt = context.clock.now();
   }
 
-  /** The shards that exceed a limit but cannot be split, for the status. The list is truncated. */
+  /** The shards that exceed a limit but cannot be split, as shown in the node's status. The list is truncated. */
   get blockedSplits(): readonly BlockedSplit[] {
     const monitors = [...this.#shards.values()].map((shard) => this.#monitors.get(shard));
     return monitors
@@ -50,6 +50,7 @@ export class AutoSplitter {
     if (this.#uncheckedShards.length === 0) {
       if (now - this.#passStartedAt < this.#context.limits.splitAfterMs / CHECKS_PER_SPLIT_DELAY) return;
       this.#passStartedAt = now;
+      // An established leader has applied the first entry of its term.
       this.#uncheckedShards = [...this.#shards.values()].filter(({ replica }) => replica.isEstablishedLeader);
     }
     for (const shard of this.#uncheckedShards.splice(-CHECKS_PER_TICK_MAX)) this.#checkShard(shard, now);
@@ -59,13 +60,14 @@ export class AutoSplitter {
     const range = this.#context.stateMachine.keyRange(shard.replica.groupId);
     // A `system` range holds cluster metadata instead of client keys, and is never split.
     if (range === null || range.system) return;
+    // A monitor is valid while this node leads the shard, and the term, key range and split limits are unchanged.
     const existing = this.#monitors.get(shard);
     const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#context, shard, range);
     this.#monitors.set(shard, monitor);
     if (!monitor.isValid) return;
     void this.#logFailure(monitor, monitor.checkLoad(now));
     if (!monitor.isSizeScanDue(now, range.bytes) || this.#sizeScanQueue.has(monitor)) return;
-    // If the queue was not empty, the running loop reaches the new monitor.
+    // Start the scan loop if the queue was empty. Otherwise the loop is already running, and will reach this monitor.
     if (this.#sizeScanQueue.add(monitor).size === 1) void this.#runSizeScans();
   }
 

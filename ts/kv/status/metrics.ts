@@ -53,7 +53,7 @@ const SECONDS_BOUNDS: readonly number[] = [
 /** From 1 to 16,384. */
 const COUNT_BOUNDS: readonly number[] = Array.from({ length: 15 }, (_, i) => 2 ** i);
 
-/** The cumulative counters of the service. */
+/** The cumulative counters of the key-value service. `MetricsSnapshot` documents each of them. */
 export class Counters {
   proposals = 0;
   proposedBatches = 0;
@@ -75,7 +75,10 @@ export class Counters {
   }
 }
 
-/** The traffic between this node and one peer. The counts are cumulative. */
+/**
+ * The traffic between this node and one peer. The counts are cumulative. A frame is one unit of the wire protocol, and
+ * may hold several Raft messages.
+ */
 export interface PeerMetrics {
   /** The peer's node id. */
   readonly id: ReplicaId;
@@ -93,7 +96,7 @@ export interface PeerMetrics {
   readonly droppedMessages: number;
   /** The malformed frames received from the peer. */
   readonly invalidFrames: number;
-  /** The connections with the peer whose handshake one of the two nodes rejected. */
+  /** The connections with the peer that this node refused during the handshake. */
   readonly refused: number;
 }
 
@@ -101,8 +104,8 @@ export interface PeerMetrics {
  * A point-in-time copy of a node's metrics. Fields are gauges unless they are documented as cumulative. The role, term,
  * leader, indexes and revision are those of the meta group, the Raft group to which all nodes belong.
  *
- * A command is one write operation. A batch is the commands, or the reads, in one request frame of a client. One log
- * entry holds several batches.
+ * A command is one write operation. A frame is one request message of a client, and a batch is the commands, or the
+ * reads, in one frame. One log entry holds several batches.
  */
 export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 'disk'> {
   /** This node's role, such as `'leader'` or `'follower'`. */
@@ -125,17 +128,20 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly shardsLed: number;
   /** The number of local replicas that have no known leader, or are still catching up with it. */
   readonly shardsBehind: number;
-  /** The number of local shards that have no known leader. Zero until the store is first split. */
+  /**
+   * The number of local shards that have no known leader. Zero while all keys are still in the meta group, before the
+   * first shard split.
+   */
   readonly shardsLeaderless: number;
   /** The size of the log on disk. */
   readonly logBytes: number;
-  /** The size of the store on disk. */
+  /** The size of the key-value data (RocksDB) on disk. */
   readonly storeBytes: number;
   /** The log bytes that are not yet durable. */
   readonly queuedBytes: number;
-  /** One while the disk is full. */
+  /** 1 while the disk is full. */
   readonly diskFull: 0 | 1;
-  /** One while the node is repairing a corrupt log and does not vote. */
+  /** 1 while the node is repairing a corrupt log and does not vote. */
   readonly logDamaged: 0 | 1;
   /** How long the WAL fsync in progress has been running. */
   readonly syncPendingSeconds: number;
@@ -159,7 +165,7 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly reads: number;
   /** Cumulative: the keys read, excluding scans. */
   readonly readKeys: number;
-  /** Cumulative: the ReadIndex requests. Each confirms a batch of linearizable reads. */
+  /** Cumulative: the ReadIndex requests. Each confirms leadership for the linearizable reads that were waiting. */
   readonly readIndexRounds: number;
   /** Cumulative: the scan pages. */
   readonly scans: number;
@@ -172,8 +178,8 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   /** The proposed batches that await a response. */
   readonly proposalsInFlight: number;
   /**
-   * The two-phase commit steps of cross-shard transactions in flight. The transactions themselves count in
-   * `proposalsInFlight`.
+   * The pending two-phase commit steps (such as prepare) of cross-shard transactions. The transactions themselves count
+   * in `proposalsInFlight`.
    */
   readonly txnStepsInFlight: number;
   /** The read batches that await a response. */

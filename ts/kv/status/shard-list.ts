@@ -6,12 +6,18 @@ import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
 
-/** Limits the shard list, so that the status fits in one frame. */
+/** Limits the shard list, so that the node's status response fits in one message. */
 const LIST_BYTES_MAX = 2 * MiB;
-/** A shard is listed with two keys, at up to six bytes of JSON per key byte, and about 200 bytes of other fields. */
+/**
+ * Estimates the size of one listed shard: about 200 bytes of small fields, and its start and end keys. Both keys are
+ * taken to be as long as `start`, at up to six bytes of JSON per key byte.
+ */
 const estimateJsonBytes = (start: Uint8Array): number => 200 + 2 * 6 * start.length;
 
-/** Returns the shards in this node's shard map, and their total number. A very long list is truncated. */
+/**
+ * Returns the shards in this node's shard map (its cache of all shards' key ranges, members and leaders), and their
+ * total number. A very long list is truncated.
+ */
 export function listShards(shardMap: ShardMapCache): {
   readonly shards: readonly ShardStatus[];
   readonly shardCount: number;
@@ -55,6 +61,7 @@ export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMach
   const metaGroup = multiRaft.metaReplica.groupId;
   const held = multiRaft.replicas.filter(
     ({ groupId, applier }) =>
+      // A replica that has applied nothing has not yet received its shard's data.
       applier.applied > 0 && (groupId !== metaGroup || stateMachine.keyRange(groupId)?.system === false),
   );
   const behind = multiRaft.replicas.filter(({ groupId, raft, applier }) => {

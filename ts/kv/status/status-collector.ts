@@ -21,7 +21,10 @@ const EMPTY_BYTES = new Uint8Array(0);
 
 type ShardProblemsProvider = () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 
-/** Sends a request to a peer. Returns false if the peer is unreachable. */
+/**
+ * Sends a request to a peer, and passes the response to `requester`. `deadlineMs` is a duration from now. Returns false
+ * if the peer is unreachable.
+ */
 export type SendToPeer = (frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number) => boolean;
 
 /**
@@ -58,6 +61,7 @@ export class StatusCollector {
     const { multiRaft } = this.#options;
     if (this.#failed) return 'failed';
     const { membershipState } = multiRaft;
+    // A node that does not take part in Raft reports why, for example 'removed'.
     if (membershipState !== 'member') return membershipState;
     return multiRaft.metaReplica.raft.role;
   }
@@ -120,8 +124,8 @@ export class StatusCollector {
   }
 
   /**
-   * Returns the cluster status. A caller shares the collection that is in progress, unless that collection's deadline
-   * is later than the caller's.
+   * Returns the cluster status. Concurrent callers share one round of requests to the peers, unless that round's
+   * deadline is later than the new caller's.
    */
   clusterStatus(timeoutMs: number): Promise<ClusterStatus> {
     const deadline = this.#options.clock.now() + timeoutMs;
@@ -148,7 +152,7 @@ export class StatusCollector {
     const nodes = await this.nodeStatuses(timeoutMs);
     const { leader } = multiRaft.metaReplica.raft;
     const { clusterId, conf } = multiRaft.membership;
-    // After the first split, the meta group holds only system keys (cluster metadata).
+    // The meta group starts with all keys. After the first split it holds only cluster metadata, and `system` is true.
     const isSplit = multiRaft.shardMap.find(multiRaft.metaReplica.groupId)?.system === true;
     const shards = isSplit ? listShards(multiRaft.shardMap) : {};
     const { learners } = confStateOf(conf);
@@ -215,6 +219,7 @@ export class StatusCollector {
       const reply = (frame: Uint8Array): void =>
         resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
       const isSent = this.#sendToPeer(
+        // The zeros are placeholders: `#sendToPeer` sends its own request id and `timeoutMs`.
         encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES),
         { alive: true, reply },
         id,

@@ -16,34 +16,37 @@ export interface NodeStatus {
   readonly address: string;
   readonly reachable: boolean;
   readonly role: NodeRole;
+  /** The node's address for connections from other nodes. */
   readonly peerAddress: string;
   readonly term: number;
+  /** Zero if the node knows no leader. */
   readonly leader: ReplicaId;
   readonly commitIndex: number;
   readonly appliedIndex: number;
   readonly lastIndex: number;
   readonly firstIndex: number;
-  /** The write sequence number of the last applied write. */
+  /** The sequence number of the last applied write. */
   readonly revision: number;
   readonly logBytes: number;
   /** The size of the key-value data on disk. */
   readonly storeBytes: number;
+  /** The size of the node's latest complete Raft snapshot. Zero if it has none. */
   readonly snapshotBytes: number;
-  /** The last log index in the node's latest complete snapshot. Zero if it has none. */
+  /** The last log index that this snapshot covers. Zero if there is none. */
   readonly snapshotIndex: number;
   /** True while a snapshot is being installed. Until that finishes, the node serves reads from its previous state. */
   readonly installing: boolean;
   readonly diskFull: boolean;
-  /** The number of shards that have a replica on the node which has applied at least one entry. */
+  /** The number of the node's shard replicas that have applied at least one entry. */
   readonly shardReplicas: number;
   readonly shardsLed: number;
-  /** The number of the node's replicas that have no known leader, or are still catching up with it. */
+  /** The number of the node's replicas that have no known leader, or are still catching up with their leader. */
   readonly shardsBehind: number;
   /** The shards that the node leads and that exceed the size or load limit, but cannot be split. */
   readonly blockedSplits?: readonly BlockedSplit[];
   /**
-   * The shards that the node leads and whose keys a cross-shard transaction has kept locked for seconds. `coordinator`
-   * is the shard that runs the transaction.
+   * The shards that the node leads and in which a cross-shard transaction has held locks for over two seconds.
+   * `coordinator` is the shard that runs the transaction.
    */
   readonly blockedTransactions?: readonly { readonly shard: number; readonly coordinator: number }[];
   /** The random id of the node's data directory. */
@@ -53,12 +56,12 @@ export interface NodeStatus {
   readonly featureLevelMax: number;
   /** Absent without TLS. */
   readonly tls?: TlsStatus;
-  /** Absent without access control. */
+  /** True if access control is enabled, and absent otherwise. */
   readonly auth?: true;
-  /** A warning for the operator, such as the reason why the node does not participate. */
+  /** A warning for the operator, such as the reason why the node does not take part in Raft. */
   readonly problem?: string;
   readonly peers: readonly PeerStatus[];
-  /** Health measurements for `eraft doctor`. */
+  /** Health measurements for the diagnostic command `eraft doctor`. */
   readonly vitals?: Vitals;
   /** How far the node's wall clock is ahead of the clock of the node that collected the status. */
   readonly clockAheadMs?: number;
@@ -77,7 +80,7 @@ export interface ClusterStatus {
   readonly nodes: readonly NodeStatus[];
   /** The ids of the nodes that do not vote. */
   readonly learners?: readonly ReplicaId[];
-  /** Present only after the store has first been split into shards. */
+  /** Present only after the first shard split. */
   readonly shards?: readonly ShardStatus[];
   /** The total number of shards. `shards` may be truncated. */
   readonly shardCount?: number;

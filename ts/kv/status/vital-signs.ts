@@ -16,7 +16,9 @@ const LAGGING_FOLLOWERS_LISTED_MAX = 64;
 
 interface CounterSample {
   readonly at: number;
+  /** The Raft term of the meta group, the group to which all nodes belong. */
   readonly term: number;
+  /** The number of fsyncs since startup. `syncMicros` is their total duration. */
   readonly syncCount: number;
   readonly syncMicros: number;
 }
@@ -62,12 +64,15 @@ export class VitalSigns {
       reads: counters.readKeys + counters.scans,
       // A histogram of the write latency, from proposal to response.
       writeSeconds: { bounds, counts },
+      // The mean fsync latency.
       syncMs: Math.round((syncMicros - baseline.syncMicros) / Math.max(1, syncs)) / 1000,
       syncs,
+      // How long the current fsync has been running, or zero if there is none.
       syncPendingMs: Math.round(multiRaft.progress.syncPendingMicros / 1000),
-      // Counted in the meta group, the Raft group to which all nodes belong.
+      // Each election in the meta group raises its term.
       elections: sample.term - oldestSample.term,
-      // Whether a snapshot is being received: the status note reports its progress if there is no problem to report.
+      // True while a Raft snapshot is being received. `statusNote` holds either the node's `problem` or, if there is
+      // none, the progress of an incoming snapshot.
       receiving: multiRaft.problem === '' && multiRaft.statusNote !== '',
       lags: this.#followerLags(),
       ...this.resourceUsage(),
@@ -80,7 +85,9 @@ export class VitalSigns {
     return this.#resourceUsage;
   }
 
-  /** Keeps `sample` if the last kept one is old enough. Returns the oldest sample within the recent window. */
+  /**
+   * Stores `sample`, at most once per `SAMPLE_INTERVAL_MS`. Returns the oldest stored sample within the recent window.
+   */
   #recordSample(sample: CounterSample): CounterSample {
     this.#samples = this.#samples.filter(({ at }) => sample.at - at <= RECENT_WINDOW_MS);
     if (this.#samples.every(({ at }) => sample.at - at >= SAMPLE_INTERVAL_MS)) this.#samples.push(sample);

@@ -21,6 +21,7 @@ import { batchStatusOf } from './steps.js';
 const WAIT_MS_MAX = 400;
 
 interface BlockedRequest {
+  /** The request's place in the shard's lock queue. It is granted once no transaction ahead of it holds its keys. */
   readonly lockRequest: LockRequest;
   readonly session: number;
   readonly blockedAt: number;
@@ -46,16 +47,18 @@ export class BlockedRequests {
   }
 
   /**
-   * Called before a request is served. Intercepts its response: if that is a rejection because of a lock, it is
-   * withheld, and the request is retried from a copy of `frame`.
+   * Called before a request is served, to arrange for a later retry. If the response turns out to be a rejection
+   * because of a lock, it is withheld, and the request is retried from a copy of `frame` once the lock is released.
    */
   retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
     if (pending.interceptReply !== null) return; // this is already the retry
     const copy = copySlice(frame, 0, frame.length);
+    // Returning true withholds the response.
     pending.interceptReply = (response) => this.#isBlocked(copy, response) && this.#enqueue(copy, pending, response);
   }
 
   #isBlocked(frame: Uint8Array, response: Uint8Array): boolean {
+    // The first byte of a frame (an encoded message) is its type.
     if (response[0] === FRAME.error) return decodeError(frameBody(response)).code === 'ERAFT_KEY_LOCKED';
     const status = batchStatusOf(response);
     return (
@@ -67,6 +70,8 @@ export class BlockedRequests {
   /** Queues the request for its keys. Returns false if it cannot wait, in which case the rejection is sent. */
   #enqueue(frame: Uint8Array, pending: PendingRequest, rejection: Uint8Array): boolean {
     const { context, lockQueue, lockWaitBudget, replica } = this.#deps;
+    // Only a leader that has applied all entries of earlier terms queues requests, and only while the limit on waiting
+    // requests (`lockWaitBudget`) has room.
     if (!replica.isEstablishedLeader || !pending.moveToBudget(lockWaitBudget)) return false;
     const [lockRequest, session] = [lockRequestOf(frame), sessionOf(frame)];
     this.#blocked.set(pending, {
@@ -85,8 +90,10 @@ export class BlockedRequests {
     };
     lockRequest.onGranted = () => {
       context.reroute(frame, pending);
-      if (pending.isWrite) lockQueue.remove(lockRequest); // the write has been proposed, so the log now preserves its order
+      // The write has been proposed, so the log now preserves its order.
+      if (pending.isWrite) lockQueue.remove(lockRequest);
     };
+    // The second argument keeps the request behind the previous one of its session.
     const isGranted = lockQueue.enqueue(lockRequest, this.#lastBySession.get(session));
     if (session !== 0) this.#lastBySession.set(session, lockRequest);
     if (isGranted) lockRequest.onGranted();
@@ -106,7 +113,7 @@ export class BlockedRequests {
     for (const [pending, { blockedAt, lockRequest, rejection }] of this.#blocked) {
       // The map is in arrival order, so the remaining requests are younger.
       if (now - blockedAt < WAIT_MS_MAX) return;
-      // A request without blockers is already being retried, and receives that response instead.
+      // If no lock blocks the request any more, it is already being retried, and receives the retry's response.
       if (lockRequest.blockers.size > 0) pending.reply(rejection);
       this.#remove(pending);
     }

@@ -22,12 +22,13 @@ import { abortLock, decideStep, resolveAfterDecide, type TxnLock } from './resol
 import { batchStatusOf, encodeStep, type StepResult, stepRequester, stepTimeoutMs, type TxnStep } from './steps.js';
 
 /**
- * How long new batches wait for the current attempt. After that a second attempt starts, and only clients with a batch
- * in the slow attempt keep waiting.
+ * How long new batches wait for the current lock attempt. After that they start a second attempt, unless their client
+ * has a batch in the slow one.
  */
 const BATCHING_MS_MAX = 50;
 /** The maximum backoff of a batch whose keys could not be locked. */
 const RETRY_MS_MAX = 50;
+/** How often the queue is checked for batches that are ready for an attempt. */
 const QUEUE_POLL_MS = 2;
 /** An attempt takes no further batches once their frames total this size. */
 const ATTEMPT_BYTES_MAX = LIMITS.batchBytesMax / 8;
@@ -43,8 +44,8 @@ interface CrossShardBatch {
   firstAttemptAt: number;
   nextAttemptAt: number;
   /**
-   * The shard whose keys could not be locked. Once set, the batch shares attempts only with batches that the same shard
-   * blocks.
+   * The shard whose keys could not be locked. Once it is set, the batch shares an attempt only with batches that have
+   * the same `blockingShard`.
    */
   blockingShard?: number;
 }
@@ -57,13 +58,13 @@ export class Coordinator {
   #latestAttempt: { readonly attempt: LockAttempt; readonly batchingDeadline: number } | undefined;
   #timer: Timer | undefined;
   /**
-   * The names of resolved locks. The forget steps that delete their records are proposed together with the next
-   * transaction.
+   * The names of resolved locks whose records in this shard are not deleted yet. A *forget step*, a command in this
+   * shard's log, deletes one. These steps are proposed together with the next transaction.
    */
   readonly #resolvedLocks = new Set<string>();
   /**
-   * The number of locks whose decide step has been proposed, and that are not resolved yet. With a slow disk the state
-   * machine may list them only much later, so `isIdle` needs this count.
+   * The number of locks that are not resolved yet, although their transaction has been proposed. `isIdle` needs this
+   * count, because with a slow disk such locks may appear in the applied state only much later.
    */
   #resolvingCount = 0;
 
@@ -77,7 +78,8 @@ export class Coordinator {
 
   /** Queues a cross-shard batch. `frame` is valid only during the call. */
   enqueue(frame: Uint8Array, pending: PendingRequest): void {
-    // Zero means that `admit` has rejected the request.
+    // `admit` validates the request and charges it to the memory limit for requests that wait for locks. It returns the
+    // number of commands, or zero if it has rejected the request.
     if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitBudget) === 0) return;
     const { session } = decodeBatchSummary(frameBody(frame));
     pending.timeoutReason = 'the transaction timed out while locking keys in other shards';
@@ -113,6 +115,7 @@ export class Coordinator {
 
   /** Called on loss of leadership. Batches that have not been proposed are routed to the new leader. */
   stop(): void {
+    // `fail` takes the shard to blame, which here is this one.
     for (const attempt of [...this.#attempts.keys()]) attempt.fail(this.#deps.replica.groupId);
     this.#processQueue();
   }
@@ -185,9 +188,9 @@ export class Coordinator {
   }
 
   /**
-   * Proposes the import steps (the values of the locked keys), the batches, and the decide steps (which produce the
-   * writes for the other shards), usually in a single log entry. It is also safe if only a prefix commits, because the
-   * next leader resolves every imported lock.
+   * Proposes three things, usually in a single log entry: an *import step* per lock, which copies the values of its
+   * keys into this shard; the batches; and a *decide step* per lock, which produces the writes for its participant. It
+   * is also safe if only the first few of these commit, because the next leader resolves every imported lock.
    */
   #proposeTransactions(batches: readonly CrossShardBatch[], locks: readonly PreparedLock[]): void {
     const { context, replica } = this.#deps;
@@ -196,7 +199,7 @@ export class Coordinator {
       // Each shard numbers its writes with its own revisions. A key's revision must grow, so the transaction needs a
       // higher revision than the participant has reached.
       replica.raiseRevision(lock.revision);
-      // `number` names the only term in which the import is valid.
+      // `number` is the step's numeric argument: the import is valid only if it is appended in this Raft term.
       this.#proposeStep({ kind: COMMAND.import, value: lock.bytes, number: replica.raft.term }, (result) => {
         // The import was not applied, for example because the disk is full. The decide step would fail too, so release
         // the lock now.
@@ -262,8 +265,10 @@ export class Coordinator {
   #proposeBatch({ frame, pending }: CrossShardBatch, onBlocked: () => void): void {
     if (pending.releaseIfAbandoned()) return;
     pending.timeoutReason = null;
+    // Returning true withholds the response from the client.
     pending.interceptReply = (result) => {
       if (batchStatusOf(result) !== BATCH_STATUS.blocked) return false;
+      // The batch was not applied, so a later timeout need not report an unknown outcome.
       pending.dispatchState = 'queued';
       onBlocked();
       return true;

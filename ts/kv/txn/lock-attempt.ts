@@ -28,7 +28,7 @@ import { readKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './ste
  */
 const READ_SET_BYTES_MAX = 32 * MiB;
 
-/** A lock that a participant has granted, with its read set in `bytes`. */
+/** A lock that a participant has granted. `bytes` is its encoded read set. */
 export type PreparedLock = TxnLock & StepOutput;
 
 /** The transaction's keys in one shard. */
@@ -36,7 +36,10 @@ interface ShardKeys {
   readonly group: number;
   readonly keys: string[];
   readonly locks: PreparedLock[];
-  /** Set only for the coordinator's own keys. It stops other transactions from locking them during the attempt. */
+  /**
+   * Set only for the coordinator's own keys: their place in its local lock queue. It stops other transactions from
+   * locking them during the attempt.
+   */
   lockRequest?: LockRequest;
   isLocked: boolean;
 }
@@ -54,7 +57,7 @@ export class LockAttempt {
   readonly #listener: LockAttemptListener;
   readonly #term: number;
   readonly #shards: ShardKeys[] = [];
-  /** The names passed to `requestAbort`. A read set that arrives later for one of them is dropped. */
+  /** The lock names (unique ids) passed to `requestAbort`. A read set that arrives later for one of them is dropped. */
   readonly #abortRequestedLocks = new Set<string>();
   #readSetBytes = 0;
   #timer: Timer | undefined;
@@ -67,6 +70,7 @@ export class LockAttempt {
     this.#listener = listener;
     this.#term = deps.replica.raft.term;
     for (const key of [...keys.keys()].sort()) {
+      // Group 0 means that the key's shard is unknown.
       const group = deps.context.multiRaft.shardMap.shardOf(key)?.group ?? 0;
       const last = this.#shards.at(-1);
       if (last?.group === group) last.keys.push(key);
@@ -91,8 +95,8 @@ export class LockAttempt {
   }
 
   /**
-   * Handles a participant's request to abort the lock `name`. Returns false if this attempt holds the lock and is about
-   * to use it.
+   * Handles a participant's request to abort the lock `name`. Returns true if the abort may proceed, and false if this
+   * attempt holds the lock and is about to use it.
    */
   requestAbort(name: string): boolean {
     this.#abortRequestedLocks.add(name);
@@ -137,7 +141,10 @@ export class LockAttempt {
     }
   }
 
-  /** Calls `onDone` on success or failure, which `shardKeys.isLocked` tells apart. `lockMode` is a `PREPARE_MODE`. */
+  /**
+   * Calls `onDone` on both success and failure; `shardKeys.isLocked` is then true only on success. `lockMode` is a
+   * `PREPARE_MODE`.
+   */
   #lockShard(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
     if (shardKeys.group === this.#deps.replica.groupId) this.#lockLocalKeys(shardKeys, lockMode, onDone);
     else this.#prepareRemote(shardKeys, shardKeys.keys, lockMode, onDone);
@@ -146,6 +153,7 @@ export class LockAttempt {
   #lockLocalKeys(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
     const { lockQueue, context } = this.#deps;
     shardKeys.lockRequest = new LockRequest(/* isExclusive */ true, shardKeys.keys);
+    // `enqueue` returns true if the lock is granted at once.
     shardKeys.isLocked = lockQueue.enqueue(shardKeys.lockRequest);
     if (shardKeys.isLocked || lockMode === PREPARE_MODE.tryLock) {
       onDone();
@@ -160,8 +168,8 @@ export class LockAttempt {
   }
 
   /**
-   * Sends a prepare step to a participant. One step may cover only the first `readSet.count` of `keys`, in which case
-   * further steps lock the remainder.
+   * Sends a prepare step, which asks a participant to lock `keys` and return their read set. One step may lock only the
+   * first `readSet.count` keys, in which case further steps lock the remainder.
    */
   #prepareRemote(shardKeys: ShardKeys, keys: readonly string[], lockMode: number, onDone: () => void): void {
     const { context, replica: coordinator } = this.#deps;
@@ -175,6 +183,7 @@ export class LockAttempt {
       shardKeys.group,
       { kind: COMMAND.prepare, flags: lockMode, key: firstKey, value, number: coordinator.groupId },
       (result) => {
+        // Undefined if the step failed. `readSet.name` is the name of the granted lock.
         const readSet = readKeySetChunk(result);
         if (readSet === undefined || this.#abortRequestedLocks.has(readSet.name))
           return this.#isFinished ? undefined : onDone();

@@ -8,11 +8,11 @@ export type KeyRange = readonly [first: string, end: string];
 export class LockRequest {
   /** Sorted in ascending order. */
   readonly keys: readonly string[];
-  /** Always empty for a transaction lock. */
+  /** The key ranges that the request reads or writes, in addition to `keys`. A transaction lock has none. */
   readonly ranges: readonly KeyRange[];
   /**
-   * True for a transaction lock, which conflicts with every overlapping request. False for an ordinary read or write
-   * that waits for a lock, which conflicts only with transaction locks.
+   * True for a transaction lock, which conflicts with every overlapping request. False for a shared request: an
+   * ordinary read or write, which conflicts only with transaction locks.
    */
   readonly isExclusive: boolean;
   /** The requests that wait for this one. */
@@ -67,9 +67,8 @@ export class LockQueue {
 
   /**
    * Adds a request, and returns true if it is granted immediately. Otherwise `onGranted` is called once all conflicting
-   * requests have been removed.
-   *
-   * @param predecessor - The new request also waits for all blockers of this request.
+   * requests have been removed. If `predecessor`, an earlier request of the same client session, is given, `request`
+   * also waits for its blockers and so cannot overtake it.
    */
   enqueue(request: LockRequest, predecessor?: LockRequest): boolean {
     const candidates = request.isExclusive ? [...this.#exclusive, ...this.#shared] : [...this.#exclusive];

@@ -1,6 +1,7 @@
-// The participant's side of cross-shard transactions (see transactions.ts for the steps). A participant is a shard that
-// has some keys of a transaction which another shard, the coordinator, executes. It grants locks in queue order, and
-// later applies the transaction's writes and releases the locks. Each step is an internal write request.
+// The participant's side of cross-shard transactions (see transactions.ts for the steps). One shard, the coordinator,
+// executes a transaction, and every other shard that has some of its keys is a participant. A participant grants locks
+// in queue order, and later applies the transaction's writes and releases the locks. Each step arrives as a write
+// request from the coordinator, and goes through the participant's Raft log.
 import { EraftError } from '../../base/errors.js';
 import type { DecodedCommand } from '../../proto/command-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
@@ -19,16 +20,13 @@ export class Participant {
   readonly #deps: TxnDeps;
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
   /**
-   * The granted locks by name. Once the log is applied up to `index`, the state machine lists the lock unless it has
-   * been released.
+   * The granted locks by name (the lock's unique id as a string). Once the log is applied up to `index`, a lock that is
+   * missing from the state machine has been released.
    */
   readonly #grantedLocks = new Map<string, { readonly lockRequest: LockRequest; readonly index: number }>();
   /** Maps each active pause to its `onDrained` callback, or to null once that has been called. */
   readonly #pauses = new Map<LockingPause, (() => void) | null>();
-  /**
-   * The most recent prepare step, while it waits in the write pipeline for the next log entry. Null once it is in the
-   * log.
-   */
+  /** The most recent prepare step, while it waits to be put into the next log entry. Null once it is in the log. */
   #unproposedPrepare: PendingRequest | null = null;
   /** An index at or after the log entry of the most recent prepare step. */
   #lastPrepareIndex = 0;
@@ -51,7 +49,8 @@ export class Participant {
     const lockRequest = new LockRequest(/* isExclusive */ true, decodeLockRequests(value));
     this.#pendingPrepares.set(pending, lockRequest);
     pending.interceptReply = (response) => {
-      // Observes the response, and returns false so that it is still sent.
+      // Observes the response, and returns false so that it is still sent. `readSet` is undefined if the step failed.
+      // `applier.target` is the highest index that may be applied, so it is at or after this step's entry.
       const readSet = readKeySetChunk(readStepResult(response));
       if (this.#pendingPrepares.delete(pending) && readSet !== undefined)
         this.#grantedLocks.set(readSet.name, { lockRequest, index: replica.applier.target });
@@ -62,11 +61,16 @@ export class Participant {
     if (lockQueue.enqueue(lockRequest) || flags === PREPARE_MODE.continuation) this.#propose(frame, pending);
     else if (flags === PREPARE_MODE.tryLock) rejectLockConflict(pending);
     else {
+      // The step must wait for `onGranted`, and `frame` is valid only during this call.
       const copy = copySlice(frame, 0, frame.length);
       lockRequest.onGranted = () => this.#propose(copy, pending);
     }
   }
 
+  /**
+   * Proposes a prepare step. Rejects it if locking is paused, this replica cannot append to its log, or the request has
+   * timed out or lost its requester.
+   */
   #propose(frame: Uint8Array, pending: PendingRequest): void {
     const { replica, writes } = this.#deps;
     if (this.#pauses.size > 0 || !canPropose(replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
@@ -74,8 +78,8 @@ export class Participant {
   }
 
   /**
-   * Handles a resolve step, which applies one chunk of a transaction's writes. `number` is the revision (write sequence
-   * number) that the coordinator has reached, and this shard's revisions continue above it.
+   * Handles a resolve step, which applies one chunk of a transaction's writes. The command's `number` is the revision
+   * (write sequence number) that the coordinator has reached. This shard's revisions continue above it.
    */
   resolve(frame: Uint8Array, pending: PendingRequest, { value, number }: DecodedCommand): void {
     const { name, count } = decodeTxnPayloadHeader(value);
@@ -95,8 +99,7 @@ export class Participant {
   }
 
   /**
-   * Called when `requests` have left the write pipeline: they are in the log at or before `index`, or will never be
-   * proposed.
+   * Called when `requests` no longer wait to be proposed: they are in the log at or before `index`, or will never be.
    */
   onProposed(index: number, requests: readonly PendingRequest[]): void {
     if (this.#unproposedPrepare === null || !requests.includes(this.#unproposedPrepare)) return;
@@ -105,8 +108,8 @@ export class Participant {
   }
 
   /**
-   * Drops the locks that the state machine no longer has, for example after a split, and rejects abandoned prepare
-   * steps.
+   * Drops the granted locks that are not in `openLocks`, the state machine's locks by name. A shard split is one cause
+   * of that. Also rejects abandoned prepare steps, which have timed out or lost their requester.
    */
   sweep(openLocks: ReadonlyMap<string, unknown>): void {
     const { applied } = this.#deps.replica.applier;
@@ -133,13 +136,17 @@ export class Participant {
     return pause;
   }
 
-  /** Notifies the waiting pauses if no key is locked. Otherwise speeds up the apply of the committed entries. */
+  /**
+   * Called after entries were applied. If no key is locked, calls the `onDrained` callbacks of the pauses. Otherwise
+   * has the committed entries applied without the usual delay.
+   */
   onApplied(): void {
     if (this.#pauses.size === 0 || ![...this.#pauses.values()].some(Boolean)) return;
     const { context, replica } = this.#deps;
+    // A leader is established once it has applied all entries of earlier terms.
     if (!replica.isEstablishedLeader || replica.isStopped) return;
     if (
-      // The list also has the locks that this shard, as a coordinator, holds in other shards. Those do not count.
+      // Ignore the locks whose coordinator is this shard, because they are on other shards' keys.
       this.#arePreparesApplied &&
       context.stateMachine.transactionLocks(replica.groupId).every(({ coordinator }) => coordinator === replica.groupId)
     ) {

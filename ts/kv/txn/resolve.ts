@@ -16,7 +16,7 @@ import type { KvContext } from '../context.js';
 import { readKeySetChunk, type StepOutput, type StepResult, sendStep, type TxnStep } from './steps.js';
 
 export interface TxnLock {
-  /** The lock's unique id, as a Latin-1 string. */
+  /** The lock's unique id. Like the keys below, it is a Latin-1 string with one character per byte. */
   readonly name: string;
   /** The id of the shard that executes the transaction. */
   readonly coordinator: number;
@@ -25,13 +25,15 @@ export interface TxnLock {
   readonly lastKey: string;
 }
 
-/** Receives false if a step failed. A leader that still has the lock then retries later. */
+/** Receives false if a step failed. The leader of a shard that still holds the lock then retries later. */
 type ResolveCallback = (isResolved: boolean) => void;
 
+/** Builds the command that asks the coordinator for one chunk of the lock's write set. */
 export function decideStep({ name }: TxnLock, chunkIndex = 0): TxnStep {
   return { kind: COMMAND.decide, value: fromLatin1(name), number: chunkIndex };
 }
 
+/** Fetches and delivers the lock's write set, one chunk at a time, starting at `chunkIndex`. */
 export function resolveLock(context: KvContext, lock: TxnLock, onDone: ResolveCallback, chunkIndex = 0): void {
   sendStep(context, lock.coordinator, decideStep(lock, chunkIndex), (result) =>
     resolveAfterDecide(context, lock, result, onDone, chunkIndex),
@@ -39,7 +41,8 @@ export function resolveLock(context: KvContext, lock: TxnLock, onDone: ResolveCa
 }
 
 /**
- * Continues to resolve a lock, given the result of a decide step. `writeSet.count` is the number of chunks that follow.
+ * Continues to resolve a lock, given the result of the decide step for `chunkIndex`. Delivers that chunk, and then
+ * fetches the next one.
  */
 export function resolveAfterDecide(
   context: KvContext,
@@ -52,6 +55,7 @@ export function resolveAfterDecide(
   if (writeSet === undefined) onDone(false);
   else
     deliverWriteSet(context, lock, writeSet, (isResolved) => {
+      // `count` is the number of chunks that follow this one.
       if (isResolved && writeSet.count > 0) resolveLock(context, lock, onDone, chunkIndex + 1);
       else onDone(isResolved);
     });
@@ -59,7 +63,7 @@ export function resolveAfterDecide(
 
 /**
  * Releases a lock without writes. Only valid if the coordinator has not imported the lock (written the locked keys'
- * values into its log), and never will.
+ * values into its log), and never will. Failures are ignored.
  */
 export function abortLock(context: KvContext, lock: TxnLock): void {
   deliverWriteSet(context, lock, { revision: 0, bytes: emptyWriteSet(lock.name) }, () => undefined);
@@ -72,11 +76,13 @@ function deliverWriteSet(
   onDone: ResolveCallback,
 ): void {
   const participant = context.multiRaft.shardMap.shardOf(firstKey);
-  // `number` carries the coordinator's revision (write sequence number), above which the shard's revisions continue.
+  // `number` carries the coordinator's revision (write sequence number). The participant raises its own revision above
+  // it, so that the revision of a key never decreases.
   const step = { kind: COMMAND.resolve, key: firstKey, value: writeSet.bytes, number: writeSet.revision };
   if (participant === undefined) onDone(false);
   else
     sendStep(context, participant.group, step, (result) => {
+      // A string means that the step was refused or that its outcome is unknown.
       if (typeof result === 'string') return onDone(false);
       // The end of the shard's key range. Empty means unbounded.
       const end = toLatin1(result.bytes);

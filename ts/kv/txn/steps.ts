@@ -1,5 +1,10 @@
 // Sends the two-phase commit steps of cross-shard transactions (see transactions.ts), and decodes their results. A step
-// is an internal write from this node to a group.
+// is an internal write from this node to the Raft group of a shard. The *coordinator* is the shard that executes the
+// transaction, and the *participants* are its other shards. This file mentions three steps:
+//
+// - *prepare*: a participant locks its keys and returns their values, the *read set*.
+// - *decide*: the coordinator produces the *write set*, the transaction's changes to those keys.
+// - *resolve*: the participant applies the write set and unlocks the keys.
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
@@ -10,13 +15,19 @@ import { decodeTxnPayloadHeader } from '../../proto/txn.js';
 import type { KvContext } from '../context.js';
 import type { Requester } from '../requester.js';
 
-/** The fields of the step's command. `kind` is a `COMMAND`, which determines the meaning of the other fields. */
+/**
+ * The fields of the step's command. `kind` is a value of `COMMAND` (proto/command-batch.ts), and determines the meaning
+ * of the other fields.
+ */
 export interface TxnStep {
   readonly kind: number;
   readonly flags?: number;
   readonly key?: string;
   readonly value: Uint8Array;
-  /** The numeric argument, such as the coordinator's shard id (prepare) or a chunk index (decide). */
+  /**
+   * The numeric argument, such as the coordinator's shard id (prepare) or which chunk of the write set to return
+   * (decide).
+   */
   readonly number?: number;
 }
 
@@ -30,7 +41,7 @@ export interface StepOutput {
 /** `refused` means that the step was not applied and never will be. `unknown` means that it may have been applied. */
 export type StepResult = StepOutput | 'refused' | 'unknown';
 
-/** Returns the timeout of a step. It is also how long a transaction tries to lock the keys of one shard. */
+/** Returns the timeout of a step. A transaction also keeps trying to lock the keys of one shard for this long. */
 export function stepTimeoutMs({ multiRaft }: KvContext): number {
   return Math.max(1_000, multiRaft.electionTimeoutMs);
 }
@@ -47,11 +58,15 @@ export function sendStep(
   onResult: (result: StepResult) => void,
 ): void {
   const frame = encodeStep(group, step);
+  // Write the frame header.
   stampRequest(frame, FRAME.write, /* requestId */ 0, stepTimeoutMs(context), group);
   context.submit(frame, stepRequester(onResult));
 }
 
-/** Returns a requester that passes the step's result to `onResult`. Leader hints are not responses, and are ignored. */
+/**
+ * Returns a requester (the receiver of a request's response) that passes the step's result to `onResult`. It ignores
+ * `leader` frames, which only say who leads the group.
+ */
 export function stepRequester(onResult: (result: StepResult) => void): Requester {
   return { alive: true, reply: (frame) => (frame[0] === FRAME.leader ? undefined : onResult(readStepResult(frame))) };
 }
@@ -61,6 +76,7 @@ export function readStepResult(frame: Uint8Array): StepResult {
     if (frame[0] === FRAME.error)
       return decodeError(frameBody(frame)).outcome === 'not-applied' ? 'refused' : 'unknown';
     const reader = new ResultReader(frameBody(frame));
+    // The batch must have been applied, and its only command (`next`) must have succeeded.
     if (reader.status !== BATCH_STATUS.applied || !reader.next() || reader.commandStatus !== COMMAND_STATUS.ok)
       return 'refused';
     // If the output did not fit in the response, the caller cannot continue, and treats the step like a lost response.
@@ -70,7 +86,10 @@ export function readStepResult(frame: Uint8Array): StepResult {
   }
 }
 
-/** A chunk of a read set (the values of the locked keys) or a write set (the transaction's changes to them). */
+/**
+ * A read set, or one chunk of a write set, with the fields of its header. `name` is the id of the participant's lock.
+ * `count` is the number of keys in a read set, or the number of chunks that follow in a write set.
+ */
 export type KeySetChunk = StepOutput & ReturnType<typeof decodeTxnPayloadHeader>;
 
 /**
@@ -84,7 +103,7 @@ export function readKeySetChunk(result: StepResult): KeySetChunk | undefined {
   }
 }
 
-/** Returns the status of the ResultBatch in a write response, or undefined for any other frame. */
+/** Returns the `BATCH_STATUS` of a write response, or undefined for any other frame. */
 export function batchStatusOf(frame: Uint8Array): number | undefined {
   return frame[0] === FRAME.writeReply ? ResultReader.statusOf(frameBody(frame)) : undefined;
 }

@@ -38,7 +38,10 @@ import { resolveLock, type TxnLock } from './resolve.js';
 
 /** The interval between checks for old locks. */
 const SWEEP_MS = 100;
-/** A lock older than this may be orphaned, so both its coordinator and its participant try to resolve it. */
+/**
+ * A lock older than this may have been abandoned by its transaction, so both its coordinator and its participant try to
+ * resolve it.
+ */
 const ORPHAN_AGE_MS = 400;
 /** A lock older than this is reported in the node's status. */
 const STUCK_AGE_MS = 2_000;
@@ -52,10 +55,11 @@ export class Transactions {
   #recoveredTerm = 0;
   /** Set while locks exist, and for a short time afterwards. */
   #sweepTimer: Timer | null = null;
+  /** The last time at which this shard had a lock or any other cross-shard work. */
   #lastActiveAt = Number.NEGATIVE_INFINITY;
   /**
-   * The open locks by name. `resolveAt` is when this replica starts to resolve a lock, and is infinite while it is
-   * doing so.
+   * The existing locks, by their unique name. `resolveAt` is the time at which this replica starts to resolve a lock,
+   * and is infinite while it is doing so.
    */
   #openLocks = new Map<string, { readonly lock: TxnLock; readonly firstSeenAt: number; resolveAt: number }>();
 
@@ -66,7 +70,7 @@ export class Transactions {
     this.#blockedRequests = new BlockedRequests(this.#deps);
   }
 
-  /** The coordinator shards of the locks that are stuck in this shard. */
+  /** The ids of the other shards that coordinate a lock which has been held in this shard for over `STUCK_AGE_MS`. */
   get blockingCoordinators(): number[] {
     const { context, replica } = this.#deps;
     const stuck = [...this.#openLocks.values()].filter(
@@ -95,6 +99,7 @@ export class Transactions {
     else this.#handleStep(frame, pending);
   }
 
+  /** Handles a step of the two-phase commit that another shard has sent. */
   #handleStep(frame: Uint8Array, pending: PendingRequest): void {
     const [step] = decodeCommands(frameBody(frame));
     pending.isTxnStep = true;
@@ -102,14 +107,15 @@ export class Transactions {
     else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
     else if (step?.kind !== COMMAND.decide)
       throw malformed('a transaction step that only the coordinator itself may propose');
-    // A decide step from outside aborts a lock that is not imported yet, so the coordinator must agree to it.
+    // A participant sends a decide step to abort the lock that `step.value` names. `requestAbort` refuses if the
+    // coordinator is about to use that lock.
     else if (this.#coordinator.requestAbort(toLatin1(step.value))) this.#deps.writes.propose(frame, pending);
     else rejectLockConflict(pending);
   }
 
   /**
-   * Called before a request is served, so that it waits and retries if it hits a lock. Does nothing in a shard without
-   * recent transactions.
+   * Call before serving a request. Registers the request, so that it waits and is retried if it hits a lock. Does
+   * nothing in a shard without recent transactions.
    */
   retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
     // The sweep timer runs exactly while transactions are recent.
@@ -125,12 +131,18 @@ export class Transactions {
     return this.#participant.pauseLocking(onDrained);
   }
 
-  /** Called when the requests in `waiters` are in the log at or before `index`, or will never be proposed. */
+  /**
+   * Called when the requests in `waiters` have left the proposal queue: each is in the log at or before `index`, or
+   * will never be proposed.
+   */
   onProposed(index: number, waiters: readonly PendingRequest[]): void {
     this.#participant.onProposed(index, waiters);
   }
 
-  /** Called in each event-loop turn in which the replica is active. A new leader resolves the locks that it finds. */
+  /**
+   * Called in each event-loop turn in which the replica is active. A new leader resolves the locks that it finds, as
+   * soon as it is *established*: it has applied the entries of all earlier terms.
+   */
   onApplied(): void {
     const { isEstablishedLeader, raft } = this.#deps.replica;
     if (!isEstablishedLeader) return;
@@ -147,7 +159,7 @@ export class Transactions {
     this.#openLocks.clear();
     this.#coordinator.stop();
     this.#participant.stop();
-    // At an infinitely late time, all waits have timed out.
+    // Passing infinity as the current time makes all blocked requests stop waiting.
     this.#blockedRequests.sweep(Number.POSITIVE_INFINITY);
   }
 
@@ -173,7 +185,8 @@ export class Transactions {
       firstKey: toLatin1(first),
       lastKey: toLatin1(last),
     }));
-    // Always store the current lock, because a split changes which of its keys are in this shard.
+    // Keep the times of a known lock, but replace its description, because a split changes which of its keys are in
+    // this shard.
     const track = (lock: TxnLock) =>
       Object.assign(this.#openLocks.get(lock.name) ?? { firstSeenAt: now, resolveAt: now + graceMs }, { lock });
     this.#openLocks = new Map(locks.map((lock) => [lock.name, track(lock)]));
@@ -191,13 +204,14 @@ export class Transactions {
     const { lock } = tracked;
     const { context, replica } = this.#deps;
     const isCoordinator = lock.coordinator === replica.groupId;
-    // A coordinator waits while the participant has no leader, instead of filling its log with decide steps.
+    // Resolving starts with a decide step in the coordinator's log. While the participant has no leader, wait instead
+    // of filling that log with retries.
     if (isCoordinator && !context.hasLeader(context.multiRaft.shardMap.shardOf(lock.firstKey)?.group ?? 0)) return;
     tracked.resolveAt = Number.POSITIVE_INFINITY;
     resolveLock(context, lock, (isResolved) => {
       // A resolved lock stays listed until its removal is applied, so wait before resolving it again.
       tracked.resolveAt = context.clock.now() + (isResolved ? ORPHAN_AGE_MS : 0);
-      // only the coordinator resolves the keys of all shards, so only it may forget the lock
+      // Only the coordinator resolves a lock on every shard that has its keys, so only it may forget the lock.
       if (isResolved && isCoordinator) this.#coordinator.onResolved(lock);
     });
   }

@@ -15,30 +15,31 @@ import { DISCARD_RESPONSE } from '../requester.js';
 import { type Watcher, WatcherSet } from './watchers.js';
 
 /**
- * A group records its changes only while it is being watched. This is how often the feed proposes a command that keeps
- * the recording enabled.
+ * A group records its changes only while it is being watched. This is how often the feed proposes the `retainChanges`
+ * command, which keeps the recording enabled.
  */
 const RETENTION_RENEW_MS = LIMITS.changeLogRetentionMs / 10;
 /** Watchers are swept (see `#sweep`) this often, and also whenever the change log has grown by `SWEEP_BYTES`. */
 const SWEEP_MS = 1_000;
 const SWEEP_BYTES = LIMITS.changeLogBytesMax / 16;
 /**
- * A watcher that has advanced this far without a match is sent its new position. Otherwise the change log would soon be
- * trimmed past the last position that the client knows, and the client could not resume on another replica.
+ * A watcher that has advanced this far without a matching change is sent its new position. Otherwise the change log
+ * would soon be trimmed past the last position that the client knows, and the client could not resume on another
+ * replica.
  */
 const PROGRESS_NOTIFY_BYTES = LIMITS.changeLogBytesMax / 2;
-/** Watchers within this distance of the most advanced watcher are scanned together with it. */
+/** When a scan serves the watcher that is furthest ahead, it includes those up to this many bytes behind it. */
 const HEAD_WINDOW_BYTES = 256 * KiB;
 /**
- * While watchers are waiting, committed entries are applied immediately, followed by a cooldown. The cooldown lasts 1
- * ms, plus 1 ms for each multiple of this many bytes of changes since the previous cooldown began.
+ * While watchers are waiting, the feed has committed entries applied immediately, and then waits for a cooldown. The
+ * cooldown lasts 1 ms, plus 1 ms per this many bytes of changes since the previous cooldown began.
  */
 const APPLY_DELAY_BYTES_PER_MS = 4 * KiB;
 
 const UNBOUNDED = new Uint8Array(0);
 /**
- * Matches every key and, with all bits of `kinds` set, every kind of change. An empty `cluster` skips the cluster id
- * check.
+ * Matches every key (the range is `[first, end)`) and, with all bits of `kinds` set, every kind of change. An empty
+ * `cluster` skips the cluster id check. An empty `nextUnsentKey` requests no initial values.
  */
 const ALL_CHANGES_REQUEST = {
   cluster: '',
@@ -52,10 +53,10 @@ const ALL_CHANGES_REQUEST = {
 /**
  * Serves watches from one group's change log, as far as the local replica has applied it. The change log is the store's
  * history of recent changes, and a position is a byte offset in it. A watch is a long poll: each request receives one
- * page of changes, and the client then sends the next request.
+ * page of changes, and the client then sends the next request. A *watcher* is a request that waits for a change.
  *
- * The feed does not buffer changes. Watch requests wait here, and the keys of new changes are read once for all of
- * them. Each matching watcher then receives a page of changes, which is read like a scan page.
+ * The feed does not buffer changes. Instead, a *scan* reads the keys of new changes once for all watchers. For each
+ * watcher that matches, the read executor then reads a page of changes and sends it.
  */
 export class ChangeFeed {
   readonly #context: KvContext;
@@ -76,7 +77,7 @@ export class ChangeFeed {
   #applyCooldown: Timer | null = null;
   #lastApplyPosition = 0;
 
-  /** @param budget - The node-wide budget for watchers. */
+  /** @param budget - The node-wide limit on the number and total size of watch requests. */
   constructor(context: KvContext, replica: Replica<PendingRequest>, readExecutor: ReadExecutor, budget: RequestBudget) {
     this.#context = context;
     this.#replica = replica;
@@ -84,7 +85,7 @@ export class ChangeFeed {
     this.#budget = budget;
   }
 
-  /** True if this follower cannot apply entries because its disk is full or stalled, while its leader continues. */
+  /** True if this replica is a follower whose disk is full or stalled, so that it cannot apply its leader's entries. */
   get isStalled(): boolean {
     const { health, role, leader } = this.#replica.raft;
     return isUnhealthy(health) && role !== 'leader' && leader !== 0;
@@ -118,6 +119,7 @@ export class ChangeFeed {
     this.#scanChanges();
   }
 
+  /** Fails all watchers. `inDoubt` (the request may have taken effect) is always false for a watch. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     this.#sweepTimer?.cancel();
     this.#applyCooldown?.cancel();
@@ -126,7 +128,8 @@ export class ChangeFeed {
 
   #servePage(request: ChangeRequest, pending: PendingRequest): void {
     const { multiRaft } = this.#context;
-    // A round is the read executor's unit of work. Term zero means that it does not depend on leadership.
+    // A round is a batch of reads for the executor, which treats a page of changes like a page of a range scan. Term
+    // zero means that the round does not depend on leadership.
     const round = new ReadRound(this.#replica, multiRaft.bufferPool, /* term */ 0);
     round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onSnapshotMissing: null });
     this.#readExecutor.add(round);
@@ -139,7 +142,7 @@ export class ChangeFeed {
     this.#retentionRenewedAt = clock.now();
     const { groupId } = this.#replica;
     const range = stateMachine.keyRange(groupId);
-    // A `system` range holds only cluster metadata, which cannot be watched.
+    // The group with the `system` range holds only cluster metadata, which cannot be watched.
     if (range === null || range.system) return;
     // The command's key can be any key of this shard.
     this.#context.submit(
@@ -148,7 +151,7 @@ export class ChangeFeed {
     );
   }
 
-  /** Requests an apply of the committed entries. A cooldown keeps apply batches large under load. */
+  /** Asks the replica to apply its committed entries now. A cooldown keeps the RocksDB writes large under load. */
   #requestApply(): void {
     if (this.#applyCooldown !== null || this.#replica.applier.isIdle) return;
     const { clock, limits } = this.#context;
@@ -175,8 +178,8 @@ export class ChangeFeed {
     const { stateMachine, multiRaft } = this.#context;
     this.#isScanning = true;
     this.#scanCount += 1;
-    // `tag` identifies this callback to the storage engine. A non-zero status is an error, and `body` is then its
-    // message.
+    // `tag` identifies this callback to the storage engine. A non-zero status is an error code, and `body` is then the
+    // error message.
     const tag = multiRaft.tags.register((status, bytes, start, end) => {
       const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
       if (status === 0) this.#onPage(body, applied);
@@ -195,6 +198,8 @@ export class ChangeFeed {
   /**
    * Returns the position to scan next, or Infinity if there is none. Scans alternate between the watchers that are
    * furthest behind and those furthest ahead, so that a watcher that is catching up does not delay the others.
+   *
+   * @param mayHaveGrown - True if entries were applied since the last scan, so that the change log may be longer now.
    */
   #nextScanPosition(mayHaveGrown: boolean): number {
     const positions = [...this.#watchers.positions];
@@ -206,6 +211,7 @@ export class ChangeFeed {
     return lowest(unscanned.filter((position) => position >= minPosition));
   }
 
+  /** Serves the watchers that match a change in the scanned page, and advances the others past it. */
   #onPage(body: Buffer, applied: number): void {
     const { endPosition } = this.#watchers.advanceThrough(body, ({ request, pending }, position) =>
       this.#servePage({ ...request, position }, pending),
@@ -242,15 +248,15 @@ export class ChangeFeed {
   }
 
   /**
-   * Removes abandoned watchers. Sends an empty page with the current position to watchers that are near their deadline
-   * or have advanced far.
+   * Sends an empty page with the current position to watchers that are near their deadline or have advanced far, and
+   * removes them. Also removes abandoned watchers, whose request has timed out or whose client has disconnected.
    */
   #sweep(): void {
     const nearDeadline = this.#context.clock.now() + 2 * SWEEP_MS;
     this.#lastSweepPosition = this.#endPosition;
     for (const watcher of this.#watchers.all) {
-      // The cohort (the watchers at one position) has the current position, and the request has the one that the client
-      // knows.
+      // A cohort is the set of watchers at one position. `cohort.position` is how far the scans have advanced this
+      // watcher, and `request.position` is the last position that its client knows.
       const { pending, request, cohort } = watcher;
       if (
         !pending.releaseIfAbandoned() &&

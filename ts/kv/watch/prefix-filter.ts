@@ -9,7 +9,7 @@ const PREFIX_BYTES_MAX = 128;
 export class PrefixFilter {
   /** The number of ranges for each prefix hash. */
   readonly #countByHash = new Map<number, number>();
-  /** The number of ranges for each prefix length. */
+  /** The number of ranges for each prefix length, indexed by that length. */
   readonly #countByLength: number[] = [];
 
   add(range: Interval): void {
@@ -43,8 +43,9 @@ export class PrefixFilter {
 }
 
 /**
- * Returns the length of the prefix that all keys of the range share. That is the common prefix of the bounds, plus one
- * byte if the exclusive end only increments that byte: all keys in [`ab`, `ac`) start with `ab`.
+ * Returns the length of the prefix that all keys of the range `[first, end)` share. The bounds are strings with one
+ * character per byte. The result is the length of their common prefix, plus one if `end` has just one more byte and
+ * that byte is one higher than in `first`: all keys in [`ab`, `ac`) start with `ab`.
  */
 function commonPrefixLength({ first, end }: Interval): number {
   let commonLength = 0;
@@ -54,7 +55,7 @@ function commonPrefixLength({ first, end }: Interval): number {
   return endIsSuccessor ? commonLength + 1 : commonLength;
 }
 
-/** Adds one byte to a rolling hash. The result has 30 bits, so V8 stores it without an allocation. */
+/** Adds one byte to a multiplicative hash. The result has 30 bits, so V8 stores it without an allocation. */
 function extendHash(hash: number, byte: number): number {
   return Math.imul(hash + byte + 1, 0x2c1b_3c6d) & 0x3fff_ffff;
 }

@@ -16,6 +16,7 @@ export const UNBOUNDED_END = '\u0100';
 
 interface TreeNode<T> {
   readonly item: T;
+  /** The treap's heap order: no node has a higher priority than its parent. */
   readonly priority: number;
   left: Tree<T>;
   right: Tree<T>;
@@ -82,6 +83,7 @@ function remove<T extends Interval>(tree: Tree<T>, item: T): Tree<T> {
     : withChildren(tree, left, remove(right, item));
 }
 
+/** Sets the children of `treeNode` in place, updates its `maxEnd`, and returns it. */
 function withChildren<T extends Interval>(treeNode: TreeNode<T>, left: Tree<T>, right: Tree<T>): TreeNode<T> {
   treeNode.left = left;
   treeNode.right = right;
@@ -91,7 +93,10 @@ function withChildren<T extends Interval>(treeNode: TreeNode<T>, left: Tree<T>, 
   return treeNode;
 }
 
-/** Hashes an id into a treap priority, so that consecutive ids get unrelated priorities. */
+/**
+ * Hashes an id into a 30-bit treap priority, so that consecutive ids get unrelated priorities. The multipliers are
+ * arbitrary odd constants that mix the bits.
+ */
 function hashPriority(id: number): number {
   const mixed = Math.imul(id, 0x9e37_79b1);
   return Math.imul(mixed ^ (mixed >>> 15), 0x2c1b_3c6d) >>> 2;

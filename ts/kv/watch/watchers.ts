@@ -20,8 +20,8 @@ interface Cohort {
 }
 
 /**
- * The waiting watchers of one group, indexed by key range and by position. A position is a byte offset in the change
- * log, the group's history of recent changes (see change-feed.ts).
+ * The waiting watchers of one Raft group, indexed by key range and by position. A position is a byte offset in the
+ * change log, the group's history of recent changes (see change-feed.ts).
  *
  * SAFETY: a watcher's position advances while it waits.
  * Claim:   a watcher never skips a change that matches it.
@@ -34,6 +34,7 @@ export class WatcherSet {
   /** Keyed by position. */
   readonly #cohorts = new Map<number, Cohort>();
   readonly #index = new RangeIndex<Watcher>();
+  /** A fast check that rules out most unwatched keys before `#index` is searched. */
   readonly #prefixFilter = new PrefixFilter();
   #lastId = 0;
 
@@ -57,6 +58,7 @@ export class WatcherSet {
   add(request: ChangeRequest, pending: PendingRequest): void {
     const { position } = request;
     const cohort = this.#cohorts.get(position) ?? { position, members: new Set() };
+    // Latin-1 strings sort like their bytes. An empty `end` means that the range has no upper bound.
     const [first, end] = [toLatin1(request.first), toLatin1(request.end) || UNBOUNDED_END];
     const watcher = { first, end, id: ++this.#lastId, request, pending, cohort };
     this.#cohorts.set(position, cohort);
@@ -91,7 +93,8 @@ export class WatcherSet {
       const { kind, position } = page;
       cohort = this.#mergeCohortAt(cohort, position);
       if (cohort.members.size === 0) continue;
-      // A split of the shard wakes every watcher. For other changes, the key is `body[keyStart, valueStart)`.
+      // A split of the shard wakes every watcher. For other changes, the key is `body[keyStart, valueStart)`, and
+      // `findContaining` appends the watchers of that key to `matches`.
       if (kind === CHANGE.split) for (const watcher of cohort.members) matches.push(watcher);
       else if (this.#prefixFilter.mayContain(body, page.keyStart, page.valueStart))
         this.#index.findContaining(body.toString('latin1', page.keyStart, page.valueStart), matches);

@@ -12,11 +12,11 @@ const EXECUTION_LAG_MAX = 4;
  * batch*. The storage engine performs each step either synchronously or on its background apply thread.
  *
  * Execution is cheap, so it happens at once if a client waits for the results. Applying is most of the cost of a write,
- * and large batches halve that cost, so it is deferred. If no client waits, as on a follower, execution is deferred
- * too.
+ * so it is deferred to form large batches, which halve that cost. If no client waits, as on a follower, execution is
+ * deferred too.
  *
  * Only committed and locally durable entries may be applied (safety rule 4, docs/design-safety.md). The Raft core
- * enforces that: `target` never exceeds what a `Ready` has allowed.
+ * enforces that: `target` never exceeds the `applyUpTo` of its latest `Ready`.
  */
 export class Applier {
   readonly #stateMachine: StateMachine;
@@ -30,7 +30,7 @@ export class Applier {
   #submittedForApply: number; // the last index submitted to be applied
   #applied: number;
   #awaitedResultIndex = 0; // The last entry whose results are awaited from the apply thread, or zero if there is none.
-  #lastApplyCount = -1; // the number of writes to the store, over all groups, at the last poll
+  #lastApplyCount = -1; // the `applyCount` at the last `pollProgress`
   #unappliedBytes = 0;
   /** True if the next apply must not be deferred any longer: the timer has fired, or `requestApply` was called. */
   #applyDue = false;
@@ -90,8 +90,8 @@ export class Applier {
   }
 
   /**
-   * True if execution lags so much that new commands should be delayed. Delayed commands share entries, and each entry
-   * has a fixed limit on the work that it may cause. Fewer entries therefore mean a bounded backlog.
+   * True if execution lags so much that new client commands should be delayed. Delayed commands are packed into fewer
+   * log entries. The work per entry is limited, so this bounds the execution backlog.
    */
   get isBehind(): boolean {
     if (this.#awaitedResultIndex === 0) return false;
@@ -129,7 +129,7 @@ export class Applier {
     this.#applied = index;
   }
 
-  /** Makes the next `run` apply without delay, because a request waits for the write. */
+  /** Makes the next `run` apply without delay, because a request needs the entries to be in the store. */
   requestApply(): void {
     this.#applyDue = true;
     this.#isUrgent = true;
@@ -156,6 +156,7 @@ export class Applier {
       if (!this.#stateMachine.execute(this.#groupId, this.#targetIndex)) this.#awaitedResultIndex = this.#targetIndex;
       this.#submittedForExecution = this.#targetIndex;
     }
+    // Apply after `applyIdleMs` at the latest.
     if (!due) this.#timer.schedule(this.#onTimer, this.#limits.applyIdleMs);
     return false;
   }
@@ -188,7 +189,8 @@ export class Applier {
   pollProgress(applyCount: number): boolean {
     if (this.#awaitedResultIndex > 0 && this.#awaitedResultIndex <= this.#stateMachine.executedIndex(this.#groupId))
       this.#awaitedResultIndex = 0;
-    // While paused, the storage engine may already report the index of the snapshot that is being installed.
+    // With no batch of its own pending, a paused replica must not read the applied index: the storage engine may
+    // already report that of the snapshot being installed.
     if (this.#paused && this.#pendingBatches.length === 0) return false;
     if (applyCount === this.#lastApplyCount) return false;
     this.#lastApplyCount = applyCount;

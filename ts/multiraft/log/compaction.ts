@@ -4,8 +4,12 @@ import type { NodeLimits } from '../options.js';
 import type { Replica } from '../replica.js';
 import { compactionIndex, exceedsLogLimits, type LogUsage, type RetentionInput } from './retention.js';
 
+/** The minimum time between requests for a RocksDB flush, across all replicas on this node. */
 const FLUSH_INTERVAL_MS = 1_000;
-/** Checking on every tick would cost too much on a node with a thousand active groups. */
+/**
+ * The minimum time between a replica's compaction checks. Checking on every Raft tick would cost too much on a node
+ * with a thousand active groups.
+ */
 const CHECK_INTERVAL_MS = 250;
 
 /** `logBytes` is the size of the WAL on disk, and `flushCount` is the number of RocksDB flushes so far. */
@@ -22,21 +26,25 @@ export interface LogCompactorOptions {
 
 /**
  * Compacts the log of one replica as far as the retention policy (retention.ts) allows. An entry can be discarded only
- * after the store (RocksDB) has flushed its effects to disk. `Waiter` is only passed on to `Replica`.
+ * after the store (RocksDB) has flushed its effects to disk. The type parameter `Waiter` is that of `Replica`, and is
+ * not used here.
  */
 export class LogCompactor<Waiter> {
   readonly #replica: Replica<Waiter>;
   readonly #options: LogCompactorOptions;
   readonly #snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>;
-  #requestedIndex = 0; // The applied index at which compaction was requested, or zero if no request is pending.
-  /** This replica's contribution to `LogUsage`. */
+  #requestedIndex = 0; // The applied index at the last call of `request`, or zero if no request is pending.
+  /** The size of this replica's log, as last added to the node's totals in `logUsage`. */
   #bytes = 0;
   #entries = 0;
-  #compactionTarget = 0; // the highest index that the storage was asked to compact
+  #compactionTarget = 0; // the highest index up to which the storage was asked to compact
   #lastCheckAt = Number.NEGATIVE_INFINITY;
   #lastFlushCount = -1; // the store's flush count at the last check
 
-  /** @param snapshotRetention - Returns how much log to keep for followers that are receiving a snapshot. */
+  /**
+   * @param snapshotRetention - Returns how much log to keep for followers that are receiving a snapshot: the entries
+   *   after `retainAfterIndex`, for whose sake the log may grow to `logLimitFactor` times its limits.
+   */
   constructor(
     replica: Replica<Waiter>,
     options: LogCompactorOptions,
@@ -61,11 +69,13 @@ export class LogCompactor<Waiter> {
     const { logBytes, diskFull } = disk;
     const { storage, limits, logUsage: total } = this.#options;
     const { groupId, raft, applier } = this.#replica;
+    // `installing` is true while a snapshot is replacing the log.
     if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
     if (isQuiescent && !this.#needsCheck(disk)) return;
     this.#lastCheckAt = now;
     this.#lastFlushCount = disk.flushCount;
-    // The storage engine compacts in the background. Report its progress on earlier requests to the Raft core.
+    // The storage engine compacts in the background. Tell the Raft core how far the engine has got with earlier
+    // requests.
     const compacted = Math.min(storage.log.compactedIndex(groupId), applier.applied);
     if (compacted >= raft.firstIndex) this.#onCompacted(compacted);
     this.#updateUsage(raft.logBytes, raft.lastIndex - raft.firstIndex + 1);

@@ -1,6 +1,6 @@
-/** A replica that has proposed an entry in the current batch. */
+/** A replica that has proposed an entry in the current batch (see `GroupCommit`). */
 export interface GroupCommitMember {
-  /** True if the replica leads and its last entry is neither durable locally nor committed. */
+  /** True if the replica is the leader, and its last entry is *in flight*: neither durable locally nor committed. */
   readonly hasEntryInFlight: boolean;
 }
 
@@ -16,7 +16,10 @@ export class GroupCommit {
   #members: GroupCommitMember[] = [];
   #isInFlight = false;
 
-  /** Whether a batch was in flight at the start of this turn. */
+  /**
+   * Whether all entries of the batch were still in flight at the start of this turn. Replicas delay new proposals while
+   * it is true.
+   */
   get isInFlight(): boolean {
     return this.#isInFlight;
   }
@@ -31,12 +34,14 @@ export class GroupCommit {
     if (!this.#isInFlight) this.#members = [];
   }
 
+  /** Adds a replica that is proposing an entry in this turn to the batch. */
   add(member: GroupCommitMember): void {
     this.#members.push(member);
   }
 
   /**
-   * Ends the batch. Called on each Raft tick, so that a stalled disk does not delay groups that can commit without it.
+   * Ends the batch. Called on each Raft tick, so that a stalled local disk delays proposals by at most one tick. Groups
+   * can then still commit on their followers' disks.
    */
   reset(): void {
     this.#members = [];

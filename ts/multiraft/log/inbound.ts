@@ -18,8 +18,8 @@ const EMPTY = new Float64Array(0);
 const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
 /**
  * The largest allowed gap between the revisions (command sequence numbers) of consecutive entries. Gaps have two
- * causes: restoring a cluster from a backup skips 2^32 revisions, and a cross-shard transaction raises each shard's
- * revision above those of the others.
+ * causes. Restoring a cluster from a backup skips 2^32 revisions. A transaction across several shards makes each of
+ * them skip past the revisions of the others.
  */
 export const REVISIONS_SKIPPED_MAX = 2 ** 33;
 /**
@@ -42,6 +42,7 @@ export class InboundAppends {
   /** The buffer that holds the records received in this turn. */
   readonly slab: Slab;
   readonly #log: LogStore;
+  /** Indexes this turn's records by entry, because the Raft core's entries carry no bytes. */
   readonly #stagingArea: StagingArea;
   /** Describes this version of eraft, to detect configurations that need a newer one. */
   readonly #build: BuildInfo;
@@ -85,8 +86,8 @@ export class InboundAppends {
     );
     if (validCount !== count) throw malformed(`append claims ${count} records but ${validCount} are valid`);
     const { index, logTerm } = message;
-    // The preceding record's time and revision are known only if it ends the log or arrived in this turn. The lookup
-    // uses only index and term.
+    // The preceding record's time and revision are known only if it ends the log or arrived in this turn. `find`
+    // ignores `bytes`.
     const prevRecord =
       index === logEnd.index && logTerm === logEnd.term
         ? logEnd

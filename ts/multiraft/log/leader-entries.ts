@@ -16,7 +16,9 @@ import { recordBytes } from './staging.js';
 interface LeaderEntriesDeps {
   readonly groupId: number;
   readonly raft: RaftNode;
+  /** Applies committed entries. `applier.applied` is the last applied index. */
   readonly applier: Applier;
+  /** Allocates records, the encoded form of log entries. */
   readonly proposals: Proposals<unknown>;
   readonly splits: SplitTracker;
 }
@@ -27,7 +29,9 @@ interface LeaderEntriesDeps {
  */
 export class LeaderEntries {
   readonly #replica: LeaderEntriesDeps;
+  /** Tracks the end of the log. Its `seal` completes a record's header, and keeps the record for the WAL write. */
   readonly #logTail: LogTail;
+  /** Decides which configuration change to propose next. */
   readonly #confEntries: ConfEntries;
   readonly #membership: GroupMembers;
   #noopEntry: Entry = { index: 0, term: 0, bytes: 0 };
@@ -44,7 +48,10 @@ export class LeaderEntries {
     return this.#noopEntry;
   }
 
-  /** Builds the record (the encoded bytes) of the no-op entry with which this replica's leadership starts. */
+  /**
+   * Builds the record of the no-op entry with which this replica's leadership starts. The entry can have a payload: in
+   * the group that stores the cluster's metadata, it is a random candidate for the cluster id.
+   */
   onBecomeLeader(noopEntry: Entry): void {
     this.#noopEntry = noopEntry;
     this.#logTail.onBecomeLeader();
@@ -77,7 +84,7 @@ export class LeaderEntries {
 
   /**
    * Proposes a split at `key`. `origin` describes the cause of the split.
-   * @returns An empty string if the split was appended to the log, or otherwise the reason why it has to wait.
+   * @returns An empty string if the split was appended to the log, or otherwise the reason why it was rejected.
    */
   proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin): string {
     const { raft, proposals, splits } = this.#replica;
@@ -105,6 +112,7 @@ export class LeaderEntries {
   }
 }
 
+/** Returns the record's size with header and padding. */
 function sizeOf(record: PendingRecord<unknown>): number {
   return recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
 }

@@ -10,15 +10,17 @@ import { type StagedRecord, StagingArea } from './staging.js';
 const FIRST_REVISION = 1;
 
 /**
- * The end of a replica's log. Holds the records (encoded entries) that were created or received in this event-loop
- * turn. Also tracks two values that each record continues from its predecessor: the log time (see `LogClock`), and the
- * revision, a number that increases with each command.
+ * The end of a replica's log. Holds the records (encoded entries) that were created or received in this turn (one
+ * iteration of the event loop). Also tracks two values that never decrease from one record to the next: the log time, a
+ * clock that the leader stores in each record, and the revision, a number that increases with each command.
  */
 export class LogTail {
+  /** This turn's records, which wait here to be submitted to the WAL. */
   readonly stagingArea = new StagingArea();
   readonly #log: LogStore;
   readonly #groupId: number;
   readonly #clock: LogClock;
+  /** The index, term and log time of the last record, and the revision of the next command. */
   #end: LogEnd;
   /** Set by `raiseRevision` until the next record is sealed. Zero otherwise. */
   #revisionToExceed = 0;
@@ -28,7 +30,8 @@ export class LogTail {
     this.#log = log;
     this.#groupId = group;
     this.#clock = new LogClock(clock);
-    // An empty log reports revision 0, which is reserved elsewhere for "no such key" and "no session".
+    // For an empty log, `nextRevision` is 0. No command may get that revision, because it means "no such key" and "no
+    // session".
     this.#end = { index: lastIndex, term, time: lastTime, nextRevision: Math.max(FIRST_REVISION, nextRevision) };
   }
 
@@ -47,17 +50,22 @@ export class LogTail {
   }
 
   onBecomeLeader(): void {
+    // Log time advances from here on, with this node's clock.
     this.#clock.start();
   }
 
-  /** Makes the next record start above `revision`, skipping at most `REVISIONS_SKIPPED_MAX` revisions. */
+  /**
+   * Makes the first revision of the next record greater than `revision`, as cross-shard transactions require. At most
+   * `REVISIONS_SKIPPED_MAX` revisions are skipped.
+   */
   raiseRevision(revision: number): void {
     this.#revisionToExceed = Math.max(this.#revisionToExceed, revision);
   }
 
   /**
    * Completes a record that this leader has created: writes its header and checksum, and keeps it in `stagingArea` for
-   * the WAL write. The record is at `[start, end)` of the buffer `slab`, and becomes the end of the log.
+   * the WAL write. The record is at `[start, end)` of the buffer `slab`, and becomes the end of the log. `kind` is one
+   * of `RECORD_KINDS`.
    */
   seal(entry: Entry, kind: number, { slab, start, end, commandCount }: Omit<PendingRecord<unknown>, 'waiters'>): void {
     const { index, term } = entry;

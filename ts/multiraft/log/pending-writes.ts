@@ -1,15 +1,18 @@
 import type { Message } from '../../raft/messages.js';
 import type { PersistMarker } from '../../raft/ready.js';
 
-/** A WAL write, with what to report to the Raft core and what to send once it is durable. */
+/**
+ * A write to the write-ahead log (WAL) that is not durable yet. An item without `persist` is *message-only*: it writes
+ * nothing, and only holds its messages back until the earlier writes are durable.
+ */
 export interface PendingWrite {
-  /** The sequence number that the WAL assigned to the write. */
-  readonly walSeq: number;
   /**
-   * Identifies the write to the Raft core. Null for a message-only item, which writes nothing and waits for the earlier
-   * writes. Its `walSeq` is then that of the last write.
+   * The sequence number that the WAL assigned to the write. For a message-only item, that of the last write before it.
    */
+  readonly walSeq: number;
+  /** Passed to `RaftNode.onDurable` once the write is durable. Null for a message-only item. */
   readonly persist: PersistMarker | null;
+  /** The Raft messages to send once the write is durable. */
   readonly messages: readonly Message[];
   readonly submittedAt: number;
 }
@@ -43,12 +46,12 @@ export class PendingWrites {
     } // otherwise the messages are dropped, which Raft tolerates
   }
 
-  /** Returns whether the oldest item is complete, given that the WAL is durable up to `walSeq`. */
+  /** Returns whether `confirm(durableSeq)` would remove an item. */
   hasCompleted(walSeq: number): boolean {
     return (this.#queue[0]?.walSeq ?? Number.POSITIVE_INFINITY) <= walSeq;
   }
 
-  /** Removes the items up to `walSeq`, which are durable, and calls `onDurable` for each. */
+  /** Given that the WAL is durable up to `durableSeq`, removes the completed items and calls `onDurable` for each. */
   confirm(walSeq: number, onDurable: (write: PendingWrite) => void): void {
     for (;;) {
       const first = this.#queue[0];

@@ -19,12 +19,10 @@ export interface PendingRecord<Waiter> {
 }
 
 /**
- * Accumulates the batches of all clients into as few records as `entryBytesMax` allows. Each batch is copied once, into
- * a buffer that leaves space for the record header, so the record is submitted to the WAL without another copy.
+ * Packs the batches of all clients into as few records as `LIMITS.entryBytesMax` allows. Each batch is copied once,
+ * into a buffer that leaves space for the record header, so the record is submitted to the WAL without another copy.
  *
- * ```text
- * record payload: { u32 length | u32 zero | CommandBatch | zero padding to 8 } …
- * ```
+ * A record's payload is a sequence of `u32 length | u32 zero | batch | zero padding to a multiple of 8 bytes`.
  */
 export class Proposals<Waiter> {
   /** Holds the records that `internalRecord` returned in this turn (iteration of the event loop). */
@@ -76,7 +74,10 @@ export class Proposals<Waiter> {
     record.waiters.push(waiter);
   }
 
-  /** Returns a record that has no client batches, for a no-op entry, a configuration or a split. */
+  /**
+   * Returns a record for an entry that holds no client batches: a no-op, a Raft configuration or a shard split. It is
+   * not added to the accumulated records.
+   */
   internalRecord(payload: Uint8Array): PendingRecord<Waiter> {
     const { length } = payload;
     const start = this.#internalSlab.allocate(recordBytes(length));
@@ -97,14 +98,16 @@ export class Proposals<Waiter> {
     return records;
   }
 
-  /** Removes and returns the accumulated records, for a caller that will fail them instead of proposing them. */
+  /**
+   * Removes and returns the accumulated records, for a caller that will reject their waiters instead of proposing them.
+   */
   abandon(): PendingRecord<Waiter>[] {
     const records = this.#records;
     this.#records = [];
     return records;
   }
 
-  /** Releases the buffers of drained and internal records. */
+  /** Releases the buffers of the records that `drain` and `internalRecord` have returned. */
   clear(): void {
     this.#drainedSlab.clear();
     this.#internalSlab.clear();

@@ -15,17 +15,24 @@ export class LogUsage {
 export interface RetentionInput {
   /**
    * `compactionLimit` is the highest index that can be discarded without making a follower need a snapshot.
-   * `suffixStart(bytes)` is the lowest index after which the entries total at most `bytes`.
+   * `suffixStart(bytes)` is the index up to which the log must be discarded so that at most `bytes` remain.
    */
   readonly raft: Pick<RaftNode, 'compactionLimit' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'suffixStart'>;
+  /** The log size summed over all replicas on this node. */
   readonly total: Pick<LogUsage, 'groupCount' | 'bytes' | 'entries'>;
-  /** A negative maximum means no limit. `trailingLogBytes` is the amount of log that a forced compaction keeps. */
+  /**
+   * A negative `maxLogBytes` or `maxLogEntries` means no limit. `trailingLogBytes` is how much of the newest log the
+   * node keeps when compaction is requested or a limit is exceeded.
+   */
   readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
   /** The last applied index that the store has flushed to disk. */
   readonly flushedIndex: number;
   /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
   readonly retainAfterIndex: number;
-  /** The factor by which the log may exceed `maxLogBytes` and `maxLogEntries` in order to honour `retainAfterIndex`. */
+  /**
+   * The factor by which the log may exceed `maxLogBytes` and `maxLogEntries` in order to keep the entries after
+   * `retainAfterIndex`.
+   */
   readonly logLimitFactor: number;
   /** True if compaction was requested explicitly. */
   readonly isRequested: boolean;
@@ -75,9 +82,9 @@ export function compactionIndex({
 }
 
 /**
- * Returns one group's share of the node's retention budget. Half of the budget is divided in proportion to log size, so
- * that busy groups keep their recent entries. The other half is divided equally, so that a quiet group does not need a
- * snapshot for a few entries.
+ * Returns one group's share of `budget`, the bytes or entries that the whole node may keep. Half of the budget is
+ * divided in proportion to log size, so that busy groups keep their recent entries. The other half is divided equally,
+ * so that a follower of a quiet group does not need a snapshot when it is a few entries behind.
  */
 function groupShare(budget: number, groupSize: number, totalSize: number, groupCount: number): number {
   return Math.floor((budget * (groupSize / Math.max(1, totalSize) + 1 / groupCount)) / 2);

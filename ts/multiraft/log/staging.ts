@@ -34,7 +34,7 @@ export class BufferPool {
   }
 }
 
-/** An append-only buffer for the bytes of one turn. Offsets stay valid when it grows. */
+/** An append-only buffer for the records of one turn. Offsets stay valid when it grows. */
 export class Slab {
   bytes: Uint8Array = NO_BYTES;
   used = 0;
@@ -70,11 +70,14 @@ export interface StagedRecord {
   readonly slab: Slab;
   readonly start: number;
   readonly end: number;
-  /** One of `RECORD_KINDS`. */
+  /** The type of the entry, such as a no-op or a configuration. One of `RECORD_KINDS`. */
   readonly kind: number;
   /** The log time: a clock that the leader stores in each record, in milliseconds. */
   readonly time: number;
-  /** The revision (sequence number) after that of the record's last command. The next record starts at or above it. */
+  /**
+   * One more than the revision (sequence number) of the record's last command. The commands of later records have at
+   * least this revision.
+   */
   readonly nextRevision: number;
   /** The replica that sent the record, or zero if it was created here. */
   readonly from: ReplicaId;
@@ -83,8 +86,8 @@ export interface StagedRecord {
 }
 
 /**
- * The records received or created in this turn, by index and term. The entries of a `Ready` carry no bytes, so their
- * records are looked up here.
+ * The records received or created in this turn, by index and term. The entries that the Raft core outputs for the WAL
+ * (in a `Ready`, as in etcd) carry no bytes, so their records are looked up here.
  *
  * Two records with the same index and term have the same bytes (the Log Matching property), so either may be returned.
  * Records that the Raft core rejected are never looked up, and are dropped at the end of the turn.

@@ -10,15 +10,19 @@ import { contiguous } from './staging.js';
 const NO_HARD_STATE = new Float64Array(4);
 
 /**
- * Submits the hard state and entries of a `Ready` to the WAL, and updates the objects that track the end of the log.
+ * Submits the hard state and entries of one Raft group's `Ready` to the WAL, and reports the new entries to the objects
+ * that track the log's contents.
  */
 export class LogWriter {
-  /** The WAL sequence number of the last write. */
+  /** The number that the WAL assigned to this group's last submission. The WAL reports durability in these numbers. */
   lastWalSeq = 0;
   readonly #groupId: number;
   readonly #log: LogStore;
+  /** Knows the last entry of the log, and holds the encoded entries that are waiting to be submitted. */
   readonly #logTail: LogTail;
+  /** Tracks the log's membership configuration entries. */
   readonly #confEntries: ConfEntries;
+  /** Tracks the log's shard split entries. */
   readonly #splits: SplitTracker;
   /** Group id, term, vote and commit index, in the layout that the storage engine expects. */
   readonly #hardState = new Float64Array(4);
@@ -32,7 +36,8 @@ export class LogWriter {
   }
 
   /**
-   * Returns false, without writing anything, if the WAL's submission queue is full.
+   * Queues the write, without waiting for it to become durable. Returns false, and queues nothing, if the WAL's queue
+   * is full.
    * @throws EraftError if the storage engine has failed.
    */
   submit({ persist, hardState, append }: Ready): boolean {
@@ -41,6 +46,7 @@ export class LogWriter {
     // The Raft core's entries carry no bytes, so look up their encoded form (records).
     const records = append.map((entry) => this.#logTail.find(entry));
     if (hardState !== null) this.#hardState.set([this.#groupId, hardState.term, hardState.vote, hardState.commit]);
+    // The storage engine takes all records as one range of bytes.
     const range = contiguous(records);
     try {
       const hardStates = hardState === null ? NO_HARD_STATE : this.#hardState;
@@ -52,7 +58,8 @@ export class LogWriter {
     }
     for (const record of records) {
       const { index } = record.entry;
-      // An append replaces any entries from `index` on, which may have included a shard split.
+      // An append replaces any entries from `index` on. One of those may have been a shard split, so report that the
+      // log ended at `index - 1` before this append.
       this.#splits.onLogTruncated(index - 1);
       const confPayload = this.#logTail.onAppended(record); // null unless the entry is a membership configuration
       this.#confEntries.onAppended(index, confPayload);

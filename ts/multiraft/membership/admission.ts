@@ -22,8 +22,8 @@ import { LogRepair } from './repair.js';
 import { MembershipWarnings } from './warnings.js';
 
 /**
- * How long a new single-node cluster waits before it bootstraps, in case it is a wiped member of an existing cluster.
- * Slightly longer than the longest interval at which members redial a disconnected node.
+ * How long a node waits before it bootstraps a single-node cluster, in case it is a member of an existing cluster whose
+ * disk was wiped. Slightly longer than the longest interval at which members redial a disconnected node.
  */
 const BOOTSTRAP_WAIT_MS = 4_000;
 
@@ -84,6 +84,7 @@ export class Admission {
   readonly #warnings: MembershipWarnings;
   /** Non-empty while another process runs with a copy of this data directory. */
   #duplicateNodeWarning = '';
+  /** True once a peer has shown that this node was a member of its cluster before the disk was wiped. */
   #hasFoundFormerCluster = false;
   readonly #changeLogger: MembershipChangeLogger;
 
@@ -122,18 +123,22 @@ export class Admission {
     this.repair = new LogRepair(recovered.damaged, new RecoveryQuorum(nodeId, this.membership.knownMembers));
   }
 
-  /** True if this node takes part in Raft. During log repair it acknowledges entries, but see `mayCampaign`. */
+  /**
+   * True if this node takes part in Raft. That includes catching up during log repair, when it acknowledges entries but
+   * may not vote (see `mayCampaign`).
+   */
   get isParticipating(): boolean {
     return this.isAdmitted && this.#duplicateNodeWarning === '';
   }
 
   /**
-   * True if this node's Raft cores tick. Unlike `isParticipating`, it stays true while a duplicate of this node is
-   * running, so that a leader notices the missing responses and steps down.
+   * True if this node's Raft timers run. Unlike `isParticipating`, it stays true while a duplicate of this node is
+   * running, so that this node, if it leads, notices the missing responses and steps down.
    */
   get isAdmitted(): boolean {
     const { state: membershipState } = this.membership;
-    // A removed leader keeps running until it has transferred leadership.
+    // A removed leader keeps running until it has transferred leadership. A node under log repair must first learn its
+    // peers' terms.
     return (
       (membershipState === 'member' || (membershipState === 'removed' && this.#options.isLeader())) &&
       !this.repair.isCollectingTerms
@@ -162,7 +167,8 @@ export class Admission {
   }
 
   /**
-   * True if this node may vote and campaign in the meta group. In the `persisting` phase, the log is already complete.
+   * True if this node may vote and campaign in the meta group: its log is intact, or is repaired and only that fact
+   * remains to be persisted.
    */
   get mayCampaign(): boolean {
     return this.isParticipating && (this.repair.phase === 'intact' || this.repair.phase === 'persisting');
@@ -187,7 +193,8 @@ export class Admission {
 
   /**
    * Called when a configuration of the meta group commits.
-   * @param corrected - The peers for which this node had recorded a different directory id.
+   * @param correctedPeers - The peers whose directory id in the configuration differs from the one that this node had
+   *   recorded.
    */
   onConfCommitted(corrected: readonly ReplicaId[]): void {
     this.#persistence.saveMembers();
@@ -221,7 +228,8 @@ export class Admission {
   }
 
   /**
-   * Returns the encoded configuration to persist with a snapshot: the snapshot's `conf`, merged with local knowledge.
+   * Returns the encoded configuration to persist with a snapshot: the snapshot's `conf`, merged with what this node
+   * knows about the members. If `conf` is empty, returns this node's own configuration.
    */
   confForSnapshot(conf: Uint8Array): Uint8Array {
     return conf.length === 0 ? this.membership.encode() : this.membership.encodeWithSnapshotConf(decodeGroupConf(conf));
@@ -235,7 +243,9 @@ export class Admission {
     if (this.membership.onSaved(bytes)) this.#options.network.announce();
   }
 
-  /** Called when the WAL is durable up to `walSeq`. */
+  /**
+   * Called when the WAL is durable up to sequence number `walSeq`. Tells the peers if a directory id is newly durable.
+   */
   onDurable(walSeq: number): void {
     if (!this.#persistence.onDurable(walSeq)) return;
     this.#options.network.announce();
@@ -243,8 +253,8 @@ export class Admission {
   }
 
   /**
-   * Starts admission. A node that has just joined first persists the membership it received, and participates after
-   * that.
+   * Starts admission. A node that has just joined first persists the membership that it received, and participates
+   * after that.
    */
   start(): void {
     if (this.membership.durableDirectoryIdOf(this.membership.id) === null && !this.membership.isInitialCluster)
@@ -276,6 +286,7 @@ export class Admission {
     );
   }
 
+  /** `knownDirectoryId` is the directory id that the peer has recorded for this node. */
   #checkForFormerCluster({ node, knownDirectoryId }: PeerHello): void {
     if (knownDirectoryId === null || knownDirectoryId === this.membership.directoryId) return;
     this.#hasFoundFormerCluster = true;
@@ -320,7 +331,7 @@ export class Admission {
     if (!repair.advance(raft, isPersisted)) return false;
     if (repair.phase === 'intact') {
       this.#incarnations.markAllRecovered();
-      // This repeats the call above, which has already cleared the damage mark on disk.
+      // The call above has already cleared the log's damage mark on disk. This one only repeats it.
       storage.setRepaired(metaGroupId);
       logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: nodeId });
       network.announce();
@@ -343,6 +354,8 @@ export class Admission {
       labels,
       peerAddress: initialCluster.get(nodeId) ?? '',
       isUninitialized: this.membership.state !== 'member',
+      // The next two fields are what this node has recorded about the peer. The third answers the peer's record of this
+      // node: it names the start that this node recognizes as its own, to show that it was not rolled back.
       knownDirectoryId: this.membership.durableDirectoryIdOf(to),
       knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableDirectoryIdOf(to)),
       confirmedIncarnation: this.#incarnations.confirmFor(to),
@@ -361,7 +374,8 @@ export class Admission {
     const { nodeId, storage } = this.#options;
     const { directoryId, clusterId, highestNodeId } = this.membership;
     // An equal bootstrap id (a hash of the cluster's name and initial nodes) means that the peer may be from this
-    // node's former cluster. Ignore which node id the peer dialled: a wiped node that had joined has lost its id too.
+    // node's former cluster. This check comes before the validation of node ids, because a wiped node may also have
+    // lost the id under which it had joined.
     if (this.#mayHaveFormerCluster && peerHello.bootstrapId === storage.identity.bootstrapId)
       this.#checkForFormerCluster(peerHello);
     const memberDirectoryId = (other: ReplicaId) => this.membership.directoryIdOf(other);
@@ -374,6 +388,7 @@ export class Admission {
     );
   }
 
+  /** Processes the hello of an accepted peer. */
   onHello(hello: PeerHello): void {
     const peerAddress = tryParseHostPort(hello.peerAddress) === null ? '' : hello.peerAddress;
     const peerHello = { ...hello, peerAddress };
@@ -419,6 +434,7 @@ export class Admission {
     onMembershipStateChange();
   }
 
+  /** Called when a connection to a peer fails or is refused, and with null when that error is cleared. */
   onPeerError(id: ReplicaId, peerError: PeerError | null): void {
     const wasRejected = this.#isRejectedByPeers;
     this.peerTable.peers.set(id, { ...this.peerTable.infoOf(id), error: peerError });
@@ -443,6 +459,7 @@ export class Admission {
     this.#onIdentityMismatch(reason);
   }
 
+  /** @param problem - Why the peer port is not listening, or an empty string if it is. */
   onListenStatus(problem: string): void {
     this.#warnings.onListenStatus(problem);
   }

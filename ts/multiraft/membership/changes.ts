@@ -1,5 +1,6 @@
 // Turns requested membership changes into configurations for the leader to propose. `place` and `drop` move the
-// replicas of a shard. All other changes apply to the meta group, whose members are the nodes of the cluster.
+// replicas of a shard. All other changes apply to the meta group, the Raft group whose members are the nodes of the
+// cluster. The `apply…` functions only compute a configuration, and change nothing.
 //
 // A member's `directoryId` is the random id of its data directory. It is null for a node that has never run, and for
 // all members of a shard. `conf.voters` is the desired number of voters, and `conf.nextId` is the next unused member
@@ -85,7 +86,8 @@ export class MembershipChanges {
   /**
    * Queues a change. Calls `done` when a committed, non-joint configuration satisfies it, or when it fails.
    *
-   * @param isWanted - Returns false if the requester has gone. The change is then dropped, unless it has started.
+   * @param isWanted - Returns false if the requester has gone. The request is then dropped without a call to `done`,
+   *   but a configuration that was already proposed is not undone.
    * @param isReady - Called just before the change would start. Returning false postpones it.
    */
   request(change: RequestedChange, isWanted: () => boolean, done: ChangeCallback, isReady = (): boolean => true): void {
@@ -93,8 +95,9 @@ export class MembershipChanges {
   }
 
   /**
-   * Validates a change without making it. Calls `done` with the error, or else with the unchanged configuration. A
-   * valid change still waits for the `mayBegin` check of `next`. `done` must not call `request` synchronously.
+   * Validates a change without making it. Calls `done` with the error, or else with the unchanged configuration. If
+   * Raft could not start the change yet (see `mayBegin` in `next`), `done` waits until it could. `done` must not call
+   * `request` synchronously.
    */
   dryRun(change: RequestedChange, isWanted: () => boolean, done: ChangeCallback): void {
     this.#add({ change, isWanted, done, isDryRun: true });
@@ -122,7 +125,8 @@ export class MembershipChanges {
    * Returns the next configuration to propose, or null if there is none. `conf` must be committed, with no change in
    * progress.
    *
-   * @param mayBegin - Returns false if a configuration has to wait. Later changes in the queue may then go first.
+   * @param mayBegin - Returns whether Raft can start a change to `wanted` now. If not, later requests in the queue may
+   *   go first.
    */
   next(conf: GroupConf, view: MemberView, mayBegin: (wanted: GroupConf) => boolean): GroupConf | null {
     if (this.#queue.length === 0 && !this.#promotionCheckDue) return null;
@@ -146,6 +150,7 @@ export class MembershipChanges {
 
   /** Completes the requests that the committed `conf` satisfies, so that a removed leader responds before it stops. */
   completeCommitted(conf: GroupConf, view: MemberView): void {
+    // In a joint configuration, the old voters have the `outgoing` role bit.
     const isJoint = [...conf.members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
     if (isJoint) return;
     this.#queue = this.#queue.filter(({ change, done }) => {
@@ -246,10 +251,11 @@ function applyDrop(conf: GroupConf, replica: ReplicaId): GroupConf {
 function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): GroupConf {
   const { directoryId, address, isRetry = false } = joiningNode;
   const members = [...conf.members];
-  // The node is already a member. It names an id only if its certificate fixes one.
+  // The node is already a member. (`joiningNode.id` is the node id in its TLS certificate, if there is one.)
   if (members.some(([id, member]) => member.directoryId === directoryId && id === (joiningNode.id ?? id))) return conf;
-  // A retry comes from a node that has been accepted before, so it must have been removed since.
+  // `isRetry` means that the node was given an id earlier. It is not a member now, so it has been removed since.
   if (isRetry) throw new EraftError('ERAFT_IDENTITY_MISMATCH', 'this node is no longer a member of the cluster');
+  // The node's eraft version must support the cluster's feature level (like etcd's cluster version).
   const problem = checkBuildSupportsLevel(conf.level, joiningNode);
   if (problem !== '') throw new EraftError('ERAFT_VERSION', problem);
   const neverStarted = members.find(([, member]) => member.directoryId === null);
@@ -257,8 +263,8 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
     const reason = `node ${neverStarted[0]} of the initial cluster has never run. Start it, or remove it (eraft node remove ${neverStarted[0]})`;
     throw new EraftError('ERAFT_UNAVAILABLE', `no node can join yet: ${reason}`);
   }
-  // A disconnected learner at the same address has lost its disk, or the disk is not mounted, so the joining node
-  // replaces it. A learner that has shards is kept, because it may return with their only copies.
+  // If a disconnected learner has the same address, the joining node is that machine with a lost or unmounted disk, and
+  // replaces the learner. A learner that has shards is kept, because it may return with their only copies.
   const isSuperseded = (id: ReplicaId, member: Member): boolean =>
     member.address === address && member.role === ROLE.learner && !view.isConnected(id) && !joiningNode.hostsShards(id);
   const kept = members.filter(([id, member]) => !isSuperseded(id, member));
@@ -335,7 +341,7 @@ function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, 
 
 /**
  * Detects likely mistakes, such as swapped arguments, in a request to replace the running node `id`. Returns the
- * explanation, or an empty string if the request is plausible.
+ * explanation, or an empty string if the request is plausible. The roles are `ROLE` bits, and 0 means none.
  */
 function checkReplaceArguments(
   id: ReplicaId,
@@ -346,7 +352,7 @@ function checkReplaceArguments(
 ): string {
   const advice = `Name the node to remove first: eraft node replace ${replacementId} ${id}`;
   if (role === ROLE.learner) return `${id} has joined but is not a voter yet. ${advice}`;
-  if (replacementRole === ROLE.learner) return ''; // a disconnected learner may have only just joined
+  if (replacementRole === ROLE.learner) return ''; // fine even if disconnected: it may have only just joined
   if (!view.isConnected(replacementId)) return `${id} is running and node ${replacementId} is not. ${advice}`;
   return `${replacementId} is already a voter. To remove node ${id}, run: eraft node remove ${id}`;
 }
@@ -354,8 +360,8 @@ function checkReplaceArguments(
 /**
  * Returns `conf` with the given members, and sets `nextId`, which is zero until the first membership change.
  *
- * Throws if a remaining member has never run. Such a member could never start later: once the membership has changed,
- * an empty data directory is accepted only under a new id.
+ * Throws if a remaining member has never run. Such a member could never start later: once the membership has changed, a
+ * node with an empty data directory must join under a new id.
  */
 function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Member>): GroupConf {
   const neverStarted = [...conf.members].filter(([, { directoryId }]) => directoryId === null).map(([id]) => id);

@@ -21,13 +21,15 @@ export interface ConfEntriesOptions {
    */
   readonly levelMaxOf: (id: ReplicaId) => number;
   /**
-   * Called when a configuration commits. `corrected` lists the members whose data directory id in that configuration
-   * differs from the one that this node had recorded.
+   * Called when a configuration commits. A configuration records a random id for each member's data directory.
+   * `corrected` lists the members for which this node had recorded a different id.
    */
   readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
 }
 
-/** A configuration entry to propose, in the Raft core's form and encoded. */
+/**
+ * A configuration entry to propose, in two forms: `configuration` for the Raft core, and `payload` encoded for the log.
+ */
 interface ConfProposal {
   readonly configuration: Configuration;
   readonly payload: Uint8Array;
@@ -39,12 +41,13 @@ interface ConfProposal {
  */
 export class ConfEntries {
   readonly #options: ConfEntriesOptions;
+  /** Tells the change queue which members are connected, and which have nearly all of the leader's log. */
   readonly #memberView: MemberView;
   /** Configurations that are in the log but not adopted yet. */
   #pending: { readonly index: number; readonly conf: GroupConf }[];
   /**
-   * The index of the leader's no-op entry or of its last configuration entry. That entry must commit before another
-   * configuration is proposed.
+   * The index of the leader's no-op entry or of its last configuration entry, whichever is later. That entry must
+   * commit before another configuration is proposed.
    */
   #barrierIndex = 0;
 
@@ -56,14 +59,15 @@ export class ConfEntries {
     this.#options = options;
     const { membership, isConnected } = options;
     this.#memberView = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp };
+    // `confRecords` are the configuration entries that were found in the log at startup.
     const recovered = confRecords.map(({ index, conf }) => ({ index, conf: decodeGroupConf(conf) }));
     // `membership.index` is the log index of the configuration that is already adopted.
     this.#pending = recovered.filter(({ index }) => index > options.membership.index);
   }
 
   /**
-   * Returns the configurations with which the Raft core starts. A node that has just joined knows a configuration
-   * beyond the end of its log, so that index is capped at `lastIndex`.
+   * Returns the configurations with which the Raft core starts. On a node that has just joined, the adopted
+   * configuration's index is beyond the end of the log, so it is capped at `lastIndex`.
    */
   initialConfs(lastIndex: number): readonly (readonly [index: number, conf: ConfState])[] {
     const { index, conf } = this.#options.membership;
@@ -78,7 +82,10 @@ export class ConfEntries {
     return { members: [...new Set([...members, ...later])], nextId };
   }
 
-  /** The feature level at the end of the log, committed or not. A node must support it to receive this log. */
+  /**
+   * The feature level of the last configuration in the log, committed or not. A node must support that level to receive
+   * this log.
+   */
   get level(): FeatureLevel {
     return (this.#pending.at(-1)?.conf ?? this.#options.membership.conf).level;
   }
@@ -105,6 +112,7 @@ export class ConfEntries {
       this.#pending.shift();
       const { membership, changes, onConfCommitted } = this.#options;
       onConfCommitted(membership.adopt(first.conf, first.index));
+      // Responds to the change requests that this configuration satisfies.
       changes.completeCommitted(membership.conf, this.#memberView);
     }
   }
@@ -117,24 +125,25 @@ export class ConfEntries {
 
   /**
    * Returns the configuration that the leader should propose now, or null if there is none or it has to wait. In order
-   * of priority, the proposal leaves a joint configuration, publishes new member details (data directory ids, addresses
-   * or a feature level), or starts a requested change.
+   * of priority, the proposal ends joint consensus, publishes new member details (data directory ids, addresses or a
+   * feature level), or starts a requested change.
    *
    * @param mayChange - False while the group's key range is being split, which freezes the membership.
    */
   nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
     if (!mayChange || this.#mustWait(raft)) return null;
     const { membership, changes, levelMaxOf } = this.#options;
-    // `endConfChange` and `beginConfChange` only compute a configuration, and do not change the Raft core.
+    // `endConfChange` and `beginConfChange` only compute a configuration, and do not change the Raft core. The first
+    // returns null unless the configuration is joint. The second returns a string, the reason, if the change cannot
+    // start yet.
     const leaveJoint = raft.endConfChange();
     if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
     const mayBegin = (conf: GroupConf) => typeof raft.beginConfChange(confStateOf(conf)) !== 'string';
-    // New member details go before requested changes, because no node can join until the data directory ids of the
-    // founding nodes are in a configuration.
+    // New member details go before requested changes, because no node can join until a configuration records the data
+    // directory ids of the cluster's initial nodes.
     const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#memberView, mayBegin);
     if (wanted === null) return null;
     const configuration = raft.beginConfChange(confStateOf(wanted));
-    // A string is the reason why the Raft core cannot start the change yet.
     return typeof configuration === 'string' ? null : buildProposal(membership.conf, wanted, configuration);
   }
 
@@ -155,6 +164,7 @@ export class ConfEntries {
     return role !== 'leader' || transferee !== 0 || commit < this.#barrierIndex || this.#pending.length > 0;
   }
 
+  /** Called when the leader has appended the result of `nextProposal` at `index`. */
   onProposed(index: number): void {
     this.#barrierIndex = index;
     this.#options.membership.onConfProposed();
@@ -162,8 +172,9 @@ export class ConfEntries {
 }
 
 /**
- * Encodes a proposal. Members that are leaving stay listed while the configuration is joint. `parent` is cleared,
- * because only the first configuration after a split names the parent group.
+ * Encodes a proposal with the member details of `wanted` and the roles of `configuration`. Members of `current` that
+ * are leaving stay listed while the configuration is joint. `parent`, the group from which this one was split off, is
+ * cleared because only the first configuration after a split names it.
  */
 function buildProposal(current: GroupConf, wanted: GroupConf, configuration: Configuration): ConfProposal {
   const merged = { ...wanted, parent: 0, members: new Map([...current.members, ...wanted.members]) };

@@ -61,7 +61,8 @@ export class Incarnations {
   /** For each peer, the incarnation that this node confirmed in its last hello. */
   readonly #confirmedToPeer = new Map<ReplicaId, string | null>();
   /**
-   * Incarnations of this node that a rollback had erased from this directory, and whose state log repair has restored.
+   * The incarnations of this node that were missing from this directory after a rollback. They count as its own again,
+   * because log repair is complete.
    */
   readonly #recovered: Set<string>;
 
@@ -76,7 +77,10 @@ export class Incarnations {
     this.#recovered = new Set(saved.recovered);
   }
 
-  /** Returns the recorded incarnations of node `id`, for a hello to it. Empty unless they belong to directory `directoryId`. */
+  /**
+   * Returns the recorded incarnations of node `id`, for a hello to it. Empty unless they belong to directory
+   * `directoryId`.
+   */
   incarnationsOf(id: ReplicaId, directoryId: DirectoryId | null): readonly string[] {
     const peer = this.#peers.get(id);
     return peer !== undefined && peer.directoryId === directoryId ? peer.incarnations : [];
@@ -95,8 +99,8 @@ export class Incarnations {
 
   /**
    * Returns whether this node must send peer `id` another hello, to confirm the incarnation that the peer has reported.
-   * That is needed if the two hellos crossed, so that this node's hello had no confirmation. Without one, the peer
-   * would never record this node's current incarnation.
+   * That is needed if this node sent its hello before it received the peer's, and so had nothing to confirm yet.
+   * Without a confirmation, the peer would never record this node's current incarnation.
    */
   needsNewHello(id: ReplicaId): boolean {
     const reported = this.#reportedByPeer.get(id)?.at(-1);
@@ -108,7 +112,10 @@ export class Incarnations {
     );
   }
 
-  /** Processes a peer's hello. Returns the evidence that this directory was rolled back, or an empty string. */
+  /**
+   * Processes a peer's hello. Returns a message if it shows that this directory was rolled back, and otherwise an empty
+   * string.
+   */
   onHello({
     node,
     directoryId,

@@ -33,12 +33,16 @@ export interface MembershipInit {
   readonly initialNodeIds: readonly ReplicaId[];
   /** The encoded configuration on disk, or undefined if none has been saved. */
   readonly savedConf: Uint8Array | undefined;
-  /** The configuration received on joining a running cluster. It replaces the initial cluster until one is saved. */
+  /**
+   * The configuration received on joining a running cluster. It is used instead of `initialNodeIds` while there is no
+   * `savedConf`.
+   */
   readonly joined?: GroupConf | undefined;
   /** The log index of `savedConf` or `joined`, or zero if there is neither. */
   readonly index: number;
-  /** 32 random hexadecimal digits, which become the cluster id if this node is the first leader. */
+  /** 32 random hexadecimal digits, which become the cluster id if this node is the cluster's first leader. */
   readonly clusterIdCandidate: string;
+  /** This program's version, and the feature levels (versions of replicated behaviour) that it supports. */
   readonly build: Build;
 }
 
@@ -158,6 +162,7 @@ export class Membership {
   /** The number of peers that must have recorded this node's directory id before it may participate. */
   get requiredConfirmations(): number {
     const n = this.#conf.members.size;
+    // n - quorum + 1; see the SAFETY comment above.
     return n === 1 || !this.isInitialCluster ? 0 : n - (Math.floor(n / 2) + 1) + 1;
   }
 
@@ -189,7 +194,10 @@ export class Membership {
     return [...new Set(known.filter((address) => address !== ''))];
   }
 
-  /** Returns the directory id that is durably recorded for node `id`, or null. Only this value may be confirmed to that node. */
+  /**
+   * Returns the directory id that is durably recorded for node `id`, or null. Only this value may be confirmed to that
+   * node.
+   */
   durableDirectoryIdOf(id: ReplicaId): DirectoryId | null {
     return this.#durableDirectoryIds.get(id) ?? null;
   }
@@ -199,6 +207,7 @@ export class Membership {
     const { node, directoryId } = hello;
     const member = this.#conf.members.get(node);
     if (member === undefined) return false;
+    // `knownDirectoryId` is the directory id that the peer has durably recorded for this node.
     if (hello.knownDirectoryId === this.directoryId) this.#confirmations.add(node);
     if (!hello.isUninitialized) this.#initializedPeers.set(node, hello);
     if (!hello.isLogDamaged) this.#repairingPeers.delete(node);
@@ -216,7 +225,8 @@ export class Membership {
    * initialized, and then calls `admit`.
    */
   get mayBeAdmitted(): boolean {
-    // A mismatch that only a peer has reported can be outvoted. A mismatch with the configuration is final.
+    // If only a peer has reported the mismatch, confirmations from other peers can still admit this node. A mismatch
+    // with the configuration is final.
     const awaitsAdmission =
       this.#state === 'uninitialized' || (this.#state === 'identityMismatch' && !this.#hasIdentityMismatch);
     const isKnown = this.isInitialCluster
@@ -230,7 +240,8 @@ export class Membership {
   }
 
   /**
-   * Called when a peer records a different directory id for this node. Enough confirmations from other peers can still admit it.
+   * Called when a peer records a different directory id for this node. Enough confirmations from other peers can still
+   * admit this node.
    */
   markIdentityMismatch(): void {
     if (this.#state === 'uninitialized') this.#state = 'identityMismatch';
@@ -241,7 +252,10 @@ export class Membership {
     return encodeGroupConf(this.#conf);
   }
 
-  /** Called when `bytes` are durable. Returns true if a durable directory id has changed, so that hellos must be sent again. */
+  /**
+   * Called when `bytes` are durable. Returns true if a durable directory id has changed, so that hellos must be sent
+   * again.
+   */
   onSaved(bytes: Uint8Array): boolean {
     let changed = false;
     for (const [id, directoryId] of directoryIdsOf(decodeGroupConf(bytes))) {
@@ -262,8 +276,8 @@ export class Membership {
   }
 
   /**
-   * Returns a configuration with the directory ids and addresses that this leader has verified, and the highest feature level
-   * that all members support. Returns null if there is nothing new to publish.
+   * Returns a configuration with the directory ids and addresses that this leader has verified, and the highest feature
+   * level that all members support. Returns null if there is nothing new to publish.
    *
    * @param levelMaxOf - Returns the highest level that another member supports, or zero if it is disconnected.
    */
@@ -325,7 +339,10 @@ export class Membership {
     return corrected.filter((id) => id !== this.id);
   }
 
-  /** Adopts the configuration of a snapshot. In the initial cluster, directory ids that are already recorded here are kept. */
+  /**
+   * Adopts the configuration of a snapshot. In the initial cluster, directory ids that are already recorded here are
+   * kept.
+   */
   adoptSnapshotConf(conf: GroupConf, index: number): void {
     this.index = index;
     this.#conf = this.#mergeSnapshotConf(conf);
@@ -344,6 +361,7 @@ export class Membership {
       const directoryId = member.directoryId ?? conf.members.get(id)?.directoryId ?? null;
       return [id, { ...member, directoryId }];
     });
+    // Cluster-wide settings come from the snapshot. `voters` is the target number of voters.
     const { voters, level, splitLimits } = conf;
     return { ...this.#conf, members: new Map(members), voters, level, splitLimits };
   }
@@ -354,6 +372,7 @@ export class Membership {
 
   #updateOwnState(): void {
     const { members, nextId } = this.#conf;
+    // Ids are assigned in ascending order, so an id below `nextId` belonged to a member once.
     if (!members.has(this.id) && this.id < nextId) this.#state = 'removed';
     else if (this.#hasIdentityMismatch) this.#state = 'identityMismatch';
   }

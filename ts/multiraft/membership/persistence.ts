@@ -15,8 +15,8 @@ export interface MembershipPersistenceOptions {
 
 /**
  * Persists the cluster's membership, which is the configuration of the meta group (the Raft group of which every node
- * is a member). Also paces the retries of other small durable writes on a full disk, such as the marks that this node
- * was admitted to the cluster or has repaired its log.
+ * is a member). Also limits how often other small durable writes are retried on a full disk (`tryWrite`), such as those
+ * that record that this node was admitted to the cluster or has repaired its log.
  */
 export class MembershipPersistence {
   readonly #options: MembershipPersistenceOptions;
@@ -42,9 +42,9 @@ export class MembershipPersistence {
   }
 
   /**
-   * Called when the WAL is durable up to `walSeq`. Returns true if the saved configurations have recorded a new id for
-   * a member's data directory. The caller must then confirm that id to the member, which may be waiting for it to be
-   * admitted.
+   * Called when the WAL is durable up to `walSeq`. A configuration lists the random id of each member's data directory.
+   * Returns true if a new directory id has just become durable. The caller must then tell that member, which may be
+   * waiting for this confirmation before it takes part in the cluster.
    */
   onDurable(walSeq: number): boolean {
     let changed = false;

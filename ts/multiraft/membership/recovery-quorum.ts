@@ -3,7 +3,7 @@ import type { ReplicaId } from '../../raft/messages.js';
 
 /** One replica's view of the members of its group. */
 export interface KnownMembers {
-  /** The members of its committed configuration, and of any later ones in its log. */
+  /** The members of the replica's committed configuration, and of any later configurations in its log. */
   readonly members: readonly ReplicaId[];
   /**
    * The next unused member id, or zero if the membership has never changed. A lower id that is not in `members` was
@@ -30,6 +30,7 @@ export interface KnownMembers {
  */
 export class RecoveryQuorum {
   readonly #nodeId: ReplicaId;
+  /** The highest term of each peer that has responded. */
   readonly #terms = new Map<ReplicaId, number>();
   readonly #members = new Set<ReplicaId>();
   readonly #removed = new Set<ReplicaId>();
@@ -39,13 +40,13 @@ export class RecoveryQuorum {
 
   constructor(nodeId: ReplicaId, localView: KnownMembers) {
     this.#nodeId = nodeId;
-    // Enough peers to intersect every quorum that included this node.
+    // This many other members include at least one from every majority that this node was part of.
     this.#requiredCount = localView.members.length - Math.floor(localView.members.length / 2);
     this.#mergeMembers(localView);
   }
 
   /**
-   * Records an accepted hello. The term counts only if the peer's own log is intact, and the peer is not uninitialized
+   * Records a peer's hello. Its term counts only if the peer's own log is intact, and the peer is not uninitialized
    * (still waiting to be admitted with a new data directory).
    */
   onHello({ node, term, isLogDamaged, isUninitialized, members, nextId }: PeerHello): void {

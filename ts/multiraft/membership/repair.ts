@@ -1,6 +1,7 @@
-// Log repair: a node whose log was corrupted or rolled back receives the log again from the leader, and does not vote
-// until then. This applies to the meta group, of which every node is a member. A damaged shard replica is replaced
-// instead (ts/multiraft/shards/lost-replicas.ts). Peers report their terms in the *hello*, their handshake message.
+// Log repair: a node whose log was corrupted, or replaced by an older copy, receives the log again from the leader, and
+// does not vote until then. This applies to the meta group, the Raft group of which every node is a member. A damaged
+// shard replica is replaced instead (ts/multiraft/shards/lost-replicas.ts). Peers report their terms in the *hello*,
+// their handshake message.
 import type { PeerHello } from '../../proto/peer-hello.js';
 import type { Message } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
@@ -45,17 +46,18 @@ export type RepairPhase = 'intact' | 'collectingTerms' | 'catchingUp' | 'persist
 //          are durable. A single node has no peers to repair from, and refuses to open instead.
 // Tested:  test/multiraft/repair.test.ts, test/raft/transcripts/follower-lost-log.txt
 export class LogRepair {
+  /** Collects the peers' terms, and decides when enough peers have responded. */
   readonly #recoveryQuorum: RecoveryQuorum;
   /**
-   * `highestIndex`, `highestTerm` and `highestTermVote` are the latest values of which the disk still has evidence. `known` is
-   * false if later entries or votes may have been lost without a trace. `storeAhead` is true if the state machine had
-   * applied entries beyond the end of the log.
+   * `highestIndex` and `highestTerm` are the highest values of which the disk still has evidence, and `highestTermVote`
+   * is the vote in that term. `known` is false if later entries or votes may have been lost without a trace.
+   * `storeAhead` is true if the state machine had applied entries beyond the end of the log.
    */
   #damage: LogDamage | undefined;
   #phase: RepairPhase;
   #leaderCommit = { term: 0, commit: 0 }; // the latest values received from a leader
   #startCommit = 0; // this replica's commit index when catch-up began
-  /** True once a configuration after `#startCommit` has been adopted. */
+  /** True once a configuration with a log index above `#startCommit` has become the current one. */
   #hasFreshConf = false;
 
   constructor(damage: LogDamage | undefined, recoveryQuorum: RecoveryQuorum) {
@@ -64,7 +66,7 @@ export class LogRepair {
     this.#phase = damage === undefined ? 'intact' : 'collectingTerms';
   }
 
-  /** Starts repair for a loss of unknown extent. Returns false if such a repair is already in progress. */
+  /** Starts repair for a loss of unknown extent. Returns false if a repair for such a loss is already in progress. */
   suspectDataLoss(description: string): boolean {
     if (this.#phase !== 'intact' && this.#damage?.known === false) return false;
     this.#damage = {
@@ -138,6 +140,7 @@ export class LogRepair {
         return true;
       case 'catchingUp':
         if (!this.#hasFreshConf || !this.#hasCaughtUp(raft)) return false;
+        // This also records the vote for the current leader.
         raft.setVotingEnabled(true);
         this.#phase = 'persisting';
         return true;
@@ -151,6 +154,7 @@ export class LogRepair {
   #hasCaughtUp(raft: RaftNode): boolean {
     const { term, commit } = this.#leaderCommit;
     if (raft.leader === 0 || term !== raft.term || Math.min(raft.durableIndex, raft.commit) < commit) return false;
+    // The leader's commit index covers all earlier commits only once it is in the leader's own term.
     return raft.termAt(commit) === term;
   }
 }

@@ -21,6 +21,7 @@ export class MembershipWarnings {
   readonly #logger: Logger;
   /** Non-empty if this node was removed, or if the cluster knows it by a different data directory. */
   #exclusionWarning = '';
+  /** Non-empty while this node cannot listen for connections from peers. */
   #listenWarning = '';
 
   constructor(nodeId: ReplicaId, logger: Logger) {
@@ -43,7 +44,10 @@ export class MembershipWarnings {
     );
   }
 
-  /** Returns the warning that this node's log is damaged, with advice if only learners have another copy. */
+  /**
+   * Returns the warning that this node's log is damaged, or an empty string if it is intact. Adds advice if this node
+   * is the only voter, so that only learners have another copy.
+   */
   #repairWarning({ membership, repair: { problem } }: ClusterView): string {
     const { voters, learners } = confStateOf(membership.conf);
     if (problem === '' || learners.length === 0 || !voters.every((id) => id === this.#nodeId)) return problem;
@@ -81,7 +85,10 @@ export class MembershipWarnings {
     });
   }
 
-  /** @param problem - The reason why the peer port is not listening, or an empty string if it now is. */
+  /**
+   * @param problem - The reason why this node cannot listen for connections from peers, or an empty string if it now
+   *   listens.
+   */
   onListenStatus(problem: string): void {
     this.#listenWarning = problem === '' ? '' : `${problem}. Retrying every second; until then, peers cannot connect`;
     if (problem === '') this.#logger.info('now listening for peers', { node: this.#nodeId });
@@ -92,7 +99,8 @@ export class MembershipWarnings {
 /** Returns a warning if at least half of the voters have restarted with empty disks, or else an empty string. */
 function wipedQuorumWarning({ membership, peerTable }: ClusterView): string {
   const { voters } = confStateOf(membership.conf);
-  // A connection error has a `subjectNode` only if that node came back with a different data directory.
+  // `error` is the reason why the last connection with the peer failed. Its `subjectNode` names the node that came back
+  // with a different data directory, if that was the reason.
   const wiped = voters.filter((id) => peerTable.infoOf(id).error?.subjectNode === id);
   if (wiped.length * 2 < voters.length) return '';
   const reason = `node ${wiped.join(', ')} restarted without its data, so the nodes with data no longer form a quorum`;

@@ -2,8 +2,8 @@ import type { Heartbeat, Message, ReplicaId } from '../../raft/messages.js';
 import type { CoalescingTimer } from '../coalescing-timer.js';
 
 /**
- * The delay is this value times the number of active groups, and at most one tick. When more groups share the load,
- * each group waits longer for its next append.
+ * A heartbeat is delayed by this value times the number of active groups, and by at most one tick. The delay grows
+ * because each group appends less often when more groups share the load.
  */
 const DELAY_PER_GROUP_MS = 5;
 const NO_MESSAGES: readonly Message[] = [];
@@ -15,6 +15,7 @@ interface FollowerSlot {
    */
   term: number;
   round: number;
+  /** The heartbeat that is being held back. A newer one replaces it. */
   delayed: Heartbeat | null;
 }
 
@@ -37,11 +38,12 @@ export class CommitPiggyback {
   readonly #delayMsMax: number;
   readonly #scheduleReplica: () => void;
   readonly #followers = new Map<ReplicaId, FollowerSlot>();
+  /** True if the delay has ended, and `takeDue` has not been called since. */
   #due = false;
 
   /**
-   * @param timer - Shared by all groups of the node.
-   * @param scheduleReplica - Requests a processing pass of the replica, which calls `takeDue`.
+   * @param timer - Shared by all groups of the node, so that their delayed heartbeats are sent together.
+   * @param scheduleReplica - Schedules the replica to run in the event loop, where it calls `takeDue`.
    */
   constructor(timer: CoalescingTimer, tickMs: number, scheduleReplica: () => void) {
     this.#timer = timer;
@@ -49,7 +51,7 @@ export class CommitPiggyback {
     this.#scheduleReplica = scheduleReplica;
   }
 
-  /** Returns the messages to send now, and keeps the heartbeats that can be delayed. */
+  /** Returns the messages to send now, and holds back the heartbeats that can be delayed. */
   filterOutgoing(messages: readonly Message[]): readonly Message[] {
     if (!messages.some((message) => message.type === 'heartbeat')) {
       for (const message of messages) this.#onSent(message);
@@ -62,7 +64,7 @@ export class CommitPiggyback {
     });
   }
 
-  /** Ends the delay, so that the kept heartbeats are sent when the replica is next processed. */
+  /** Ends the delay, so that the delayed heartbeats are sent when the replica next runs. */
   readonly flushSoon = (): void => {
     this.#due = true;
     this.#scheduleReplica();

@@ -6,8 +6,8 @@ import type { Network } from '../../transport/network.js';
 const REPEAT_INTERVAL_MS = 100;
 
 /**
- * Queues outgoing control messages, which nodes exchange about groups outside the Raft protocol. All messages that are
- * queued in one turn (iteration of the event loop) are sent in one batch per node.
+ * Queues outgoing control messages: node-to-node messages that concern a Raft group but are not part of the Raft
+ * protocol. All messages that are queued in one turn (iteration of the event loop) are sent in one batch per node.
  */
 export class ControlMessageSender {
   readonly #network: Network;
@@ -32,7 +32,9 @@ export class ControlMessageSender {
     if (!this.#queued.has(node)) this.#queued.set(node, []);
   }
 
-  /** Like `send`, but skips the message if one of the same kind and group was recently sent to that node. */
+  /**
+   * Like `send`, but skips the message if one with the same `type` and `group` was sent to that node in this interval.
+   */
   sendThrottled(node: number, message: ControlMessage): void {
     const now = this.#clock.now();
     if (now - this.#intervalStart > REPEAT_INTERVAL_MS) {

@@ -49,7 +49,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
         // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
         if (replica === metaReplica) admission.repair.onMessage(message);
         quiescence.onMessage(replica, message);
-        // Unlike `schedule`, this does not wake a quiescent replica.
+        // Schedules the replica for processing, without waking it if it is quiescent.
         scheduleQuietly(replica);
       },
       fail,
@@ -66,7 +66,8 @@ export class PeerEvents<Waiter> implements NetworkHandler {
   validateHello(hello: PeerHello, dialled: number | null): Refusal | null {
     const reason = this.#options.metaReplica.checkTerm(hello.term);
     if (reason === null) return this.#options.admission.validateHello(hello, dialled);
-    // The term is implausibly high. `subjectNode` is zero because the refusal is not about any node's data directory.
+    // The peer's term is implausibly high. `subjectNode` would name the node whose data directory is at fault; zero
+    // means none.
     return { code: 'ERAFT_BAD_REQUEST', subjectNode: 0, reason, publicReason: reason };
   }
 
@@ -78,7 +79,8 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     } catch (error) {
       fail(error);
     }
-    // The incarnation changes with each process start, which distinguishes a restart from a flapping link.
+    // The flap detector finds links that keep reconnecting. The incarnation, an id that changes with each process
+    // start, lets it tell such a link from a restart.
     scheduler.partitionDetector.flapDetector.onHello(hello.node, hello.incarnation);
     scheduler.scheduleAll();
   }
@@ -86,12 +88,14 @@ export class PeerEvents<Waiter> implements NetworkHandler {
   onConnected(node: number, connected: boolean): void {
     const { nodeId: localNodeId, admission, scheduler, service, logger } = this.#options;
     logger.info(connected ? 'peer connected' : 'peer disconnected', { node: localNodeId, peer: node });
-    // Wake the quiescent replicas that involve this node first, while they still know their leader.
+    // Wake the quiescent replicas that involve the peer first, while they still know their leader.
     // `replica.onDisconnected` below clears the leader.
     scheduler.quiescence.onConnectionChange(node);
     if (connected) {
+      // Count again, per peer, the groups in which that peer's replica lags behind.
       this.#options.laggingFollowers.recount(scheduler.quiescence.activeReplicas);
       scheduler.shardMap.onNodeReachable(node);
+      // Compare shard maps with the peer, to receive missed updates.
       scheduler.antiEntropy.onConnected(node);
     } else {
       scheduler.shardMap.onNodeUnreachable(node);
@@ -125,7 +129,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     try {
       if (kind === PEER_FRAME.raft) this.#inbox.onFrame(from, head, tail);
       else if (kind === PEER_FRAME.controlMessages) this.#onControlMessages(from, head);
-      // The remaining kinds are forwarded client requests and their replies, followed by the snapshot frames.
+      // The other kinds are snapshot frames (`snapshotOffer` and higher), and forwarded client requests and replies.
       else if (kind >= PEER_FRAME.snapshotOffer) this.#onSnapshotFrame(from, kind, head, tail);
       else service.onForward(from, kind, head, tail);
     } catch (error) {
@@ -136,14 +140,15 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     this.multiRaft.requestTurn();
   }
 
-  /** Dispatches the messages about groups that are not part of the Raft protocol (ts/proto/control-messages.ts). */
+  /** Dispatches control messages, which concern a group but are not Raft messages (ts/proto/control-messages.ts). */
   #onControlMessages(from: number, head: Uint8Array): void {
     const { isParticipating } = this.#options.admission;
     const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector } = this.#options.scheduler;
     for (const message of decodeControlMessages(head)) {
-      // The first three cases also apply while this node does not participate in Raft, for example during log repair.
-      // It still routes client requests, and so needs the shard descriptors (key ranges, members and leaders). A digest
-      // is a summary of the sender's descriptors, from which missed updates are detected.
+      // The cases before the `isParticipating` check also apply while this node does not participate in Raft, for
+      // example during log repair. The node still routes client requests then, and so needs the shard descriptors (key
+      // ranges, members and leaders). A digest is a summary of the sender's descriptors, from which missed updates are
+      // detected.
       if (message.type === 'descriptor') descriptorBroadcast.onDescriptor(message);
       else if (message.type === 'digest') antiEntropy.onDigest(from, message.sums);
       else if (message.type === 'unreachableCount' || message.type === 'reconnect')
@@ -154,7 +159,8 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       else if (message.type === 'split' || message.type === 'place' || message.type === 'transferLeadership')
         this.#onPlacementCommand(from, message);
       else lifecycle.onControlMessage(from, message);
-      // `replicaLost` has two handlers: `lifecycle` above, and the shard's leader, which removes the lost replica.
+      // `replicaLost` (a replica has lost its data) was passed to `lifecycle` above. It is also a placement command,
+      // which makes the shard's leader remove that replica.
       if (message.type === 'replicaLost') this.#onPlacementCommand(from, message);
     }
   }
@@ -181,6 +187,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     if (replica === undefined || !this.#options.admission.isParticipating) return;
     replica.snapshots.onFrame(from, frame, tail);
     scheduler.quiescence.unquiesce(replica);
+    // Process the replica in the turn that `onFrame` requests.
     this.#options.enqueue(replica);
   }
 }

@@ -5,11 +5,12 @@ import { malformed } from '../../proto/table-reader.js';
 import type { Message } from '../../raft/messages.js';
 import type { Replica } from '../replica.js';
 
-/** `Waiter` is only passed on to `Replica`. */
+/** `Waiter` is the type of the requests that wait for a replica's proposals. This file does not use it. */
 export interface InboxOptions<Waiter> {
   readonly nodeId: number;
+  /** Returns this node's replica of the group, if it has one. */
   readonly find: (groupId: number) => Replica<Waiter> | undefined;
-  /** Called with a message for a replica that is not on this node. */
+  /** Called with a message from node `from` for a replica that is not on this node. */
   readonly onUnknownReplica: (from: number, groupId: number, message: Message) => void;
   /** Returns whether the group accepts messages from this message's sender. */
   readonly acceptsSender: (replica: Replica<Waiter>, message: Message) => boolean;
@@ -43,6 +44,7 @@ export class Inbox<Waiter> {
     const { nodeId, find, onUnknownReplica, acceptsSender, isParticipating, onMessage, fail } = this.#options;
     for (const incoming of decodeRaftFrame(head, tail.length)) {
       const { message } = incoming;
+      // Messages are addressed by replica id. `nodeOf` returns the id of the replica's node.
       if (nodeOf(message.from) !== from || nodeOf(message.to) !== nodeId)
         throw malformed(
           `message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`,
@@ -52,16 +54,18 @@ export class Inbox<Waiter> {
         onUnknownReplica(from, incoming.group, message); // the replica was removed, or is not created yet
         continue;
       }
+      // Reject a term that is implausibly far ahead of the replica's own.
       const termError = replica.checkTerm(message.term);
       if (termError !== null) throw malformed(termError);
       if (!isParticipating() || !acceptsSender(replica, message)) continue;
       try {
-        // `receive` returns null if the replica cannot accept entries now. Raft sends them again.
+        // `receive` validates the message and buffers its entries. It returns null if the replica cannot accept entries
+        // now, in which case the leader sends them again later.
         const validated = replica.receive(incoming, tail);
         if (validated === null) continue;
         onMessage(replica, validated);
-        // A snapshot's file is transferred separately, and the Raft core sees the message only once the file is
-        // complete.
+        // A snapshot's file is transferred separately. `mayStep` withholds the snapshot message from the Raft core
+        // until the file is complete.
         if (validated.type !== 'snapshot' || replica.snapshots.mayStep(validated)) replica.raft.step(validated);
       } catch (error) {
         if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;

@@ -17,15 +17,18 @@ const ARENA_BYTES = 1024 * 1024;
 // fit gets its own buffer.
 const POOLED_BUFFER_BYTES = 256 * 1024;
 const POOLED_BUFFERS_MAX = 8;
-/** The frame's fixed prefix, plus an allowance for the encoding around the list of messages. */
+/**
+ * A frame is one network message to a peer. This is the size of its fixed prefix, plus an allowance for the encoding
+ * around its list of Raft messages.
+ */
 const FRAME_OVERHEAD_BYTES = PEER_PREFIX_BYTES + 64;
 
 /** The replica whose messages the outbox sends. */
 export interface AppendSource {
   readonly groupId: number;
   /**
-   * Returns whether an append that waited for a disk read is still valid: the replica must still lead in the append's
-   * term, and `epoch`, taken when the append was queued, must still be current.
+   * Returns whether an append (AppendEntries message) that waited for a disk read is still valid: the replica must
+   * still lead in the append's term, and `epoch`, taken when the append was queued, must still be current.
    */
   mayStillSend(append: Append, epoch: number): boolean;
   /** Returns whether the follower has already acknowledged all entries of the append. */
@@ -59,9 +62,9 @@ interface PeerQueue {
 /**
  * Combines the messages that all groups produce in one turn (iteration of the event loop) into one frame per node.
  *
- * The records of an append come from the WAL's in-memory tail or, for a lagging follower, from disk. During a disk
- * read, the group's later appends to that follower wait, because it would reject them out of order. Heartbeats and the
- * messages of other groups never wait for the disk.
+ * The records of an append come from the WAL's cache of recent entries or, for a lagging follower, from disk. During a
+ * disk read, the group's later appends to that follower wait, because it would reject them out of order. Heartbeats and
+ * the messages of other groups never wait for the disk.
  */
 export class Outbox {
   readonly #network: Network;
@@ -87,6 +90,7 @@ export class Outbox {
   add(source: AppendSource, messages: readonly Message[]): void {
     for (const message of messages) {
       const queue = this.#queueFor(nodeOf(message.to));
+      // An append carries the entries from `index + 1` to `last`.
       const hasNoEntries = message.type !== 'append' || message.last === message.index;
       const waiting = hasNoEntries || queue.awaitingDisk.size === 0 ? undefined : queue.awaitingDisk.get(source);
       if (hasNoEntries) this.#enqueue(queue, source.groupId, message, /* bytes */ null);
@@ -164,8 +168,8 @@ export class Outbox {
     if (lastRead !== null && lastRead.group === group && lastRead.from === from && lastRead.to === to)
       return lastRead.bytes;
     for (;;) {
-      // The number of bytes copied, zero if the records are not in memory, or the negated size if the arena is too
-      // small.
+      // `readTail` reads the WAL's cache. It returns the number of bytes copied, zero if the records are not in the
+      // cache, or the negated required size if the arena is too small.
       const count = this.#log.readTail(group, from, to, LIMITS.peerFrameBytesMax, this.#arena, this.#arenaUsed);
       if (count === 0) return null;
       if (count > 0) {
@@ -196,6 +200,7 @@ export class Outbox {
     const epoch = source.epoch;
     const tag = this.#tags.register((status, buffer, start, end) => {
       queue.awaitingDisk.delete(source);
+      // A non-zero status is a read error.
       if (status !== 0 || !source.mayStillSend(append, epoch)) {
         source.onSendFailed(append.to);
         return;

@@ -8,11 +8,14 @@ import type { ControlMessageSender } from './control-messages.js';
 import { FlapDetector } from './flap-detector.js';
 
 const REPORT_INTERVAL_MS = 1_000;
-/** A report, a node's count of unreachable peers, is ignored after this time, because its sender may be paused. */
+/**
+ * Each node reports how many peers it cannot reach: its *count*. A report is ignored after this time, because the
+ * sender's process may have been paused.
+ */
 const REPORT_TTL_MS = 2.5 * REPORT_INTERVAL_MS;
 /**
- * How long a node's count must stay above the lowest count of any node before its link is considered broken. The delay
- * is needed because nodes notice a peer's failure or return at different times.
+ * How long a node's count must stay above the lowest count of any node before the node is considered to have a broken
+ * link. The delay is needed because nodes notice a peer's failure or return at different times.
  */
 const GRACE_MS = 3 * REPORT_INTERVAL_MS;
 /**
@@ -50,7 +53,7 @@ export interface PartitionDetectorOptions<Waiter> {
 export class PartitionDetector<Waiter> {
   readonly flapDetector = new FlapDetector();
   readonly #options: PartitionDetectorOptions<Waiter>;
-  /** The number of peers that each node, including this one, cannot reach. */
+  /** The number of peers that each node, including this one, cannot reach, and the time of that report. */
   readonly #unreachableCounts = new Map<number, { readonly count: number; readonly at: number }>();
   /** For each node whose count is above the minimum, the time at which it rose above it. */
   #aboveMinimumSince = new Map<number, number>();
@@ -58,7 +61,7 @@ export class PartitionDetector<Waiter> {
   readonly #brokenAt = new Map<number, number>();
   /** The peers that were disconnected at the last check. */
   #disconnected: readonly number[] = [];
-  /** The log index of the configuration to which the counts refer. */
+  /** The log index of the meta group's configuration (the list of nodes) to which the counts refer. */
   #confIndex = 0;
   #lastCheckAt = 0;
 
@@ -67,8 +70,9 @@ export class PartitionDetector<Waiter> {
   }
 
   /**
-   * Returns whether `node` has, or recently had, more unreachable peers than another node. `GRACE_MS` does not apply
-   * here: `node` may have noticed the problem earlier, and already be transferring its leaderships.
+   * Returns whether `node` has, or recently had, more unreachable peers than another node. This does not wait for
+   * `GRACE_MS`, because `node` may have noticed the problem before this node did, and already be transferring its
+   * leaderships.
    */
   hasBrokenLink(node: number): boolean {
     return this.#brokenAt.has(node) || this.#aboveMinimumSince.has(node);
@@ -116,14 +120,15 @@ export class PartitionDetector<Waiter> {
           confIndex: this.#confIndex,
           count,
         });
-    // Yield only if this check found the link broken, not during the hold-down time after it has recovered.
+    // Give up leaderships only if this check found the link broken, not during `HOLD_DOWN_MS` after it has recovered.
     if (this.#brokenAt.get(nodeId) === now)
       for (const replica of this.#options.replicas()) this.#yieldLeadership(replica, count);
   }
 
   /**
-   * Asks peers that stay disconnected to reconnect. If a firewall blocks only one direction, the peer still receives
-   * from this node, and would otherwise consider the link healthy.
+   * Asks the peers that were also disconnected at the last check to reconnect. The message can still arrive if a
+   * firewall blocks only the direction from the peer to this node, and the peer would otherwise consider the link
+   * healthy.
    */
   #notifyOneWayLinks(disconnected: readonly number[]): void {
     const { metaReplica, controlMessages } = this.#options;
@@ -141,7 +146,10 @@ export class PartitionDetector<Waiter> {
     for (const [node, at] of this.#brokenAt) if (now - at > HOLD_DOWN_MS) this.#brokenAt.delete(node);
   }
 
-  /** Transfers leadership to the healthy voter with the fewest unreachable peers, if that is fewer than `ownCount`. */
+  /**
+   * Transfers leadership to the voter with the fewest unreachable peers, if that is fewer than `ownCount`. Voters with
+   * an unhealthy disk are skipped.
+   */
   #yieldLeadership(replica: Replica<Waiter>, ownCount: number): void {
     const { raft } = replica;
     if (raft.role !== 'leader') return;
@@ -149,7 +157,8 @@ export class PartitionDetector<Waiter> {
     const betterVoters = raft.conf.voters.filter(
       (replicaId) => countOf(replicaId) < ownCount && !isUnhealthy(raft.healthOf(replicaId)),
     );
-    // `some` stops at the first voter to which a transfer can start.
+    // `some` stops at the first voter to which a transfer can start. `schedule` then has the event loop process the
+    // replica.
     if (
       betterVoters.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => replica.transferLeadership(transferee))
     )

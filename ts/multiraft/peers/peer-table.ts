@@ -12,6 +12,7 @@ const UNKNOWN_PEER: PeerInfo = {
 /** The details from a peer's last hello (its handshake message), and its current connection error. */
 export interface PeerInfo {
   clientAddress: string;
+  /** The peer's location, such as its machine and zone. */
   labels: Labels;
   peerAddress: string;
   /** The random id of the peer's data directory. */
@@ -28,8 +29,9 @@ export interface PeerInfo {
 }
 
 /**
- * Tracks what each peer has reported about itself, and how long it has been disconnected. The keys are node ids. Their
- * type is `ReplicaId` because they also identify the nodes' replicas in the Raft group of all nodes.
+ * Tracks what each peer has reported about itself, and how long it has been disconnected. The keys are node ids. They
+ * have the type `ReplicaId` because a node's id is also its replica id in the meta group, the Raft group that has a
+ * replica on every node.
  */
 export class PeerTable {
   readonly peers = new Map<ReplicaId, PeerInfo>();
@@ -65,7 +67,7 @@ export class PeerTable {
   }
 
   /**
-   * The text of a warning from an authenticated peer that a second process runs as this node. Empty if there is none.
+   * A peer's warning that a second process is running with this node's id. Empty if no authenticated peer has sent one.
    */
   get duplicateNodeWarning(): string {
     const errors = [...this.peers.values()].map(({ error }) => error);
@@ -78,8 +80,8 @@ export class PeerTable {
   }
 
   /**
-   * Returns whether the peer has refused this node because it is not a cluster member. The same error code also reports
-   * a wrong data directory; `subjectNode` is then the node that has that directory, instead of zero.
+   * Returns whether the peer `node` has refused the local node as not being a cluster member. `subjectNode` is zero in
+   * that case. The same error code with a nonzero `subjectNode` means that that node has the wrong data directory.
    */
   isRejectedBy(node: ReplicaId): boolean {
     const error = this.peers.get(node)?.error;

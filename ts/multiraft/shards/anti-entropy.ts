@@ -1,6 +1,6 @@
 // Each node caches a *descriptor* (key range, members and leader) of every shard in its *shard map*. Leaders broadcast
-// changed descriptors, and the exchange in this file repairs the broadcasts that were lost. Descriptors are divided
-// into buckets, each with its own digest.
+// changed descriptors, and the exchange in this file makes up for lost broadcasts. Descriptors are divided into
+// buckets, each with its own digest (hash).
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 
@@ -36,8 +36,8 @@ export class AntiEntropy {
   }
 
   /**
-   * Sends the digest of the whole shard map to all peers, if it is due. A node that knows only one group sends nothing:
-   * either no shard has been split off yet, or a peer that knows more groups starts the exchange.
+   * Sends the digest of the whole shard map to all peers, if it is due. A node that knows only the meta group sends
+   * nothing: either there are no other shards yet, or a peer that knows of them starts the exchange.
    */
   tick(now: number): void {
     if (now - this.#lastSentAt < DIGEST_INTERVAL_MS) return;
@@ -46,13 +46,19 @@ export class AntiEntropy {
     if (shardMap.groupCount > 1) for (const node of connectedPeers()) this.#sendDigest(node, [shardMap.digest.total]);
   }
 
-  /** Sends per-bucket digests to a newly connected peer, so that it returns the missed descriptors at once. */
+  /**
+   * Sends per-bucket digests to a newly connected peer, so that the peer at once returns the descriptors that this node
+   * has missed.
+   */
   onConnected(node: number): void {
     const { shardMap } = this.#options;
     if (shardMap.groupCount > 1) this.#sendDigest(node, shardMap.digest.buckets);
   }
 
-  /** Handles a peer's `digests`: either a single one of its whole shard map, or one per bucket. */
+  /**
+   * Handles a peer's `digests`. If there is one per bucket, replies with the descriptors of the buckets that differ. If
+   * there is a single digest of the whole shard map and it differs, replies with per-bucket digests.
+   */
   onDigest(from: number, digests: readonly number[]): void {
     const { shardMap, controlMessages } = this.#options;
     const { total, buckets } = shardMap.digest;

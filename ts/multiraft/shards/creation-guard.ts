@@ -47,8 +47,9 @@ export class CreationGuard<Waiter> {
   }
 
   /**
-   * Returns whether a replica that was found on disk at startup has neither voted nor appended since its split. The
-   * node may then have stopped before it checked `mayInheritId`, so the caller must check it now.
+   * Returns whether a replica that was found on disk at startup has neither voted nor appended since the split that
+   * created it. (A new child's log ends at `confIndex`, the index of its configuration.) The node may then have stopped
+   * before it checked `mayInheritId`, so the caller must check it now.
    */
   isUntouchedSinceSplit({ vote, lastIndex, confIndex }: GroupRecovery): boolean {
     return vote === 0 && lastIndex === confIndex;
@@ -62,7 +63,7 @@ export class CreationGuard<Waiter> {
     const { storage, metaGroupId, nodeId, find } = this.#options;
     const metaReplica = find(metaGroupId);
     if (metaReplica === undefined || metaReplica.applier.applied < metaReplica.raft.commit) return null;
-    // The first shard's original replicas have ordinal zero, which makes their ids equal to the node ids.
+    // A replica id combines a node id with an ordinal, which is zero for a group's initial members, such as these.
     return storage.stateMachine.keyRange(metaGroupId)?.system === true ? makeReplicaId(nodeId, 0) : 0;
   }
 

@@ -8,10 +8,10 @@ import type { StateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
 
-/** How often the sizes of active shards are measured. */
+/** How often the sizes of shards are measured. Idle shards are skipped. */
 const MEASURE_INTERVAL_MS = 5_000;
 
-/** The type parameter `Waiter` is only passed through to `Replica`. */
+/** `Waiter` is the type of a request that waits on a replica. This file does not use it. */
 export interface DescriptorBroadcastOptions<Waiter> {
   readonly nodeId: number;
   readonly shardMap: ShardMapCache;
@@ -28,7 +28,9 @@ interface BroadcastState {
   readonly term: number;
   /** The log index of the group's configuration. */
   readonly confIndex: number;
+  /** The number of splits that the replica has applied. */
   readonly splitCount: number;
+  /** See `sizeClassOf`. */
   readonly sizeClass: number;
 }
 
@@ -41,7 +43,7 @@ export class DescriptorBroadcast<Waiter> {
   readonly #options: DescriptorBroadcastOptions<Waiter>;
   /** The state of each local group at its last broadcast. */
   readonly #lastBroadcast = new Map<number, BroadcastState>();
-  /** The recent size of each locally led shard, on a logarithmic scale with steps of about 20%. */
+  /** The last measured size class of each shard that this node leads. */
   readonly #sizeClasses = new Map<number, number>();
   #measuredAt = 0;
 
@@ -50,8 +52,8 @@ export class DescriptorBroadcast<Waiter> {
   }
 
   /**
-   * Updates the size classes of the shards that this node leads, if that is due. Called on each tick. An *established*
-   * leader is one that has applied its no-op entry.
+   * Updates the size classes of the shards that this node leads, at most once per `MEASURE_INTERVAL_MS`. Called on each
+   * tick. An *established* leader is one that has applied its no-op entry.
    */
   measureSizes(now: number, activeReplicas: Iterable<Replica<Waiter>>): void {
     if (now - this.#measuredAt < MEASURE_INTERVAL_MS) return;
@@ -67,8 +69,8 @@ export class DescriptorBroadcast<Waiter> {
 
   /**
    * Broadcasts the changed descriptors of the replicas that were processed in this event-loop iteration. A follower
-   * broadcasts only once after it starts, in case no other node knows the group. Returns whether the local shard map
-   * has changed.
+   * broadcasts its descriptor just once, when it starts, in case no other node knows the group. Returns whether the
+   * local shard map has changed.
    */
   broadcastChanges(scheduled: Iterable<Replica<Waiter>>): boolean {
     const { version } = this.#options.shardMap;
@@ -93,6 +95,7 @@ export class DescriptorBroadcast<Waiter> {
     if (descriptor) this.#options.controlMessages.send(node, { type: 'descriptor', ...descriptor });
   }
 
+  /** Handles another node's broadcast, and corrects it if it wrongly names this node as the leader. */
   onDescriptor(descriptor: ShardDescriptor): void {
     this.#options.shardMap.merge(descriptor);
     this.#retractLeadership(descriptor.group);
@@ -160,6 +163,7 @@ export class DescriptorBroadcast<Waiter> {
   }
 }
 
+/** Maps a size to a logarithmic scale with steps of about 20%, so that small changes cause no broadcast. */
 function sizeClassOf(bytes: number): number {
   return Math.round(4 * Math.log2(1 + bytes / MiB));
 }

@@ -4,11 +4,11 @@ import type { Message, VoteRequest } from '../../raft/messages.js';
 
 const VOTE_TTL_MS = 2_000;
 /**
- * The number of groups for which messages are remembered. Beyond it all are forgotten, which is safe, because Raft
- * retries.
+ * The number of groups for which messages are remembered. When a map reaches this size it is cleared, which is safe,
+ * because Raft retries.
  */
 const GROUPS_MAX = 4_096;
-const VOTES_MAX = 8; // per group; only the latest request of each candidate is kept
+const VOTES_MAX = 8; // per group; only each candidate's latest vote and pre-vote requests are kept
 
 interface BufferedVote {
   readonly vote: VoteRequest;

@@ -13,7 +13,7 @@ import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
 
-/** The type parameter `Waiter` is only passed through to `Replica`. */
+/** `Waiter` is the type of a request that waits on a replica. It is only passed through to `Replica`. */
 export interface ReplicaLifecycleOptions<Waiter> extends NodeContext<Waiter> {
   readonly controlMessages: ControlMessageSender;
   /** Returns whether this node may vote, acknowledge entries and lead. */
@@ -34,7 +34,10 @@ export interface ReplicaLifecycleOptions<Waiter> extends NodeContext<Waiter> {
 interface LocalShard<Waiter> {
   readonly localReplica: Replica<Waiter>;
   readonly members: ShardMembers;
-  /** The shard's start key if the replica was created on a peer's request. Empty otherwise. */
+  /**
+   * The shard's start key if the replica was created on a peer's request, and so has no stored key range at first.
+   * Empty otherwise.
+   */
   readonly start: Uint8Array;
   /** When the peers were last asked whether this replica is still a member. */
   lastMembershipCheckAt: number;
@@ -99,6 +102,7 @@ export class ReplicaLifecycle<Waiter> {
       if (isMetaLogDamaged || damaged !== undefined)
         this.#lostReplicas.add(group, replicaId || makeReplicaId(node, /* ordinal */ 0));
       else if (
+        // The node may have stopped before `onSplitsApplied` checked this child, so repeat its check.
         this.#creationGuard.isUntouchedSinceSplit(recovery) &&
         conf.parent !== 0 &&
         !this.#creationGuard.mayInheritId(conf.parent, replicaId)
@@ -126,12 +130,12 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   /**
-   * Called before the meta group's log repair is marked complete. The node may have had a replica of `FIRST_SHARD`, the
-   * only child of the meta group, and lost every trace of it. Writes a tombstone for that replica, so that replaying
-   * the split cannot create it again. Returns true once the repair may complete.
+   * Called before the meta group's log repair is marked complete. The meta group splits only once, handing all client
+   * keys to `FIRST_SHARD`. This node may have had a replica of that shard and lost every trace of it. If so, writes a
+   * tombstone, so that replaying the split cannot create the replica again. Returns true once the repair may complete.
    */
   tombstoneLostReplicas(): boolean {
-    // Null if it is not known yet whether the meta group has split, and zero if it has not.
+    // The id of that replica. Zero if the meta group has not split, and null if that is not known yet.
     const { replicaToTombstone } = this.#creationGuard;
     const isFirstShardAccountedFor =
       this.#shards.has(FIRST_SHARD) || this.#lostReplicas.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
@@ -149,6 +153,8 @@ export class ReplicaLifecycle<Waiter> {
       const childConf = decodeGroupConf(conf);
       const replicaId = replicaOnNode(childConf, this.#options.nodeId);
       if (this.#shards.has(group) || this.#lostReplicas.has(group)) continue;
+      // A child's replica inherits its id from the parent's replica. If this node no longer has that replica, it may
+      // have lost data under that id, and must not use the id again.
       if (replicaId !== 0 && !this.#creationGuard.mayInheritId(parent, replicaId)) {
         this.#deleteReplica(group, replicaId);
         continue;
@@ -227,6 +233,7 @@ export class ReplicaLifecycle<Waiter> {
       const shard = this.#shards.get(localReplica.groupId);
       if (shard === undefined) continue;
       const { role, transferee } = localReplica.raft;
+      // A leader, or a replica in the middle of a leadership transfer, must finish handing over first.
       if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#stopAndDelete(shard);
       else this.#checkMembership(shard);
     }
@@ -261,7 +268,7 @@ export class ReplicaLifecycle<Waiter> {
     const isLeaderlessChild = conf.parent !== 0 && raft.leader === 0;
     if ((raft.role !== 'leader' && !isLeaderlessChild) || replicaId === 0 || range === null) return;
     const isVoter = raft.conf.isVoter(replicaId);
-    // The learner will start with an empty log, so reset the leader's progress for it.
+    // A replica that is not a voter is a learner, and will start with an empty log. Reset the leader's progress for it.
     if (!isVoter) localReplica.onPeerLostLog(node);
     const encodedConf = Buffer.from(encodeGroupConf(conf)).toString('base64');
     const start = toLatin1(range.start);
@@ -302,8 +309,9 @@ export class ReplicaLifecycle<Waiter> {
     const { stateMachine, log } = this.#options.storage;
     const startKey = Buffer.from(start, 'latin1');
     if (this.#creationGuard.isSplitPending(group, startKey, this.#startKeys())) return;
-    // Wait if a split has just shrunk a local key range, but its child is not in `#shards` yet: `isSplitPending` saw
-    // neither, and `group` may descend from that child. Splits run on another thread, so this check must come second.
+    // Wait if a split has been applied but not yet passed to `onSplitsApplied`. `isSplitPending` misses such a split,
+    // because the parent's range has shrunk and the child is not in `#shards` yet. Splits run on another thread, so
+    // this check must come after that call.
     if (this.#options.storage.hasUnreportedSplitChild()) return;
     // A split has just created the group, and `onSplitsApplied` is about to start its replica.
     if (stateMachine.keyRange(group) !== null) return;
@@ -355,6 +363,7 @@ export class ReplicaLifecycle<Waiter> {
     this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
     logger.info('added a shard replica', { event: 'replica-added', node, group });
     this.#options.onReplicaAdded(localReplica);
+    // If a leader's messages were dropped before the replica existed, ask that leader to resend.
     const leader = this.#earlyMessages.takeLeader(group);
     if (leader !== 0) this.#options.controlMessages.send(leader, { type: 'replicaCreated', group });
     return localReplica;
@@ -376,8 +385,10 @@ export class ReplicaLifecycle<Waiter> {
   #deleteReplica(group: number, replicaId: ReplicaId): void {
     const { storage, tags } = this.#options;
     this.#deleting.add(group);
+    // `tag` identifies the callback that receives the storage engine's response.
     const tag = tags.register((status) => {
-      // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
+      // A non-zero status is an error. Deletion fails while a snapshot of the group is being installed, or if the disk
+      // is full.
       if (status !== 0) {
         this.#deletionsToRetry.push([group, replicaId]);
         return;

@@ -5,7 +5,7 @@ import type { ControlMessageSender } from '../peers/control-messages.js';
 export interface LostReplicasOptions {
   readonly controlMessages: ControlMessageSender;
   readonly clock: Clock;
-  /** Returns the peers that may have a replica of the group. */
+  /** Returns the ids of the other nodes that may have a replica of the Raft group. */
   readonly nodesOf: (group: number) => Iterable<number>;
 }
 
@@ -22,7 +22,10 @@ const REPORT_INTERVAL_MS = 1_000;
 //          its removal. A group that has no quorum without this replica waits for its other members. If those are lost
 //          too, the operator must run `eraft recover`.
 // Tested:  test/embed/data-dir.test.ts
-/** The local shard replicas that may have lost data. Reports each to its group until the group has removed it. */
+/**
+ * The *lost* replicas of this node: those that may have lost data. Reports each to its Raft group (one group per shard)
+ * until the group has removed it.
+ */
 export class LostReplicas {
   readonly #options: LostReplicasOptions;
   readonly #replicaIdByGroup = new Map<number, ReplicaId>();
@@ -57,6 +60,7 @@ export class LostReplicas {
   get problem(): string {
     const groups = [...this.#replicaIdByGroup.keys()];
     if (groups.length === 0) return '';
+    // List the ids only if there are few.
     const shards = groups.length > 5 ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
     return `this node's replicas of ${shards} may have lost acknowledged writes; each is replaced once its shard has a quorum without it`;
   }

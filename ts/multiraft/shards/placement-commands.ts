@@ -8,8 +8,7 @@ import { replicaOnNode } from './shard-members.js';
 
 /**
  * Requests a membership change that supersedes any earlier request with the same `key`. `latest` maps each key to a
- * unique token of its newest request. The queue drops a request once `isLatest` returns false, and calls the last
- * callback when the request has finished.
+ * unique token of its newest request.
  */
 function requestLatest(
   changes: MembershipChanges,
@@ -20,24 +19,29 @@ function requestLatest(
   const token = {};
   latest.set(key, token);
   const isLatest = (): boolean => latest.get(key) === token;
+  // `changes` queues the request, and drops it if `isLatest` returns false before it starts. The third argument is
+  // called when the request has finished.
   changes.request(change, isLatest, () => isLatest() && latest.delete(key));
 }
 
 /**
- * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or drop
- * a replica that has lost data. The sender repeats each command until it has taken effect.
+ * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or
+ * remove a replica that has lost data. The sending node repeats each command until it has taken effect.
  *
  * The type parameter `Waiter` is only passed through to `Replica`.
  */
 export class PlacementCommandHandler<Waiter> {
   readonly #metaGroupId: number;
   readonly #findReplica: (groupId: number) => Replica<Waiter> | undefined;
-  /** The tokens for `requestLatest`. The key is `group` for a move, and `group/replica` for a drop. */
+  /** The tokens for `requestLatest`. The key is `group` for moving replicas, and `group/replica` for removing one. */
   readonly #latestRequests = new Map<string, object>();
   readonly #groupExists: (groupId: number) => boolean;
   readonly #stateMachine: StateMachine;
 
-  /** @param metaGroupId - The group whose members are the nodes of the cluster. Commands never change its members. */
+  /**
+   * @param metaGroupId - The Raft group whose members are all nodes of the cluster. Placement commands never change its
+   *   members.
+   */
   constructor(
     metaGroupId: number,
     findReplica: (groupId: number) => Replica<Waiter> | undefined,
@@ -55,7 +59,7 @@ export class PlacementCommandHandler<Waiter> {
     const replica = this.#findReplica(command.group);
     if (replica?.raft.role !== 'leader') return false;
     let isUpToDate = true;
-    // `id` is the group id for the new shard, and `origin` records why the shard is split.
+    // A split moves the keys from `key` upwards to a new group with the id `id`. `origin` records the reason for it.
     if (command.type === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);
     if (command.type === 'split' && isUpToDate)
       replica.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
@@ -69,8 +73,9 @@ export class PlacementCommandHandler<Waiter> {
   }
 
   /**
-   * Starts moving the shard's replicas to `nodes`. Returns false if the command was planned for a different
-   * configuration, so that a delayed command cannot undo a later change.
+   * Starts moving the shard's replicas to `nodes`. Returns false if the command was planned for another Raft
+   * configuration than the current one (`confIndex` is its log index), so that a delayed command cannot undo a later
+   * change.
    */
   #place(replica: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
     if (replica.groupId === this.#metaGroupId || replica.confIndex !== confIndex) return false;

@@ -1,7 +1,9 @@
 // An idle Raft group *quiesces*, as in CockroachDB: its replicas stop ticking and exchanging heartbeats, so that a node
 // can host many groups. New work *unquiesces* it. The leader sends `quiesce`, and each follower agrees with `quiesced`.
+// These are *control messages*, which nodes exchange outside the Raft protocol.
 //
-// The type parameter `Waiter` is only passed through to `Replica`.
+// `raft.leader` and the members of a configuration are replica ids, which `nodeOf` maps to node ids. A leader of 0
+// means that none is known. The type parameter `Waiter` is only passed through to `Replica`.
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -72,6 +74,7 @@ export class Quiescence<Waiter> {
    * follower on it.
    */
   readonly #quiescentByPeer = new Map<number, Set<Replica<Waiter>>>();
+  /** For each peer, the time at which traffic last arrived from it. */
   readonly #lastSeenAt = new Map<number, number>();
   #lastLivenessCheckAt = 0;
 
@@ -92,12 +95,16 @@ export class Quiescence<Waiter> {
     const needsWork = raft.role === 'leader' ? type !== 'heartbeatReply' : UNQUIESCING_MESSAGES.has(type);
     if (!needsWork || !this.#quiescentSince.has(replica)) return;
     this.unquiesce(replica);
-    // Wake the leader too. The candidate may be unable to reach it, and it would then be deposed without noticing.
+    // A pre-vote means that another replica is about to campaign. Wake the leader too: the pre-vote may not reach it,
+    // and it would then be deposed without noticing.
     if (type === 'preVote' && raft.role === 'follower' && raft.leader !== 0)
       this.#options.controlMessages.send(nodeOf(raft.leader), { type: 'unquiesce', group });
   }
 
-  /** Unquiesces a leader that has local work. A follower can do its work without ticking. */
+  /**
+   * Called when a replica has something to do, such as a client request. Only a leader is unquiesced, because a
+   * follower can do its work without ticking.
+   */
   onWork(replica: Replica<Waiter>): void {
     if (this.#quiescentSince.has(replica) && replica.raft.role === 'leader') this.unquiesce(replica);
   }
@@ -144,10 +151,12 @@ export class Quiescence<Waiter> {
     for (const replica of this.activeReplicas) {
       const { lastIndex: index } = replica.raft;
       const idle = this.#idle.get(replica);
+      // `canQuiesce` is true only for an idle leader whose connected followers have the whole log.
       if (!mayQuiesce(replica) || !replica.canQuiesce) this.#idle.delete(replica);
       else if (idle?.index !== index) this.#idle.set(replica, { since: now, index });
       else if (now - idle.since >= IDLE_MS) this.#requestQuiesce(replica, now);
     }
+    // Four times per election timeout, send keep-alives, and wake the followers whose leader's node is silent.
     if (now - this.#lastLivenessCheckAt < this.#options.electionTimeoutMs / 4) return;
     this.#lastLivenessCheckAt = now;
     for (const [node, replicas] of this.#quiescentByPeer) {
@@ -155,8 +164,8 @@ export class Quiescence<Waiter> {
       if (now - (this.#lastSeenAt.get(node) ?? now) <= this.#options.electionTimeoutMs) continue;
       for (const replica of [...replicas]) if (replica.raft.role !== 'leader') this.unquiesce(replica);
     }
-    // When reconfirmation is due, a leader repeats its request, and unquiesces if the replies take longer than an
-    // election timeout. A follower unquiesces if no request arrives for another whole interval.
+    // Once `RECONFIRM_INTERVAL_MS` has passed, a leader repeats its `quiesce` request, and unquiesces if the replies
+    // take longer than an election timeout. A follower unquiesces if no request arrives for a second such interval.
     for (const [replica, since] of this.#quiescentSince) {
       const overdueMs = now - since - RECONFIRM_INTERVAL_MS;
       if (overdueMs <= 0) break;
@@ -176,6 +185,7 @@ export class Quiescence<Waiter> {
     const { term, index } = message;
     if (message.type === 'quiesce') {
       if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
+      // Agree only if the whole log is durable and applied, and no work is pending.
       if (!replica.isSettled) {
         replica.applyNow(); // apply the backlog, so that this follower can agree to the leader's next request
         return;

@@ -8,15 +8,16 @@ import type { KnownMembers } from '../membership/recovery-quorum.js';
 const NO_BYTES = new Uint8Array(0);
 
 /**
- * The members of a shard's Raft group. Shard members are plain replica ids: node identity, addresses and data loss are
- * tracked once per node, by `Membership`. That class implements the same interface, and the methods that are empty here
- * exist for its sake.
+ * The members of a shard's Raft group, as plain replica ids. Node identities, addresses and data loss are tracked once
+ * per node, by the class `Membership`. It also implements `GroupMembers`, and only it needs the methods that are empty
+ * here.
  */
 export class ShardMembers implements GroupMembers {
+  /** The id of the local replica. */
   readonly id: ReplicaId;
   /** The version of this software. */
   readonly build: Build;
-  /** The payload of a new leader's no-op entry, which shards do not use. */
+  /** The payload of a new leader's no-op entry, which is empty in a shard. */
   readonly noopPayload = NO_BYTES;
   #conf: GroupConf;
   #index: number;
@@ -37,6 +38,7 @@ export class ShardMembers implements GroupMembers {
     return this.#index;
   }
 
+  /** The member ids, and `nextId`, which is above all ids used so far, or zero if membership has never changed. */
   get knownMembers(): KnownMembers {
     return { members: [...this.#conf.members.keys()], nextId: this.#conf.nextId };
   }
@@ -47,8 +49,8 @@ export class ShardMembers implements GroupMembers {
   }
 
   /**
-   * Makes the committed configuration at `index` current, unless a later one already is. Returns the members to
-   * disconnect, of which a shard never has any.
+   * Makes the committed configuration at `index` current, unless a later one already is. Returns the members whose
+   * nodes must be disconnected, which is never necessary for a shard.
    */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[] {
     if (index > this.#index) {
@@ -64,7 +66,10 @@ export class ShardMembers implements GroupMembers {
 
   onBecomeLeader(): void {}
 
-  /** Returns null, because shard members have no details, such as addresses, that a leader must keep up to date. */
+  /**
+   * Returns null: the leader never needs to propose a configuration just to update its members' details, because shard
+   * members have none, such as addresses.
+   */
   pendingUpdate(): GroupConf | null {
     return null;
   }

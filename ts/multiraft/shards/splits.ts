@@ -26,7 +26,7 @@ export interface PendingChild {
 export class SplitTracker {
   #lastSplitIndex = 0;
   #pendingChildren: readonly PendingChild[] = [];
-  /** The number of splits applied since this process started. */
+  /** The number of this group's splits that were applied since this process started. */
   appliedCount = 0;
 
   onSplitAppended(index: number): void {
@@ -43,9 +43,7 @@ export class SplitTracker {
     this.#pendingChildren = [...this.#pendingChildren, child];
   }
 
-  /**
-   * Returns whether applying the log from index `applied` (exclusive) to `target` (inclusive) includes the last split.
-   */
+  /** Returns whether the most recently appended split entry is after log index `applied`, and at or before `target`. */
   hasSplitToApply(applied: number, target: number): boolean {
     return applied < this.#lastSplitIndex && this.#lastSplitIndex <= target;
   }
@@ -63,9 +61,9 @@ export class SplitTracker {
 }
 
 /**
- * Returns the first configuration of a split child, which has the ids and roles of the members in the parent's `conf`.
- * Node details (data directory ids and addresses) and the automatic split limits are cleared, because only the meta
- * group, which holds the cluster's metadata, stores them.
+ * Returns the first configuration of a split child. Its members have the same ids and roles as in `conf`, the parent's
+ * configuration. Node details (data directory ids and addresses) and the thresholds for automatic splits are cleared,
+ * because only the meta group, which holds the cluster's metadata, stores them.
  *
  * @param parent - The parent's group id.
  * @param origin - Records which shard was split, and why.
@@ -75,7 +73,8 @@ export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin):
   return {
     ...conf,
     members: new Map(members),
-    // A replica id combines a node id with an ordinal. The original members have ordinal 0, so later ones start at 1.
+    // `nextId` must be above the replica ids of all members. A replica id has an ordinal in its high part and the node
+    // id in its low part. A group's initial members have ordinal 0, so later ones start at 1.
     nextId: Math.max(conf.nextId, makeReplicaId(/* node */ 0, /* ordinal */ 1)),
     parent,
     origin,
@@ -83,7 +82,7 @@ export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin):
   };
 }
 
-/** Returns whether the configuration is joint. */
+/** Returns whether the configuration is joint, which means that it still lists the old (`outgoing`) voters. */
 export function isJoint({ members }: GroupConf): boolean {
   return [...members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
 }

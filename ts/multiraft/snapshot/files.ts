@@ -5,18 +5,21 @@ import type { SnapshotPosition } from '../../raft/ready.js';
 export interface OfferedSnapshot extends SnapshotPosition {
   /** 32 random hexadecimal digits that identify the snapshot. */
   readonly id: string;
-  /** The number of chunks, including the header and the trailer. */
+  /** The number of chunks in which the file is sent, including its header and its trailer. */
   readonly chunks: number;
   readonly bytes: number;
 }
 
 /** A snapshot that is complete, durable and verified. */
 export interface SnapshotInfo extends OfferedSnapshot {
-  /** The log time of its last entry, in milliseconds. Log time is the clock that is stored in the log. */
+  /**
+   * The log time of the last entry that it covers, in milliseconds. Log time is a clock that the leader stores in each
+   * entry.
+   */
   readonly time: number;
-  /** The revision (sequence number) that the first command after the snapshot may receive. */
+  /** The lowest revision (command sequence number) that a command after the snapshot can have. */
   readonly nextRevision: number;
-  /** The encoded membership configuration, as the replica that created the snapshot knew it. Empty if there is none. */
+  /** The group's encoded membership configuration, as the snapshot's creator knew it. Empty if there is none. */
   readonly conf: Uint8Array;
 }
 
@@ -24,10 +27,10 @@ export interface SnapshotInfo extends OfferedSnapshot {
 export type Callback<T> = (error: EraftError | null, value: T | null) => void;
 
 /**
- * The snapshot files of one replica. At most one is being created, one received and one installed at a time.
+ * The snapshot files of one replica. At any time, at most one is being created, at most one received and at most one
+ * installed.
  *
- * An operation that fails has normally changed nothing. Otherwise the whole storage engine has failed, and reports that
- * separately.
+ * An operation that fails has changed nothing, unless the whole storage engine has failed, which it reports separately.
  */
 export interface SnapshotFiles {
   /**
@@ -43,8 +46,8 @@ export interface SnapshotFiles {
   /**
    * Opens a snapshot as a stream for a backup, without storing a file, and passes the stream id to `done`. By default,
    * the stream contains this replica's applied state.
-   * @param source - Streams the shard `group` instead, as of the cross-shard snapshot (a point-in-time view of several
-   *   shards) with the id `snapshotId`.
+   * @param source - If given, the stream instead contains the state of shard `group` in the cross-shard snapshot
+   *   `snapshotId`, a point-in-time view of several shards.
    */
   openStream(done: Callback<number>, source?: { readonly snapshotId: number; readonly group: number }): void;
   /** Reads the next bytes of a stream. An empty result marks the end. */
@@ -61,8 +64,8 @@ export interface SnapshotFiles {
    */
   receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void;
   /**
-   * Replaces the state machine and the log with the complete snapshot at `position`, and saves the encoded membership
-   * `conf` with it. An installation that a crash interrupts resumes on the next start.
+   * Replaces the state machine and the log with the fully received snapshot at `position`, and saves the encoded
+   * membership `conf` with it. If a crash interrupts the installation, it resumes on the next start.
    */
   install(position: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void;
 }

@@ -10,8 +10,8 @@ interface RecoveringFollower {
   /** True while the snapshot for the current attempt is being created. */
   readonly awaitsCreation: boolean;
   /**
-   * The follower needs the entries after this index. It is first a lower bound for the index of the snapshot being
-   * created, then the index of the snapshot being sent, and finally the follower's match index.
+   * The follower needs the entries after this index. While its snapshot is being created, this is a lower bound for the
+   * snapshot's index. During the transfer it is the snapshot's index, and afterwards the follower's match index.
    */
   index: number;
 }
@@ -31,8 +31,9 @@ export class SnapshotLogRetention {
   readonly #followers = new Map<ReplicaId, RecoveringFollower>();
 
   /**
-   * Called when the snapshot at `index` starts being sent to a follower. Resending the same snapshot, for example after
-   * a network error, is not a new attempt: only a snapshot that compaction has outdated raises the limits.
+   * Called when the transfer of the snapshot at `index` to a follower starts. Resending the same snapshot, for example
+   * after a network error, is not a new attempt. Only a newer snapshot is, because it shows that the log after the
+   * previous one was compacted too early.
    */
   onTransferStarted(followerId: ReplicaId, index: number): void {
     const previous = this.#followers.get(followerId);
@@ -52,15 +53,20 @@ export class SnapshotLogRetention {
   onAwaitingSnapshot(followerId: ReplicaId, latestIndex: number, nextIndexMin: number): void {
     const previous = this.#followers.get(followerId);
     if (previous !== undefined && latestIndex < previous.index) return;
-    // An index above `latestIndex` makes repeated calls return early until the new snapshot exists.
+    // Storing an index above `latestIndex` triggers the early return above in later calls, so the attempt is counted
+    // only once.
     const index = Math.max(nextIndexMin, latestIndex + 1);
     this.#followers.set(followerId, { attempts: (previous?.attempts ?? 0) + 1, awaitsCreation: true, index });
   }
 
-  /** Stops tracking followers that have left the group, or that are within `trailingLogBytes` of the end of the log. */
+  /**
+   * Advances each follower's `index` to its match index. Stops tracking followers that have left the group, or that are
+   * within `trailingLogBytes` of the end of the log.
+   */
   update(raft: Pick<RaftNode, 'role' | 'progress' | 'suffixStart'>, trailingLogBytes: number): void {
     if (this.#followers.size === 0) return;
     if (raft.role !== 'leader') this.#followers.clear();
+    // The lowest index after which at most `trailingLogBytes` of log follow.
     const caughtUpIndex = raft.suffixStart(trailingLogBytes);
     const progress = raft.progress();
     for (const id of this.#followers.keys())

@@ -45,14 +45,15 @@ export interface SnapshotManagerOptions {
   readonly limits: NodeLimits;
   /** The counters and the rate limit that all replicas of the node share. */
   readonly snapshotTraffic: SnapshotTraffic;
+  /** Must be called after a frame was queued on `network`, so that it is sent. */
   readonly requestNetworkFlush: () => void;
   /** Stops the node after a fatal error. */
   readonly fail: (error: EraftError) => void;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
   /**
-   * Returns the encoded membership to save when installing a snapshot whose membership is `conf`. The two differ if
-   * this node knows details about the members that the snapshot lacks.
+   * Takes the encoded Raft configuration `conf` of a snapshot, and returns the configuration to save when installing
+   * it. The result adds details about the members that this node knows and the snapshot lacks.
    */
   readonly confForSnapshot: (conf: Uint8Array) => Uint8Array;
   /** Called after a snapshot has replaced the state machine and the log, and `conf` was saved with it. */
@@ -61,7 +62,10 @@ export interface SnapshotManagerOptions {
 
 /** Snapshot metrics. The cumulative ones are totals of all replicas on this node since the process started. */
 export interface SnapshotCounts {
-  /** The log index of the latest snapshot of the meta group (the first Raft group), or 0 if there is none. */
+  /**
+   * The log index of the latest snapshot of the meta group (the Raft group with the cluster's metadata), or 0 if there
+   * is none.
+   */
   readonly snapshotIndex: number;
   /** The size of the meta group's latest snapshot, or 0 if there is none. */
   readonly snapshotBytes: number;
@@ -97,7 +101,7 @@ export class SnapshotManager {
   #creatingFromIndex = Number.POSITIVE_INFINITY; // a lower bound for the index of the snapshot being created
   #createRetryAt = Number.NEGATIVE_INFINITY;
   #createRequests: CreateRequest[] = [];
-  #pendingInstall: SnapshotPosition | null = null; // waits until the applier's writes in progress have finished
+  #pendingInstall: SnapshotPosition | null = null; // starts once the applier's batches in progress have finished
   #stopped = false;
 
   constructor(options: SnapshotManagerOptions) {
@@ -131,8 +135,8 @@ export class SnapshotManager {
   }
 
   /**
-   * The entries after this index are needed by followers that receive a snapshot, or that wait for the one being
-   * created.
+   * The log must keep the entries after this index, for followers that are receiving a snapshot or are waiting for the
+   * one being created.
    */
   get retainAfterIndex(): number {
     return Math.min(this.#creatingFromIndex, this.sender.retainAfterIndex);
@@ -163,7 +167,8 @@ export class SnapshotManager {
   }
 
   /**
-   * Returns whether the message may be passed to `RaftNode.step`. It is withheld until the snapshot's file has arrived.
+   * Returns whether the snapshot message may be passed to `RaftNode.step`, which is only once the snapshot's file has
+   * arrived.
    */
   mayStep(message: SnapshotMessage): boolean {
     return this.receiver.mayStep(message);
@@ -195,7 +200,7 @@ export class SnapshotManager {
     this.receiver.advance();
   }
 
-  /** Stops all transfers. Their peers are not notified, and time out. */
+  /** Stops all transfers. The other nodes are not notified, so their side of each transfer times out. */
   stop(): void {
     this.#stopped = true;
     this.sender.stop();
@@ -256,6 +261,7 @@ export class SnapshotManager {
         this.#options.snapshotTraffic.created += 1;
         logger.info('created a snapshot', { index: info.index, bytes: info.bytes });
       }
+      // Newer requests wait for the next snapshot. The others get this result, even if it is an error.
       const satisfied = this.#createRequests.filter((request) => request.minIndex <= appliedIndex);
       this.#createRequests = this.#createRequests.filter((request) => request.minIndex > appliedIndex);
       for (const { done } of satisfied) done(error, info);

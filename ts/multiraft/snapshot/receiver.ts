@@ -10,7 +10,8 @@ import type { Network } from '../../transport/network.js';
 import type { SnapshotFiles, SnapshotInfo } from './files.js';
 import type { SnapshotTraffic } from './traffic.js';
 
-const PENDING_CHUNKS_MAX = 4; // chunks not yet written; more than a sender leaves unacknowledged
+// The limit on chunks that are received but not yet written. A sender never has this many unacknowledged.
+const PENDING_CHUNKS_MAX = 4;
 /** The delay before a failed installation is retried. */
 const RETRY_MS = 1_000;
 /** The transfer id in a reply that does not belong to any known transfer. */
@@ -21,11 +22,12 @@ export interface SnapshotReceiverOptions {
   readonly group: number;
   readonly raft: Pick<RaftNode, 'term' | 'leader' | 'commit' | 'installing' | 'termAt'>;
   readonly files: SnapshotFiles;
+  /** The node's counters of snapshot bytes. */
   readonly snapshotTraffic: SnapshotTraffic;
   readonly network: Network;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Must be called after a frame was queued. */
+  /** Schedules the sending of queued frames. Must be called after `network.send` has queued one. */
   readonly requestNetworkFlush: () => void;
 }
 
@@ -33,18 +35,23 @@ interface IncomingTransfer {
   /** The sender's node id. */
   from: number;
   offer: SnapshotOffer;
-  /** The next chunk to accept, or -1 while that is unknown. Earlier chunks are written or being written. */
+  /**
+   * The index of the next chunk to accept. Earlier chunks are written or being written. -1 until `files.receive` has
+   * reported how many chunks an earlier attempt has stored.
+   */
   nextChunk: number;
+  /** The number of chunks that are being written. */
   pendingChunks: number;
 }
 
 /**
  * Receives one snapshot at a time from the leader. The leader first sends an *offer* that describes the snapshot, then
- * the chunks, and finally Raft's snapshot message. An offer of a different snapshot replaces the transfer in progress.
+ * the chunks, and finally Raft's snapshot message, which carries no data. An offer of a different snapshot replaces the
+ * transfer in progress.
  *
  * SAFETY: bytes from the network are about to replace the replica's whole state.
- * Claim:   the Raft core learns of a snapshot only when all of it is received, verified and durable, and the old state
- *          is untouched until then. No string from a peer is used as a file name.
+ * Claim:   the Raft core (`RaftNode`) learns of a snapshot only when all of it is received, verified and durable, and
+ *          the old state is untouched until then. No string from a peer is used as a file name.
  * Why:     chunks are written to a separate file, named by index and term. Each chunk's checksum and position are
  *          verified, and the last chunk is verified against all others, before the file counts as complete. `mayStep`
  *          withholds the Raft snapshot message until then.
@@ -54,7 +61,9 @@ interface IncomingTransfer {
 export class SnapshotReceiver {
   readonly #options: SnapshotReceiverOptions;
   #incoming: IncomingTransfer | null = null;
-  #pinned: SnapshotInfo | null = null; // a completely received snapshot, pinned until it is installed or obsolete
+  // A completely received snapshot, protected from deletion until it is installed or obsolete.
+  #pinned: SnapshotInfo | null = null;
+  /** After a failed installation, the time before which no other one starts. */
   #retryAt = Number.NEGATIVE_INFINITY;
 
   constructor(options: SnapshotReceiverOptions) {
@@ -116,7 +125,8 @@ export class SnapshotReceiver {
 
   /**
    * Returns whether a snapshot message may be passed to the Raft core. That is the case if the snapshot's file is
-   * complete, or if the core will not install the snapshot anyway.
+   * complete, or if the core will not install the snapshot anyway. If the file is missing, this also tells the sender
+   * so.
    */
   mayStep(message: SnapshotMessage): boolean {
     const { raft, clock } = this.#options;
@@ -130,7 +140,7 @@ export class SnapshotReceiver {
     return false;
   }
 
-  /** Discards received snapshots that log replication has made obsolete. */
+  /** Discards received snapshots that log replication has made obsolete. Called each time the replica is processed. */
   advance(): void {
     const { commit, installing } = this.#options.raft;
     if (installing) return;
@@ -159,6 +169,7 @@ export class SnapshotReceiver {
    */
   #checkOffer(from: number, { term, index }: SnapshotOffer): string {
     const { raft } = this.#options;
+    // `raft.leader` is a replica id, from which `nodeOf` extracts the node id.
     if (term !== raft.term || nodeOf(raft.leader) !== from)
       return 'ERAFT_NOT_LEADER: the follower has a different term or leader';
     if (index <= raft.commit) return `ERAFT_BAD_REQUEST: the follower has already committed index ${raft.commit}`;

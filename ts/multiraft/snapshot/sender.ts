@@ -17,7 +17,7 @@ const WINDOW_CHUNKS = 2;
 /** No chunk is sent while more than this is queued for the peer, so that appends and heartbeats go first. */
 const QUEUE_BYTES_MAX = 256 * KiB;
 const RESPONSE_TIMEOUT_MS = 3_000;
-const OFFERS_MAX = 10; // consecutive offers without a response
+const OFFERS_MAX = 10; // a transfer fails after this many unanswered offers in a row
 /** The delay before a failed transfer is retried. */
 const RETRY_MS = 1_000;
 
@@ -58,8 +58,9 @@ interface Transfer {
   /** Identifies the transfer in frames. A new id is assigned each time the transfer leaves the `queued` phase. */
   id: number;
   snapshot: SnapshotInfo | null;
-  /** The next chunk to send. The follower has acknowledged all chunks before `ackedChunks`. */
+  /** The index of the next chunk to send. */
   nextChunk: number;
+  /** The number of chunks, counted from the start of the file, that the follower has acknowledged. */
   ackedChunks: number;
   isReadingChunk: boolean;
   /** The time of the last response or offer. */
@@ -81,6 +82,7 @@ interface Transfer {
  * Tested:  test/multiraft/snapshot-transfer.test.ts
  */
 export class SnapshotSender {
+  /** Keeps the log entries that followers need after installing their snapshot. */
   readonly logRetention = new SnapshotLogRetention();
   readonly #options: SnapshotSenderOptions;
   readonly #transfers = new Map<ReplicaId, Transfer>();
@@ -123,8 +125,8 @@ export class SnapshotSender {
   }
 
   /**
-   * Ends all transfers, so that they no longer count against `snapshotStreamsMax`. The snapshot files stay pinned
-   * (protected from automatic deletion), because they are deleted with the replica.
+   * Ends all transfers, so that they no longer count against `snapshotStreamsMax`. It does not unpin their snapshot
+   * files (a pin prevents automatic deletion); removing the replica deletes them regardless.
    */
   stop(): void {
     for (const transfer of this.#transfers.values()) this.#setPhase(transfer, 'queued');
@@ -147,7 +149,7 @@ export class SnapshotSender {
     const transfer = [...this.#transfers.values()].find(({ to }) => nodeOf(to) === from);
     const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
     if (transfer === undefined || snapshot === null || phase === 'queued') return;
-    // A follower that has lost the delivered snapshot no longer knows the transfer's id either, and sends id 0.
+    // Id 0 means that the follower has lost the snapshot after delivery, and with it the transfer's id.
     const refersToAnyTransfer = transferId === 0 && phase === 'delivered';
     if (!refersToAnyTransfer && transferId !== transfer.id) return;
     if (rejection !== '') {
@@ -204,8 +206,8 @@ export class SnapshotSender {
     if (!network.connected(nodeOf(transfer.to)) || this.#options.snapshotTraffic.streams >= limits.snapshotStreamsMax)
       return;
     const latest = files.latest();
-    // The snapshot must not predate the log or the current configuration. An older configuration may omit the receiver,
-    // which would then conclude that it is not a member.
+    // The log must still have all entries after the snapshot, and the snapshot must include the current configuration.
+    // An older configuration may omit the receiver, which would then conclude that it is not a member.
     if (latest === null || latest.index < Math.max(raft.firstIndex - 1, this.#options.confIndex())) {
       this.#unpin(transfer);
       // Until the new snapshot exists, keep the last `trailingLogBytes` of the log for this follower.
@@ -251,7 +253,8 @@ export class SnapshotSender {
         this.#fail(transfer, error?.message ?? 'cannot read the snapshot');
         return;
       }
-      // A follower whose earlier snapshots arrived too late is charged less, and thus served faster.
+      // If log compaction overtook this follower's earlier transfers, its bytes count less against the rate limit, so
+      // that this transfer is faster.
       this.#options.snapshotTraffic.rateLimiter.spend(bytes.length / this.logRetention.rateLimitFactor(to));
       transfer.nextChunk = chunkIndex + 1;
       if (
@@ -267,7 +270,10 @@ export class SnapshotSender {
     });
   }
 
-  /** Called when the follower has all chunks. `raft.offerSnapshot` sends Raft's snapshot message. */
+  /**
+   * Called when the follower has all chunks. `raft.offerSnapshot` sends Raft's own snapshot message, which is unrelated
+   * to the offer that starts a transfer.
+   */
   #complete(transfer: Transfer, { index, term }: SnapshotInfo): void {
     this.#setPhase(transfer, 'delivered');
     this.#options.snapshotTraffic.sent += 1;

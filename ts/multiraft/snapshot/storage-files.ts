@@ -5,8 +5,8 @@ import type { RequestTags } from '../request-tags.js';
 import type { Callback, OfferedSnapshot, SnapshotFiles, SnapshotInfo } from './files.js';
 
 /**
- * Implements `SnapshotFiles` on the native storage engine. Each asynchronous request carries a numeric tag, by which
- * `RequestTags` finds the callback for its response.
+ * Implements `SnapshotFiles` on the native storage engine; files.ts documents the methods. Each asynchronous request
+ * carries a numeric tag, by which `RequestTags` finds the callback for its response.
  */
 export class StorageSnapshotFiles implements SnapshotFiles {
   readonly #store: SnapshotStore;
@@ -38,7 +38,10 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     );
   }
 
-  /** `snapshotId` identifies a point-in-time view of several shards. Zero selects the current applied state. */
+  /**
+   * Opens a stream of `group`'s state for a backup, and passes the stream id to `done`. `snapshotId` selects a
+   * point-in-time view of several shards (not a Raft snapshot), or the current applied state if it is zero.
+   */
   openStream(done: Callback<number>, { snapshotId, group } = { snapshotId: 0, group: this.#groupId }): void {
     this.#store.openStream(group, snapshotId, this.#register(done, readU32));
   }
@@ -62,14 +65,18 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     );
   }
 
+  /**
+   * Starts or resumes receiving a snapshot. Like `receiveChunk`, it passes the next missing chunk's number to `done`.
+   */
   receive(offered: OfferedSnapshot, done: Callback<number>): void {
     this.#store.beginReceive(this.#groupId, offered, this.#register(done, readU32));
   }
 
   receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void {
-    this.#store.receiveChunk(this.#groupId, chunk, bytes, 0, bytes.length, this.#register(done, readU32));
+    this.#store.receiveChunk(this.#groupId, chunk, bytes, /* start */ 0, bytes.length, this.#register(done, readU32));
   }
 
+  /** `conf` is the encoded Raft configuration to save with the snapshot. */
   install({ index, term }: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void {
     const tag = this.#register(done, () => true as const);
     this.#store.install(this.#groupId, index, term, tag, { index, bytes: conf });
@@ -88,6 +95,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
   #register<T>(done: Callback<T>, decode: (bytes: Uint8Array) => T): number {
     return this.#tags.register((status, buffer, start, end) => {
       const bytes = buffer.subarray(start, end);
+      // A non-zero status is an error code, and the bytes are then the error message.
       if (status === 0) done(null, decode(bytes));
       else done(new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', Buffer.from(bytes).toString()), null);
     });
@@ -95,5 +103,5 @@ export class StorageSnapshotFiles implements SnapshotFiles {
 }
 
 function readU32(bytes: Uint8Array): number {
-  return new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
+  return new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, /* littleEndian */ true);
 }

@@ -17,13 +17,14 @@ export interface BackendOptions {
   /** The path that accepts WebSocket connections. */
   readonly webSocketPath: string;
   /**
-   * A larger WebSocket message closes the connection, with code 1009 on `ws`, and with 1006 (no close frame) on `uws`.
+   * The limit on one WebSocket message (a "frame" in this file). A larger one closes the connection. The client sees
+   * close code 1009 (too big) with `ws`, and 1006 (abnormal closure) with `uws`.
    */
   readonly frameBytesMax: number;
   /** A WebSocket connection is closed if its send buffer would exceed this size. */
   readonly bufferedBytesMax: number;
   /**
-   * A connection is closed if more than this many bytes of frames arrive while it is paused (`BackendSocket.pause`).
+   * A WebSocket connection is closed if more than this many bytes arrive while it is paused (`BackendSocket.pause`).
    */
   readonly pausedBytesMax: number;
   /**
@@ -84,7 +85,7 @@ export interface BackendResponse {
   readonly aborted: boolean;
   /** True once the status and headers are written. A later failure can only be signalled with `destroy`. */
   readonly started: boolean;
-  /** Called at most once, if the client disconnects before the response has ended. */
+  /** Set by the handler. Called at most once, if the client disconnects before the response has ended. */
   onAborted: (() => void) | undefined;
   /** Sends a complete response. The body is omitted for a HEAD request. */
   send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void;
@@ -101,16 +102,20 @@ export interface BackendResponse {
   /** Resolves when the whole response has been passed to the operating system, or the client has disconnected. */
   finished(): Promise<void>;
   /**
-   * Aborts the connection unless the response is complete, so that the client cannot mistake a partial one for the
-   * whole.
+   * Aborts the connection, so that the client cannot mistake a partial response for a complete one. Does nothing if the
+   * response is already complete.
    */
   destroy(): void;
   /** Ends an incomplete streamed response: sends `finalChunk`, then aborts the connection. */
   abortStream(finalChunk: string): void;
 }
 
-/** One WebSocket connection. A "frame" is one whole WebSocket message. Every method is a no-op after the close. */
+/**
+ * One WebSocket connection. A "frame" is one whole WebSocket message. Every method is a no-op once the connection has
+ * closed.
+ */
 export interface BackendSocket {
+  /** The client's address. */
   readonly remote: string;
   /** The Authorization header of the upgrade request. */
   readonly authorization?: string;

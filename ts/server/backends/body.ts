@@ -12,7 +12,10 @@ export interface BodyOptions {
 }
 
 export class BodyCollector {
-  /** Resolves with the complete body. Rejects with the errors listed at `BackendRequest.body`. */
+  /**
+   * Resolves with the complete body. Rejects if the body is too large or too slow, the shared memory limit is reached,
+   * or the client disconnects.
+   */
   readonly result: Promise<Uint8Array>;
   readonly #options: BodyOptions;
   readonly #timer: NodeJS.Timeout;
@@ -37,7 +40,8 @@ export class BodyCollector {
     if (this.#settled || chunk.length === 0) return;
     const { bytesMax, requestMemory } = this.#options;
     if (this.#bytes + chunk.length > bytesMax) this.#fail(bodyTooLargeError(this.#bytes + chunk.length, bytesMax));
-    // The more a body already holds, the more memory must remain free for other requests.
+    // `tryReserve` also requires as much memory to remain free as this body already holds, so that one large body
+    // cannot starve other requests.
     else if (requestMemory.tryReserve(chunk.length, /* connectionBytes */ this.#bytes)) {
       this.#bytes += chunk.length;
       this.#chunks.push(chunk);
@@ -47,6 +51,7 @@ export class BodyCollector {
     }
   }
 
+  /** Called when the last chunk has arrived. */
   end(): void {
     if (this.#settled) return;
     const [first] = this.#chunks;

@@ -47,7 +47,7 @@ export function bodyTimeoutError(timeoutMs: number): HttpProblem {
   );
 }
 
-/** Stops the request's handler. The error is never sent, because the client is gone. */
+/** The error that is thrown to stop the handler of a disconnected client. It is never sent as a response. */
 export function clientDisconnectedError(cause?: unknown): EraftError {
   return new EraftError('ERAFT_ABORTED', 'the client disconnected before the request was complete', {
     cause,

@@ -32,7 +32,8 @@ export class FrameInbox {
     }
     // The overhead stands for the queue's own memory per frame, so that tiny frames are limited too.
     const cost = bytes.length + ITEM_OVERHEAD_BYTES;
-    // The more this connection already holds, the more shared memory `tryReserve` keeps free for other connections.
+    // `tryReserve` fails unless as much shared memory stays free as this connection already holds, so that one
+    // connection cannot take all of it.
     if (this.#queuedBytes + cost > this.#bytesMax || !this.#requestMemory.tryReserve(cost, this.#queuedBytes))
       return false;
     this.#queuedBytes += cost;
@@ -44,7 +45,7 @@ export class FrameInbox {
     this.#paused = true;
   }
 
-  /** Delivers the queued frames. Returns false if one of them paused the inbox again. */
+  /** Delivers the queued frames. Returns false if the `deliver` callback called `pause` again. */
   resume(): boolean {
     this.#paused = false;
     while (!this.#paused) {

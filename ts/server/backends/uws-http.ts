@@ -1,5 +1,6 @@
 // Adapts the requests and responses of uWebSockets.js to the HTTP backend interface. "Native" objects are those of the
-// library. backends/uws.ts lists its pitfalls.
+// library, and "the handler" is eraft's code that serves a request. backends/uws.ts lists the library's pitfalls. Its
+// `cork(action)` combines the writes of `action` into one system call.
 import { STATUS_CODES } from 'node:http';
 import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
 import { BodyCollector } from './body.js';
@@ -34,6 +35,7 @@ export class UwsBackendRequest implements BackendRequest {
     this.#options = options;
   }
 
+  /** The client's IP address, or '' after a disconnect. */
   get remote(): string {
     return this.#response.aborted ? '' : Buffer.from(this.#native.getRemoteAddressAsText()).toString();
   }
@@ -45,6 +47,7 @@ export class UwsBackendRequest implements BackendRequest {
   body(bytesMax: number): Promise<Uint8Array> {
     const contentLength = Number(this.header('content-length') || 0);
     if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
+    // `requestMemory` limits the memory that request bodies may hold.
     const { httpRequestMs, requestMemory } = this.#options;
     const body = new BodyCollector({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
     this.#response.setAbortListener(() => body.abort());
@@ -72,6 +75,7 @@ export class UwsBackendResponse implements BackendResponse {
   readonly #native: UwsResponse;
   /** True for a HEAD request, whose response has no body. */
   readonly #headOnly: boolean;
+  /** The connection is closed if the client accepts no pending data for this long. */
   readonly #idleMs: number;
   /** True once the handler has supplied the whole response. Part of it may still be unsent. */
   #isHandlerDone = false;
@@ -147,7 +151,8 @@ export class UwsBackendResponse implements BackendResponse {
     if (this.#isUnwritable) return;
     this.#native.onWritable(() => {
       this.#lastProgressAt = performance.now();
-      // Defer, because uWebSockets.js may never report a drain for data that is written during this event.
+      // Wait until this callback has returned. If the handler wrote more data inside it, uWebSockets.js might never
+      // call it again.
       setImmediate(() => this.#notifyDrained());
       return true;
     });
@@ -160,8 +165,8 @@ export class UwsBackendResponse implements BackendResponse {
     this.#native.cork(() => {
       canWriteMore = this.#native.write(chunk);
     });
-    // Report a drain periodically even if none happened, so that the handler writes again. Only a write resets the idle
-    // timeout of uWebSockets.js, and its result shows whether the buffer has really drained.
+    // While the buffer is full, resolve `drained()` periodically anyway, so that the handler writes again. Only a write
+    // resets the 10 s timeout of uWebSockets.js, and its result shows whether the buffer has really drained.
     if (!canWriteMore) this.#startRetryTimer(() => this.#notifyDrained());
     else {
       this.#lastProgressAt = performance.now();
@@ -171,6 +176,7 @@ export class UwsBackendResponse implements BackendResponse {
   }
 
   drained(): Promise<void> {
+    // Without a retry timer, no write is waiting for the client.
     if (this.#isUnwritable || this.#retryTimer === undefined) return Promise.resolve();
     return new Promise((resolve) => {
       this.#resolveDrained = resolve;

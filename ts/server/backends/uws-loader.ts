@@ -1,5 +1,5 @@
-// Loads uWebSockets.js, and declares the parts of its API that backends/uws.ts uses. The package is an optional peer
-// dependency, so programs that use eraft must compile without its type definitions.
+// Loads uWebSockets.js, and declares the parts of its API that backends/uws.ts uses. The package is optional (see
+// `peerDependencies` in package.json), so programs that use eraft must compile without its type definitions.
 import { EraftError } from '../../base/errors.js';
 
 export interface UwsRequest {
@@ -22,7 +22,8 @@ export interface UwsResponse {
   /** Ends the response to a HEAD request. */
   endWithoutBody(reportedContentLength?: number, closeConnection?: boolean): UwsResponse;
   /**
-   * Writes as much as fits of a body of `total` bytes. Returns [the whole chunk was accepted, the response has ended].
+   * Writes as much of `chunk` as fits. `total` is the size of the whole body. Returns two flags: whether the whole
+   * chunk was accepted, and whether the response has ended.
    */
   tryEnd(chunk: Uint8Array, total: number): [boolean, boolean];
   /** Returns the number of body bytes that have been written so far. */
@@ -33,6 +34,10 @@ export interface UwsResponse {
   onData(handler: (chunk: ArrayBuffer, last: boolean) => void): UwsResponse;
   /** Runs `action`, and combines its writes into one system call. */
   cork(action: () => void): UwsResponse;
+  /**
+   * Accepts a WebSocket upgrade. `data` becomes the socket's user data. `key`, `protocol` and `extensions` are the
+   * request's Sec-WebSocket-* headers, and `context` comes from `UwsBehavior.upgrade`.
+   */
   upgrade<T>(data: T, key: string, protocol: string, extensions: string, context: unknown): void;
 }
 
@@ -52,6 +57,7 @@ export interface UwsBehavior<T> {
   maxPayloadLength: number;
   maxBackpressure: number;
   closeOnBackpressureLimit: boolean;
+  /** In seconds. */
   idleTimeout: number;
   sendPingsAutomatically: boolean;
   compression: number;

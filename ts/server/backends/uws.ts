@@ -27,16 +27,16 @@ import {
 } from './uws-loader.js';
 
 /**
- * With port 0, `probePort` finds a free port, which another process can take before it is bound. This limits the
- * attempts.
+ * The limit on attempts to listen when port 0 (any free port) is requested. An attempt fails if another process takes
+ * the port that `probePort` has found.
  */
 const PORT_ATTEMPTS_MAX = 8;
 /** The result of `UwsSocket.send` for a message that did not fit in the send buffer. */
 const SEND_DROPPED = 2;
 
 /**
- * Per-socket data. uWebSockets.js makes a shallow copy of this object, so the connection is wrapped in it to keep its
- * identity.
+ * Per-socket data. uWebSockets.js makes a shallow copy of this object, so the connection is a field of it: that way,
+ * the connection itself is not copied.
  */
 interface UserData {
   readonly connection: UwsConnection;
@@ -79,6 +79,7 @@ class UwsBackend implements HttpBackend {
     const app = options.tls === undefined ? uws.App() : uws.SSLApp(tlsFileOptions(options.tls));
     const appStats = { sockets: 0 };
     this.#apps.set(app, appStats);
+    // Despite its name, `filter` registers a listener: `change` is 1 when a socket opens, and -1 when it closes.
     app.filter((response, change) => this.#onSocketCountChange(appStats, response, change));
     app.ws<UserData>(options.webSocketPath, {
       maxPayloadLength: options.frameBytesMax,
@@ -99,7 +100,7 @@ class UwsBackend implements HttpBackend {
         setImmediate(() => connection.onDrain());
       },
       close: (socket, code) => {
-        // `app.filter` reports opened and closed sockets, except for the close of a WebSocket.
+        // The `app.filter` callback above counts opened and closed sockets, but is not called when a WebSocket closes.
         appStats.sockets -= 1;
         this.#socketCount -= 1;
         socket.getUserData().connection.onClose(code);
@@ -152,6 +153,7 @@ class UwsBackend implements HttpBackend {
     if (!this.#listenSocket) throw new Error(`cannot rebind port ${this.#port} after reloading the certificate`);
   }
 
+  /** Sets `#listenSocket`, to a falsy value on failure. `listen` calls its callback synchronously. */
   #listenAt(port: number): void {
     this.#app.listen(this.#options.host, port, LISTEN_EXCLUSIVELY, (listenSocket) => {
       this.#listenSocket = listenSocket;
@@ -216,9 +218,9 @@ function tlsFileOptions({ options }: TlsContext): Parameters<Uws['SSLApp']>[0] {
 }
 
 /**
- * Briefly binds the port with node:net, for two reasons. uWebSockets.js does not report why it failed to listen. It
- * also sets SO_REUSEADDR only for explicit ports, so a port that it picks itself stays unusable for a minute after
- * closing.
+ * Briefly binds the port with node:net, and returns the bound port or the error. This is needed for two reasons.
+ * uWebSockets.js does not report why it failed to listen. It also sets SO_REUSEADDR only for explicit ports, so a port
+ * that it picks itself stays unusable for a minute after closing.
  */
 function probePort(host: string, port: number): Promise<{ port: number; error?: Error }> {
   return new Promise((resolve) => {
@@ -270,6 +272,7 @@ class UwsConnection implements BackendSocket {
     return this.#ws?.getBufferedAmount() ?? 0;
   }
 
+  /** Returns false if the send buffer overflowed, which closes the connection. */
   send(frames: readonly Uint8Array[]): boolean {
     const ws = this.#ws;
     if (ws === undefined) return true;

@@ -25,6 +25,7 @@ export class WsBackendRequest implements BackendRequest {
     this.query = query;
   }
 
+  /** The client's IP address. */
   get remote(): string {
     return this.#request.socket.remoteAddress ?? '';
   }
@@ -38,6 +39,7 @@ export class WsBackendRequest implements BackendRequest {
     const request = this.#request;
     const contentLength = Number(this.header('content-length') || 0);
     if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
+    // `requestMemory` is the server-wide memory limit, against which the partly received body counts.
     const { httpRequestMs, requestMemory } = this.#options;
     const body = new BodyCollector({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
     request.on('data', (chunk: Buffer) => body.append(chunk));
@@ -51,6 +53,7 @@ export class WsBackendRequest implements BackendRequest {
 
 export class WsBackendResponse implements BackendResponse {
   onAborted: (() => void) | undefined;
+  /** True if the connection closed before the response was sent completely. */
   aborted = false;
   readonly #response: ServerResponse;
   readonly #socket: Socket;
@@ -119,6 +122,9 @@ export class WsBackendResponse implements BackendResponse {
     this.finish();
   }
 
+  /**
+   * Ends an incomplete streamed response: sends `finalChunk`, then closes the connection without the HTTP terminator.
+   */
   abortStream(finalChunk: string): void {
     if (this.aborted || this.#ended) return;
     this.#response.write(finalChunk);
@@ -150,8 +156,9 @@ export class WsBackendResponse implements BackendResponse {
     this.#finished = true;
     this.#pendingResponses.delete(this);
     const { writableFinished, shouldKeepAlive } = this.#response;
-    // Node.js also sets `writableFinished` if the connection was destroyed while the response was being sent. A
-    // destroyed socket that should have been kept alive reveals that case.
+    // `writableFinished` does not prove success: Node.js also sets it if the connection was destroyed while the
+    // response was being sent. That must have happened if the socket is destroyed although it was a keep-alive
+    // connection.
     if (!writableFinished || (shouldKeepAlive && this.#socket.destroyed)) {
       this.aborted = true;
       this.onAborted?.();

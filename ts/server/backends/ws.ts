@@ -47,6 +47,7 @@ class WsBackend implements HttpBackend {
   readonly #http: Server;
   readonly #webSocketServer: WebSocketServer;
   readonly #connections = new Set<WsConnection>();
+  /** The unfinished HTTP responses of each socket. */
   readonly #pendingResponses = new WeakMap<Socket, Set<WsBackendResponse>>();
   readonly #livenessTimer: NodeJS.Timeout;
   /** Caches the common name of each client certificate, because reading it costs more than serving a request. */
@@ -62,7 +63,7 @@ class WsBackend implements HttpBackend {
       IncomingMessage: WebSocketOnlyUpgradeMessage,
       maxHeaderSize: HEADER_BYTES_MAX,
       headersTimeout: HEADER_TIMEOUT_MS,
-      // Covers bodies that no handler reads. BodyCollector times out the others.
+      // This timeout covers request bodies that no handler reads. Bodies that are read have their own, `httpRequestMs`.
       requestTimeout: Math.max(HEADER_TIMEOUT_MS, 2 * options.httpRequestMs),
       keepAliveTimeout: options.httpIdleMs,
       connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS,
@@ -109,8 +110,8 @@ class WsBackend implements HttpBackend {
   }
 
   /**
-   * With TLS, routes new connections through the TLS handshake before node:http receives them. node:http remains the
-   * listener, because it enforces request timeouts only while it is listening.
+   * With TLS, routes new connections through the TLS handshake before node:http receives them. node:http still owns the
+   * listening socket, because it enforces request timeouts only while it is listening.
    */
   #installTlsAcceptor(): void {
     const httpListeners = this.#http.listeners('connection');
@@ -207,6 +208,7 @@ function formatRejection({ status, body }: { readonly status: number; readonly b
 class WsConnection implements BackendSocket {
   readonly remote: string;
   readonly authorization: string;
+  /** The common name in the client's TLS certificate. */
   readonly certificate: string | undefined;
   readonly #ws: WebSocket;
   readonly #socket: Duplex;
@@ -257,6 +259,10 @@ class WsConnection implements BackendSocket {
     return this.#ws.bufferedAmount;
   }
 
+  /**
+   * Returns false only if the send buffer overflowed, which terminates the connection. Frames for a closed connection
+   * are dropped.
+   */
   send(frames: readonly Uint8Array[]): boolean {
     if (!this.#isOpen) return true;
     const last = frames.length - 1;
@@ -270,7 +276,7 @@ class WsConnection implements BackendSocket {
     return false;
   }
 
-  /** Also pauses the socket. Frames that were already read from it are queued. */
+  /** Stops delivering frames, and stops reading from the socket. Frames that were already read are queued. */
   pause(): void {
     if (!this.#isOpen) return;
     this.#inbox.pause();
@@ -291,8 +297,8 @@ class WsConnection implements BackendSocket {
   }
 
   /**
-   * Called twice per idle period. Terminates the connection if nothing was received since the previous call. Paused
-   * connections are skipped, because their pongs are not being read.
+   * Called every `idleSeconds / 2`. Terminates the connection if nothing was received since the previous call, and
+   * otherwise sends a ping. Paused connections are skipped, because their pongs are not being read.
    */
   checkLiveness(): void {
     if (!this.#isOpen || this.#ws.isPaused) return;

@@ -106,7 +106,7 @@ export class HttpApi {
     return checkOrigin(request, this.#isLoopbackOnly, () => this.#deps?.service.status().address ?? '');
   }
 
-  /** Rejects new requests, and waits at most `drainMs` for those in flight. */
+  /** Rejects new requests, and waits at most `ServerLimits.drainMs` for those in flight. */
   async close(): Promise<void> {
     this.#closing.abort();
     if (this.stats.inFlight === 0) return;
@@ -150,14 +150,17 @@ export class HttpApi {
           error,
         });
       }
+      // A browser's EventSource stops reconnecting after an error status, so it gets transient errors as events.
       if (request.path === '/v1/watch') result = adaptErrorForEventSource(request, result);
     }
+    // A handler that streams its response returns undefined. If it fails midway, the connection is cut.
     const statusCode = result === undefined || response.started ? 200 : result.status;
     if (result !== undefined && response.started) response.destroy();
     else if (result !== undefined && !response.aborted) {
       const closeHeader = this.#closing.signal.aborted ? { Connection: 'close' } : {};
       response.send(result.status, { ...result.headers, ...closeHeader }, result.body);
-      // Count the body as unread until it is sent. The callback disconnects a stalled client if memory runs out.
+      // Until the client has read the body, it counts against the memory limit for responses. If that limit is reached,
+      // the callback disconnects a stalled client.
       this.#responseMemory.setUnreadBytes(response, result.body.length, () => response.destroy());
     }
     await response.finished();
@@ -185,7 +188,7 @@ export class HttpApi {
       const state = deps === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
     }
-    if (request.path === '/ready') return ready({ deps }); // probes need no authentication
+    if (request.path === '/ready') return ready({ deps }); // readiness checks need no authentication
     // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
     const onRevoked =
       isGet(request.method) || request.path === '/v1/watch' ? () => response.destroy() : () => undefined;
@@ -230,6 +233,7 @@ export class HttpApi {
   }
 
   #findRoute(path: string): Route {
+    // `/v1/kv/{key}` (KEY_PATH) shares the route of `/v1/kv` (KEY_QUERY_PATH), which takes the key from the query.
     const route = this.#routes.get(path.startsWith(KEY_PATH) ? KEY_QUERY_PATH : path);
     if (route !== undefined) return route;
     throw new HttpProblem(
@@ -274,7 +278,8 @@ function buildRoutes({
     [KEY_QUERY_PATH, route(keyHandlers, requests, VALUE_BYTES_MAX)],
     ['/v1/transact', route({ POST: transact }, requests, httpBodyBytesMax)],
     ['/v1/sessions', route({ POST: openSession }, requests)],
-    // `{ ...requests }` is a copy with its own count, so that a user who exhausts `requests` can still be removed.
+    // `{ ...requests }` is a separate limit of the same size, so that an administrator can still remove a user whose
+    // requests fill all slots of `requests`.
     [
       '/v1/users',
       route({ GET: listUsers, POST: audited('users', changeUsers) }, { ...requests }, USERS_REQUEST_BYTES_MAX),
@@ -288,6 +293,7 @@ function buildRoutes({
     ],
     ['/v1/cluster/nodes', route({ GET: listNodes, POST: audited('nodes', changeNodes) }, requests)],
     ['/v1/cluster/shards', route({ GET: listShards, POST: audited('shards', changeShards) }, requests)],
+    // The recent metric samples that the web console charts.
     ['/v1/trend', route({ GET: trend }, requests)],
     ['/v1/status', route({ GET: status })],
     ['/health', route({ GET: ({ deps }) => health(deps) })],
@@ -298,7 +304,8 @@ function buildRoutes({
 
 /**
  * Runs `handle` in a slot of `concurrency`. `isBusy` is true if over half of the slots are in use. The caller's
- * `fairShare` tracks the slots that its user holds: the more it holds, the more must remain free for other users.
+ * `fairShare` counts the slots that the authenticated user holds. The more slots a user holds, the more must remain
+ * free for other users (`requiredReserve`).
  *
  * @throws ERAFT_OVERLOADED if no slot is free, or if the remaining ones are reserved for other users.
  */

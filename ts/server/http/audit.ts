@@ -7,7 +7,7 @@ import { parseRights } from './users.js';
 
 /**
  * The query parameters that are logged. Any others could contain a secret that was pasted by mistake. docs/http.md
- * describes each one.
+ * describes the requests that use them.
  */
 const AUDITED_PARAMETERS = [
   'id',
@@ -33,7 +33,8 @@ const VALUE_LENGTH_MAX = 256;
 /**
  * Wraps `handler` so that each request is written to the audit log.
  *
- * @param actionName - The name in the log. The request's `op` parameter, if any, is appended to it.
+ * @param actionName - The name in the log. If the request selects an operation with the `op` query parameter, the name
+ *   becomes `<actionName>.<op>`.
  */
 export function audited(actionName: string, handler: Handler): Handler {
   return async (context) => {
@@ -43,14 +44,18 @@ export function audited(actionName: string, handler: Handler): Handler {
       logOutcome('ok');
       return response;
     } catch (error) {
-      // After a client disconnect (ERAFT_ABORTED) or an unexpected exception, the action may still have taken effect.
+      // After a client disconnect (ERAFT_ABORTED) or an unexpected exception, the outcome is unknown: the action may
+      // still have taken effect.
       logOutcome(EraftError.is(error) && error.code !== 'ERAFT_ABORTED' ? error.code : 'unknown');
       throw error;
     }
   };
 }
 
-/** Describes the request for the audit log. Text that looks like an access token (`eraft_…`) is redacted. */
+/**
+ * Describes the request for the audit log. Text that looks like an access token (`eraft_` and 43 characters) is
+ * redacted.
+ */
 function auditActionOf(actionName: string, { request, body }: RequestContext): AuditAction {
   const query = new URLSearchParams(request.query);
   const op = query.get('op') ?? '';

@@ -15,7 +15,8 @@ const CONTENT_TYPES: ReadonlyMap<string, string> = new Map([
 ]);
 
 /**
- * The policy is strict, because the console displays untrusted keys and values while it holds an administrator's token.
+ * The policy is strict, because the console displays untrusted keys and values while it holds an administrator's access
+ * token.
  */
 const CONTENT_SECURITY_POLICY = [
   "default-src 'none'",

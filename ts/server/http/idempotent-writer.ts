@@ -51,6 +51,7 @@ import type { FailedCondition, HttpWrite, HttpWriteResult } from './writes.js';
 /** The number of most recent writes whose results a session retains. */
 const RESULTS_RETAINED = 16;
 const EMPTY = new Uint8Array(0);
+/** The size limit of the Idempotency-Key header. */
 const HEADER_BYTES_MAX = 1 * KiB;
 const SESSION_EXPIRED_MESSAGE =
   'the session of this Idempotency-Key has expired, so it is unknown whether the write was executed';
@@ -103,7 +104,10 @@ interface PendingRequest {
 }
 
 export class IdempotentWriter implements Requester {
-  /** Part of `Requester`, the receiver of the service's responses. This one never disconnects. */
+  /**
+   * Required by `Requester`, the interface through which the key-value service sends its responses. Always true,
+   * because this requester is in-process and cannot disconnect.
+   */
   readonly alive = true;
   readonly #service: Pick<ServedService, 'handle'>;
   readonly #random: Random | undefined;
@@ -128,8 +132,8 @@ export class IdempotentWriter implements Requester {
    *   is `<name>-1`.
    */
   async register(key: Uint8Array | undefined, timeoutMs: number): Promise<string> {
-    // Refresh the shard map first. A stale map could go unnoticed, because a shard that still has any client keys opens
-    // the session even if `key` has moved to another shard.
+    // Refresh the shard map first. An outdated map would not always cause an error: a shard opens the session even if
+    // `key` has moved to another shard, as long as it still stores any client keys.
     await this.#refreshShardMap(timeoutMs);
     const session = await this.#tryRegister(key ?? EMPTY, timeoutMs);
     if (session !== undefined) return session;
@@ -183,10 +187,10 @@ export class IdempotentWriter implements Requester {
   }
 
   /**
-   * Sends the write to the session's group. If that shard does not own all of the write's keys (`wrongShard`), or
-   * another transaction has locked some (`blocked`), retries the write as a cross-shard transaction that the same group
-   * coordinates. An error with a `shard` field means that this transaction could not lock the keys of that shard. The
-   * write is then retried until the deadline.
+   * Sends the write to the session's group. If that group does not own all of the write's keys (`wrongShard`), or
+   * another transaction has locked some (`blocked`), sends it again as a cross-shard transaction, which the same group
+   * coordinates. If that transaction cannot lock the keys of some shard, it fails with an error whose `shard` field is
+   * set, and is retried until the deadline.
    */
   async #execute(idempotencyKey: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<ResultReader> {
     const deadline = this.#clock.now() + timeoutMs;
@@ -289,7 +293,7 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
     const message = `the write was executed once, but its result is no longer retained, because it is large or ${RESULTS_RETAINED} later keys were used`;
     throw new HttpProblem(409, 'RESULT_FORGOTTEN', 'unknown', message);
   }
-  // A successful write that returns nothing but its revision has no result of its own.
+  // If the result batch lists no command results, the write succeeded and returns only its revision.
   if (!result.next()) return { ok: true, revision: result.firstRevision };
   const singleOperation = write.operations.length === 1 && write.when.length === 0 ? write.operations[0] : undefined;
   switch (result.commandStatus) {
@@ -318,7 +322,7 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
 function failedConditions(result: ResultReader, when: readonly Condition[]): FailedCondition[] {
   const failed: FailedCondition[] = [];
   while (result.next()) {
-    // In the result of a failed condition, this field holds the condition's index in `when`.
+    // Despite its name, `conditionCount` holds the condition's index in `when` here.
     const index = result.conditionCount;
     const key = when[index]?.key ?? EMPTY;
     const bytes = typeof key === 'string' ? Buffer.from(key) : key;

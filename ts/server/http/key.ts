@@ -11,8 +11,8 @@ import { conditionFailed, type HttpWrite } from './writes.js';
 export const KEY_PATH = '/v1/kv/';
 export const KEY_QUERY_PATH = '/v1/kv';
 /**
- * Values are served from the web console's origin, so a browser must never interpret one as a script, style or
- * document.
+ * Values are served from the same origin as eraft's web console, so a browser must never interpret one as a script,
+ * style or document.
  */
 const OPAQUE_CONTENT_HEADERS = { 'Content-Type': 'application/octet-stream', 'X-Content-Type-Options': 'nosniff' };
 /** The size limit of the body of an increment, which is a decimal integer. */
@@ -32,7 +32,7 @@ export async function handleKeyRequest(context: RequestContext): Promise<HttpRes
 }
 
 /**
- * Returns the key from the path or query, and the other parameters.
+ * Returns the key from the path or query, and the other parameters. Also sheds load.
  *
  * @throws ERAFT_BAD_REQUEST; ERAFT_OVERLOADED if the server is busy and the key's shard has no leader.
  */
@@ -60,6 +60,7 @@ async function get(context: RequestContext): Promise<HttpResponse> {
     signal,
     ...(minRevision === undefined ? {} : { minRevision }),
   });
+  // An error's outcome says whether a write was applied, so a read has none.
   if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', /* outcome */ null, 'key not found');
   const headers = { ETag: `"${entry.revision}"`, ...OPAQUE_CONTENT_HEADERS };
   const ifNoneMatch = request.header('if-none-match');
@@ -91,6 +92,7 @@ async function touch({ request, deps, signal }: RequestContext, query: Query, ke
   if (request.header('idempotency-key') !== '')
     throw badRequest('touch does not accept an Idempotency-Key, because it is safe to retry without one');
   const ttlMs = query.text('ttlMs') === 'never' ? null : query.requiredInteger('ttlMs', Number.MAX_SAFE_INTEGER);
+  // `touch` returns false if the key does not exist.
   if (await deps.kv.touch(key, ttlMs, { timeoutMs: requestTimeoutMs(query), signal }))
     return jsonResponse(200, { ok: true });
   throw new HttpProblem(404, 'KEY_NOT_FOUND', 'not-applied', 'key not found');

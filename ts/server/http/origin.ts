@@ -1,9 +1,11 @@
-// Rejects requests from web pages other than the node's own console (cross-site request forgery). eraft requires no
-// credentials on loopback, and browsers present client certificates automatically. Without this check, any open page
-// could write: forms and scripts can reach 127.0.0.1, and WebSockets have no same-origin policy.
+// Rejects requests from web pages other than the node's own web console (cross-site request forgery). eraft requires no
+// credentials on loopback, and browsers present client certificates automatically. Without this check, any page open in
+// the user's browser could write to the store: forms and scripts can reach 127.0.0.1, and WebSockets have no
+// same-origin policy.
 import { isIP } from 'node:net';
 import type { BackendRequest } from '../backends/backend.js';
 
+/** `header(name)` returns an empty string if the request has no such header. */
 type RequestHeaders = Pick<BackendRequest, 'header'>;
 
 /**
@@ -24,9 +26,9 @@ export function checkOrigin(
       'open the web console by the IP address or advertised name of this node, or over HTTPS. A proxy must forward the Host header, including its port';
     return `cross-origin requests are not allowed (Origin: ${origin.slice(0, 100)}); ${advice}`;
   }
-  // Requests for images, scripts and frames have no Origin header, so check Sec-Fetch-Site. Its values `cross-site` and
-  // `same-site` both mean another origin. Following a link (destination `document`) is allowed, because the linking
-  // page cannot read the response.
+  // Requests for images, scripts and iframes have no Origin header, so check Sec-Fetch-Site. The suffix `-site` matches
+  // its values `cross-site` and `same-site`, which both mean another origin. Following a link (destination `document`)
+  // is allowed, because the linking page cannot read the response.
   if (request.header('sec-fetch-site').endsWith('-site') && request.header('sec-fetch-dest') !== 'document')
     return 'cross-origin requests are not allowed';
   const name = hostName(request.header('host'));

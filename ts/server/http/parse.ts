@@ -49,6 +49,7 @@ export class Query {
   constructor(text: string, allowedNames: readonly string[]) {
     for (const part of text.split('&')) {
       if (part === '') continue;
+      // In a query string, + stands for a space.
       const [name, value] = splitOnce(part.replaceAll('+', '%20'), '=');
       if (!allowedNames.includes(name)) {
         throw badRequest(`unknown parameter ${JSON.stringify(name)}; allowed: ${allowedNames.join(', ') || 'none'}`);
@@ -94,7 +95,9 @@ export class Query {
     return requireIntegerInRange(Buffer.from(this.required(name)).toString('utf8'), 1, max, `parameter ${name}`);
   }
 
-  /** Parses a number of voters or replicas. @throws ERAFT_BAD_REQUEST unless it is an odd integer from 1 to `max`. */
+  /**
+   * Parses a number of Raft voters or replicas. @throws ERAFT_BAD_REQUEST unless it is an odd integer from 1 to `max`.
+   */
   requiredOddInteger(name: string, max: number): number {
     const count = this.requiredInteger(name, max);
     if (count % 2 === 1) return count;
@@ -111,7 +114,10 @@ export class Query {
     throw badRequest(`parameter ${name} must be true or false`);
   }
 
-  /** @throws ERAFT_BAD_REQUEST */
+  /**
+   * Returns the `consistency` parameter of a read, by default 'linearizable'. @throws ERAFT_BAD_REQUEST if it is
+   * invalid.
+   */
   consistency(): 'linearizable' | 'stale' {
     const text = this.text('consistency') ?? 'linearizable';
     if (text === 'linearizable' || text === 'stale') return text;
@@ -145,8 +151,7 @@ export function requireJsonBytes(value: unknown, label: string): Uint8Array {
 
 /**
  * Returns the key revision (version number) in a header that holds one ETag. `name` is the header's name, for errors.
- *
- * @throws ERAFT_BAD_REQUEST for a list, a weak tag or any other form.
+ * @throws ERAFT_BAD_REQUEST for a list of ETags, a weak ETag (`W/"…"`) or any other form.
  */
 export function parseEtagRevision(header: string, name: string): number {
   const match = /^"(\d{1,16})"$/.exec(header.trim());
@@ -156,6 +161,7 @@ export function parseEtagRevision(header: string, name: string): number {
   return revision;
 }
 
+/** Splits at the first `separator`. If there is none, the second part is empty. */
 export function splitOnce(text: string, separator: string): [string, string] {
   const index = text.indexOf(separator);
   return index === -1 ? [text, ''] : [text.slice(0, index), text.slice(index + separator.length)];

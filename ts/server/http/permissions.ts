@@ -14,26 +14,30 @@ export function requiredHttpPermissions({
 }: Pick<RequestContext, 'request' | 'body'>): readonly Permission[] {
   const { path, method } = request;
   const right = method === 'GET' || method === 'HEAD' ? 'read' : 'write';
-  // Accept any parameter here. The handler rejects unknown ones.
+  // Allow every parameter name that is present. The endpoint's handler rejects unknown ones later.
   const query = new Query(request.query, [...new URLSearchParams(request.query).keys()]);
-  // Access control treats stale reads separately, because a node serves them without a leader.
+  // A node that cannot reach a leader may have outdated user accounts, so it refuses most requests. It still serves
+  // stale reads, which access control recognizes by this mark.
   const markIfStaleRead = (permission: Permission): Permission[] =>
     query.text('consistency') === 'stale' ? asStaleReads([permission]) : [permission];
   if (path.startsWith(KEY_PATH))
     return markIfStaleRead(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
   switch (path) {
+    // KEY_PATH (above) has the key in the path, and KEY_QUERY_PATH has it in the query string.
     case KEY_QUERY_PATH:
     case '/v1/scan':
       return markIfStaleRead(permissionForQuery(right, query));
     case '/v1/watch':
       return [permissionForQuery('read', query)];
     case '/v1/transact': {
+      // `when` lists the transaction's conditions.
       const { when, operations } = parseTransaction(body);
       const writes = operations.map((operation) => keyPermission('write', operationCommand(operation).key));
       return [...when.map(({ key }) => keyPermission('read', key)), ...writes];
     }
     case '/v1/whoami':
     case '/v1/sessions':
+      // These need no permission.
       return [];
     case '/v1/cluster/nodes':
     case '/v1/cluster/shards':

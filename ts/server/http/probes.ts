@@ -1,12 +1,13 @@
 // Health, readiness, status and metrics endpoints. They must respond under load, so none waits for the store, and only
-// /v1/trend has a concurrency limit.
+// /v1/trend (recent metric samples) is subject to the server's limit on concurrent requests.
 
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse, textResponse } from './problem.js';
 import type { HttpDeps, RequestContext } from './request-context.js';
 
 /**
- * The liveness probe. A failed node is unhealthy. A node that is still recovering its data (no `deps` yet) is healthy.
+ * The liveness probe. A node is unhealthy only if it has stopped after a fatal error. `deps` is undefined while the
+ * node is still recovering its data at startup, which counts as healthy.
  */
 export function health(deps: HttpDeps | undefined): HttpResponse {
   const role = deps?.service.status().role;
@@ -41,7 +42,10 @@ export async function status({ request, deps }: RequestContext): Promise<HttpRes
   return jsonResponse(200, await deps.status());
 }
 
-/** Returns the recent metric samples that the web console charts, optionally only those newer than `after`. */
+/**
+ * Returns the recent metric samples that the web console charts. The query parameter `after`, a time in milliseconds,
+ * selects only newer ones.
+ */
 export function trend({ request, deps }: RequestContext): HttpResponse {
   const afterMs = new Query(request.query, ['after']).integer('after', 0, Number.MAX_SAFE_INTEGER) ?? 0;
   return jsonResponse(

@@ -13,7 +13,7 @@ export type HttpErrorCode =
   | 'CONDITION_FAILED'
   // A retried write was already executed, but its result is no longer stored.
   | 'RESULT_FORGOTTEN'
-  // The Idempotency-Key names a session of another client.
+  // The request's Idempotency-Key header names a session (a numbered series of writes) that belongs to another client.
   | 'SESSION_FOREIGN'
   | 'PATH_NOT_FOUND'
   | 'METHOD_NOT_ALLOWED'
@@ -121,7 +121,8 @@ export function errorResponse(error: unknown, isIdempotent = false): HttpRespons
     message: error.message,
     outcome: error.outcome ?? null,
     retryable: error.retryable || (isIdempotent && shouldRetry),
-    // Only some errors have these: a hint at the current leader, and the actual and allowed size.
+    // Only some errors have these: the current leader's id and address, or the actual and allowed size of something too
+    // large.
     leader: error.leader,
     bytes: error.bytes,
     bytesMax: error.bytesMax,

@@ -51,7 +51,7 @@ export interface RequestContext {
   readonly signal: AbortSignal;
   /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
   readonly closing: AbortSignal;
-  /** True if more than half of the route's concurrency slots are in use. */
+  /** Routes limit how many requests they handle at once. True if more than half of this route's limit is in use. */
   readonly isBusy: boolean;
 }
 
@@ -64,8 +64,8 @@ export function requestTimeoutMs(query: Query): number {
 }
 
 /**
- * Throws ERAFT_OVERLOADED if over half of the concurrency slots are in use and the key's shard has no leader. Requests
- * that wait for an election can thus occupy at most half of the slots, which leaves the rest to other shards.
+ * Throws ERAFT_OVERLOADED if `isBusy` is set and the key's shard has no leader. Requests that wait for an election can
+ * thus take at most half of the limit on concurrent requests, which leaves the rest to other shards.
  */
 export function rejectIfBusyAndLeaderless({ isBusy, deps }: RequestContext, key: Bytes): void {
   if (!isBusy || !deps.service.isShardLeaderless(key)) return;
@@ -95,6 +95,7 @@ export async function writeChunk(
   chunk: string | Uint8Array,
 ): Promise<void> {
   caller.recordBytesSent(chunk.length);
+  // As with Node.js streams, `write` returns false if the caller should wait for the buffer to drain.
   if (response.write(chunk)) return;
   // Count the chunk as unread until it is sent. The callback disconnects a stalled client if memory runs out.
   responseMemory.setUnreadBytes(response, chunk.length, () => response.destroy());

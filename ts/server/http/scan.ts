@@ -32,13 +32,14 @@ const HEADERS = { 'Content-Type': 'application/x-ndjson' };
  * is sent as a last line with an `error` field, and the connection is aborted. A response that ends normally is
  * therefore complete.
  *
- * @returns Undefined if the response was streamed.
+ * @returns The response for the caller to send, or undefined if it has already been streamed.
  */
 export async function scan(context: RequestContext): Promise<HttpResponse | undefined> {
   const { request, response, deps, signal } = context;
   const options = parseScanOptions(new Query(request.query, PARAMETERS));
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
-  // Only the shard at the range's lower bound is checked for a leader. '' is the start of the key space.
+  // If many HTTP requests are in progress, fail at once rather than wait for a shard to elect a leader. Only the shard
+  // at the range's lower bound is checked. '' is the start of the key space.
   rejectIfBusyAndLeaderless(context, options.gte ?? options.gt ?? options.prefix ?? '');
   let started = false;
   try {
@@ -72,6 +73,7 @@ function parseScanOptions(query: Query): ScanOptions {
   return {
     ...query.pick(BOUNDS),
     ...(limit === undefined ? {} : { limit }),
+    // The serving replica must have applied at least this revision (a shard's write counter).
     ...(minRevision === undefined ? {} : { minRevision }),
     reverse: query.flag('reverse'),
     keysOnly: query.flag('keysOnly'),

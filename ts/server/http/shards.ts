@@ -1,4 +1,5 @@
-// /v1/cluster/shards: lists the shards with their placement, and splits or moves them.
+// /v1/cluster/shards: lists the shards with their placement (the nodes that hold their replicas), and splits or moves
+// them.
 
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Cluster, Configuration } from '../../client/admin/cluster.js';
@@ -11,8 +12,8 @@ import { type HttpResponse, jsonResponse } from './problem.js';
 import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
 /**
- * Returns the `Configuration`: the layout of all shards, not a Raft configuration. Layouts are numbered, and the `at`
- * parameter selects an earlier one by its number.
+ * Returns the `Configuration`, which is the placement of all shards and not a Raft configuration. Its versions are
+ * numbered, and the `at` parameter selects an earlier version.
  */
 export async function listShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
@@ -23,11 +24,11 @@ export async function listShards({ request, deps, signal }: RequestContext): Pro
 /**
  * Performs the change that the `op` parameter names:
  * - `split` splits a shard at `key`.
- * - `move` pins the replicas of shard `id` to `nodes`.
+ * - `move` moves the replicas of shard `id` to `nodes`, and keeps them there until `release`.
  * - `lead` makes `node` the preferred leader of shard `id`.
  * - `release` returns shard `id` to automatic placement.
  * - `replicas` sets the number of replicas per shard to `count`.
- * - `limits` sets the `size` and `load` at which shards split automatically.
+ * - `limits` sets the `size` (bytes) and `load` (operations per second) at which shards split automatically.
  */
 export async function changeShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, [
@@ -81,7 +82,10 @@ function configurationResponse(configuration: Configuration): HttpResponse {
   return jsonResponse(200, configurationJson(configuration));
 }
 
-/** A limit is null if it is `off`, and is omitted (left unchanged) if its parameter is absent. */
+/**
+ * The value `off` becomes null, which disables that limit. An absent parameter is omitted, which leaves its limit
+ * unchanged.
+ */
 function parseSplitLimits(query: Query): Partial<SplitLimits> {
   const parseLimit = (name: keyof SplitLimits) =>
     query.text(name) === 'off' ? null : query.integer(name, SPLIT_LIMITS_MIN[name], SPLIT_LIMIT_MAX);

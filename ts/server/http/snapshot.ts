@@ -12,12 +12,12 @@ export interface SnapshotInfo {
   readonly bytes: number;
 }
 
-/** An arbitrary key. Reading it confirms that a leader is available. */
+/** An arbitrary key (one zero byte). Reading it confirms that a leader is available. */
 const PROBE_KEY = new Uint8Array(1);
 const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
 export async function createSnapshot({ request, deps }: RequestContext): Promise<HttpResponse> {
-  new Query(request.query, []); // rejects any query parameter
+  new Query(request.query, []); // The list of allowed parameters is empty, so this throws if the request has any.
   // `compact` creates a snapshot at the applied index, and then discards the log up to that index.
   const { id, index, term, bytes } = await deps.service.snapshots.compact();
   const info: SnapshotInfo = { id, index, term, bytes };
@@ -37,7 +37,8 @@ export async function streamSnapshot(context: RequestContext): Promise<HttpRespo
   // Without a leader, this read fails before the headers are sent, so the client gets a proper error status.
   await deps.kv.get(PROBE_KEY, { timeoutMs, signal });
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
-  // While a shard has no leader, the backup waits as long as the callback returns true. Each chunk renews the deadline.
+  // If a shard has no leader, `backup` waits for one as long as the callback returns true. The timeout restarts after
+  // each chunk.
   let deadline = now() + timeoutMs;
   for await (const bytes of service.backup(() => !signal.aborted && now() < deadline)) {
     if (!response.started) response.start(200, HEADERS);

@@ -17,7 +17,8 @@ export async function transact(context: RequestContext): Promise<HttpResponse> {
   // If the request has an Idempotency-Key header, this writer applies a retried transaction only once.
   const writer = selectWriter(context);
   const write = parseTransaction(context.body);
-  // Only the first operation's shard is checked for a leader, even if the transaction spans several shards.
+  // When the server is busy, rejects a request that would have to wait for an election. Only the first operation's
+  // shard is checked, even if the transaction spans several shards.
   for (const operation of write.operations.slice(0, 1)) rejectIfBusyAndLeaderless(context, operationKey(operation));
   const result = await writer(write, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
   if (!result.ok) throw conditionFailed(409, result.failed);
@@ -42,7 +43,7 @@ export function parseTransaction(body: Uint8Array): HttpWrite {
   const { ops, when = [] } = parseObject(value, 'the body', ['ops', 'when']);
   if (!Array.isArray(ops) || ops.length === 0) throw badRequest('ops must be a list with at least one operation');
   if (!Array.isArray(when)) throw badRequest('when must be a list of conditions');
-  // The transaction itself counts as one command of the batch, so the limit is one less.
+  // The transaction is sent as a batch with one command per operation and condition, plus one that wraps them.
   if (ops.length + when.length >= LIMITS.batchCommandsMax)
     throw badRequest(`too many operations and conditions: the limit is ${LIMITS.batchCommandsMax - 1} in total`);
   return { operations: ops.map(parseOperation), when: when.map(parseCondition) };

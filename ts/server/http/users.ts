@@ -10,8 +10,8 @@ import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
 const NO_STORE_HEADERS = { 'Cache-Control': 'no-store' };
 /**
- * The additional query parameters of each `op`. `ttlMs` is the new token's lifetime, `retireMs` makes the user's other
- * tokens expire within that time, and `id` identifies a token.
+ * The additional query parameters for each value of the `op` parameter. `ttlMs` is the new token's lifetime, `retireMs`
+ * makes the user's other tokens expire within that time, and `id` is the token to revoke.
  */
 const PARAMETERS_BY_OP = new Map([
   ['issue', ['ttlMs', 'retireMs']],
@@ -19,7 +19,8 @@ const PARAMETERS_BY_OP = new Map([
 ]);
 
 export function whoami({ request, caller }: RequestContext): HttpResponse {
-  new Query(request.query, []); // rejects any query parameter
+  // Constructed only for validation: it throws on any query parameter, because none is allowed.
+  new Query(request.query, []);
   return jsonResponse(200, caller.whoami, NO_STORE_HEADERS);
 }
 
@@ -60,7 +61,11 @@ async function applyUserChange(users: Users, { request, body, signal }: RequestC
   return jsonResponse(200, { ok: true });
 }
 
-/** @throws ERAFT_BAD_REQUEST */
+/**
+ * Parses a request body as a user's access rights.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
 export function parseRights(body: Uint8Array): Partial<Rights> {
   try {
     return validateRights(JSON.parse(Buffer.from(body).toString()));

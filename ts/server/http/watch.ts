@@ -14,30 +14,36 @@ import { badRequest, Query } from './parse.js';
 import { errorResponse, type HttpResponse } from './problem.js';
 import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
 
+/** The query parameters that select the keys: `key`, `prefix`, `gte`, `gt`, `lt` and `lte`. */
 const RANGE_PARAMETERS = ['key', ...BOUNDS] as const;
+/** `X-Accel-Buffering` keeps nginx from buffering the stream. */
 const HEADERS = { 'Content-Type': 'text/event-stream', 'Cache-Control': 'no-cache', 'X-Accel-Buffering': 'no' };
 /** The interval of keep-alive comments, without which proxies would close an idle response. */
 const KEEPALIVE_INTERVAL_MS = 5_000;
-/** A cursor may list this many more shards than this node's shard map, which can lag behind recent splits. */
+/**
+ * The tolerance by which a cursor's shard count may exceed this node's, whose shard map can lag behind recent splits.
+ */
 const UNKNOWN_SHARDS_MAX = 64;
 /** Makes an EventSource wait 500 ms before it reconnects. */
 const RETRY_FIELD = 'retry: 500\n';
 
+/** Writes the stream directly to the response, and then returns undefined. */
 export async function watch(context: RequestContext): Promise<HttpResponse | undefined> {
   const { request, response, deps, caller } = context;
   const options = parseWatchOptions(context);
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
-  // This request's one watch counts against the user's quota, until `caller` is closed at the end of the request.
+  // `caller` tracks the authenticated user's quota for this request. Count one watch against it until the request ends.
   const rejection = caller.checkWatchLimit(1);
   if (rejection !== undefined) throw rejection;
   caller.setWatchCount(1);
   const watchAbort = new AbortController();
+  // Stop when the client disconnects (`signal`) or the server shuts down (`closing`).
   const unsubscribers = [context.signal, context.closing].map((signal) => onAbort(signal, () => watchAbort.abort()));
   let isWaitingForChanges = false;
   const keepaliveTimer = setInterval(() => {
     if (!isWaitingForChanges) return;
-    // A node that knows no leader (id 0) may be partitioned. End the stream so that the client reconnects, possibly to another
-    // node.
+    // A node that knows no leader (id 0) may be partitioned. End the stream so that the client reconnects, possibly to
+    // another node.
     if (deps.service.leader.id === 0) watchAbort.abort();
     else response.write(':\n\n'); // an empty comment, as a keep-alive
   }, KEEPALIVE_INTERVAL_MS);
@@ -51,7 +57,7 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
       isWaitingForChanges = true;
     }
   } catch (error) {
-    // The KeyValue client reports invalid watch options as a TypeError or RangeError.
+    // The watch (`deps.kv.watch`) reports invalid options as a TypeError or RangeError.
     if (!response.started)
       throw error instanceof TypeError || error instanceof RangeError ? badRequest(error.message) : error;
     if (!watchAbort.signal.aborted) response.write(problemEvent(errorResponse(error)));
@@ -77,7 +83,10 @@ function problemEvent({ body }: HttpResponse): string {
   return `event: problem\ndata: ${String(body).trim()}\n\n`;
 }
 
-/** The cursor comes from Last-Event-ID, the body of a POST (for cursors too long for a header), or the query string. */
+/**
+ * Reads the options from the request. The cursor comes from Last-Event-ID, the body of a POST (for cursors too long for
+ * a header), or the query string.
+ */
 function parseWatchOptions({ request, body, deps }: RequestContext): WatchOptions {
   const query = new Query(request.query, [...RANGE_PARAMETERS, 'initial', 'cursor', 'timeout']);
   const cursor = request.header('last-event-id') || Buffer.from(body).toString().trim() || query.text('cursor');
@@ -90,7 +99,7 @@ function parseWatchOptions({ request, body, deps }: RequestContext): WatchOption
     );
   return {
     ...query.pick(RANGE_PARAMETERS),
-    // Starts with all existing keys, before any changes.
+    // If set, the stream starts with all existing keys, before any changes.
     initial: query.flag('initial'),
     cursor,
     timeoutMs: requestTimeoutMs(query),

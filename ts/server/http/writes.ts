@@ -11,7 +11,7 @@ export interface HttpWrite {
   readonly when: readonly Condition[];
 }
 
-/** `length` is set only for a single append, and `value` only for a single increment. */
+/** `length` is the value's new length after a single append, and `value` is the new number after a single increment. */
 export interface WriteSuccess {
   readonly revision: number;
   readonly length?: number;
@@ -49,6 +49,7 @@ export function keyValueWriter(kv: KeyValue): Writer {
       const result = await kv.transact(operations, { ...options, when });
       return result.ok ? { ok: true, revision: result.revision } : result;
     }
+    // An operation's key is the value of the field that names its kind, as in `{ delete: key }`.
     if ('delete' in singleOperation)
       return { ok: true, revision: (await kv.delete(singleOperation.delete, options)).revision };
     if ('append' in singleOperation)
@@ -75,7 +76,11 @@ export function jsonEntry({ key, value, revision }: CurrentEntry): JsonEntry {
     : { key: toJsonBytes(key), value: toJsonBytes(value), revision };
 }
 
-/** @param status - 412 for conditions in headers, and 409 for the conditions of a transaction. */
+/**
+ * Returns the error response for a write whose conditions failed.
+ *
+ * @param status - 412 for conditions in headers (If-Match, If-None-Match), and 409 for those of a transaction.
+ */
 export function conditionFailed(status: 409 | 412, failed: readonly FailedCondition[]): HttpProblem {
   const current = failed.map(({ index, current }) => ({ index, current: current ? jsonEntry(current) : null }));
   const revision = failed[0]?.current?.revision;

@@ -23,16 +23,17 @@ const PATTERNS_MAX = 4_096;
 /** The estimated memory overhead of one subscription. */
 const SUBSCRIPTION_BYTES = 512;
 /**
- * Matches the channels that clients subscribe to on a Redis Sentinel. They are served locally, without a change log or
- * a leader.
+ * Matches the channels that clients subscribe to on a Redis Sentinel, which this node emulates. Their messages
+ * originate on this node, so they need neither a change log nor a leader.
  */
 export const SENTINEL_CHANNELS =
   /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
 
 /**
- * Maps each subscriber to the revision of the first shard (the one with the lowest keys) at the time of subscribing.
- * PUBLISH goes through that shard, so messages up to that revision predate the subscription. They are not delivered,
- * even if this node receives them later.
+ * Maps each subscriber (a client's session) to the revision that the first shard had at the time of subscribing. A
+ * revision is a per-shard command counter, and the first shard is the one with the lowest keys. PUBLISH goes through
+ * that shard, so messages up to that revision predate the subscription. They are not delivered, even if this node
+ * receives them later.
  */
 type Subscribers = Map<Session, number>;
 
@@ -43,11 +44,14 @@ export function mayMatchKeyspaceEvents(kind: SubscriptionKind, name: string): bo
 
 export class Broker {
   readonly keyspaceEvents = new KeyspaceEvents();
+  /** Implements PUBSUB NUMSUB across the cluster, by exchanging messages on the internal `NUMSUB_CHANNEL`. */
   readonly numsub: ClusterNumsub;
   readonly #store: RedisStore;
   readonly #stats: RedisStats;
+  /** Spreads long work over several event-loop iterations, so that it cannot delay Raft heartbeats. */
   readonly #timeSlicer: TimeSlicer;
   readonly #logger: Logger;
+  /** A feed follows the change logs of all shards. It is reference-counted by `retain` and `release`. */
   readonly #messageFeed: ChangeFeed;
   readonly #keyChangeFeed: ChangeFeed;
   readonly #subscribers = { channel: new Map<string, Subscribers>(), pattern: new Map<string, Subscribers>() };
@@ -99,8 +103,8 @@ export class Broker {
   }
 
   /**
-   * Subscribes the session to `names`, once `previousCommands` has resolved. It sends an empty request through the log
-   * to learn the current revision (see `Subscribers`).
+   * Subscribes the session to `names`, once `previousCommands` (the session's earlier, pipelined commands) has
+   * resolved. Sends an empty request through the Raft log to learn the current revision (see `Subscribers`).
    *
    * @returns The session's subscription count after each name.
    */
@@ -122,7 +126,8 @@ export class Broker {
       const { pattern: patterns } = this.#subscribers;
       if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
         throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
-      // Subscriptions count against the user's quota of eraft watches, which is unrelated to the WATCH command.
+      // Subscriptions count against the quota of eraft watches of the authenticated user (`caller`). These watches are
+      // unrelated to the WATCH command.
       const rejection = session.caller?.checkWatchLimit(
         names.filter((name) => !session.subscribed[kind].has(name)).length,
       );
@@ -177,6 +182,7 @@ export class Broker {
     const send = (subscribers: Subscribers | undefined, ...prefix: string[]): void => {
       if (subscribers === undefined) return;
       const items = [...prefix, channel, message].map(bulk);
+      // Encode the push message once for each protocol version.
       const [resp2, resp3] = [push(/* resp3 */ false, items), push(/* resp3 */ true, items)];
       for (const [session, sinceRevision] of subscribers)
         if (revision > sinceRevision) session.connection.push(session.resp3 ? resp3 : resp2);
@@ -205,7 +211,8 @@ export class Broker {
   }
 
   async #onKeyChange(change: RawChange): Promise<void> {
-    // Until CONFIG SET enables notifications, only patterns that explicitly ask for them (`__key…`) receive them.
+    // Until CONFIG SET enables notifications, only patterns that start with `__` receive them, and not `*`, for
+    // example.
     const includePattern = (pattern: string): boolean => this.keyspaceEvents.isConfigured || pattern.startsWith('__');
     for (const [channel, message] of this.keyspaceEvents.notificationsFor(change))
       await this.deliver(channel, message, includePattern, this.#comparableRevision(change));

@@ -5,13 +5,16 @@ import type { ShardCursor } from '../../client/watch/cursor.js';
 import { pollChanges, startCursors } from '../../client/watch/poller.js';
 
 /**
- * The feed keeps running this long after its last release, because request-reply clients subscribe and unsubscribe
- * rapidly.
+ * The feed keeps running this long after its last `release`, because clients that use pub/sub for request and reply
+ * subscribe and unsubscribe rapidly.
  */
 const LINGER_MS = 10_000;
 
 export interface ChangeFeedConsumer {
-  /** A bit mask in which bit n selects changes of kind n (see `CHANGE` in ts/proto/change-frames.ts). */
+  /**
+   * Selects the kinds of change, such as put or delete. Bit n stands for kind n of `CHANGE` in
+   * ts/proto/change-frames.ts.
+   */
   readonly kinds: number;
   /** The next change is not delivered until the returned promise resolves. */
   onChange(change: RawChange): Promise<void>;
@@ -20,8 +23,8 @@ export interface ChangeFeedConsumer {
 }
 
 /**
- * Follows selected kinds of changes in all shards, for pub/sub and keyspace notifications. A shard keeps a log of its
- * recent changes only while it is being watched, because that makes writes more expensive. The feed is therefore
+ * Follows selected kinds of changes in all shards, for Redis pub/sub and keyspace notifications. Logging changes makes
+ * writes more expensive, so a shard keeps its change log only while it is being watched. The feed is therefore
  * reference-counted, and runs only while it is retained.
  */
 export class ChangeFeed {
@@ -34,6 +37,7 @@ export class ChangeFeed {
   constructor(deps: WatchDeps, consumer: ChangeFeedConsumer) {
     this.#deps = deps;
     this.#consumer = consumer;
+    // Stop when the key-value client through which the feed reads is closed.
     deps.closeHooks.add(() => this.#stop());
   }
 
@@ -60,6 +64,7 @@ export class ChangeFeed {
     if (this.#running === undefined) {
       const deps = this.#deps;
       const abortController = new AbortController();
+      // Resolves with one cursor per shard, at the current end of its change log.
       const whenStarted = startCursors(
         deps,
         /* all keys */ resolveRange({}),

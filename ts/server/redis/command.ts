@@ -10,7 +10,7 @@ import type { Session } from './session.js';
  */
 export type OrderingClass = 'read' | 'write' | 'publish' | 'subscribe' | 'exclusive';
 
-/** A command in the form that the state machine executes. */
+/** A command in the form that the replicated state machine executes, after it is committed in the Raft log. */
 export interface ReplicatedCommand {
   readonly args: Args;
   readonly keys: Args;
@@ -23,23 +23,24 @@ export interface ReplicatedCommand {
 export interface Command {
   /** The number of arguments, including the command name. A negative arity gives the minimum, as in Redis. */
   readonly arity: number;
-  /** Undefined if the command does not use the store and replies immediately. */
+  /** Undefined if the command does not use the key-value store and replies immediately. */
   readonly ordering?: OrderingClass;
   /**
-   * True if the command can run a script. A script is retried if it uses a key in another shard that it did not declare
-   * in KEYS. Once that has happened on this node, such commands run as `exclusive`, so that later commands cannot
-   * overtake a retry.
+   * True if the command can run a script. A script is retried if it uses a key that is in another shard and was not
+   * declared in KEYS. After the first such retry on this node, all commands with this flag run as `exclusive`, so that
+   * later commands cannot overtake a retry.
    */
   readonly mayRetry?: boolean;
+  /** Returns the permissions that the user needs to run the command. */
   readonly permissions?: (args: Args) => readonly Permission[];
   /** True if the command is written to the audit log. */
   readonly isAudited?: true;
   /**
-   * Builds the command that is sent through the Raft log to the state machine. If `run` is also defined, this form is
-   * used only inside MULTI, or if the command names a key that is under WATCH.
+   * Builds the command that is sent through the Raft log to the state machine. If `run` is also defined, `run` is used
+   * instead, except inside MULTI or if the command names a key that is under WATCH.
    */
   readonly replicated?: (session: Session, args: Args) => ReplicatedCommand;
-  /** Executes the command from this node, either directly or with calls to the store. */
+  /** Executes the command in this server's code instead of the state machine. It may call the key-value store. */
   readonly run?: (session: Session, args: Args) => ReplyOrPromise;
   /** The behaviour between MULTI and EXEC: run at once, or fail. By default the command is queued. */
   readonly inMulti?: 'runs' | 'refused';
@@ -55,7 +56,7 @@ export function argAt(args: Args, index: number): Buffer {
   return args[index] ?? Buffer.alloc(0);
 }
 
-/** Applies the command's `postProcess` function, unless the reply is an error (which starts with `-`). */
+/** Applies the command's `postProcess` function, unless the reply is an error (which starts with `-` in RESP). */
 export function postProcessReply({ postProcess }: ReplicatedCommand, reply: Reply = ''): ReplyOrPromise {
   return postProcess === undefined || reply.startsWith('-') ? reply : postProcess(reply);
 }

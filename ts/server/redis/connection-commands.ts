@@ -47,7 +47,7 @@ function okCommand(arity: number, run: (session: Session, args: Args) => void): 
   };
 }
 
-/** @param credentials - Either a token, or a user name and a token. */
+/** @param credentials - Either a token (eraft's form of password), or a user name and a token. */
 function authenticate(session: Session, credentials: Args): void {
   if (credentials.length > 2) throwRedisError(SYNTAX_ERROR);
   const [secret = '', user = 'default'] = credentials.map(String).reverse();
@@ -71,6 +71,7 @@ function hello(session: Session, args: Args): Reply {
   if (version !== 2 && version !== 3) throwRedisError('NOPROTO unsupported protocol version');
   for (let index = 2; index < args.length; ) {
     const option = lowerCaseArg(args[index]);
+    // The options are `AUTH user token` and `SETNAME name`.
     const end = index + (option === 'auth' ? 3 : 2);
     if (end > args.length || !['auth', 'setname'].includes(option))
       throwRedisError(`ERR Syntax error in HELLO option '${option.slice(0, 8)}'`);
@@ -78,7 +79,7 @@ function hello(session: Session, args: Args): Reply {
     else setClientInfo(session, 'name', args[index + 1]);
     index = end;
   }
-  // A session has no caller until it has authenticated.
+  // `caller` is the authenticated user, if there is one yet.
   if (session.caller === undefined) throwRedisError(NO_AUTH);
   session.resp3 = version === 3;
   const server = {
@@ -96,7 +97,10 @@ function ping({ isInSubscriberMode }: Session, args: Args): Reply {
   return args.length === 1 ? '+PONG\r\n' : bulk(toByteString(args[1]));
 }
 
-/** Encodes text as a verbatim string in RESP3, and as a bulk string in RESP2. */
+/**
+ * Encodes text as a verbatim string in RESP3, whose length includes the 4-byte `txt:` prefix, and as a bulk string in
+ * RESP2.
+ */
 function verbatimText({ resp3 }: Session, text: string): Reply {
   return resp3 ? `=${text.length + 4}\r\ntxt:${text}\r\n` : bulk(text);
 }
@@ -181,13 +185,16 @@ function reset(session: Session): Reply {
   return '+RESET\r\n';
 }
 
+/** Replies with the Unix time as seconds and microseconds. */
 function time(): Reply {
   const now = Date.now();
   return array([Math.floor(now / 1000), (now % 1000) * 1000].map(String).map(bulk));
 }
 
 /**
- * The fields are described in command.ts. A negative arity is a minimum, and `client|id` is the subcommand CLIENT ID.
+ * The keys are command names; `client|id` is the subcommand CLIENT ID. `arity` counts the arguments including the name,
+ * and gives the minimum if negative. An `exclusive` command never overlaps with other pipelined commands. `inMulti`
+ * makes a command run at once or fail inside MULTI, instead of being queued.
  */
 export const CONNECTION_COMMANDS: Commands = {
   hello: { arity: -1, ordering: 'exclusive', inMulti: 'refused', run: hello },
@@ -199,6 +206,7 @@ export const CONNECTION_COMMANDS: Commands = {
   select: okCommand(2, (_, args) => parseInteger(args[1]) === 0 || throwRedisError('ERR DB index is out of range')),
   time: { arity: 1, run: time },
   info: { arity: -1, run: info },
+  // A master with replication offset 0 and no replicas.
   role: { arity: 1, run: () => array([bulk('master'), integer(0), array([])]) },
   'client|id': { arity: 2, run: ({ id }) => integer(id) },
   'client|getname': {

@@ -22,7 +22,7 @@ import { type RedisContext, Session, type SessionConnection } from './session.js
 const PIPELINE_COMMANDS_MAX = 1_024;
 /** The limit on the memory of queued and running commands together. */
 const PIPELINE_BYTES_MAX = 4 * MiB;
-/** Limited, because each read can return a megabyte. */
+/** The limit on reads in flight. It is low, because each read can return a megabyte. */
 const CONCURRENT_READS_MAX = 128;
 /**
  * No command is started while this many reply bytes wait to be flushed to the socket. The limit is large, because some
@@ -41,6 +41,7 @@ const LINGER_MS = 1_000;
 
 export class RedisConnection implements SessionConnection {
   readonly address: string;
+  /** The common name of the client's verified TLS certificate, if any. */
   readonly certificateName: string | undefined;
   /** The memory that this connection's requests, replies and subscriptions use. */
   memoryBytes = 0;
@@ -64,8 +65,8 @@ export class RedisConnection implements SessionConnection {
   /** The memory of `#reader` that is already included in `memoryBytes`. */
   #readerBytes = 0;
   /**
-   * The text to send after the last reply: a protocol error, or else an empty string. Undefined while requests are
-   * still being read.
+   * The text to send after the last reply: a protocol error, or else an empty string. Setting it stops the reading of
+   * requests, but commands that are already queued still run (compare `#isEnding`).
    */
   #finalReply: Reply | undefined;
   /** True once no more commands are started. The connection closes after the pending replies. */
@@ -82,7 +83,7 @@ export class RedisConnection implements SessionConnection {
     this.#session = new Session(context, this, ++context.stats.opened);
     context.sessions.add(this.#session);
     socket.on('data', (chunk) => {
-      // A session has no caller until it has authenticated, and its input is limited until then.
+      // `caller` is the authenticated user. Until there is one, `preAuth` limits how much the client may send.
       if (this.#session.caller === undefined) context.preAuth.onBytesReceived(this, chunk.length);
       if (this.#finalReply === undefined) this.#reader.append(chunk);
       this.#pump();
@@ -98,6 +99,7 @@ export class RedisConnection implements SessionConnection {
     else this.#reserveReplySlot()(message);
   }
 
+  /** Adds `bytes` to the memory usage of this connection and of the server. A negative value releases memory. */
   trackMemory(bytes: number): void {
     if (this.isClosed) return;
     this.memoryBytes += bytes;
@@ -105,6 +107,7 @@ export class RedisConnection implements SessionConnection {
     if (bytes > 0) this.#onMemoryGrowth();
   }
 
+  /** Closes the connection after replying to the commands in flight. */
   end(): void {
     if (this.#isEnding) return;
     this.#isEnding = true;
@@ -113,6 +116,7 @@ export class RedisConnection implements SessionConnection {
     this.#schedulePump();
   }
 
+  /** Closes the connection immediately, because it exceeds a limit. */
   evict(reason: string): void {
     this.#context.stats.dropped++;
     this.#context.logger.warn(`closing the connection of a Redis client: ${reason}`, {
@@ -150,7 +154,11 @@ export class RedisConnection implements SessionConnection {
     });
   }
 
-  /** Makes all possible progress: sends replies, parses requests, starts commands, and finally closes the socket. */
+  /**
+   * Makes all possible progress: sends replies, parses requests, starts commands, and finally closes the socket. All
+   * Redis connections share a *time slice* of each event-loop turn. Once it is used up, `timeSlicer` defers the rest to
+   * a later turn.
+   */
   readonly #pump = (): void => {
     if (this.isClosed || this.#socket.writableEnded) return;
     this.#sendReadyReplies();
@@ -168,8 +176,8 @@ export class RedisConnection implements SessionConnection {
   };
 
   /**
-   * Parses buffered requests into the queue. Returns true if it stopped because the queue is full, or because the Redis
-   * server has used up its time slice (its share of this event-loop turn).
+   * Parses buffered requests into the queue. Returns true if it stopped because the queue is full, or because the time
+   * slice is used up.
    */
   #parseRequests(): boolean {
     try {
@@ -201,7 +209,8 @@ export class RedisConnection implements SessionConnection {
     for (const parsed of this.#queued) {
       if (this.#isEnding || this.#replySlots.length >= PIPELINE_COMMANDS_MAX || this.#unflushedBytes >= PAUSE_BYTES)
         break;
-      // A GET between writes is itself ordered as a write, so that it does not stall the pipeline.
+      // The last argument is true between writes. A GET is then ordered as a write, so that it does not stall the
+      // pipeline.
       const ordering = orderingFor(
         this.#session,
         parsed,
@@ -223,8 +232,8 @@ export class RedisConnection implements SessionConnection {
       (this.#activeOrdering === 'read' && this.#inFlight >= CONCURRENT_READS_MAX)
     )
       return false;
-    // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store. It may depend on the
-    // subscriptions, though.
+    // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store, so it may start at
+    // once. It waits only for a running SUBSCRIBE, because it may depend on the subscriptions.
     return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
   }
 
@@ -289,6 +298,7 @@ export class RedisConnection implements SessionConnection {
   #errorToReply(error: unknown): Reply {
     const reply = errorReply(error);
     if (reply === undefined) this.#context.logger.error('internal error in a Redis command', { error });
+    // `UNCERTAIN` is eraft's error prefix for a command that may or may not have been applied.
     return reply ?? '-UNCERTAIN internal error in eraft; see the log of this node\r\n';
   }
 }

@@ -31,6 +31,9 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     SENTINEL_COMMANDS,
   ].flatMap((commands) => Object.entries(commands)),
 );
+/**
+ * The commands that have subcommands, such as `client`. `COMMANDS` lists subcommands under names such as `client|id`.
+ */
 const WITH_SUBCOMMANDS = new Set([...COMMANDS.keys()].flatMap((name) => name.split('|').slice(0, -1)));
 const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
 /**
@@ -56,7 +59,7 @@ export interface ParsedCommand {
   readonly args: Args;
 }
 
-/** Subcommands are in the table under names such as `client|id`, which a client may not send directly. */
+/** Finds the command that `args` names. A client may not send a table name such as `client|id` directly. */
 export function lookUpCommand(args: Args): ParsedCommand {
   const first = lowerCaseArg(args[0]);
   const name = WITH_SUBCOMMANDS.has(first) ? `${first}|${lowerCaseArg(args[1])}` : first;
@@ -64,8 +67,9 @@ export function lookUpCommand(args: Args): ParsedCommand {
 }
 
 /**
- * Returns the ordering class in which a command runs (see `OrderingClass`). Returns undefined if the command does not
- * use the store, or is only being queued by MULTI.
+ * Returns the ordering class in which a command runs. Pipelined commands of one connection run concurrently only if
+ * they have the same class, and `exclusive` ones run alone. Returns undefined if the command does not use the store, or
+ * is only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
  *
  * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
  *   read it would stall the pipeline for two round trips.
@@ -76,10 +80,11 @@ export function orderingFor(
   isBetweenWrites: boolean,
 ): OrderingClass | undefined {
   if (command?.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
-  // Under WATCH, each command must check its keys before the next starts. An EXEC with commands that run on this node
-  // instead of in the state machine must also finish first.
+  // Under WATCH, each command must check its watched keys before the next command starts. A transaction with *local*
+  // commands, which run on this node instead of in the state machine, must also finish before the next command starts.
   if (transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
-  // A script that uses undeclared keys may be retried, and later commands must not overtake the retry.
+  // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
+  // avoid the cost, this applies only once such a retry has happened on this node.
   if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'exclusive';
   if (command === GET_COMMAND && isBetweenWrites) return 'write';
   // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
@@ -101,6 +106,7 @@ export function dispatch(session: Session, parsed: ParsedCommand, ordering: Orde
   try {
     command = validateCommand(session, parsed);
   } catch (error) {
+    // If a MULTI is open, its EXEC now fails with EXECABORT.
     transaction.markFailed();
     // The client may have pipelined an EXEC, which must not run without the protection of this failed WATCH.
     if (name === 'watch' && EraftError.is(error)) transaction.invalidateWatch();
@@ -109,6 +115,7 @@ export function dispatch(session: Session, parsed: ParsedCommand, ordering: Orde
   if (command.isAudited !== true) return execute(session, command, args, ordering);
   const logOutcome = session.caller?.beginAudit({ action: `redis.${name.replace('|', '.')}` });
   return catchToReply(() => execute(session, command, args, ordering)).then((reply) => {
+    // The pattern captures the first word of an error reply (`-CODE ...`), or the QUEUED of `+QUEUED`.
     logOutcome?.(/^(?:-|\+(?=QUEUED))(\w+)/.exec(reply)?.[1] ?? 'ok');
     return reply;
   });
@@ -131,10 +138,12 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
 function validateCommand(session: Session, { name, command, args }: ParsedCommand): Command {
   if (command === undefined) return rejectUnknownCommand(args);
   const { arity, permissions = noPermissions } = command;
+  // As in Redis, a negative arity is a minimum.
   if (arity < 0 ? args.length < -arity : args.length !== arity) throwWrongArity(name);
-  // A session has no caller until it has authenticated.
+  // `caller` is the client's user, and is undefined until the client has authenticated.
   if (session.caller === undefined && !ALLOWED_BEFORE_AUTH.has(name)) throwRedisError(NO_AUTH);
   const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
+  // `authorize` checks the user's permissions and quota, and returns an error if the command is refused.
   const rejection = EXEMPT_FROM_LIMITS.has(name) ? undefined : session.caller?.authorize(permissions, args, bytes);
   if (rejection !== undefined) throw rejection;
   if (session.isInSubscriberMode && !ALLOWED_WHILE_SUBSCRIBED.has(name))

@@ -1,11 +1,11 @@
-// Glob patterns for KEYS, SCAN and PSUBSCRIBE: `*`, `?`, `[a-c]`, `[^a]` and `\`. Scripts use
-// native/core/src/redis/glob.rs instead.
+// Glob patterns for KEYS, SCAN and PSUBSCRIBE: `*`, `?`, `[a-c]`, `[^a]` and the escape character `\`. Patterns and
+// keys are Latin-1 strings, with one character per byte. Lua scripts use native/core/src/redis/glob.rs instead.
 import { LIMITS } from '../../base/limits.js';
 import { throwRedisError } from './replies.js';
 
 /**
- * Limits the pattern's length from its first star on, because backtracking may compare that part with every byte of a
- * key.
+ * The maximum number of bytes from a pattern's first `*` to its end. Backtracking may retry that part at every position
+ * of a key.
  */
 const BYTES_FROM_STAR_MAX = 256;
 
@@ -24,8 +24,13 @@ export function literalPrefix(pattern: string): string {
   return pattern.slice(0, pattern.search(/[*?[\\]|$/));
 }
 
-/** Backtracks only to the most recent star, so the time is at most the product of both lengths. */
+/**
+ * Returns whether `pattern` matches all of `text`. Backtracks only to the most recent star, so the time is at most
+ * proportional to the product of their lengths.
+ */
 export function matchesGlob(pattern: string, text: string): boolean {
+  // `afterLastStar` is the pattern index after the most recent `*`, or -1 if there was none. `textIndexAtStar` is where
+  // the text that this star matches currently ends.
   let [patternIndex, afterLastStar, textIndexAtStar] = [0, -1, 0];
   for (let textIndex = 0; textIndex < text.length; ) {
     if (pattern[patternIndex] === '*') {
@@ -58,6 +63,7 @@ function matchItem(pattern: string, patternIndex: number, byte: string): number 
   let [index, isInClass] = [patternIndex + (isPositiveClass ? 1 : 2), false];
   while (index < pattern.length && pattern[index] !== ']') {
     const from = skipEscape(index);
+    // A range such as `a-c` has its bounds at `from` and `to`, in either order. For a single character, they are equal.
     const to = from === index && pattern[index + 1] === '-' && index + 2 < pattern.length ? index + 2 : from;
     const [a, b] = [pattern.charAt(from), pattern.charAt(to)];
     isInClass ||= (a <= byte && byte <= b) || (b <= byte && byte <= a);

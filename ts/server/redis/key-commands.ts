@@ -25,8 +25,8 @@ import { isValidKey } from './store.js';
 const REPLY_BYTES_MAX = 64 * MiB;
 
 /**
- * The limit on the key bytes that one DEL deletes atomically. Each key counts as at least 50 bytes, which also limits
- * the number of keys.
+ * The limit on the key bytes that one DEL deletes atomically. `del` counts each key as at least 50 bytes, so this also
+ * limits the number of keys.
  */
 const DELETION_BYTES_MAX = 750_000;
 
@@ -37,7 +37,8 @@ const keysOfPairs = (args: Args): Args => args.filter((_, i) => i % 2 === 1);
 
 /**
  * Defines a command that goes through the Raft log. `arity` counts the command name, and a negative arity is a minimum,
- * as in Redis.
+ * as in Redis. The command's `ordering` lets it run concurrently only with other writes of its connection's pipeline,
+ * and `replicated` builds the form that is sent to the interpreter.
  */
 function writeCommand(arity: number, keysOf = firstArg, right: 'read' | 'write' = 'write'): Command {
   return {
@@ -54,6 +55,10 @@ function writeCommand(arity: number, keysOf = firstArg, right: 'read' | 'write' 
  */
 const replicatedReadCommand = (arity: number): Command => writeCommand(arity, firstArg, 'read');
 
+/**
+ * Defines a read that this node serves with `run`. It goes through the Raft log only inside MULTI, or if one of its
+ * keys is under WATCH.
+ */
 function readCommand(arity: number, run: (session: Session, args: Args) => ReplyOrPromise): Command {
   return { ...writeCommand(arity, allArgs, 'read'), ordering: 'read', run };
 }
@@ -71,11 +76,13 @@ const valueReply = (value: Uint8Array | undefined, resp3: boolean): Reply =>
 export const GET_COMMAND = singleKeyReadCommand(valueReply);
 
 /**
- * Executes a pipelined GET as a write, so that it keeps its position among the connection's writes. If the value did
- * not fit into the response, reads the key again, and accepts the value only if it was written before the GET.
+ * Sends a GET that is pipelined between writes through the Raft log, so that it keeps its position among them. If the
+ * value did not fit into the response, reads the key again, and accepts the value only if its revision (the sequence
+ * number of its last write) precedes the GET's.
  */
 export async function getThroughLog({ context: { store }, resp3 }: Session, args: Args): Promise<Reply> {
-  // A GET changes nothing, so an unknown outcome is reported as TRYAGAIN below.
+  // If it is unknown whether the GET was executed, `result` is undefined. A GET changes nothing, so the client is then
+  // told to try again.
   const result = await store.run({ commands: [args], keys: firstArg(args), resp3 }).catch((error) => {
     if (!EraftError.is(error) || error.outcome !== 'unknown') throw error;
   });
@@ -120,8 +127,8 @@ async function readKeys(
 }
 
 /**
- * Runs `build` for a reply that needs many reads. Each value passed to `encodeValue` counts against the connection's
- * memory and REPLY_BYTES_MAX until `build` ends.
+ * Runs `build` for a reply that needs many reads. Until `build` ends, each value passed to `encodeValue` counts against
+ * REPLY_BYTES_MAX and against the connection's memory usage.
  */
 export async function withReplyAccounting(
   { connection }: Session,
@@ -157,10 +164,7 @@ async function exists(session: Session, args: Args): Promise<Reply> {
   return integer(count);
 }
 
-/**
- * Implements DEL. It is atomic unless the keys exceed the size of a cross-shard transaction, in which case they are
- * deleted in chunks.
- */
+/** Implements DEL. It is atomic unless the keys exceed DELETION_BYTES_MAX, in which case they are deleted in chunks. */
 async function del(session: Session, args: Args): Promise<Reply> {
   const chunks: Buffer[][] = [];
   let remainingBytes = 0;

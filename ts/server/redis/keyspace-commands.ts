@@ -43,10 +43,12 @@ async function* scanKeyPages(
 
 async function filterMatches({ context }: Session, page: Uint8Array[], pattern: string): Promise<Uint8Array[]> {
   const found: Uint8Array[] = [];
+  // Matching can be slow, so the loop periodically yields to the event loop.
   await context.timeSlicer.forEach(page.values(), (key) => matchesGlob(pattern, toByteString(key)) && found.push(key));
   return found;
 }
 
+/** Implements KEYS. `withReplyAccounting` counts each key passed to `encodeValue` against the reply's memory limit. */
 function keys(session: Session, args: Args): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const [pattern, found] = [toByteString(args[1]), [] as Reply[]];
@@ -80,7 +82,8 @@ function scan(session: Session, args: Args): Promise<Reply> {
     const { cursors } = session.context;
     const gt = cursors.get(toByteString(args[1])); // the last key returned; scan the keys greater than it
     const found: Reply[] = [];
-    // All values are strings, so any other TYPE matches nothing. The cursor '0' means that the scan is complete.
+    // All values are strings, so for any other TYPE the limit is 0. The cursor stays '0' ("scan complete") unless the
+    // limit is reached.
     let [remaining, cursor] = [type === 'string' ? limit : 0, '0'];
     for await (const page of scanKeyPages(session, pattern, { limit: remaining, ...(gt && { gt }) })) {
       found.push(...(await filterMatches(session, page, pattern)).map(encodeValue));
@@ -115,9 +118,10 @@ async function flush({ context }: Session, args: Args): Promise<Reply> {
 }
 
 /**
- * Returns the common fields of a command that reads all keys matching a pattern. The pattern's literal prefix
- * determines the required permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the
- * prefix also selects the shard.
+ * Returns the common fields of a command that reads all keys matching a pattern. The command is `exclusive`: it never
+ * runs concurrently with another command of its connection. The pattern's literal prefix determines the required
+ * permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the prefix also selects the
+ * shard.
  */
 function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'ordering' | 'permissions' | 'replicated'> {
   const prefix = (args: Args): Buffer => fromLatin1(literalPrefix(patternOf(args)));
@@ -131,6 +135,7 @@ function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'order
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
 const FLUSH: Command = { ...ALL_KEYS_COMMAND, arity: -1, permissions: requireWriteAll, isAudited: true, run: flush };
 
+/** As in Redis, `arity` includes the command name, and a negative arity is a minimum. */
 export const KEYSPACE_COMMANDS: Commands = {
   keys: { ...patternCommand((args) => toByteString(args[1])), arity: 2, run: keys },
   scan: { ...patternCommand((args) => parseScanOptions(args).pattern), arity: -2, run: scan },

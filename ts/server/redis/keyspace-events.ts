@@ -1,11 +1,12 @@
-// Translates changes to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
+// Translates changes of keys to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
 import type { RawChange } from '../../client/watch/change-log.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { throwRedisError, toByteString } from './replies.js';
 
 /**
- * The events for a change that has no specific cause. Each name is prefixed with the letter of its class in
- * `notify-keyspace-events`: `$` for string commands, `g` for generic commands, and `x` for expiry.
+ * The events for a change whose `cause` is not in `EVENTS_BY_CAUSE`. Each name is prefixed with the letter of its class
+ * in `notify-keyspace-events`: `$` for string commands, `g` for generic commands, and `x` for expiry. `touch` changes
+ * only a key's TTL.
  */
 const EVENTS_BY_KIND: Readonly<Record<number, string[]>> = {
   [CHANGE.put]: ['$set'],
@@ -13,8 +14,8 @@ const EVENTS_BY_KIND: Readonly<Record<number, string[]>> = {
   [CHANGE.touch]: ['gexpire'],
 };
 /**
- * The events for a change that was caused by expiry or by a specific Redis command. The numbers are the values of
- * `Event` in native/core/src/redis/mod.rs.
+ * The events for a change that was caused by expiry or by a specific Redis command (2 is a SET with a TTL). The numbers
+ * are the values of `Event` in native/core/src/redis/mod.rs.
  */
 const EVENTS_BY_CAUSE: Readonly<Record<number, string[]>> = {
   1: ['xexpired'],
@@ -33,13 +34,14 @@ const EVENT_CLASSES = 'g$lshzxetd';
 /** `K` and `E` enable the keyspace and keyevent channels. `n` and `m` are accepted, but have no events here. */
 const VALID_FLAGS = [...`${EVENT_CLASSES}nKEm`];
 
-/** A bit mask of the kinds of changes that cause notifications. `touch` changes only a key's TTL. */
+/** A bit mask of the kinds of changes that cause notifications. */
 export const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch);
+/** The common prefix of the `__keyspace@…` and `__keyevent@…` channel names. */
 export const EVENT_PREFIX = '__key';
 
 export class KeyspaceEvents {
   /**
-   * False until CONFIG SET is used on this node. Until then, all events are enabled, but the broker delivers them only
+   * False until CONFIG SET is used on this node. Until then, all events are enabled, but broker.ts delivers them only
    * to subscriptions that start with `__` (not to `*`, for example). This default keeps notifications working after a
    * client fails over to a node on which it has not run CONFIG SET.
    */

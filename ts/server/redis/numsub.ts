@@ -1,5 +1,6 @@
-// Computes PUBSUB NUMSUB across all nodes. socket.io needs the cluster-wide count, because it waits for that many
-// servers to respond. The query and its responses are themselves pub/sub messages.
+// Computes PUBSUB NUMSUB, the number of subscribers per channel, across all nodes. socket.io's Redis adapter needs the
+// cluster-wide count to know how many of its servers will answer a broadcast. The nodes exchange their counts as
+// pub/sub messages.
 
 import { randomUUID } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
@@ -26,7 +27,11 @@ export class ClusterNumsub {
   readonly #countLocal: (channel: string) => number;
   readonly #pendingQueries = new Map<string, (response: number[]) => void>();
 
-  /** @param feed - Delivers published messages to `onMessage`, but only while it is retained. */
+  /**
+   * @param feed - Delivers published messages to `onMessage`. It is reference-counted, and runs only between `retain`
+   *   and `release`.
+   * @param countLocal - Returns the number of a channel's subscribers on this node.
+   */
   constructor(service: RedisService, store: RedisStore, feed: ChangeFeed, countLocal: (channel: string) => number) {
     this.#service = service;
     this.#store = store;
@@ -67,10 +72,11 @@ export class ClusterNumsub {
   }
 
   onMessage(message: string): void {
-    // The message is untrusted, because clients can publish to this channel.
+    // The message is untrusted, because clients can publish to this channel. So split off at most the kind, the query
+    // id, a node id and `CHANNELS_MAX` counts.
     const [kind, id = '', ...fields] = message.split(' ', 3 + CHANNELS_MAX);
     if (kind === 'response') this.#pendingQueries.get(id)?.(fields.map(Number));
-    // A pending query with this id is this node's own.
+    // This node also receives its own queries, which it recognizes by their pending id and ignores.
     if (kind !== 'query' || this.#pendingQueries.has(id)) return;
     const counts = fields.map((channel) => this.#countLocal(Buffer.from(channel, 'hex').toString('latin1')));
     // if this fails, the querying node times out
@@ -80,7 +86,7 @@ export class ClusterNumsub {
   async #publish(fields: readonly (string | number)[]): Promise<void> {
     const commands = [['publish', NUMSUB_CHANNEL, fields.join(' ')].map(fromLatin1)];
     const result = await this.#store.run({ commands, keys: [], resp3: false });
-    // An error reply means that the message is too large.
+    // A RESP error reply starts with `-`. Here it means that the message is too large.
     if (result.replies()[0]?.startsWith('-')) throwRedisError(TOO_MANY_CHANNELS);
   }
 }

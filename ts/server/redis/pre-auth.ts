@@ -2,7 +2,10 @@
 import type { Clock, Timer } from '../../base/clock.js';
 import { KiB } from '../../base/limits.js';
 
-/** Leaves space for commands that are pipelined after AUTH. One socket read delivers up to 64 KiB. */
+/**
+ * The most that a connection may send before it is authenticated. One socket read delivers up to 64 KiB, which may
+ * include commands that are pipelined after AUTH, so the limit is well above that.
+ */
 const PRE_AUTH_BYTES_MAX = 128 * KiB;
 
 interface Destroyable {
@@ -13,7 +16,7 @@ export class PreAuthConnections {
   readonly #clock: Clock;
   readonly #timeoutMs: number;
   readonly #connectionsMax: number;
-  /** Ordered from oldest to newest. */
+  /** Ordered from oldest to newest. `timer` closes the connection at the timeout, and `bytes` counts its input. */
   readonly #connections = new Map<Destroyable, { readonly timer: Timer; bytes: number }>();
 
   constructor(clock: Clock, timeoutMs: number, connectionsMax: number) {

@@ -1,4 +1,6 @@
-// The pub/sub commands. For authorization, a channel is treated as the key with the same name.
+// The pub/sub commands. For authorization, a channel is treated as the key with the same name. In the command
+// definitions, a negative `arity` is a minimum, as in Redis. Pipelined commands may run concurrently if they have the
+// same `ordering`, unless it is `exclusive`.
 import { fromLatin1 } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
@@ -13,15 +15,16 @@ const KEYSPACE_PREFIX = '__keyspace@0__:';
 const CHANNEL_BYTES_MAX = KEYSPACE_PREFIX.length + LIMITS.keyBytesMax;
 
 /**
- * Returns the permissions that a subscription requires. Sentinel's failover channels require none. A key's `__keyspace`
- * channel requires read access to that key. `__keyevent` channels can name any key, so they require read access to all
- * keys.
+ * Returns the permissions that a subscription requires. The channels on which Redis Sentinel announces failovers
+ * require none. A key's `__keyspace` channel requires read access to that key. Any other subscription that can receive
+ * key notifications, such as `__keyevent`, can reveal any key, and so requires read access to all keys.
  */
 function subscriptionPermissions(kind: SubscriptionKind, name: string): Permission[] {
   if (SENTINEL_CHANNELS.test(name)) return [];
   if (!name.startsWith(KEYSPACE_PREFIX) && mayMatchKeyspaceEvents(kind, name)) return requireReadAll();
   const key = name.startsWith(KEYSPACE_PREFIX) ? name.slice(KEYSPACE_PREFIX.length) : name;
   if (kind === 'channel') return [keyPermission('read', fromLatin1(key))];
+  // A pattern requires access to all keys that start with its text before the first wildcard.
   return [{ right: 'read', keys: resolveRange({ prefix: fromLatin1(literalPrefix(key)) }) }];
 }
 
@@ -39,6 +42,7 @@ function subscribeCommand(commandName: string, kind: SubscriptionKind): Command 
       // Pipelined SUBSCRIBE commands run concurrently, but each takes effect only after the previous one.
       const subscribed = session.context.broker.subscribe(session, kind, names, session.lastSubscribe);
       session.lastSubscribe = subscribed.catch(() => undefined);
+      // The connection's number of subscriptions after each name was added.
       const counts = await subscribed;
       return names
         .map((name, i) => push(session.resp3, [bulk(commandName), bulk(name), integer(counts[i] ?? 0)]))
@@ -74,7 +78,8 @@ export const PUBSUB_COMMANDS: Commands = {
     arity: 3,
     ordering: 'publish',
     permissions: (args) => [keyPermission('write', argAt(args, 1))],
-    // The message goes through the Raft log. The reply counts only the receivers on this node.
+    // The message goes through the Raft log. `postProcess` then replaces the reply with the number of receivers on this
+    // node.
     replicated: ({ context }, args) => ({
       args,
       keys: [],

@@ -1,5 +1,5 @@
-// Encodes RESP replies. Throughout the Redis server, binary data is held in Latin-1 strings, with one character per
-// byte.
+// Encodes replies in RESP, the Redis protocol. A `resp3` argument is true if the client uses version 3 of it instead of
+// 2. Throughout the Redis server, binary data is held in Latin-1 strings, with one character per byte.
 import { toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 
@@ -13,10 +13,13 @@ export function toByteString(bytes: Uint8Array | undefined): string {
   return bytes === undefined ? '' : toLatin1(bytes);
 }
 
-/** Returns the first 128 bytes of a command or option name in lower case. */
+/**
+ * Returns a command or option name in lower case. It is cut off after 128 bytes, which is longer than any valid name.
+ */
 export const lowerCaseArg = (arg: Buffer | undefined): string => arg?.toString('latin1', 0, 128).toLowerCase() ?? '';
 
 export const integer = (number: number): Reply => `:${number}\r\n`;
+/** Returns the number in a reply that `integer` has encoded. */
 export const integerOfReply = (reply: Reply): number => Number.parseInt(reply.slice(1), 10);
 export const bulk = (text: string): Reply => `$${text.length}\r\n${text}\r\n`;
 export const nil = (resp3: boolean): Reply => (resp3 ? '_\r\n' : '$-1\r\n');
@@ -46,6 +49,7 @@ export function throwWrongArity(name: string): never {
   return throwRedisError(`ERR wrong number of arguments for '${name}' command`);
 }
 
+/** Accepts a decimal integer of up to 19 digits, the length of a 64-bit integer. @throws RedisError */
 export function parseInteger(arg: Buffer | undefined): number {
   const text = lowerCaseArg(arg);
   return /^(0|-?[1-9]\d{0,18})$/.test(text)
@@ -58,6 +62,7 @@ export function errorReply(error: unknown): Reply | undefined {
   const errorLine = (text: string): Reply => `-${text.replaceAll(/[\r\n]/g, ' ')}\r\n`;
   if (error instanceof RedisError) return errorLine(error.message);
   if (!EraftError.is(error)) return undefined;
+  // The message is sent as UTF-8, so it must be converted to one character per byte.
   return errorLine(`${errorPrefix(error)} ${toByteString(Buffer.from(error.message))} (${error.code})`);
 }
 
@@ -68,7 +73,7 @@ function errorPrefix({ code, outcome, retryable }: EraftError): string {
   return retryable ? 'TRYAGAIN' : 'ERR';
 }
 
-/** Calls `run` and converts a RedisError or EraftError to an error reply. Other exceptions propagate. */
+/** Calls `run`. If it throws a RedisError or EraftError, returns that as an error reply. Other exceptions propagate. */
 export async function catchToReply(run: () => ReplyOrPromise): Promise<Reply> {
   try {
     return await run();

@@ -13,10 +13,12 @@ import { throwRedisError } from './replies.js';
 export type Args = readonly Buffer[];
 
 export const REQUEST_BYTES_MAX = LIMITS.batchBytesMax;
-/** The largest lengths that Redis accepts. Larger ones are protocol errors. */
+/** The largest argument count and argument size that Redis accepts. Larger ones are protocol errors. */
 const ARGS_MAX = 2 ** 31 - 1;
 const ARG_BYTES_MAX = 512 * MiB;
+/** The limit on an inline command. */
 const LINE_BYTES_MAX = 64 * KiB;
+/** Limits the digits of a length, which leading zeros could otherwise extend forever. */
 const DIGITS_MAX = 11;
 const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
 const EMPTY = Buffer.alloc(0);
@@ -57,6 +59,7 @@ export class RequestReader {
   }
 
   append(chunk: Buffer): void {
+    // Drop the consumed bytes. Of a request that is too large, also drop what has arrived so far.
     const keepFrom = Math.min(this.#isTooLarge ? this.#validatedEnd : this.#requestStart, this.#buffer.length);
     const keptBytes = this.#buffer.length - keepFrom;
     const length = keptBytes + chunk.length;
@@ -92,6 +95,8 @@ export class RequestReader {
         if (args?.length !== 0) return args;
         continue;
       }
+      // Redis calls a request's array a multibulk, and each argument a bulk. It ignores an array of zero or negative
+      // length.
       const count = this.#readLength('multibulk', -ARGS_MAX, ARGS_MAX);
       if (count === undefined) return undefined;
       if (count > 0) this.#argsRemaining = count;
@@ -112,7 +117,8 @@ export class RequestReader {
   }
 
   /**
-   * Consumes the current request. The parser sets `#parsedArgs` synchronously; it stays empty for an oversized request.
+   * Consumes the current request and returns its arguments, which `#parser.execute` stores in `#parsedArgs` before it
+   * returns. They are empty for a request that is too large.
    */
   #decode(): Args {
     if (!this.#isTooLarge) this.#parser.execute(this.#buffer.subarray(this.#requestStart, this.#validatedEnd));
@@ -157,13 +163,17 @@ export class RequestReader {
   }
 }
 
-/** Matches one argument of an inline command: double-quoted, single-quoted or unquoted. */
+/**
+ * Matches one argument of an inline command: double-quoted, single-quoted or unquoted. A closing quote must be followed
+ * by white space or the end of the line.
+ */
 const INLINE_ARG = /(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)')(?![^ \t\r])|[^ \t\r]+/g;
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' };
 
 function unquote([arg, doubleQuoted, singleQuoted]: RegExpMatchArray): string {
   if (singleQuoted !== undefined) return singleQuoted.replaceAll("\\'", "'");
   if (doubleQuoted === undefined) return /^["']/.test(arg) ? throwProtocolError('unbalanced quotes in request') : arg;
+  // An escape is one character or `xHH`, which a leading 0 turns into a hexadecimal literal.
   return doubleQuoted.replaceAll(/\\(x[\da-fA-F]{2}|.)/g, (_, escaped: string) =>
     escaped.length > 1 ? String.fromCharCode(Number(`0${escaped}`)) : (ESCAPES[escaped] ?? escaped),
   );

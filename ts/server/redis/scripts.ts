@@ -10,7 +10,7 @@ import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from 
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** Caches the source immediately, before it is compiled, because a pipelined EVALSHA may follow. */
+/** Caches and returns the source. It does not wait for compilation, because a pipelined EVALSHA may follow at once. */
 function cacheScript({ context }: Session, source: Buffer): Buffer {
   context.scripts.add(createHash('sha1').update(source).digest('hex'), source);
   return source;
@@ -26,8 +26,10 @@ function declaredKeys(args: Args): Args {
 }
 
 /**
- * Defines a command that runs a script. It `mayRetry`, because a script is run again if it uses an undeclared key in
+ * Defines a command that runs a script. `mayRetry` is set because a script is run again if it uses an undeclared key in
  * another shard.
+ *
+ * @param resolveSource - Returns the script's source, given the command's first argument.
  */
 function evalCommand(name: 'eval' | 'eval_ro', resolveSource: typeof lookUpScript): Command {
   const commandName = fromLatin1(name);
@@ -36,11 +38,12 @@ function evalCommand(name: 'eval' | 'eval_ro', resolveSource: typeof lookUpScrip
     ordering: 'write',
     mayRetry: true,
     // This is only a first check: the state machine checks each access against the user's key prefixes (`aclScope`).
-    // READ_EMPTY_RANGE is held by every user who may read some key.
+    // Without declared keys, READ_EMPTY_RANGE only requires that the user may read at least one key.
     permissions: (args) =>
       declaredKeys(args).length === 0
         ? [READ_EMPTY_RANGE]
         : declaredKeys(args).map((key) => keyPermission('read', key)),
+    // Builds the command that goes through the Raft log.
     replicated: (session, args) => ({
       args: [commandName, resolveSource(session, argAt(args, 1)), ...args.slice(2)],
       keys: declaredKeys(args),
@@ -49,6 +52,7 @@ function evalCommand(name: 'eval' | 'eval_ro', resolveSource: typeof lookUpScrip
   };
 }
 
+/** As in Redis, `arity` counts the command name too, and a negative one is a minimum. `a|b` names a subcommand. */
 export const SCRIPT_COMMANDS: Commands = {
   eval: evalCommand('eval', cacheScript),
   eval_ro: evalCommand('eval_ro', cacheScript),

@@ -1,18 +1,23 @@
-// Every node also acts as a Redis Sentinel, which lets clients find another node when theirs fails. Any node serves
-// every command, so reporting a stale master costs an extra hop but loses no data.
+// Every node also acts as a Redis Sentinel, which lets clients find another node when theirs fails. The Raft leader is
+// reported as the master. Any node serves every command, so reporting a stale master costs an extra hop but loses no
+// data.
 import type { Broker } from './broker.js';
 import type { Command, Commands } from './command.js';
 import { discoverRedisNodes, type RedisNode } from './discovery.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
 import type { RedisService } from './service.js';
 
-/** Clients may use any master name. `+switch-master` is published for at most this many names. */
+/**
+ * Clients may ask for any master name. The `+switch-master` event, which announces a new master, is published for at
+ * most this many names.
+ */
 const MASTER_NAMES_MAX = 16;
 const NAME_BYTES_MAX = 128;
 
 interface Topology {
   readonly name: string;
   readonly master: RedisNode;
+  /** All nodes except this one, which may include `master`. They are reported as the other sentinels. */
   readonly others: readonly RedisNode[];
 }
 
@@ -41,6 +46,7 @@ export class Sentinel {
     return { name, master, others: nodes.filter(({ isSelf }) => !isSelf) };
   }
 
+  /** Publishes `+switch-master` to this node's subscribers for each name whose master has changed. */
   async onLeaderChange(): Promise<void> {
     if (this.#reportedMasters.size === 0) return;
     const master = chooseMaster(await discoverRedisNodes(this.#service));
@@ -48,7 +54,7 @@ export class Sentinel {
       if (master === undefined || master.nodeId === previous.nodeId) continue;
       this.#reportedMasters.set(name, master);
       const message = [name, previous.host, previous.port, master.host, master.port].join(' ');
-      // The filter keeps the message from general pattern subscriptions, such as `*`.
+      // Pattern subscribers receive the message only if their pattern names it, so `PSUBSCRIBE *` does not.
       void this.#broker.deliver('+switch-master', message, (pattern) => pattern.includes('switch-master'));
     }
   }
@@ -79,6 +85,10 @@ function describeMaster({ name, master, others }: Topology, resp3: boolean): Rep
   return describeNode(resp3, master, { name, flags: 'master', 'num-slaves': 0, 'num-other-sentinels': others.length });
 }
 
+/**
+ * Builds a SENTINEL subcommand. `arity` counts all words, including SENTINEL. The third word is the master name, and
+ * 'eraft' is used if there is none.
+ */
 function topologyCommand(arity: number, reply: (topology: Topology, resp3: boolean) => Reply): Command {
   return {
     arity,
@@ -88,7 +98,7 @@ function topologyCommand(arity: number, reply: (topology: Topology, resp3: boole
   };
 }
 
-/** Every node reports the master role, so none is listed as a Redis replica. */
+/** Every node claims to be a master in ROLE and INFO, so the list of Redis replicas is empty. */
 const NO_REPLICAS: Command = { arity: 3, run: () => array([]) };
 
 export const SENTINEL_COMMANDS: Commands = {

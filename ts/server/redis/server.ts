@@ -26,20 +26,21 @@ import { TimeSlicer } from './time-slicer.js';
 
 export type { RedisService, RedisStats };
 
+/** The sizes of the caches for script sources and for SCAN cursors. */
 const SCRIPTS_BYTES_MAX = 16 * MiB;
 const CURSORS_BYTES_MAX = 8 * MiB;
 const TCP_KEEP_ALIVE_MS = 60_000;
 /**
- * With TLS, this many connections beyond the limit may complete the handshake, so that they can receive the error
- * reply.
+ * With TLS, this many connections beyond `connectionsMax` may complete the handshake, so that they can be told that the
+ * limit is reached.
  */
 const TLS_EXTRA_CONNECTIONS = 16;
 
 export interface RedisAddresses {
   readonly listen: HostPort;
   /**
-   * The address that SENTINEL commands report. It defaults to `listen`, with a wildcard host replaced by the node's
-   * advertised host.
+   * The address of this server that clients are given when they discover nodes with SENTINEL commands. It defaults to
+   * `listen`, with a wildcard host replaced by the host that the node advertises to its other clients.
    */
   readonly advertise?: string | undefined;
 }
@@ -118,6 +119,8 @@ export class RedisServer {
     const { logger, listen, advertise } = this.#options;
     const { stats } = this;
     const store = new RedisStore({ transport: new LocalTransport(service) });
+    // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
+    // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.
     const timeSlicer = new TimeSlicer(this.#clock);
     const broker = new Broker({ service, store, stats, timeSlicer, logger });
     const sentinel = new Sentinel(service, broker);
@@ -143,6 +146,7 @@ export class RedisServer {
     };
     const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
     const redisAddress = advertise ?? this.#formatAddress((advertisedHostPort ?? listen).host);
+    // Other nodes learn these fields from this node's status.
     service.setExtraStatusFields(
       (): RedisStatusFields => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }),
     );
@@ -165,7 +169,7 @@ export class RedisServer {
     });
     await closed;
     drainTimer.cancel();
-    // All connections are closed, so there is no reason to wait for pending calls.
+    // All connections are closed, so the internal client need not wait for its pending calls.
     await this.#context?.store.close({ timeoutMs: 1 });
   }
 

@@ -1,4 +1,4 @@
-// The state that commands use: a Session for each connection, and one RedisContext that all connections share.
+// The state that Redis commands use: a Session for each connection, and one RedisContext that all connections share.
 
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -16,10 +16,13 @@ import type { TimeSlicer } from './time-slicer.js';
 import { Transaction } from './transaction.js';
 
 export interface RedisContext {
+  /** This node's key-value service, which also provides access control. */
   readonly service: RedisService;
+  /** Reads and writes keys on behalf of Redis commands. */
   readonly store: RedisStore;
   /** Holds the pub/sub subscriptions. */
   readonly broker: Broker;
+  /** Emulates Redis Sentinel, so that clients can find another node when theirs fails. */
   readonly sentinel: Sentinel;
   /** Maps SHA-1 digests to script sources. */
   readonly scripts: LruCache;
@@ -41,7 +44,7 @@ export interface SessionConnection {
   /** The common name of the client's verified certificate. */
   readonly certificateName: string | undefined;
   readonly isClosed: boolean;
-  /** Sends an out-of-band message after the replies that are already pending. */
+  /** Sends a message that is not a reply, such as a pub/sub message, after the replies that are already pending. */
   push(message: Reply): void;
   /** Adds `bytes` to the connection's memory usage. A negative value releases memory. */
   trackMemory(bytes: number): void;
@@ -56,6 +59,7 @@ export class Session {
   readonly connection: SessionConnection;
   readonly id: number;
   readonly transaction = new Transaction(this);
+  /** The channel names and patterns to which the client has subscribed. */
   readonly subscribed = { channel: new Set<string>(), pattern: new Set<string>() };
   readonly clientInfo = { name: '', 'lib-name': '', 'lib-ver': '' };
   /** Resolves when the most recent SUBSCRIBE has completed. It never rejects. */
@@ -76,13 +80,14 @@ export class Session {
   }
 
   /**
-   * True for a RESP2 client with subscriptions. It may run only a few commands, because messages look like replies in
-   * RESP2.
+   * True for a RESP2 client with subscriptions. Such a client may run only a few commands, because RESP2 cannot
+   * distinguish pub/sub messages from replies.
    */
   get isInSubscriberMode(): boolean {
     return !this.resp3 && this.subscriptions > 0;
   }
 
+  /** Returns the session to the state of a new connection, as the RESET command does. */
   reset(): void {
     this.context.broker.unsubscribeAll(this);
     this.transaction.discard();
@@ -107,6 +112,7 @@ export class Session {
       credentials,
       onRevoked: () => connection.end(),
     } as const;
+    // On success, this also closes `previous`.
     const caller = context.service.access.authenticate(authRequest, previous);
     if (EraftError.is(caller)) return caller;
     if (caller.name !== previous?.name) {
@@ -114,7 +120,8 @@ export class Session {
       if (this.transaction.isWatching) this.transaction.invalidateWatch();
     }
     this.caller = caller;
-    // Subscriptions count against the user's quota of eraft watches, which is unrelated to the WATCH command.
+    // Subscriptions count against the user's quota of *watches*, eraft's streams of key changes. Those are unrelated to
+    // the Redis WATCH command.
     caller.setWatchCount(this.subscriptions);
     context.preAuth.delete(connection);
     return undefined;
@@ -125,6 +132,7 @@ export class Session {
    * WATCH, the next EXEC fails.
    */
   async runReplicated(command: ReplicatedCommand): Promise<Reply> {
+    // `aclScope` lists the key prefixes that a script may access. `watched` holds the versions that WATCH saw.
     const { args, keys, aclScope } = command;
     const watched = this.transaction.watchedStampsFor(keys);
     const result = await this.context.store.run({ commands: [args], keys, resp3: this.resp3, watched, aclScope });

@@ -23,9 +23,9 @@ export interface RedisRequest {
   /** The keys that determine the shards. Without keys, the request runs in the shard with the lowest key range. */
   readonly keys: Args;
   readonly resp3: boolean;
-  /** The keys under WATCH, each with the version stamp (revision and expiry time) that it had at that time. */
+  /** The keys under WATCH, each with the version stamp (revision and expiry time) that it had when WATCH ran. */
   readonly watched?: Iterable<readonly [key: string, stamp: string]> | undefined;
-  /** If true, no command runs if a watched key has changed. */
+  /** If true, the commands run only if all keys in `watched` are unchanged. */
   readonly ifUnchanged?: boolean;
   /**
    * The key prefixes that the user may read and write. The whole request is rolled back if a command accesses another
@@ -63,7 +63,7 @@ export class RedisResult {
   }
 
   /**
-   * True if the replies were omitted, because all writes that were sent together share one response of limited size.
+   * True if the replies did not fit into the response, which has a size limit and is shared by all writes of a batch.
    */
   get isReplyOmitted(): boolean {
     return this.#bytes === undefined;
@@ -88,11 +88,11 @@ export class RedisResult {
 
 const BYTES_CODEC = createCodec(/* keys */ 'bytes', /* values */ 'bytes');
 const RESULT_DECODER: ResultDecoder = {
-  // A blind write would return only its revision.
+  // The commands' replies are needed too.
   returnsOnlyRevision: false,
   decode(_call, result, revision) {
     assertCommandOk(result, 'the command');
-    // For a Redis request, the result's `revision` field carries a RESULT_STATUS.
+    // `revision` is the revision of this write. The `result.revision` field is reused to carry a RESULT_STATUS.
     return new RedisResult(revision, result.revision, result.isValueOmitted ? undefined : result.copyValue());
   },
 };
@@ -183,10 +183,10 @@ export class RedisStore extends KeyValueClient {
 }
 
 /**
- * Encodes a request as one `redis` command, followed by an `unchanged` subcommand for each watched key and a `uses`
- * subcommand for each further declared key. The `redis` command's own key selects the shard that executes it. That is
- * the most recently discovered key, whose shard probably has further undeclared keys, or else the greatest declared
- * key.
+ * Encodes a request as one `redis` command with subcommands: `unchanged` checks the stamp of a watched key, and `uses`
+ * declares a key. The first key goes into the `redis` command itself, and selects the shard that executes it. It is the
+ * most recently discovered key, whose shard probably has further undeclared keys, or else the declared key that sorts
+ * last.
  */
 function encodeRequest(
   { commands, keys, resp3, watched = [], ifUnchanged, aclScope }: RedisRequest,
@@ -206,6 +206,7 @@ function encodeRequest(
     (resp3 ? COMMAND_FLAG.resp3 : 0) |
     (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) |
     (aclScope ? COMMAND_FLAG.aclScoped : 0);
+  // `parts` is the number of subcommands. `number` is a generic operand, here the script's current time.
   return [{ kind: COMMAND.redis, flags, parts: subcommands.length, key, value, number: timeMs }, ...subcommands];
 }
 

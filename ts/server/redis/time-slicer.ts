@@ -3,16 +3,13 @@ import type { Clock } from '../../base/clock.js';
 const SLICE_MS = 4;
 
 /**
- * Limits the time that the Redis server uses in each event-loop turn, so that it cannot delay Raft heartbeats. All work
- * whose size clients control must go through it.
+ * Limits the time that the Redis server uses in each event-loop turn, so that it cannot delay Raft heartbeats. Any work
+ * that a client can make arbitrarily large must go through this class.
  */
 export class TimeSlicer {
   readonly #clock: Clock;
   readonly #deferred = new Set<() => void>();
-  /**
-   * The end of the current time slice, or undefined if none has started. The first read of `isExhausted` starts a
-   * slice.
-   */
+  /** The end of the current time slice, or undefined if none has started. */
   #sliceEnd: number | undefined;
   #isTurnEndScheduled = false;
 
@@ -20,6 +17,7 @@ export class TimeSlicer {
     this.#clock = clock;
   }
 
+  /** True if the current time slice is used up. Starts a slice if none has started. */
   get isExhausted(): boolean {
     const now = this.#clock.now();
     this.#sliceEnd ??= now + SLICE_MS;
@@ -54,7 +52,7 @@ export class TimeSlicer {
   #scheduleTurnEnd(): void {
     if (this.#isTurnEndScheduled) return;
     this.#isTurnEndScheduled = true;
-    // The deferred work gets a fresh slice, and so does the next turn.
+    // `#sliceEnd` is reset twice: first to give the deferred work a fresh slice, and then to give the next turn one.
     this.#clock.endOfTurn(() => {
       this.#sliceEnd = undefined;
       for (const work of this.#deferred) {

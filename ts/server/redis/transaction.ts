@@ -1,8 +1,9 @@
-// MULTI, EXEC and WATCH. The Redis server queues the commands, and the state machine executes them atomically. WATCH
-// obtains a version stamp for each key, which identifies the key's revision or its absence.
+// MULTI, EXEC and WATCH. This node queues the commands, and EXEC sends them through the Raft log to the state machine,
+// which executes them atomically. WATCH obtains a *version stamp* for each key, which identifies the key's revision
+// (the number of its last write) or its absence.
 //
 // SAFETY: EXEC runs only if everything that the connection has read from its watched keys is still current.
-// Claim:   each watched key is unchanged between WATCH, every later command that names it, and EXEC.
+// Claim:   a watched key has the same stamp at WATCH, at every later command that names the key, and at EXEC.
 // Why:     all of these commands go through the log and compare the key's version stamp. Revisions never repeat, so a
 //          change can go unnoticed only if an absent key is created and deleted again. If the connection reads the key
 //          while it exists, that command sees a different stamp and invalidates the transaction.
@@ -28,7 +29,9 @@ export class Transaction {
   readonly #watched = new Map<string, string>();
   /** The commands queued since MULTI, or undefined outside a transaction. */
   #queue: QueuedCommand[] | undefined;
+  /** The size that the queued commands will have in the Raft log. */
   #queuedBytes = 0;
+  /** The memory of the queued commands and watched keys, which counts toward the connection's memory usage. */
   #memoryBytes = 0;
   #hasRejectedCommand = false;
   #isWatchInvalid = false;
@@ -45,7 +48,10 @@ export class Transaction {
     return this.#watched.size > 0;
   }
 
-  /** True if the queue has commands that do not run in the state machine. They run on this node after the others. */
+  /**
+   * True if the queue has *local* commands, which do not run in the state machine. EXEC runs them on this node, after
+   * the replicated commands.
+   */
   get hasLocalCommands(): boolean {
     return this.#queue?.some(([command]) => command.replicated === undefined) ?? false;
   }
@@ -99,6 +105,7 @@ export class Transaction {
     if (this.isOpen) throwRedisError('ERR WATCH inside MULTI is not allowed');
     const keys = requestedKeys.filter((key) => isValidKey(key) && !this.#watched.has(toByteString(key)));
     try {
+      // In the state machine, the `watch` command returns the key's stamp.
       const result = await this.#session.context.store.run({
         commands: keys.map((key) => [WATCH, key]),
         keys,
@@ -134,12 +141,13 @@ export class Transaction {
       this.#isWatchInvalid,
     ];
     const { resp3, context, caller } = this.#session;
+    // The nil reply, in RESP3 or RESP2.
     const abortedReply = resp3 ? '_\r\n' : '*-1\r\n';
     this.discard();
     if (hasRejectedCommand) throwRedisError('EXECABORT Transaction discarded because of previous errors.');
     if (isWatchInvalid) return abortedReply;
-    // An empty transaction must not reach the log: EXEC is exempt from quotas, so a client could flood the log for
-    // free.
+    // An empty transaction must not reach the log: EXEC does not count toward the user's rate limit, so a client could
+    // flood the log for free.
     if (queue.length === 0 && watched.length === 0) return array([]);
     const steps = queue.map((queued) => this.#prepareStep(queued));
     const replicated = steps.filter((step) => typeof step !== 'function');
@@ -149,7 +157,9 @@ export class Transaction {
       keys,
       resp3,
       watched,
+      // Run the commands only if the stamps in `watched` still match.
       ifUnchanged: true,
+      // The key prefixes that the user's scripts may access.
       aclScope: caller?.aclScope,
     });
     if (result.hasWatchedKeyChanged) return abortedReply;
@@ -172,7 +182,10 @@ export class Transaction {
     return array(replies);
   }
 
-  /** Returns the command for the state machine, or a function that runs the command on this node afterwards. */
+  /**
+   * Returns the command's form for the state machine. For a local command, returns a function that runs it. If
+   * preparing the command throws, returns a function that fails with that error, which becomes the command's reply.
+   */
   #prepareStep([{ replicated, run }, args]: QueuedCommand): ReplicatedCommand | (() => ReplyOrPromise) {
     try {
       return replicated?.(this.#session, args) ?? (() => run?.(this.#session, args) ?? OK);
@@ -189,13 +202,17 @@ export class Transaction {
 
 /**
  * Returns true if a write has a value above eraft's size limit, which aborts the whole transaction. Redis has no such
- * limit, so its clients would not expect one write to fail while the others are applied. Script commands, which are
- * those with `mayRetry`, are exempt, because their arguments are not necessarily stored.
+ * limit, so its clients would not expect one write to fail while the others are applied. `mayRetry` marks the commands
+ * that run a script. They are exempt, because their arguments are not necessarily stored.
  */
 function hasOversizedValue({ ordering, mayRetry }: Command, args: Args): boolean {
   return ordering === 'write' && !mayRetry && args.some(({ length }) => length > LIMITS.valueBytesMax);
 }
 
+/**
+ * `inMulti: 'runs'` means that a command runs at once inside MULTI, instead of being queued. `ordering` decides which
+ * pipelined commands may run concurrently. EXEC has `mayRetry` because the queue may contain a script.
+ */
 export const TRANSACTION_COMMANDS: Commands = {
   multi: { arity: 1, inMulti: 'runs', run: ({ transaction }) => transaction.open() },
   exec: { arity: 1, inMulti: 'runs', ordering: 'write', mayRetry: true, run: ({ transaction }) => transaction.exec() },

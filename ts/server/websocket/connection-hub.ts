@@ -22,8 +22,9 @@ export interface ConnectionStats {
   framesInFlight: number;
   bytesInFlight: number;
   opened: number;
+  /** The number of request frames received. */
   frames: number;
-  /** The number of times that a connection was paused because its client read responses too slowly. */
+  /** The number of times that the server paused a client's requests because it read responses too slowly. */
   paused: number;
   /** Connections that were closed because the client did not read its responses. */
   closedSlow: number;
@@ -53,7 +54,9 @@ export class ConnectionHub implements ConnectionDeps {
     closedSlow: 0,
     rejected: new Map(),
   };
-  /** The memory limit for unread responses. It and `requestMemory` are shared with the HTTP API. */
+  /**
+   * Limits the memory of responses that clients have not read yet. The HTTP API shares this limit and `requestMemory`.
+   */
   readonly responseMemory: ResponseMemory;
   readonly requestMemory: RequestMemory;
   readonly #logger: Logger;
@@ -61,6 +64,7 @@ export class ConnectionHub implements ConnectionDeps {
   readonly #connections = new Set<ClientConnection>();
   #awaitingFlush: ClientConnection[] = [];
   #awaitingTurnEnd: ClientConnection[] = [];
+  /** The node's key-value service, which handles the requests. Undefined until the node has recovered its data. */
   #service: ServedService | undefined;
   /** The encoded announcement of the current leader and all nodes' addresses. Id 0 means that no leader is known. */
   #leaderFrame: Uint8Array = encodeLeader({ id: 0, address: '' }, /* endpoints */ '', META_GROUP);
@@ -84,7 +88,10 @@ export class ConnectionHub implements ConnectionDeps {
     this.#onLeaderChange(service.leader, service.endpoints);
   }
 
-  /** Returns the HTTP response that rejects a WebSocket upgrade, or undefined if the connection is accepted. */
+  /**
+   * Returns the HTTP response that rejects a WebSocket upgrade, or undefined if the connection is accepted. Without
+   * `request`, credentials are not checked here.
+   */
   checkUpgrade(request?: UpgradeRequest): { status: number; body: string } | undefined {
     if (this.#closing) return { status: 503, body: 'the server is shutting down\n' };
     if (this.#service === undefined) return { status: 503, body: 'this node is still recovering its data\n' };
@@ -103,7 +110,8 @@ export class ConnectionHub implements ConnectionDeps {
       { remote, certificate, authorization: request.header('authorization') },
       /* onRevoked */ () => undefined,
     );
-    // Accept the upgrade. The connection authenticates again when it opens, so release this trial login.
+    // The credentials are valid. Close this trial login, because the connection authenticates again when it opens.
+    // Returning undefined accepts the upgrade.
     if (!EraftError.is(caller)) return void caller.close();
     this.countRejection(caller.code);
     return { status: caller.code === 'ERAFT_UNAUTHENTICATED' ? 401 : 503, body: `${caller.message}\n` };
@@ -141,7 +149,7 @@ export class ConnectionHub implements ConnectionDeps {
     for (const connection of this.#connections) connection.close(CLOSE_CODE.goingAway, 'the server is shutting down');
   }
 
-  // ---- ConnectionDeps: called by each connection, and documented in connection.ts
+  // ---- ConnectionDeps: called by each connection
 
   authenticate(
     source: Pick<BackendSocket, 'remote' | 'authorization' | 'certificate'>,
@@ -168,6 +176,10 @@ export class ConnectionHub implements ConnectionDeps {
     return this.#leaderFrame;
   }
 
+  /**
+   * Reserves memory for a request frame of `bytes`. Returns an error instead if less than `requiredFreeBytes` would
+   * remain for other clients.
+   */
   admit(bytes: number, requiredFreeBytes: number): EraftError | undefined {
     if (!this.requestMemory.tryReserve(bytes + ITEM_OVERHEAD_BYTES, requiredFreeBytes)) {
       const { usedBytes, bytesMax } = this.requestMemory;
@@ -188,6 +200,7 @@ export class ConnectionHub implements ConnectionDeps {
     if (this.stats.framesInFlight === 0) this.#onNoFramesInFlight?.();
   }
 
+  /** `frames` and `bytes` count the requests that were still in flight. `code` is the WebSocket close code. */
   onConnectionClosed(connection: ClientConnection, frames: number, bytes: number, code: number): void {
     if (!this.#connections.delete(connection)) return;
     this.stats.openConnections -= 1;
@@ -209,6 +222,7 @@ export class ConnectionHub implements ConnectionDeps {
     });
   }
 
+  /** Calls the connection's `onTurnEnd` at the end of this turn, after the other connections were served. */
   scheduleTurnEnd(connection: ClientConnection): void {
     if (this.#awaitingTurnEnd.push(connection) > 1) return;
     this.clock.endOfTurn(() => {

@@ -25,13 +25,13 @@ export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, 
 /** Responses of this size are flushed at once, because copying them costs more than a separate socket write. */
 const LARGE_FRAME_BYTES = 64 * 1024;
 
-/** The services that ConnectionHub provides to each connection. */
+/** The services that ConnectionHub, which owns all WebSocket connections of the node, provides to each of them. */
 export interface ConnectionDeps extends ResponseWriterDeps {
   /** Authenticates the client. `onRevoked` is called if its token or rights change later. */
   authenticate(socket: BackendSocket, onRevoked: () => void): Caller | EraftError;
   /** Passes a request frame to the key-value service. */
   handle(frame: Uint8Array, requester: Requester): void;
-  /** Returns the encoded frame that announces the current leader. */
+  /** Returns the encoded frame that tells the client which node is the current leader. */
   leaderFrame(): Uint8Array;
   /**
    * Reserves memory for a request frame. `onResponded` releases it.
@@ -56,9 +56,9 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #writer: ResponseWriter;
   #state: 'new' | 'handshaking' | 'open' | 'closing' | 'closed' = 'new';
   /**
-   * The authenticated client. It counts against its user's limits even before the handshake. `caller.isClosed` becomes
-   * true when its credentials are revoked, while the connection may still be open. If authentication failed, `caller`
-   * is undefined and `#authError` is the response to the hello frame.
+   * The authenticated client. It counts against its user's connection limit even before the handshake.
+   * `caller.isClosed` becomes true when its credentials are revoked, while the connection may still be open. If
+   * authentication failed, `caller` is undefined and `#authError` is the response to the hello frame.
    */
   readonly caller: Caller | undefined;
   readonly #authError: EraftError | undefined;
@@ -126,15 +126,17 @@ export class ClientConnection implements ConnectionEvents, Requester {
   }
 
   onDrain(): void {
-    // The socket may be paused for two reasons: unread responses, and too many frames in this turn.
+    // The socket may be paused for two reasons: the client is not reading its responses, or it sent too many frames in
+    // this turn. `tryUnpause` returns true if the first reason has just ended.
     if (this.#writer.tryUnpause() && !this.#hasReachedTurnLimit()) this.#socket.resume();
   }
 
   onClose(code: number): void {
     if (this.#state === 'closed') return;
     this.#state = 'closed';
-    // Logs the pending administrative requests with an unknown outcome.
+    // Writes the pending administrative requests to the audit log, with the outcome `unknown`.
     this.#adminRequests.abandon();
+    // `fairShare` tracks the user's use of shared memory pools. The hub identifies the pool for request frames.
     this.caller?.fairShare?.adjustUsage(this.#hub, -this.#inFlightBytes);
     this.caller?.close();
     this.#stopHandshakeTimer();
@@ -149,6 +151,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     return this.#state !== 'closing' && this.#state !== 'closed';
   }
 
+  /** How many response bytes the connection can accept now. */
   get sendCapacity(): SendCapacity {
     return this.#writer.sendCapacity;
   }
@@ -160,6 +163,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#handleHelloResponse(frame, kind === FRAME.welcome);
       return;
     }
+    // Writes the outcome to the audit log if this frame answers an administrative request.
     const completesAdminRequest = this.#adminRequests.onResponse(frame);
     // After the credentials were revoked, only responses to administrative requests are still sent.
     if (!completesAdminRequest && this.caller?.isClosed) return;
@@ -294,8 +298,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       );
       return;
     }
-    // `fairShare` tracks the memory that all connections of this user hold, under the hub as the key. The more they
-    // hold, the more must remain free for other users.
+    // The more request memory this connection or its user already holds, the more must remain free for others.
     const rejection =
       caller.authorize(framePermissions, bytes, bytes.length) ??
       (isWatch ? caller.checkWatchLimit(/* additional */ 1) : undefined) ??
@@ -346,7 +349,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #closeWithError(error: EraftError, code: number): void {
     this.#hub.countRejection(error.code);
     this.#enqueue(encodeError(error, META_GROUP, /* requestId */ 0));
-    // A WebSocket close reason is limited to 123 bytes.
+    // A WebSocket close reason is limited to 123 bytes. Cutting at 120 characters stays just below that.
     this.close(code, error.message.slice(0, 120));
   }
 

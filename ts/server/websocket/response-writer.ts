@@ -60,14 +60,15 @@ export class ResponseWriter {
     this.#pendingFrames = [];
     this.#pendingBytes = 0;
     this.#sentBytes += bytes;
+    // `send` returns false if the socket's send buffer has overflowed.
     if (!this.#socket.send(frames)) {
       this.#disconnectSlowClient();
       return;
     }
     this.#updateBufferedBytes();
-    // The queued frames had reduced `sendCapacity`, so the node may have postponed reads for this client. The socket
-    // took all frames at once, so `#updateBufferedBytes` saw no change. Report the progress here, to resume those
-    // reads.
+    // While the frames were queued, they lowered `sendCapacity`, so the node may have postponed this client's read
+    // requests. It resumes them on `onRead`, which `#updateBufferedBytes` triggers only if the send buffer has shrunk.
+    // If the buffer stayed empty, call it here, unless the frames were small.
     if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#deps.responseMemory.onRead();
     if (!this.isPaused && this.#bufferedBytes > this.#deps.limits.pauseBytes) this.#pause();
   }
@@ -89,7 +90,9 @@ export class ResponseWriter {
     this.#slowReaderTimer = undefined;
   }
 
-  /** Releases the timer and the accounted memory after the connection has closed. */
+  /**
+   * Call this after the connection has closed. Stops the timer, and removes this client's bytes from `responseMemory`.
+   */
   dispose(): void {
     this.stopSlowReaderTimer();
     this.#deps.responseMemory.setUnreadBytes(this, /* unreadBytes */ 0, () => undefined);
@@ -100,6 +103,7 @@ export class ResponseWriter {
     const bufferedBytes = this.#socket.bufferedBytes;
     if (bufferedBytes === this.#bufferedBytes) return;
     this.#bufferedBytes = bufferedBytes;
+    // `responseMemory` calls the callback if it must evict this client to free memory.
     this.#deps.responseMemory.setUnreadBytes(this, bufferedBytes, () => this.#disconnectSlowClient());
   }
 
