@@ -19,8 +19,8 @@ pub fn bad_request(message: String) -> Error<ErrorCode> {
     Error::new(ErrorCode::BadRequest, message)
 }
 
-/// Converts an index, term, revision, WAL sequence number or size. It must be an integer from 0 to
-/// 2^53 - 1.
+/// Converts a JavaScript number, which must be an integer from 0 to 2^53 - 1. `name` identifies the
+/// argument in the error message.
 pub fn to_u64(name: &str, value: f64) -> JsResult<u64> {
     if (0.0..=INTEGER_MAX).contains(&value) && value.fract() == 0.0 {
         Ok(value as u64)

@@ -22,8 +22,8 @@ use crate::tasks::{CloseTask, OpenTask, to_notify};
 ///
 /// Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
 /// only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
-/// `markInitialized`, `setRepaired` and `digest` wait for the disk. Thrown errors have an ERAFT_*
-/// name as their `code`.
+/// `markInitialized`, `setRepaired` and `digest` wait for the disk. (Other source files define some
+/// of the methods.) Thrown errors have an ERAFT_* name as their `code`.
 #[napi]
 pub struct Engine {
     pub(crate) handle: Arc<EngineHandle>,
@@ -112,7 +112,8 @@ impl Engine {
         engine::copy_memory_disk(&from, &to).map_err(to_js_error)
     }
 
-    /// Returns the bytes last passed to `setMembershipRecord` that have reached an in-memory disk.
+    /// Returns the latest bytes from `setMembershipRecord` that have been written to the named
+    /// in-memory disk.
     ///
     /// Throws ERAFT_DATA_MISSING if the disk has no data directory.
     #[napi(catch_unwind)]
@@ -163,7 +164,8 @@ impl Engine {
         self.handle.engine().token()
     }
 
-    /// Returns the identity of the data directory.
+    /// Returns the identity of the data directory. Also returns a random candidate cluster id,
+    /// which becomes the cluster's id if this node bootstraps the cluster.
     #[napi(catch_unwind)]
     pub fn identity(&self) -> Result<EngineIdentity, ErrorCode> {
         let identity = self.handle.identity().map_err(to_js_error)?;
@@ -183,15 +185,16 @@ impl Engine {
     }
 
     /// Durably clears the `uninitialized` flag, which marks a node that has never voted or
-    /// acknowledged an entry. Blocks. Called once, before the node first does so.
+    /// acknowledged an entry. Blocks. Called once, before the node's first vote or acknowledgement.
     #[napi(catch_unwind)]
     pub fn mark_initialized(&self) -> Result<(), ErrorCode> {
         self.handle.mark_initialized().map_err(to_js_error)
     }
 
-    /// Returns the current incarnation, the id of this start of the data directory, as 16
-    /// hexadecimal digits. Peers use it to detect a *rollback*: an older copy of the directory was
-    /// put back. All zeros if incarnations are not tracked.
+    /// Returns the current incarnation as 16 hexadecimal digits. An incarnation is a random id that
+    /// the data directory gets each time it is opened. Peers use it to detect a *rollback*: the
+    /// replacement of the directory by an older copy. All zeros if the engine's options turn this
+    /// tracking off.
     #[napi(catch_unwind)]
     pub fn incarnation(&self) -> Result<String, ErrorCode> {
         let incarnation = self.handle.incarnation().map_err(to_js_error)?;
@@ -312,9 +315,9 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Makes the n-th file operation from now fail (1 is the next one): with EIO ('error'), with
-    /// ENOSPC ('full'), by writing only half ('short'), or together with all later ones
-    /// ('power-loss'). In-memory disks only.
+    /// Makes the n-th file operation from now fail (1 is the next one). In-memory disks only. The
+    /// kinds are 'error' (EIO), 'full' (ENOSPC), 'short' (only half of the bytes are written) and
+    /// 'power-loss' (all later operations fail too).
     #[napi(
         catch_unwind,
         ts_args_type = "n: number, kind: 'error' | 'full' | 'short' | 'power-loss'"

@@ -17,7 +17,7 @@ pub struct EngineSplitChild {
     pub group: u32,
     /// The group that was split.
     pub parent: u32,
-    /// The index of the split entry. The child's log starts after it.
+    /// The log index of the parent's entry that made the split. The child's log starts after it.
     pub index: f64,
     pub term: f64,
     /// The log time at the split entry, in milliseconds. Log time is a clock that the leader stores
@@ -71,13 +71,15 @@ impl From<(KeyRange, u64)> for EngineDescriptor {
 /// the coordinator.
 #[napi(object)]
 pub struct EngineTxnLock {
-    /// The lock's 16-byte id.
+    /// The lock's unique 16-byte id, which the TypeScript code calls its name.
     pub name: Uint8Array,
     /// The coordinator's group id.
     pub coordinator: u32,
-    /// The lowest locked key. A participant counts only the keys in its own range.
+    /// The lowest locked key. On a participant, this is the lowest one within that group's own key
+    /// range.
     pub first: Uint8Array,
-    /// The highest locked key, counted like `first`.
+    /// The highest locked key. On a participant, this is the highest one within that group's own
+    /// key range.
     pub last: Uint8Array,
 }
 
@@ -93,17 +95,20 @@ impl From<TxnLockInfo> for EngineTxnLock {
     }
 }
 
-/// The tombstone of a replica that was removed from this node.
+/// The tombstone of a replica: a durable mark that it was removed from this node, which keeps it
+/// from being created again.
 #[napi(object)]
 pub struct EngineTombstone {
     pub group: u32,
-    /// The replica's id. The tombstone also covers the group's lower replica ids.
+    /// The removed replica's id. This is not a node id: each replica that is added to a group gets
+    /// a higher id than the earlier ones. The tombstone also applies to all lower ids.
     pub replica_id: f64,
 }
 
 #[napi]
 impl Engine {
-    /// Returns the group's key range and size, or null if it has no state on this node. Allocates.
+    /// Returns the group's key range and size, or null if the group has not applied an entry or
+    /// installed a snapshot on this node. Allocates.
     #[napi(catch_unwind)]
     pub fn descriptor(&self, group: u32) -> Result<Option<EngineDescriptor>, ErrorCode> {
         let descriptor = self.handle.descriptor(group).map_err(to_js_error)?;
@@ -125,7 +130,7 @@ impl Engine {
     }
 
     /// Returns true if a split has created a group that `takeSplitChildren` has not returned yet.
-    /// `descriptor` may already show the parent's reduced range then.
+    /// In that case, `descriptor` may already return the parent's reduced range.
     #[napi(catch_unwind)]
     pub fn has_unreported_split_child(&self) -> Result<bool, ErrorCode> {
         self.handle
@@ -133,9 +138,9 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Permanently removes this node's replica of the group, and tombstones all replica ids up to
-    /// the given one. When the removal is durable, an empty response with the caller's request id
-    /// `tag` arrives through `takeResponses`.
+    /// Permanently removes this node's replica of the group, and records a tombstone for all
+    /// replica ids up to `replica_id`. `tag` is a request id that the caller chooses. When the
+    /// removal is durable, `takeResponses` returns an empty response with that tag.
     #[napi(catch_unwind)]
     pub fn remove_group(&self, group: u32, replica_id: f64, tag: u32) -> Result<(), ErrorCode> {
         self.handle

@@ -15,14 +15,14 @@ use crate::convert::{
 use crate::engine::Engine;
 use crate::objects::EngineDurable;
 
-/// How many numbers `inspectRecords` writes per record.
+/// How many numbers `inspectRecords` (the JavaScript name of `inspect_records`) writes per record.
 const FIELDS_PER_RECORD: usize = 8;
 
 #[napi]
 impl Engine {
     /// Validates the CommandBatch (a client's encoded commands) in bytes[start..end). Returns its
-    /// number of commands, not counting those nested in others, or the negated wire code of the
-    /// error.
+    /// number of commands, not counting sub-commands such as those of a transaction, or the negated
+    /// wire code of the error.
     #[napi(catch_unwind)]
     pub fn verify_batch(
         &self,
@@ -134,8 +134,8 @@ impl Engine {
 
     /// Queues hard states (four numbers each: group, term, vote, commit), followed by the sealed
     /// records in buffer[start..end), as one WAL submission. The data is copied. Returns the WAL
-    /// sequence number, which `poll` reports once the submission is durable. Call `startWrite` to start
-    /// the write; a WAL thread that is already busy may pick the submission up earlier.
+    /// sequence number, which `poll` reports once the submission is durable. Call `startWrite` to
+    /// start the write; a WAL thread that is already busy may pick the submission up earlier.
     ///
     /// Throws ERAFT_OVERLOADED (only if there are records; nothing is queued), ERAFT_FAILED,
     /// ERAFT_CLOSED, ERAFT_BAD_REQUEST.
@@ -183,9 +183,10 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Copies the records `from` to `to` (inclusive) from memory into `out` at `outStart`: whole
-    /// records up to `maxBytes`, but at least one. Returns the bytes written, 0 if they are not in
-    /// memory, or -n if n bytes of space are needed.
+    /// Copies the records at the log indexes `from` to `to` (inclusive) from the WAL's in-memory
+    /// cache into `out` at `outStart`: whole records up to `maxBytes`, but at least one. Returns
+    /// the number of bytes written, 0 if the records are not cached, or -n if `out` is too small
+    /// and n bytes are needed.
     #[napi(catch_unwind)]
     pub fn read_tail(
         &self,
@@ -234,8 +235,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Returns the part of the group's log that completed syncs have made durable. Allocates a
-    /// JavaScript object.
+    /// Returns the state of the group's log, counting only the writes that have been synced to
+    /// disk. Allocates a JavaScript object.
     #[napi(catch_unwind)]
     pub fn durable(&self, group: u32) -> Result<EngineDurable, ErrorCode> {
         self.handle
@@ -244,8 +245,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Records durably that the group's damaged log has been repaired: its peers have sent again
-    /// everything that this replica may have acknowledged. Blocks.
+    /// Durably marks the group's damaged log as repaired: its peers have resent everything that
+    /// this replica may have acknowledged. Blocks until the mark is on disk.
     #[napi(catch_unwind)]
     pub fn set_repaired(&self, group: u32) -> Result<(), ErrorCode> {
         self.handle.set_repaired(group).map_err(to_js_error)

@@ -15,7 +15,7 @@ pub struct EngineIdentity {
     /// nodes that may bootstrap a cluster together.
     pub bootstrap_id: String,
     pub node_id: u32,
-    /// The directory id, chosen when the directory was formatted, as 16 hexadecimal digits.
+    /// A random id that the directory received when it was created, as 16 hexadecimal digits.
     pub directory_id: String,
     /// True if the node has never voted or acknowledged an entry.
     pub uninitialized: bool,
@@ -43,6 +43,7 @@ pub struct EngineGroup {
     pub term: f64,
     pub vote: f64,
     pub commit: f64,
+    /// The index and term of the last entry that log compaction has discarded.
     pub compacted_index: f64,
     pub compacted_term: f64,
     pub last_index: f64,
@@ -67,8 +68,8 @@ pub struct EngineGroup {
     pub applied_revision: f64,
     /// The last applied index that the store has flushed to disk.
     pub flushed_index: f64,
-    /// Set if the log may have lost entries or votes, until `Engine.setRepaired` reports that peers
-    /// have sent them again.
+    /// Set if the log may have lost entries or votes. It stays set until `Engine.setRepaired` is
+    /// called, after the replica has recovered from its peers.
     pub damaged: Option<EngineDamage>,
 }
 
@@ -84,11 +85,11 @@ pub struct EngineConf {
 pub struct EngineDamage {
     /// A human-readable description of the damage.
     pub description: String,
-    /// The highest index that the log is known to have reached, judging by its remains and by the
-    /// store's applied index.
+    /// The highest index that the log is known to have reached, judging by its readable parts and
+    /// by the store's applied index.
     pub highest_index: f64,
-    /// The highest term found in the remains of the log; `highestTermVote` is the vote in that term.
-    /// `EngineGroup.term` and `vote` already take these two into account.
+    /// The highest term found in the readable parts of the log; `highestTermVote` is the vote in
+    /// that term. `EngineGroup.term` and `EngineGroup.vote` already reflect both values.
     pub highest_term: f64,
     pub highest_term_vote: f64,
     /// True if `highestIndex` and `highestTerm` are exact. False if later entries or votes may have
@@ -150,7 +151,8 @@ impl From<&GroupRecovery> for EngineGroup {
     }
 }
 
-/// The part of a group's log that completed syncs have made durable. A crash may preserve more.
+/// The part of a group's log that is known to be durable, because its fsync has completed. More may
+/// survive a crash.
 #[napi(object)]
 pub struct EngineDurable {
     pub term: f64,
@@ -184,7 +186,8 @@ pub struct EngineDigest {
     pub digest: String,
 }
 
-/// Statistics for metrics. Counters start at zero when the engine is opened.
+/// Statistics for metrics. The `log` and `sync` fields describe the WAL, and the `store` fields
+/// RocksDB. Counters start at zero when the engine is opened.
 #[napi(object)]
 pub struct EngineStats {
     pub log_bytes: f64,

@@ -14,13 +14,13 @@ pub struct EngineOptions {
     /// The data directory, created if missing.
     pub dir: String,
     /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
-    /// formatted.
+    /// initialized.
     pub node_id: u32,
-    /// The data directory's unique id to use when formatting, as 16 hexadecimal digits. An empty
-    /// string derives it from `entropy`.
+    /// The unique id to give a new data directory, as 16 hexadecimal digits. An empty string
+    /// derives it from `entropy`.
     pub directory_id: String,
     /// A hash of the cluster's name and initial members, as 32 hexadecimal digits. An empty string
-    /// accepts the stored value, or derives one from `entropy` when formatting.
+    /// accepts the stored value or, for a new directory, derives one from `entropy`.
     pub bootstrap_id: String,
     /// 64 random hexadecimal digits, new at each start. They seed the ids that the engine
     /// generates.
@@ -29,17 +29,18 @@ pub struct EngineOptions {
     /// all work through `Engine.step`.
     #[napi(ts_type = "'threads' | 'stepped'")]
     pub mode: String,
-    /// The name of an in-memory disk. An empty string selects the real file system.
+    /// The name of an in-memory disk, for the simulator. An empty string selects the real file
+    /// system.
     pub memory_disk: String,
     /// Whether to reject a directory that has no database yet, instead of creating one.
     pub must_exist: bool,
-    /// Whether to record each start, so that peers can detect that the directory was replaced by an
-    /// older copy. Needed if the node has peers or may get some.
+    /// Whether to record each start (an incarnation), so that peers can detect that the directory
+    /// was replaced by an older copy. Needed if the node has peers or may get some.
     pub track_incarnations: bool,
     /// Whether to open a directory with a corrupt log, keeping the readable part. See
     /// `EngineGroup.damaged`.
     pub repair: bool,
-    /// The size of a full WAL file.
+    /// The maximum size of a WAL file (a segment).
     pub segment_bytes: f64,
     /// The bytes of recent log entries that the WAL keeps in memory.
     pub tail_bytes: f64,
@@ -48,25 +49,29 @@ pub struct EngineOptions {
     pub direct_io: bool,
     /// How long the WAL thread busy-polls for new work before it sleeps.
     pub poll_micros: f64,
-    /// The size of RocksDB's block cache.
+    /// The total size of the read caches: RocksDB's block cache and a cache of recently read
+    /// values.
     pub cache_bytes: f64,
     pub memtable_bytes: f64,
     #[napi(ts_type = "'lz4' | 'zstd' | 'none'")]
     pub compression: String,
     pub read_threads: u32,
-    /// The largest RocksDB write that may run on the JavaScript thread instead of the apply thread.
+    /// The largest RocksDB write that may run on the JavaScript thread instead of the background
+    /// thread that applies committed entries.
     pub inline_bytes_max: f64,
     /// New log entries are rejected while more WAL bytes than this are not yet durable.
     pub queue_bytes_max: f64,
-    /// Apply waits while JavaScript has not taken this many bytes of results of executed entries.
+    /// Applying entries pauses while this many bytes of their results wait for JavaScript to
+    /// collect them.
     pub results_bytes_max: f64,
-    /// Asynchronous reads are rejected while their pending or untaken responses have this size.
+    /// Asynchronous reads are rejected while the responses that are in progress or not yet
+    /// collected by JavaScript total this size.
     pub responses_bytes_max: f64,
     /// RocksDB is flushed after this many applied log bytes, so that the log can be compacted.
     pub flush_log_bytes: f64,
     /// Maximum number of RocksDB snapshots that scans may pin at a time.
     pub read_snapshots_max: u32,
-    /// Such a snapshot is released after this time without use.
+    /// A scan's RocksDB snapshot is released after this time without use.
     pub read_snapshot_idle_ms: f64,
 }
 

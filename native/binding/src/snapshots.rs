@@ -1,5 +1,6 @@
 //! The `Engine` methods for snapshots, backups, restore and unsafe recovery. A method that takes a
-//! `tag` is asynchronous: its response arrives through `takeResponses` with that tag.
+//! `tag`, a request id that the caller chooses, is asynchronous: its response arrives through
+//! `takeResponses` with that tag.
 
 use std::path::PathBuf;
 
@@ -77,9 +78,10 @@ impl Engine {
         self.handle.create_snapshot(group, tag).map_err(to_js_error)
     }
 
-    /// Opens a backup stream over the given cross-shard snapshot (a point-in-time view of several
-    /// shards), or over the applied state if that id is 0. Nothing is written to disk. The response
-    /// with `tag` is the stream's id as a u32.
+    /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
+    /// cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
+    /// that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
+    /// u32.
     #[napi(catch_unwind)]
     pub fn open_stream(&self, group: u32, cross_shard_id: f64, tag: u32) -> Result<(), ErrorCode> {
         self.handle
@@ -133,7 +135,8 @@ impl Engine {
     }
 
     /// Starts or resumes receiving a snapshot. The response with `tag` is the number of the next
-    /// chunk to send, as a u32. It equals `chunks` once the snapshot is complete and durable.
+    /// chunk that this node needs, as a u32. It equals `chunks` once the snapshot is complete and
+    /// durable.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn receive_snapshot(
@@ -158,8 +161,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Copies buffer[start..end) as one chunk of the snapshot that the group is receiving. The chunk
-    /// is verified before it is written. Responds like `receiveSnapshot`.
+    /// Copies buffer[start..end) as one chunk of the snapshot that the group is receiving. The
+    /// chunk is verified before it is written. Responds like `receiveSnapshot`.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn receive_chunk(
@@ -229,7 +232,8 @@ impl Engine {
     /// one will be kept.
     ///
     /// `snapshots` lists the ids of the engine's snapshots that are ahead of their group's log, and
-    /// so hold newer data. The directory, node id and bootstrap id in `options` are ignored.
+    /// so hold newer data. The fields of `options` that name a directory or identify a node and its
+    /// cluster are ignored.
     ///
     /// Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO or
     /// ERAFT_DISK_FULL; nothing is changed then.

@@ -20,8 +20,8 @@ use crate::objects::EngineDigest;
 #[napi]
 impl Engine {
     /// Executes the committed, durable entries up to index `to`, and queues their results. Returns
-    /// true if this finished inline. If not, the work is queued, and the `onProgress` callback of
-    /// `open` reports its completion.
+    /// true if this finished inline. If not, the work is queued, and the `onProgress` callback that
+    /// was passed to `Engine.open` reports its completion.
     ///
     /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
     #[napi(catch_unwind)]
@@ -132,9 +132,9 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Scans about `bytes` of the current keys and values, starting at the key `first`. The
-    /// response with `tag` holds the bytes seen, as a u32, and then the last key scanned. It is
-    /// empty if there are no keys.
+    /// Adds up the sizes of keys and values from the key `first` on, until the total reaches about
+    /// `bytes`. The response with `tag` holds the total as a u32, and then the last key counted.
+    /// The response is empty if there are no keys from `first` on.
     #[napi(catch_unwind)]
     pub fn measure_size(
         &self,
@@ -163,8 +163,8 @@ impl Engine {
         Ok(expiry.map_or(f64::INFINITY, |time| time as f64))
     }
 
-    /// Adds the group's applied state to a cross-shard snapshot, a point-in-time view of several
-    /// shards.
+    /// Pins a read snapshot of the group's applied state, as part of the cross-shard snapshot
+    /// `snapshot_id`: a point-in-time view of several shards.
     #[napi(catch_unwind)]
     pub fn pin_cross_shard_snapshot(&self, snapshot_id: f64, group: u32) -> Result<(), ErrorCode> {
         self.handle
@@ -281,7 +281,8 @@ impl Engine {
         })
     }
 
-    /// Starts a flush of the store. `flushCount` in `poll` counts completed flushes.
+    /// Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts
+    /// completed flushes.
     #[napi(catch_unwind)]
     pub fn flush(&self) -> Result<(), ErrorCode> {
         self.handle.flush().map_err(to_js_error)

@@ -17,8 +17,8 @@ use napi::{Env, Error, JsError, Result, Task};
 use crate::convert::to_js_error;
 use crate::engine::Engine;
 
-/// Wraps the callback so that any thread can call it. It is weak, so it never keeps the process
-/// alive.
+/// Wraps the JavaScript callback so that any thread can call it when the engine has something to
+/// poll. The wrapper does not keep the process alive.
 pub fn to_notify(on_progress: &Function<'_, (), ()>) -> Result<Notify> {
     // `callee_handled::<false>` calls it without Node's leading error argument.
     let callback = on_progress
@@ -26,7 +26,7 @@ pub fn to_notify(on_progress: &Function<'_, (), ()>) -> Result<Notify> {
         .callee_handled::<false>()
         .weak::<true>()
         .build()?;
-    // The call fails only while the environment is shutting down, so the error is ignored.
+    // The call fails only while the JavaScript thread is exiting, so the error is ignored.
     Ok(Box::new(move || {
         let _ = callback.call((), ThreadsafeFunctionCallMode::NonBlocking);
     }))
@@ -78,8 +78,8 @@ impl Task for OpenTask {
 
 pub struct CloseTask {
     pub handle: Arc<EngineHandle>,
-    /// True for the handle from `open`, which closes the engine for all handles. Other handles only
-    /// detach.
+    /// True for the handle that opened the engine. Closing it closes the engine for all threads.
+    /// Closing any other handle only releases that handle.
     pub is_owner: bool,
 }
 
@@ -128,11 +128,11 @@ impl Task for RestoreTask {
 }
 
 /// Unsafe recovery after a permanent loss of quorum: builds a new cluster's data directory from the
-/// data of a surviving node.
+/// data of a surviving node. Resolves to the path at which the old data will be kept.
 pub struct RecoverTask {
-    /// Identifies the surviving node's open engine within this process.
+    /// The key under which `CoreEngine::find` looks up the surviving node's open engine.
     pub token: u32,
-    /// The survivor's snapshots that are ahead of their group's log.
+    /// The survivor's Raft snapshots that are newer than the end of their group's log.
     pub snapshots: Vec<SnapshotId>,
     pub conf: Vec<u8>,
     pub options: Option<Options>,

@@ -31,8 +31,10 @@ type AnyResult<T> = Result<T, Box<dyn Error>>;
 const MIB: usize = 1 << 20;
 const BASELINE_FILE_BYTES: u64 = 256 << 20;
 const SEGMENT_BYTES: u64 = 64 << 20;
+/// The number of records that `run_pipelined` keeps submitted but not yet durable.
 const QUEUE_DEPTH: u64 = 4;
-/// As in `eraft serve`, the writer and the submitter busy-poll this long before they sleep.
+/// As in `eraft serve`, the WAL's writer thread and the thread that submits records busy-poll this
+/// long before they sleep.
 const POLL: Duration = Duration::from_millis(1);
 const WARM_UP: Duration = Duration::from_millis(300);
 
@@ -114,7 +116,7 @@ fn print_result(round: u32, system: &str, mut nanos: Vec<u64>) {
 struct Baseline {
     file: File,
     buffer: Vec<u8>,
-    /// Offset of the aligned part of `buffer`.
+    /// Offset of the first address in `buffer` that is aligned as `O_DIRECT` requires.
     start: usize,
     bytes: usize,
     offset: u64,
@@ -136,6 +138,7 @@ impl Baseline {
             .write(true)
             .custom_flags(flags)
             .open(path)?;
+        // 0xa5 is arbitrary filler.
         let buffer = vec![0xa5; config.bytes + DIRECT_ALIGN];
         let start = buffer.as_ptr().align_offset(DIRECT_ALIGN);
         Ok(Self {
@@ -187,13 +190,13 @@ fn direct_flag() -> AnyResult<i32> {
     Err("direct mode requires Linux".into())
 }
 
-/// The WAL in its production configuration, except that a frame holds one record, so that each
-/// record has its own sync.
+/// The WAL in its production configuration, except that each frame (the unit that it writes and
+/// syncs) holds only one record.
 struct WalBench {
     wal: Wal,
     notified: Receiver<()>,
-    /// True while a notification is undelivered. As in the engine, no further one is sent until it
-    /// is consumed.
+    /// True from when the WAL sends a progress notification until it is received. As in the storage
+    /// engine, no further one is sent in that time.
     pending: Arc<AtomicBool>,
     payload: Vec<u8>,
     last_index: u64,
@@ -208,13 +211,17 @@ impl WalBench {
         let started = Instant::now();
         let options = WalOptions {
             segment_bytes: SEGMENT_BYTES,
+            // All segment files have the full size from the start, which these two settings select.
             segment_bytes_first: None,
             growth_threshold_bytes: 0,
+            // The in-memory cache of recent records.
             tail_bytes: 64 << 20,
+            // A frame always takes its first record, so this means one record per frame.
             frame_bytes_max: 1,
             threads: true,
             direct_io: config.direct,
             busy_poll: POLL,
+            // Normally random, to tell new frames from those left in a recycled file.
             salt: 1,
             repair_groups: Vec::new(),
             clock_micros: Arc::new(move || started.elapsed().as_micros() as u64),
@@ -256,7 +263,7 @@ impl WalBench {
             self.wait_for_notification()?;
             let now_durable = self.durable()?;
             if now_durable == durable {
-                continue; // the notification had another cause
+                continue; // woken, but no further record is durable
             }
             let now = Instant::now();
             let count = now_durable - durable;
@@ -284,12 +291,14 @@ impl WalBench {
         Ok(nanos)
     }
 
+    /// Submits one record, and returns its WAL sequence number, which counts submissions.
     fn submit(&mut self) -> AnyResult<u64> {
         let batch = self.next_batch();
         Ok(self.wal.submit(batch)?)
     }
 
     fn next_batch(&mut self) -> Batch {
+        // All records belong to Raft group 1. Discard those that can no longer be queued.
         if self.last_index.is_multiple_of(self.compact_every) {
             self.wal
                 .compact(1, self.last_index.saturating_sub(QUEUE_DEPTH));

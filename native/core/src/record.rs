@@ -1,5 +1,5 @@
-//! The encoding of one log entry. The same bytes are used on the leader's disk, on the wire, on the
-//! follower's disk and in apply.
+//! A *record* is the encoding of one Raft log entry. The same bytes are stored on the leader's
+//! disk, sent over the network, stored on the follower's disk and applied to the state machine.
 //!
 //! `seal` fills in the header and checksum of a record. `parse` and `records` verify bytes from a
 //! disk or a peer, and return views without copying. The leader computes the checksum once, and it
@@ -25,7 +25,8 @@ pub const RECORD_VERSION: u8 = 1;
 pub const KIND_NOOP: u8 = 1;
 /// Batches of client commands.
 pub const KIND_COMMANDS: u8 = 2;
-/// A new configuration: the payload is a `ConfState`.
+/// A new Raft configuration: the payload is a `ConfState`, the FlatBuffers table that lists the
+/// group's members.
 pub const KIND_CONF: u8 = 3;
 /// A shard split, in which the Raft group hands some or all of its keys to a new group. See
 /// `command::Split`.
@@ -48,7 +49,8 @@ pub struct Header {
     /// Log time in milliseconds: a clock that the leader advances through the log, and that decides
     /// key expiry.
     pub time: u64,
-    /// The key-value revision of the entry's first command. Each command takes one revision.
+    /// The revision of the entry's first command. Revisions number a group's commands
+    /// consecutively, and serve as the versions of keys.
     pub first_revision: u64,
     /// The number of commands.
     pub count: u32,

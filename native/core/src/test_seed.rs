@@ -4,10 +4,11 @@ use std::{env, thread};
 
 const DEFAULT_SEED: u64 = 1;
 
-/// Returns `ERAFT_SEED`, or 1 if it is not set, and prints the command that replays the calling test.
+/// Returns `ERAFT_SEED`, or 1 if it is not set, and prints the command that replays the calling
+/// test.
 ///
-/// Call it on the test's own thread, which the test harness names after the test. The harness shows the output only
-/// if the test fails.
+/// Call it on the test's own thread, which the test harness names after the test. The harness shows
+/// the output only if the test fails.
 pub fn test_seed() -> u64 {
     let seed = env::var_os("ERAFT_SEED").map_or(DEFAULT_SEED, |text| {
         let parsed = text.to_str().and_then(|text| text.parse().ok());

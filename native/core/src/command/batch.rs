@@ -20,7 +20,7 @@ const OVERHEAD_BYTES_MAX: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchSummary {
     /// The number of commands, excluding sub-commands (such as the conditions and operations of a
-    /// transaction). Each command consumes one revision of the shard.
+    /// transaction). Each command takes the next *revision*, the shard's write sequence number.
     pub command_count: u32,
     /// True if the batch registers a session.
     pub register: bool,
@@ -31,6 +31,7 @@ pub struct BatchSummary {
 pub struct BatchView<'a> {
     /// The session id, or zero for a batch that is not deduplicated.
     pub session: u64,
+    /// The batch's number within its session.
     pub sequence: u64,
     /// The client has received the results of the session's batches up to this sequence number.
     pub acknowledged: u64,
@@ -46,8 +47,10 @@ pub struct BatchView<'a> {
     pub register: bool,
     /// True if the batch addresses system keys (cluster metadata) instead of client keys.
     pub system: bool,
-    /// True if the keys may belong to other shards.
+    /// True if the batch is part of a cross-shard transaction, so that its keys may belong to other
+    /// shards.
     pub cross_shard: bool,
+    /// One fixed-size header per command or sub-command.
     headers: &'a [[u8; COMMAND_HEADER_BYTES]],
     data: &'a [u8],
 }
@@ -72,7 +75,7 @@ impl<'a> BatchView<'a> {
 pub struct Command<'a> {
     pub kind: u8,
     pub flags: u8,
-    /// The number of sub-commands that follow. Only transact and Redis commands have any.
+    /// The number of sub-commands that follow. Only transactions and Redis commands have any.
     pub sub_command_count: u16,
     pub key: &'a [u8],
     pub value: &'a [u8],
@@ -85,7 +88,8 @@ impl Command<'_> {
         is_condition(self.kind)
     }
 
-    /// Returns the TTL of a put, increment, touch or lock command. Zero means no TTL.
+    /// Returns the TTL of a put, increment, touch (change of TTL) or lock command. Zero means no
+    /// TTL.
     pub fn ttl_ms(&self) -> u64 {
         match self.kind {
             // `number` holds the amount, so the optional TTL is in the value.
@@ -192,6 +196,7 @@ fn check_session(batch: &BatchView<'_>) -> Result<(), BatchError> {
 
 /// Checks that a command is compatible with the batch's flags and its other commands.
 fn check_allowed_in_batch(header: &Header, batch: &BatchView<'_>) -> Result<(), BatchError> {
+    // "Alone" also means outside a session and not on system keys.
     let is_alone = || batch.headers.len() == 1 && batch.session == 0 && !batch.system;
     match header.kind {
         _ if batch.cross_shard != (header.flags & flag::CROSS_SHARD != 0)
@@ -201,6 +206,7 @@ fn check_allowed_in_batch(header: &Header, batch: &BatchView<'_>) -> Result<(), 
         }
         // This command replaces the cluster's user accounts.
         kind::USERS if !batch.system => malformed("the users command requires a system batch"),
+        // The steps of two-phase commit.
         kind::PREPARE..=kind::FORGET if !is_alone() => malformed(
             "a two-phase commit step must be alone in a non-system batch without a session",
         ),

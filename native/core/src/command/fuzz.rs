@@ -12,6 +12,7 @@ use crate::fuzz::{Decoder, Samples, Target, fix_leading_checksum, length_at, tex
 use crate::generated::command::eraft::command as fbs;
 use crate::record::{self, Header, KIND_COMMANDS, KIND_NOOP};
 
+/// The fuzz target for client requests. A `Target` is a list of decoders.
 pub(crate) const REQUESTS: Target = &[
     Decoder::new("batch", sample_batches, fuzz_batch),
     Decoder::new(
@@ -37,8 +38,8 @@ pub(crate) const REQUESTS: Target = &[
         "changes",
         || vec![sample_changes()],
         |bytes| {
-            // A poll of a watch on the keys from `first` on. `next_unsent_key` is the cursor at
-            // which the server resumes sending their initial values.
+            // A request for the changes to the keys in `[first, end)`. While a watch is still
+            // receiving the existing keys, `next_unsent_key` is where they resume.
             parse_changes(bytes)
                 .map(|request| {
                     assert!(
@@ -132,8 +133,8 @@ fn fuzz_records(bytes: &mut [u8]) -> bool {
     repair_record_checksums(bytes).for_each(drop);
     let trusted = record::parse_trusted(bytes);
     for view in record::records(bytes).flatten() {
-        // A record passed the full checks, so `parse_trusted`, which skips the checksum, must have
-        // accepted the first one.
+        // The loop yields only records that pass the full checks. If there is one, `parse_trusted`,
+        // which skips the checksum, must have accepted the first record.
         assert!(trusted.is_ok());
         assert_eq!(record::build(view.payload(), &view.header()), view.bytes());
     }
@@ -143,11 +144,13 @@ fn fuzz_records(bytes: &mut [u8]) -> bool {
 /// Fixes the checksum of each record in `bytes`, and yields the checksums.
 pub(crate) fn repair_record_checksums(mut bytes: &mut [u8]) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
+        // A record starts with a 4-byte checksum, followed by its length.
         let length = record::padded_size(length_at(bytes, /* offset */ 4)?);
         fix_leading_checksum(bytes.split_off_mut(..length)?)
     })
 }
 
+/// Builds a record that reserves 100 revisions, starting at `100 * index`.
 pub(crate) fn sample_record(kind: u8, index: u64, payload: &[u8]) -> Vec<u8> {
     let header = Header {
         kind,
@@ -169,12 +172,15 @@ pub(crate) fn build_payload(encoded_batches: &[impl AsRef<[u8]>]) -> Vec<u8> {
     payload
 }
 
-/// Returns batches that cover every kind of command. When executed as `sample_record` 1, their
-/// commands have revisions from 100 on. The first one thus registers session 100, which a later
-/// batch uses.
+/// Returns batches that cover every kind of command. Each command, not counting sub-commands, takes
+/// one revision. In a `sample_record` with index 1, revisions start at 100. A session's id is the
+/// revision of its `REGISTER` command, so the first batch creates session 100, which a later batch
+/// uses.
 pub(crate) fn sample_batches() -> Samples {
     use kind::*;
+    // The 16-byte ids of two attempts to acquire a lock.
     let (request_id, other_request_id) = ("0123456789abcdef", "fedcba9876543210");
+    // Encodes each item as `| length u32 LE | item |`.
     let list = |items: &[&str]| -> String {
         items
             .iter()
@@ -185,16 +191,20 @@ pub(crate) fn sample_batches() -> Samples {
         &list(&["a", "n", "t"]),
         &list(&["n"]),
         &list(&["incr", "n"]),
-    ]); // the readable and the writable key prefixes, then the command
-    // The `LockId` of the prepare command below: participant group 1, coordinator group 1, and
-    // revision 119, because 19 commands precede it.
+    ]); // the readable key prefixes, the writable ones, then the Redis command
+    // The id of the transaction lock that `PREPARE` creates below: participant group 1, coordinator
+    // group 1, and revision 119 (0x77), because 19 commands precede it.
     let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
+    // A `TxnPayload` (store/txn/payload.rs): the keys that the shards of a transaction exchange.
     let txn_payload = &[
         lock_id,
-        "\0\0\0\0\0\0\0\0\x01\0\0\0", // `TxnPayload` number 0 and count 1
-        "\x02\0\x01\0\x01\0\0\0",     // a present key: cause 0, key and value lengths 1
-        "\x01\0\0\0\0\0\0\0",         // revision 1
-        "for everw1", // "for ever" is a distant u64 expiry time; then key "w" and value "1"
+        // a valid header for a read set or a write set: number 0, count 1
+        "\0\0\0\0\0\0\0\0\x01\0\0\0",
+        // an item: state 2 (present), cause 0 (ordinary write), key and value lengths 1
+        "\x02\0\x01\0\x01\0\0\0",
+        "\x01\0\0\0\0\0\0\0", // revision 1
+        // the 8 bytes "for ever" are a distant u64 expiry time; then key "w" and value "1"
+        "for everw1",
     ]
     .concat();
     vec![
@@ -264,7 +274,7 @@ pub(crate) fn sample_batches() -> Samples {
                 (UNCHANGED, 0, "t", request_id, 0),
             ],
         ),
-        // Locks "w" with its value and "x" without (see `decode_lock_requests`).
+        // Locks "w" and "x", and requests only the value of "w" (see `decode_lock_requests`).
         build_batch(0, &[(PREPARE, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
         build_batch(0, &[(IMPORT, 0, "", txn_payload, 1)]),
         build_batch(0, &[(DECIDE, 0, "", lock_id, 0)]),
@@ -274,8 +284,8 @@ pub(crate) fn sample_batches() -> Samples {
     ]
 }
 
-/// Builds a batch from tuples of kind, sub-command count, key, value and a numeric argument such as
-/// a TTL. `session` is 0 for a batch without a session.
+/// Builds a batch from tuples of (kind, sub-command count, key, value, number). The number depends
+/// on the kind, and is for example a TTL. `session` is 0 for a batch without a session.
 fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
     let (mut headers, mut data) = (Vec::new(), String::new());
     for &(kind, sub_command_count, key, value, number) in commands {
@@ -309,6 +319,7 @@ fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8>
     })
 }
 
+/// Builds a read of the keys "a", "b" and "none".
 pub(crate) fn sample_read() -> Vec<u8> {
     build_table(|builder| {
         let fields = fbs::ReadBatchArgs {
@@ -350,8 +361,8 @@ pub(crate) fn sample_changes() -> Vec<u8> {
     })
 }
 
-/// Builds a table that also contains fields with default values, so that the fuzzer can mutate
-/// them.
+/// Builds a FlatBuffers table. Fields with default values are written too, so that the fuzzer can
+/// mutate them.
 fn build_table<T>(build: impl FnOnce(&mut FlatBufferBuilder<'static>) -> WIPOffset<T>) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     builder.force_defaults(true);

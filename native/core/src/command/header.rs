@@ -14,6 +14,7 @@ pub(super) struct Header {
     pub(super) key_length: usize,
     pub(super) value_length: usize,
     pub(super) reserved: u32,
+    /// Depends on `kind`: for example a TTL in ms, an increment, a limit or a revision.
     pub(super) number: i64,
 }
 
@@ -44,6 +45,7 @@ impl Header {
 #[derive(Default)]
 pub(super) struct SubCommandState {
     pub(super) remaining: usize,
+    /// Set by the first write of a transaction. All its conditions must come before that.
     has_seen_operation: bool,
     is_redis: bool,
 }
@@ -53,7 +55,8 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
     // key, which is one byte longer.
     let (key_max, value_max) = match header.kind {
         kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
-        // A journal command appends a u64 to its key.
+        // A journal command increments a counter, and stores its value under the key followed by
+        // the new count, a u64.
         kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
         // The values of Redis commands and of the two-phase commit steps hold several keys and
         // values.
@@ -85,10 +88,13 @@ pub(super) fn check_command(
     sub_commands: &mut SubCommandState,
 ) -> Result<(), BatchError> {
     let allowed_flags = match header.kind {
+        // `PREVIOUS` returns the replaced entry, and `CROSS_SHARD` allows keys in any shard.
         kind::PUT | kind::DELETE => flag::PREVIOUS | flag::CROSS_SHARD,
         kind::APPEND | kind::INCREMENT | kind::TRANSACT | kind::TOUCH => flag::CROSS_SHARD,
+        // `WAIT_MODE` tells the leader how to treat keys that are already locked.
         kind::PREPARE => flag::WAIT_MODE,
-        // `number` is the most keys to delete, or -1 for all.
+        // `number` is the most keys to delete, or -1 for all. Only a limited deletion can start
+        // from the end of the range.
         kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
         kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED | flag::ACL_SCOPED | flag::CROSS_SHARD,
         _ => 0,
@@ -108,6 +114,7 @@ pub(super) fn check_command(
         is_redis: header.kind == kind::REDIS,
     };
     match header.kind {
+        // `REGISTER` opens a client session.
         kind::TRANSACT | kind::REGISTER => require_no_arguments(header),
         kind::REDIS if !(0..=NUMBER_MAX).contains(&header.number) => {
             malformed("the timestamp of a Redis command is out of range")
@@ -124,17 +131,21 @@ pub(super) fn check_command(
             malformed("the number of a journal command must be 0")
         }
         kind::JOURNAL => require_key(header),
+        // `TOUCH` changes a key's TTL. Zero means no expiry.
         kind::TOUCH => {
             require_key(header)?;
             require_ttl(header, /* min_ms */ 0)?;
             require_no_value(header)
         }
+        // `USERS` replaces the user table, provided that its revision equals `number`.
         kind::USERS if header.key_length != 0 || header.number < 0 => {
             malformed("a users command has a key or a negative revision")
         }
         kind::USERS => Ok(()),
-        // The key is optional: without one, the command only advances the replicated clock.
+        // `EXPIRE` deletes a key if it has expired. Without a key, it only advances the replicated
+        // clock.
         kind::EXPIRE => require_no_value_or_number(header),
+        // `RETAIN_CHANGES` makes the key's shard record its changes for watches.
         kind::RETAIN_CHANGES => require_key(header).and(require_no_value_or_number(header)),
         kind::LOCK..=kind::UNLOCK => check_lock(header),
         kind::PREPARE..=kind::FORGET if !(0..=NUMBER_MAX).contains(&header.number) => {
@@ -148,7 +159,8 @@ pub(super) fn check_command(
 
 fn check_lock(header: &Header) -> Result<(), BatchError> {
     require_key(header)?;
-    // The value starts with the request id. Only `LOCK` may add a value to store after it.
+    // The value starts with the id of the lock request. Only `LOCK` may append more bytes, which
+    // are stored as the key's value.
     let has_value = header.kind == kind::LOCK && header.value_length > LOCK_REQUEST_ID_BYTES;
     if header.value_length != LOCK_REQUEST_ID_BYTES && !has_value {
         return malformed("the value of a lock command is not a 16-byte request id");

@@ -46,12 +46,13 @@ pub mod kind {
     pub const TOUCH: u8 = 8;
     /// Deletes a key if its TTL has run out.
     pub const EXPIRE: u8 = 9;
-    /// Makes the shard record its changes for the next few minutes, for a watch.
+    /// Makes the shard record its changes for the next few minutes, so that watches can read them.
     pub const RETAIN_CHANGES: u8 = 10;
     pub const LOCK: u8 = 11;
     /// Extends the TTL of a lock.
     pub const RENEW: u8 = 12;
     pub const UNLOCK: u8 = 13;
+    /// Executes the Redis commands that are encoded in the value.
     pub const REDIS: u8 = 14;
     /// Replaces the cluster's user accounts.
     pub const USERS: u8 = 15;
@@ -60,11 +61,13 @@ pub mod kind {
     pub const VALUE_IS: u8 = 17;
     pub const EXISTS: u8 = 18;
     pub const ABSENT: u8 = 19;
-    /// A sub-command of `REDIS`: names a key that the request accesses.
+    /// A sub-command of `REDIS`: declares a further key that the Redis commands access.
     pub const USES: u8 = 20;
-    /// A sub-command of `REDIS`: a key of a preceding WATCH, with its version at that time.
+    /// A sub-command of `REDIS`: a key from an earlier Redis WATCH, with the version that it must
+    /// still have.
     pub const UNCHANGED: u8 = 21;
-    /// Stores a value under the next key of a numbered sequence.
+    /// Increments the counter at the key, and stores the value under that key followed by the new
+    /// count.
     pub const JOURNAL: u8 = 32;
     // The steps of two-phase commit for cross-shard transactions (see `store/txn/mod.rs`).
     pub const PREPARE: u8 = 33;
@@ -82,16 +85,16 @@ pub mod flag {
     pub const FROM_END: u8 = 2;
     /// Reply in RESP3 (redis).
     pub const RESP3: u8 = 4;
-    /// Do nothing if a watched key has changed (redis).
+    /// Do nothing if a key from an earlier Redis WATCH has changed (redis).
     pub const IF_UNCHANGED: u8 = 8;
     /// The value begins with the ACL scopes: the key prefixes that may be read, and those that may
     /// be written (redis).
     pub const ACL_SCOPED: u8 = 16;
     /// The keys may belong to other shards. Either all commands of a batch have this flag, or none.
     pub const CROSS_SHARD: u8 = 32;
-    /// Whether the leader waits for locked keys (1), and whether this prepare continues an earlier
-    /// one (2) (prepare). Execution ignores both bits. They overlap `PREVIOUS` and `FROM_END`,
-    /// which prepare does not accept.
+    /// Two bits that execution ignores (prepare). Value 1: the leader waits for keys that are
+    /// already locked. Value 2: this prepare continues an earlier one. They reuse the bits of
+    /// `PREVIOUS` and `FROM_END`, which prepare does not accept.
     pub const WAIT_MODE: u8 = 1 | 2;
 }
 

@@ -1,6 +1,6 @@
 //! Parses counters, which are stored as decimal text.
 
-/// `i64::MIN` has the longest text.
+/// The length of `i64::MIN` in decimal, which is the longest of any i64.
 const NUMBER_BYTES_MAX: usize = 20;
 
 /// Parses the canonical decimal form of an i64. Rejects a plus sign, leading zeros, spaces and
@@ -11,6 +11,7 @@ pub(crate) fn parse_number(text: &[u8]) -> Option<i64> {
     }
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let canonical = match digits {
+        // Zero is canonical only without a minus sign.
         [b'0'] => digits.len() == text.len(),
         [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
         _ => false,

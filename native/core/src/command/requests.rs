@@ -7,18 +7,18 @@ use super::limits::{CLIENT_FRAME_BYTES_MAX, KEY_BYTES_MAX, READ_KEYS_MAX, SCAN_P
 use super::root::verify_root;
 use crate::generated::command::eraft::command as fbs;
 
-/// The flag that omits values from the response.
+/// A bit of `ReadBatch.flags`: omit values from the response.
 const NO_VALUES: u8 = 1;
-/// The default consistency level. Level 1 is a stale read.
+/// The default value of the `consistency` field. Value 1 is a stale read.
 const LINEARIZABLE: u8 = 0;
-/// The flag that sets `ReadRequest::wants_absence_tokens`.
+/// A bit of `ReadBatch.flags`: see `ReadRequest::wants_absence_tokens`.
 const ABSENCE_TOKENS: u8 = 2;
-/// The flag that requires all keys to come from one point in time, even in a stale read. Such a
-/// read fails if a cross-shard transaction has locked one of its keys, because that key's value may
-/// be older than the values of the other keys.
+/// A bit of `ReadBatch.flags`: never return part of a cross-shard transaction, even in a stale
+/// read. The read fails if such a transaction has locked one of its keys, because that key's value
+/// may be older than the others.
 const POINT_IN_TIME: u8 = 4;
-/// The consistency level that reads from a pinned point-in-time view of several shards. The
-/// request's `min_revision` field then holds the id of that view. This is the highest valid level.
+/// The highest value of the `consistency` field: read from a snapshot of several shards that was
+/// opened earlier. The request's `min_revision` field then holds the id of that snapshot.
 const CROSS_SHARD_SNAPSHOT: u8 = 2;
 
 /// A validated batch of point reads.
@@ -26,7 +26,8 @@ const CROSS_SHARD_SNAPSHOT: u8 = 2;
 pub struct ReadRequest<'a> {
     /// If true, only existence and revision are returned.
     pub no_values: bool,
-    /// The read must see every write up to this revision. `u64::MAX` means all writes.
+    /// Decides which locks of cross-shard transactions block the read: those that may hide a write
+    /// at or below this revision. With `u64::MAX`, any lock on a requested key does.
     pub required_revision: u64,
     /// If true, each absent key gets a token in place of a revision. If two reads return the same
     /// token, the key was not created and deleted again between them.
@@ -68,10 +69,10 @@ pub struct ParsedScan<'a> {
     pub keys_only: bool,
     pub limit: usize,
     pub page_bytes: usize,
-    /// Zero reads the current state, and 1 pins a new read snapshot. Any other value is the id of
-    /// an existing snapshot.
+    /// Zero reads the current state, and 1 opens a RocksDB snapshot that later pages can use. Any
+    /// other value is the id of such a snapshot.
     pub snapshot: u64,
-    /// The scan must see every write up to this revision.
+    /// See `ReadRequest::required_revision`.
     pub required_revision: u64,
     /// True if the request addresses system keys.
     pub system: bool,
@@ -85,8 +86,9 @@ pub struct ParsedChangeRequest<'a> {
     pub position: u64,
     pub first: &'a [u8],
     pub end: &'a [u8],
-    /// A watch may start by sending the current values in `[first, end)`. This is the key at which
-    /// that scan resumes, or empty if none is in progress.
+    /// A watch may first receive the existing keys in `[first, end)`, interleaved with the changes.
+    /// This is the next such key to send; changes are returned only for lower keys. Empty if none
+    /// remain to be sent.
     pub next_unsent_key: &'a [u8],
     /// Bit n selects the changes of kind n, such as puts or deletes.
     pub kinds: u8,
@@ -102,6 +104,7 @@ pub fn parse_changes(bytes: &[u8]) -> Result<ParsedChangeRequest<'_>, BatchError
     let [first, end, next_unsent_key] =
         keys.map(|key| key.map_or(&[][..], |vector| vector.bytes()));
     let bytes = first.len().max(end.len()).max(next_unsent_key.len());
+    // A bound may be the successor of the longest key, which is one byte longer.
     if bytes > KEY_BYTES_MAX + 1 {
         return Err(BatchError::KeyTooLarge { bytes });
     }
@@ -161,7 +164,7 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     }
     Ok(ReadRequest {
         no_values: table.flags() & NO_VALUES != 0,
-        // Requiring all writes makes every transaction lock block the read.
+        // With `u64::MAX`, the read fails if any of its keys is locked by a transaction.
         required_revision: match table.flags() & POINT_IN_TIME {
             0 => required_revision(table.consistency(), table.min_revision()),
             _ => u64::MAX,

@@ -18,7 +18,7 @@ pub struct Split {
     /// The id of the child group. Never zero.
     pub group: u32,
     /// The child's first key. If it is empty, the child receives all client keys, and the parent
-    /// keeps only cluster metadata.
+    /// keeps only the cluster's own metadata, such as its users.
     pub key: Vec<u8>,
     pub conf: Vec<u8>,
 }

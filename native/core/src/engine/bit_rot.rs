@@ -12,11 +12,12 @@ use crate::wal::{FrameLocation, durable_frames};
 /// CRC32C always detects up to three flipped bits, so the injected corruption never goes unnoticed.
 const FLIPPED_BITS_MAX: u64 = 3;
 
-/// Flips a few bits in one WAL frame on the named disk. `seed` picks the frame. Only frames that
-/// later WAL data proves to be durable qualify, because recovery takes damage in the others for a
-/// torn write. Returns a one-line description, or an empty string if no frame qualifies.
+/// Flips a few bits in one WAL frame on the named in-memory disk. `seed` picks the frame. A frame
+/// qualifies only if a later one proves that it was durable, because recovery treats damage in any
+/// other frame as a torn write. Returns a one-line description, or an empty string if no frame
+/// qualifies.
 ///
-/// @throws ERAFT_DATA_LOCKED if the disk is open
+/// @throws ERAFT_DATA_LOCKED if an engine has the disk open
 pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
     let files = memory_disk::disk(name)?.files;
     if files.is_locked() {
@@ -53,7 +54,7 @@ fn corruptible_frames(files: &MemoryFileSystem) -> Result<Vec<FrameLocation>, En
         .iter()
         .filter(|path| path.extension().is_some_and(|name| name == "log"));
     let dirs: BTreeSet<&Path> = segments.filter_map(|path| path.parent()).collect();
-    let files_copy = files.clean_copy(); // reads of a copy do not advance the fault counter
+    let files_copy = files.clean_copy(); // injected faults count file operations, so read a copy
     let mut frames = Vec::new();
     for dir in dirs {
         let found = durable_frames(&files_copy, dir)

@@ -1,13 +1,15 @@
-//! Machine-readable causes of engine errors. The *log* is the WAL that all Raft groups of a node
-//! share, and the *store* is the RocksDB state machine.
+//! Machine-readable causes of storage engine errors. The *log* is the WAL that all Raft groups of a
+//! node share, and the *store* is the RocksDB state machine.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Distinguishes failures that share an [`ErrorCode`](super::ErrorCode), independently of the wording of the message.
+/// Distinguishes failures that share an [`ErrorCode`](super::ErrorCode), independently of the
+/// wording of the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The data directory is locked. `pid` is the holder, if the lock file names one; it may be this process.
+    /// The data directory is locked. `pid` is the holder, if the lock file names one; it may be
+    /// this process.
     Locked { pid: Option<u32> },
     /// The data directory belongs to node `found`.
     WrongNode { found: u32, expected: u32 },
@@ -18,7 +20,7 @@ pub enum Cause {
     IdentityMissing { subdirectory: &'static str },
     /// The node has taken part in a cluster, but has no log files.
     LogMissing,
-    /// The store has a group that the log does not have.
+    /// The store has data of a Raft group that the log does not know.
     GroupMissingFromLog,
     /// The log was compacted beyond the store's applied index.
     StoreBehindLog {
@@ -26,7 +28,7 @@ pub enum Cause {
         applied_index: u64,
         compacted_index: u64,
     },
-    /// The store has flushed entries beyond the end of the log.
+    /// The store has flushed the effects of entries that are beyond the end of the log.
     LogBehindStore {
         group: u32,
         flushed_index: u64,
@@ -56,7 +58,7 @@ pub enum Cause {
     InvalidBackup(BackupDefect),
 }
 
-/// Why a sequence of snapshots is not the backup of a whole store.
+/// Why a sequence of snapshots is not a complete backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupDefect {
     /// A snapshot holds cluster metadata where client data is expected.

@@ -14,7 +14,8 @@ use parking_lot::{Condvar, Mutex};
 
 use super::error::{EngineError, ErrorCode};
 
-/// Called from any thread when there is something to poll. Must neither block nor panic.
+/// Tells the JavaScript thread to poll the engine. Called from any thread, and must neither block
+/// nor panic.
 pub type Notify = Box<dyn Fn() + Send + Sync>;
 
 /// The size of the header that precedes one entry's results, as JavaScript receives them:
@@ -43,7 +44,7 @@ struct GroupResults {
 #[derive(Default)]
 struct ResponseQueue {
     ready: VecDeque<Vec<u8>>,
-    /// Requests that have no response yet. They and their reserved bytes count against the limits.
+    /// The number of requests that have no response yet, and the bytes reserved for them.
     in_flight: usize,
     in_flight_bytes: usize,
 }
@@ -89,8 +90,9 @@ impl CompletionQueues {
         }
     }
 
-    /// Lets the next event call `notify` again. Call it before reading the counters, so that a
-    /// concurrent event is either seen by that read or triggers a notification.
+    /// Lets the next `wake` call `notify` again. Call it before checking for results and responses,
+    /// so that one that is queued concurrently is either seen by that check or triggers a
+    /// notification.
     pub fn arm(&self) {
         self.armed.store(true, Ordering::SeqCst);
     }
@@ -129,7 +131,8 @@ impl CompletionQueues {
             || self.results_bytes.load(Ordering::Relaxed) < self.results_bytes_max
     }
 
-    /// Blocks the apply thread until there is capacity for results or `should_stop` returns true.
+    /// Blocks the thread that applies log entries until there is capacity for results or
+    /// `should_stop` returns true.
     pub fn wait_for_results_capacity(&self, should_stop: &dyn Fn() -> bool) {
         let mut results = self.results.lock();
         while !self.has_results_capacity() && !should_stop() {
@@ -147,7 +150,7 @@ impl CompletionQueues {
     }
 
     /// Queues the store's output for `group`: the results of whole entries, each with a 24-byte
-    /// header.
+    /// header. The caller must call `wake` afterwards.
     pub fn push_results(&self, group: u32, bytes: Vec<u8>) {
         let mut results = self.results.lock();
         if bytes.is_empty() || self.detached.load(Ordering::Relaxed) {
@@ -197,6 +200,7 @@ impl CompletionQueues {
         }
     }
 
+    /// Returns the size of the results that have not been taken yet.
     pub fn results_bytes(&self) -> usize {
         self.results_bytes.load(Ordering::Relaxed)
     }
@@ -233,7 +237,7 @@ impl CompletionQueues {
         }
     }
 
-    /// Queues a response and releases the request's `reserved` bytes. `reserved` is `None` if the
+    /// Queues a response and releases the request's `reserved_bytes`, which is `None` if the
     /// request was rejected without a reservation.
     pub fn push_response(&self, response: Response, reserved: Option<usize>) {
         let bytes = response.finish();
@@ -271,6 +275,7 @@ impl CompletionQueues {
         }
     }
 
+    /// Returns the size of the responses that have not been taken yet.
     pub fn responses_bytes(&self) -> usize {
         self.responses_bytes.load(Ordering::Relaxed)
     }
@@ -337,6 +342,7 @@ impl Response {
         response
     }
 
+    /// Pads the payload, fills in the header, and returns the encoded response.
     fn finish(mut self) -> Vec<u8> {
         let length = self.bytes.len() - RESPONSE_HEADER_BYTES;
         self.bytes.resize(self.bytes.len().next_multiple_of(8), 0);

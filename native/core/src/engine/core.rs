@@ -41,12 +41,12 @@ pub(crate) struct Group {
     pub applied: AtomicU64,
     /// The key-value revision, a counter of the group's commands, as of the `applied` index.
     pub revision: AtomicU64,
-    /// The index up to which the Raft layer allows log compaction. Compaction is also limited by
-    /// the store's flushed index.
+    /// The index up to which the Raft layer allows log compaction. Compaction also stops at the
+    /// last index that RocksDB has flushed to disk.
     pub compactable_index: AtomicU64,
     durable: Mutex<DurableTracker>,
-    /// (index, ConfState) pairs in ascending order: the latest applied configuration, followed by
-    /// those not yet applied.
+    /// (index, encoded Raft configuration) pairs in ascending order: the latest applied
+    /// configuration, followed by those not yet applied.
     confs: Mutex<Vec<(u64, Vec<u8>)>>,
 }
 
@@ -54,9 +54,9 @@ pub(crate) struct Group {
 /// waits for the previous one.
 const CONFS_MAX: usize = 16;
 
-/// Derives a group's durable index from WAL sequence numbers, which number the submissions of all
-/// groups to the shared WAL. `in_flight` holds (WAL sequence number, last index) for each of this
-/// group's submissions that is not yet known to be durable.
+/// Derives a group's durable `index` from WAL sequence numbers, which number the submissions (write
+/// requests) of all groups to the shared WAL. `in_flight` holds (WAL sequence number, last index)
+/// for each of this group's submissions that is not yet known to be durable.
 #[derive(Default)]
 struct DurableTracker {
     index: u64,
@@ -86,7 +86,8 @@ impl Group {
         let mut confs = self.confs.lock();
         confs.retain(|(conf_index, _)| *conf_index < index);
         confs.push((index, conf));
-        // Drop the oldest configuration while a newer one is already applied, or there are too many.
+        // Drop the oldest configuration while a newer one is already applied, or there are too
+        // many.
         while confs.len() > CONFS_MAX || confs.get(1).is_some_and(|(next, _)| *next <= applied) {
             confs.remove(0);
         }
@@ -101,8 +102,8 @@ impl Group {
             .cloned()
     }
 
-    /// Resets the group to the state of an installed snapshot or a split. `last_index` is the last
-    /// index that remains in the log.
+    /// Resets the group to the state of an installed snapshot, or to the initial state that a shard
+    /// split gave it. `last_index` is the last index that remains in the log.
     pub fn reset_to_snapshot(
         &self,
         applied: &AppliedPosition,
@@ -178,8 +179,8 @@ impl Subscribers {
     }
 }
 
-/// The real or simulated clock. It measures fsync latency, and how long pinned snapshots have been
-/// idle.
+/// The real or simulated clock. It measures fsync latency, and how long the RocksDB snapshots of
+/// paged scans have been idle.
 #[derive(Clone)]
 pub(crate) enum Clock {
     Real(Instant),
@@ -215,12 +216,12 @@ pub(crate) struct Core {
     /// The ids of this data directory's recent starts. Peers use them to detect a *rollback*: the
     /// replacement of the directory by an older copy.
     pub incarnations: Mutex<Incarnations>,
-    /// The groups that have not been repaired from their peers since this start. It begins with all
-    /// groups, and matters only while a rollback is suspected.
+    /// The groups whose logs have not been restored from their peers since this start. It begins
+    /// with all groups, and matters only while a rollback is suspected.
     pub unrepaired_groups: Mutex<BTreeSet<u32>>,
     /// Detects that the data directory was deleted or replaced.
     pub dir_watch: DirWatch,
-    /// The current size of the reserve file, a ballast file that is deleted when the disk is full.
+    /// The current size of the reserve file, which is deleted to free space when the disk is full.
     pub reserved_bytes: AtomicU64,
     /// True if the disk has too little space for the reserve file's target size. Reported as a full
     /// disk.
@@ -233,10 +234,11 @@ pub(crate) struct Core {
     pub read_queue: ReadQueue,
     pub maintenance: Maintenance,
     pub snapshots: SnapshotManager,
-    /// Wakes the thread that frees the space of deleted files.
+    /// Wakes the thread that frees the space of deleted files, so that it notices that the engine
+    /// is stopping.
     pub reclaim_signal: StopSignal,
-    /// True while the store cannot write because the disk is full; apply retries. Set by
-    /// `set_store_full`.
+    /// True while the store cannot write because the disk is full. Applying entries is retried in
+    /// the meantime. Set by `set_store_full`.
     pub store_full: AtomicBool,
     pub stopping: AtomicBool,
     failure: OnceLock<EngineError>,
@@ -312,7 +314,8 @@ impl Core {
         let _file_lock = self.maintenance.incarnations_file_lock.lock();
         let mut unrepaired_groups = self.unrepaired_groups.lock();
         unrepaired_groups.remove(&group);
-        // Clear the reason in a copy first, so that the suspicion remains if the write fails.
+        // A non-empty `rollback_reason` means that a rollback is suspected. Clear it in a copy
+        // first, so that the suspicion remains if the write fails.
         let mut incarnations = self.incarnations.lock().clone();
         if unrepaired_groups.is_empty()
             && !std::mem::take(&mut incarnations.rollback_reason).is_empty()
@@ -371,6 +374,7 @@ impl Core {
         self.snapshots.wake_thread();
         self.reclaim_signal.wake_thread();
         self.subscribers.for_each(|queues| {
+            // Wake the threads that wait for space in the queues, and then the JavaScript thread.
             queues.wake_waiters();
             queues.wake();
         });

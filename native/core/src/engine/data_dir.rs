@@ -70,7 +70,8 @@ fn is_not_found(error: &io::Error) -> bool {
     )
 }
 
-/// Checks that `dir` is already a formatted data directory, that is, has an identity file.
+/// Checks that `dir` is already an initialized data directory, that is, has the file with the
+/// node's identity.
 ///
 /// @throws ERAFT_DATA_MISSING
 pub(super) fn require_store(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {

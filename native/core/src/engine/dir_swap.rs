@@ -39,7 +39,7 @@ const COMMITTED_DIR: &str = "recovered";
 /// The subdirectory in which the old data is kept.
 pub const OLD_DATA_DIR: &str = "before-recovery";
 
-/// All files and subdirectories of a node, except for the identity file.
+/// The files and subdirectories that the swap moves before the identity file.
 const NODE_FILES: [&str; 6] = [
     LOG_DIR,
     STORE_DIR,
@@ -86,7 +86,7 @@ pub(super) fn prepare(fs: &dyn FileSystem, dir: &Path) -> Result<PathBuf, Engine
     Ok(staging_dir)
 }
 
-/// Deletes an incomplete new directory. If that fails, the next `prepare` deletes it.
+/// Deletes the partly built new directory. If that fails, the next `prepare` deletes it.
 pub(super) fn abort(dir: &Path) {
     let _ = remove_dir_if_exists(&dir.join(STAGING_DIR));
 }
@@ -111,6 +111,7 @@ pub fn complete_dir_swap(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineEr
         return Ok(());
     }
     let (new_dir, old_dir) = (dir.join(COMMITTED_DIR), dir.join(OLD_DATA_DIR));
+    // If the old identity file has arrived, all old files were already moved out.
     if !exists(fs, &old_dir.join(IDENTITY_FILE))? {
         fs.create_dir(&old_dir)
             .and_then(|()| fs.sync_dir(dir))

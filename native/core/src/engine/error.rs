@@ -1,17 +1,19 @@
-//! Engine errors: a code shared with TypeScript, and a message for the operator.
+//! The errors of the storage engine: a code shared with TypeScript, and a message for the operator.
 
 use std::fmt;
 
 use super::cause::Cause;
 
-/// The codes of `ts/base/errors.ts` that native code returns. The discriminants are the wire codes,
-/// the numbers that are sent to JavaScript and to clients. A test checks that both tables agree.
+/// The codes of `ts/base/errors.ts` that native code returns; `docs/errors.md` explains each. The
+/// discriminants are the wire codes, the numbers that are sent to JavaScript and to clients. A test
+/// checks that they match those in TypeScript.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum ErrorCode {
     Overloaded = 3,
     DiskFull = 4,
-    /// A pinned snapshot that a read depends on is no longer available. Not about Raft snapshots.
+    /// The snapshot that a request reads from is no longer available: a pinned RocksDB snapshot of
+    /// a scan, or a Raft snapshot file.
     SnapshotLost = 10,
     Closed = 12,
     WrongShard = 13,
@@ -25,16 +27,22 @@ pub enum ErrorCode {
     BatchTooLarge = 23,
     FrameTooLarge = 24,
     BadRequest = 25,
+    /// An increment found a value that is not an integer.
     NotANumber = 26,
+    /// A result would exceed a limit, such as the largest integer or value size.
     OutOfRange = 27,
     Config = 40,
+    /// The data directory is already open.
     DataLocked = 41,
+    /// The data directory belongs to another node or cluster.
     DataMismatch = 42,
     DataDamaged = 43,
+    /// The data was written by a newer version of eraft.
     DataVersion = 44,
     Io = 45,
     /// The node has stopped after a fatal error.
     Failed = 48,
+    /// This node cannot apply a log entry, because a newer version wrote it or because of a bug.
     CannotApply = 50,
     DataMissing = 51,
 }
@@ -116,12 +124,12 @@ impl AsRef<str> for ErrorCode {
     }
 }
 
-/// An error code and a message. Operator-facing messages have the form that `detailed` builds.
+/// An error code and a message. Messages for the operator are built with `EngineError::detailed`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EngineError {
     pub code: ErrorCode,
     pub message: String,
-    /// Set where the code alone does not identify the failure.
+    /// Machine-readable details that distinguish failures with the same code, if there are any.
     pub cause: Option<Cause>,
 }
 
@@ -141,8 +149,8 @@ impl EngineError {
         }
     }
 
-    /// Builds a four-part message: the failure, its cause, the next step, and the effect on the
-    /// data. See `docs/errors.md`.
+    /// Builds a four-part message: what failed, why, what the operator should do, and the effect on
+    /// the data. See `docs/errors.md`.
     pub fn detailed(
         code: ErrorCode,
         summary: &str,

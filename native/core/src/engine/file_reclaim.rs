@@ -65,7 +65,7 @@ pub(crate) fn run(core: &Core) {
             reclaimer.scan();
         }
         let in_progress = reclaimer.shrinker.shrink_next_chunk();
-        // On a full disk, keep none of the queued files: closing them frees their space at once.
+        // On a full disk, close all queued files, which frees their space at once.
         if core.store_full.load(Ordering::Relaxed) {
             reclaimer.shrinker.keep_newest(0);
         }
@@ -85,6 +85,7 @@ pub(crate) fn run(core: &Core) {
 
 struct FileReclaimer {
     dirs: Vec<PathBuf>,
+    /// The large files that are held open until they are unlinked.
     open_files: HashMap<PathBuf, File>,
     /// The queue of unlinked files that are being truncated.
     shrinker: FileShrinker<File>,
@@ -122,8 +123,8 @@ impl FileReclaimer {
             let Ok(metadata) = entry.metadata() else {
                 continue;
             };
-            // Unrelated to reclaiming: this scan visits every new file anyway, so it also removes
-            // other users' permissions from them.
+            // Unrelated to reclaiming: this scan visits every new file anyway, so it also makes
+            // each one accessible to its owner only.
             restrict_to_owner(&path, &metadata);
             let is_large = metadata.is_file() && metadata.len() >= LARGE_FILE_BYTES;
             if !is_large

@@ -1,8 +1,6 @@
-//! Fuzzers for the data directory's small metadata files, ids and snapshot file names. Each returns
-//! true if its input was accepted. Checksums are corrected first, so that mutated input reaches the
-//! decoder.
-//!
-//! Reaches: identity.rs incarnations.rs
+//! Fuzzers for the data directory's small metadata files (identity.rs, incarnations.rs),
+//! hexadecimal ids and snapshot file names. Each returns true if its input was accepted. Checksums
+//! are corrected first, so that mutated input reaches the decoder.
 
 use std::path::Path;
 
@@ -11,6 +9,8 @@ use super::{ErrorCode, Hex, Identity, parse_id};
 use crate::fuzz::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
 use crate::snapshot::{parse_snapshot_name, snapshot_name};
 
+/// The formats of this fuzz target. Each has a name, a function that returns valid sample inputs,
+/// and a function that checks one input.
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, fuzz_identity),
     Decoder::new("incarnations", sample_incarnations, fuzz_incarnations),
@@ -26,7 +26,7 @@ pub(crate) const FILES: Target = &[
     ),
     Decoder::new(
         "snapshot-name",
-        // The key is (group, index, term).
+        // A snapshot is named after its (group, index, term).
         || vec![snapshot_name((1, 0xabc, 3)).into()],
         |bytes| {
             let text = String::from_utf8_lossy(bytes);
@@ -57,7 +57,7 @@ fn fuzz_incarnations(bytes: &mut [u8]) -> bool {
     let Some(mut incarnations) = Incarnations::decode(bytes) else {
         return false;
     };
-    // Record one more start. The argument stands for random bits.
+    // Record one more start. The arbitrary 7 replaces the random number from which its id is made.
     incarnations.begin(7);
     assert!(incarnations.contains(incarnations.current()));
     assert_eq!(

@@ -72,9 +72,8 @@ pub fn parse_id(text: &str) -> Option<[u8; 16]> {
     u128::from_str_radix(text, 16).ok().map(u128::to_be_bytes)
 }
 
-/// Combines a configured bootstrap id with `origin_id` to give the bootstrap id of the restored
-/// cluster. The function is its own inverse: applied to a restored cluster's id, it returns the
-/// configured one.
+/// XORs a bootstrap id with `origin_id`. Applied to the id that is derived from the configuration,
+/// it gives the id of the restored cluster, and vice versa.
 pub fn restored_bootstrap_id(id: [u8; 16], origin_id: [u8; 16]) -> [u8; 16] {
     (u128::from_le_bytes(id) ^ u128::from_le_bytes(origin_id)).to_le_bytes()
 }
@@ -199,7 +198,8 @@ impl Identity {
                 "correct the node id or the data directory",
             );
         }
-        // The caller passes the configured id, so remove the origin id from the stored one.
+        // The caller passes the id that it derived from its configuration. Undo the XOR with the
+        // origin id to compare the stored id with that.
         if bootstrap_id.is_some_and(|expected| {
             expected != restored_bootstrap_id(self.bootstrap_id, self.origin_id)
         }) {

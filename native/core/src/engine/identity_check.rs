@@ -32,7 +32,8 @@ pub(super) fn begin_incarnation(
         return Ok(Incarnations::default());
     }
     let mut incarnations = Incarnations::read(fs, dir)?;
-    // Other values are derived from the same random bytes; the rotation makes this one differ.
+    // `entropy_seed` is a random number that has other uses too. Rotating it makes this id differ
+    // from those values.
     incarnations.begin(options.entropy_seed().rotate_left(16));
     incarnations
         .write(fs, dir)
@@ -49,11 +50,12 @@ pub(super) fn load_or_create_identity(
     if let Some(identity) = Identity::read(fs, dir)? {
         identity.check(dir, options.node_id, options.bootstrap_id)?;
         if has_file(fs, dir, RESTORING_FILE)? {
-            // A restore writes the identity last. It has thus completed, and only its marker
-            // remains.
+            // A restore from a backup writes the identity file last. So the restore has completed,
+            // and only its marker file remains.
             restore::remove_restore_marker(fs, dir)?;
         }
-        // Only an uninitialized node, which has never voted or acknowledged, may lack a log.
+        // Only an uninitialized node, which has never voted or acknowledged an entry, may lack a
+        // log.
         if !identity.uninitialized && !is_nonempty_dir(fs, &dir.join(LOG_DIR))? {
             return Err(incomplete_dir_error(
                 dir,
@@ -84,10 +86,13 @@ pub(super) fn load_or_create_identity(
         return Err(data_dir::no_store_error(dir));
     }
     let identity = Identity {
+        // Identifies the cluster.
         bootstrap_id: options.bootstrap_id.unwrap_or_else(|| options.random_id()),
         node_id: options.node_id,
+        // Lets peers tell this directory from another one with the same node id.
         directory_id: options.new_directory_id(),
         uninitialized: true,
+        // All zeros: the directory was not created by a restore or recovery.
         origin_id: [0; 16],
     };
     identity.write(fs, dir)?;
@@ -108,7 +113,8 @@ fn is_nonempty_dir(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError>
     }
 }
 
-/// Builds the error for a data directory whose log, store and identity do not match.
+/// Builds the error for a data directory in which the log, the store (RocksDB) or the identity file
+/// is missing or does not match the others.
 pub(super) fn incomplete_dir_error(dir: &Path, cause: Cause, reason: &str) -> EngineError {
     EngineError::detailed(
         ErrorCode::DataDamaged,

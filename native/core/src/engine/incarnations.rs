@@ -1,17 +1,17 @@
 //! The incarnations file: this data directory's recent starts, and the node's record of its peers.
 //!
-//! An *incarnation* is one start. Its id is made of a counter and 40 random bits. Nodes exchange
-//! these ids and remember the latest one of each peer. If a directory is replaced by an older copy
-//! of itself (a *rollback*), the peers remember an incarnation that the copy does not contain. The
-//! node then knows that it may have lost votes and entries. ts/multiraft/membership/incarnations.ts
-//! handles that case.
+//! An *incarnation* is one start of a node on this directory. Its id is made of a counter and 40
+//! random bits. Nodes exchange these ids and remember the latest one of each peer. If a directory
+//! is replaced by an older copy of itself (a *rollback*), the peers remember an incarnation that
+//! the copy does not contain. The node then knows that it may have lost votes and entries.
+//! ts/multiraft/membership/incarnations.ts handles that case.
 //!
 //! ```text
 //! 0       8         12      16              20              24
 //! | magic | version | count | record length | reason length | ids u64 …, membership record …, rollback reason … | crc32c |
 //! ```
-//! Little-endian; lengths are in bytes. A corrupt or missing file counts as empty, so peers treat
-//! the node as rolled back.
+//! Little-endian; `count` is the number of ids, and lengths are in bytes. A corrupt or missing file
+//! counts as empty, so peers treat the node as rolled back.
 
 use std::io;
 use std::path::Path;
@@ -21,6 +21,7 @@ use super::lock::io_error;
 use crate::sys::{self, FileSystem};
 
 pub const INCARNATIONS_FILE: &str = "incarnations";
+/// An arbitrary signature of the file format.
 const MAGIC: [u8; 8] = *b"eraft op";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 24;
@@ -42,7 +43,7 @@ pub struct Incarnations {
 }
 
 impl Incarnations {
-    /// @throws ERAFT_IO
+    /// Reads the file in `dir`. Fails only on an I/O error (`ERAFT_IO`).
     pub fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Incarnations, EngineError> {
         let path = dir.join(INCARNATIONS_FILE);
         match sys::read_file(fs, &path) {
@@ -135,13 +136,15 @@ mod tests {
         let mut original = Incarnations::default();
         for start in 0..3 * INCARNATIONS_MAX as u64 {
             let mut copy = original.clone();
-            // The copy misses this start, and then starts itself with different random bits.
+            // The copy misses this start, and then has a start of its own. The two arguments differ
+            // in their high bits, so the two ids differ.
             original.begin(start << 50);
             copy.begin(!start);
             assert!(original.contains(original.current()) && !copy.contains(original.current()));
             assert!(original.ids.iter().all(|&id| original.contains(id)));
         }
         assert!(
+            // An id with counter 1, from the first start.
             original.contains(1 << RANDOM_BITS),
             "an incarnation older than the retained ones is accepted"
         );

@@ -1,5 +1,5 @@
-//! Describes a snapshot, a backup, a WAL or a data directory as JSON. It is read-only and takes no
-//! lock, so in a directory that is in use, writes in progress may appear torn.
+//! Describes a snapshot, a backup, a WAL or a data directory as JSON. Inspection is read-only and
+//! takes no lock, so in a directory that is in use, writes in progress may appear torn.
 
 use std::fmt::{Display, Write};
 use std::path::Path;
@@ -102,7 +102,8 @@ fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, Engine
             object
         }
     };
-    // Explains why the file is not a complete backup. Empty if it is one.
+    // Despite its name, this field holds a message: why the file is not a complete backup. It is
+    // empty for a complete backup.
     object.string_field("missingRanges", &defect_text);
     Ok(object)
 }
@@ -128,6 +129,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     object
         .raw_field("version", crate::snapshot::VERSION)
         .string_field("id", &Hex(&header.id).to_string())
+        // A hash of the cluster's name and initial members. `cluster` is the cluster's random id.
         .string_field("bootstrapId", &Hex(&header.bootstrap_id).to_string())
         .string_field("cluster", &format_cluster_id(header.cluster_id))
         .raw_field("group", header.group)
@@ -146,6 +148,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         .raw_field("bytes", reader.bytes())
         .raw_field("chunks", summary.chunks)
         .raw_field("rows", summary.rows)
+        // The size of the rows before compression.
         .raw_field("rawBytes", summary.raw_bytes)
         .raw_field("keys", keys)
         .raw_field("sessions", sessions)
@@ -199,8 +202,10 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
             .string_field("bootstrapId", &identity.bootstrap_id_hex())
             .raw_field("nodeId", identity.node_id)
             .string_field("directoryId", &identity.directory_id_hex())
+            // True if the node has never voted or acknowledged an entry.
             .raw_field("uninitialized", identity.uninitialized);
-        // The origin id is zero unless the directory was restored or recovered.
+        // The origin id identifies the backup or the unsafe recovery from which the directory was
+        // created. It is zero if the directory started empty.
         if identity.origin_id != [0; 16] {
             object.string_field("backup", &Hex(&identity.origin_id).to_string());
         }
@@ -225,7 +230,8 @@ fn format_cluster_id(cluster_id: [u8; 16]) -> String {
     Hex(&cluster_id).to_string()
 }
 
-/// Describes the store's flushed state. More recent entries are only in the log.
+/// Describes the state that the store (RocksDB) has flushed to disk. More recent entries are only
+/// in the log.
 fn store_json(path: &Path) -> Result<String, EngineError> {
     // Every RocksDB database has a CURRENT file.
     if !path.join("CURRENT").exists() {

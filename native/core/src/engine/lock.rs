@@ -30,8 +30,8 @@ pub struct DirLock {
 }
 
 impl DirLock {
-    /// Locks the existing directory `dir`. `disk` names its in-memory disk, or is `None` for the
-    /// real file system.
+    /// Locks the existing directory `dir`. `memory_disk_name` identifies the in-memory file system
+    /// that tests use, or is `None` for the real file system.
     ///
     /// @throws ERAFT_DATA_LOCKED with the holder's pid; ERAFT_IO if the lock file cannot be created
     pub fn acquire(
@@ -55,10 +55,11 @@ impl DirLock {
         // entry.
         let mut lock = DirLock { file: None, key };
         let path = dir.join(LOCK_FILE);
+        // Takes the flock, and writes this process's pid into the file for error messages.
         match fs.lock(&path, &format!("{}\n", std::process::id())) {
             Ok(file) => lock.file = Some(file),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let text = sys::read_file(fs, &path).unwrap_or_default(); // the pid is optional
+                let text = sys::read_file(fs, &path).unwrap_or_default(); // empty if unreadable
                 return Err(locked_error(dir, String::from_utf8_lossy(&text).trim()));
             }
             Err(error) => return Err(io_error(&path, &error)),
@@ -69,7 +70,8 @@ impl DirLock {
 
 impl Drop for DirLock {
     fn drop(&mut self) {
-        self.file = None; // release the flock before another thread can pass the registry
+        // release the flock first, so that it is free once the registry entry is gone
+        self.file = None;
         OPEN_IN_PROCESS
             .lock()
             .get_or_insert_default()
@@ -111,8 +113,9 @@ pub fn io_error(path: &Path, error: &io::Error) -> EngineError {
     describe_io_error(ErrorCode::Io, path, error)
 }
 
-/// Like `io_error`, for a running node. Running out of space, quota, file descriptors or memory
-/// becomes ERAFT_DISK_FULL, the code on which the caller retries.
+/// Like `io_error`, for a failed write while the node is running. Running out of space, quota, file
+/// descriptors or memory may be temporary, and becomes ERAFT_DISK_FULL, on which the caller
+/// retries.
 pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
     let is_transient = sys::is_resource_exhaustion(error);
     let code = if is_transient {

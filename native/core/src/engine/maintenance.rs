@@ -24,8 +24,8 @@ use super::error::{EngineError, ErrorCode};
 use super::reserve;
 use crate::store::StoreError;
 
-/// How often maintenance runs without a request. Polling is needed because RocksDB also flushes on
-/// its own when a memtable is full.
+/// How often maintenance runs without a request. Polling is needed to notice the flushes that
+/// RocksDB starts on its own when a memtable is full.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -87,8 +87,8 @@ impl Maintenance {
     }
 
     /// Called after each store write. Requests a flush if the memtables are large, and checks that
-    /// the disk still has space for one. If it does not, sets `is_reserve_below_target`, which
-    /// makes the node reject new writes.
+    /// the disk still has space for a flush. If space is short, sets `is_reserve_below_target`,
+    /// which makes the node reject new writes.
     pub fn on_store_write(&self, core: &Core) {
         let written = core.store.written_bytes();
         let last_checked = self.written_bytes_at_space_check.load(Ordering::Relaxed);
@@ -115,8 +115,8 @@ impl Maintenance {
 
     /// Returns a flush threshold between `max / 2` and `max` that differs by node and changes with
     /// each flush. Replicas receive the same writes, so with a fixed threshold they would all
-    /// flush, and be slow, at the same time. In-memory disks use `max`, because their flushes take
-    /// no time.
+    /// flush, and be slow, at the same time. With the simulator's in-memory disk it returns `max`,
+    /// because flushes there take no time.
     fn jittered_threshold(&self, core: &Core, max: u64) -> u64 {
         if core.options.memory_disk.is_some() {
             return max;
@@ -127,7 +127,8 @@ impl Maintenance {
         max - hasher.finish() % (max / 2).max(1)
     }
 
-    /// Counts executed log bytes, and requests a flush when they reach the threshold.
+    /// Counts the bytes of log entries that the store has executed (applied in memory), and
+    /// requests a flush when they reach the threshold.
     pub fn on_executed(&self, core: &Core, bytes: usize) {
         let unflushed = self
             .unflushed_log_bytes
@@ -188,18 +189,20 @@ pub(super) fn on_close(core: &Core) {
     }
 }
 
-/// Writes the incarnations file, which also holds the start ids that peers have reported. Errors
-/// are ignored, because peers report their ids again when they reconnect.
+/// Writes the incarnations file. Besides the random ids of this directory's starts, it holds the
+/// ids that peers have reported for their starts. Errors are ignored, because peers report their
+/// ids again when they reconnect.
 fn write_incarnations(core: &Core) {
     let _file_lock = core.maintenance.incarnations_file_lock.lock();
     let incarnations = core.incarnations.lock().clone();
     let _ = incarnations.write(&*core.fs, &core.dir);
 }
 
-/// Releases the reserve if the disk is running out of space. Returns true if it did, in which case
-/// the store must be flushed now.
+/// Deletes the reserve file if the disk is running out of space. Returns true if it did, in which
+/// case the store must be flushed now.
 fn release_reserve_if_low(core: &Core) -> bool {
-    // A reserve of the minimum size is kept, because the next start needs that space.
+    // A reserve file of only the base size is never deleted here, because the next start needs that
+    // space.
     let is_low = core.reserved_bytes.load(Ordering::Relaxed) > reserve::BASE_RESERVE_BYTES
         && reserve::is_space_low(&core.dir, core.store.unflushed_bytes());
     if is_low {
@@ -219,6 +222,7 @@ fn refill_reserve(core: &Core) {
     if core.reserved_bytes.load(Ordering::Relaxed) < target {
         let reserved = reserve::reserve_up_to(&*core.fs, &core.dir, target);
         core.reserved_bytes.store(reserved, Ordering::Relaxed);
+        // If the flag changes, wake the JavaScript threads (`subscribers`), so that they notice.
         let is_short = reserved < target;
         if core
             .is_reserve_below_target
@@ -246,6 +250,7 @@ pub(crate) fn step(core: &Core) -> bool {
 }
 
 fn run_once(core: &Core, flush: bool) {
+    // Stops the node if the data directory was deleted or replaced.
     if let Err(error) = core.dir_watch.check(&*core.fs) {
         return core.fail(error);
     }
@@ -292,7 +297,9 @@ fn run_once(core: &Core, flush: bool) {
     let flushed = |group| core.store.flushed_index(group);
     // Deletes Raft snapshots that have long been unused and that the flushed state covers.
     core.snapshots.drop_idle(core.clock.ms(), &flushed);
-    let _ = core.store.collect_garbage(); // deletes unowned rows; a failure is retried next run
+    // deletes rows that no group owns; a failure is retried next run
+    let _ = core.store.collect_garbage();
+    // Adjusts the throttling of RocksDB's own compactions, which are unrelated to log compaction.
     core.store.update_compaction_throttle();
     core.maintenance
         .store_bytes
@@ -319,8 +326,10 @@ fn compact_logs(core: &Core) {
             core.maintenance.groups_to_compact.lock().insert(id);
         }
     }
+    // Stops receiving Raft snapshots that the applied state already covers.
     let applied = |group| core.store.applied(group).index;
     core.snapshots.cancel_obsolete_receives(&applied);
+    // Deletes unused snapshots that are older than the start of their group's log.
     let first_index = |group| core.wal.group(group).map_or(0, |log| log.first_index);
     core.snapshots
         .drop_compacted(&|group| first_index(group).saturating_sub(1));

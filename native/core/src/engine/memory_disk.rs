@@ -1,5 +1,6 @@
-//! Named in-memory disks for tests and the simulator. A disk outlives its engine, so a simulated
-//! node can crash and restart.
+//! Named in-memory disks for tests and the simulator. A disk outlives its storage engine, so a
+//! simulated node can crash and restart. In this file, "disk" always means a whole `NamedDisk`,
+//! whereas the type `MemoryDisk` is only its RocksDB part.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,8 +15,8 @@ use super::open::STORE_DIR;
 use crate::store::MemoryDisk;
 use crate::sys::MemoryFileSystem;
 
-/// One disk, in two parts. `store` holds the files of the store, which is RocksDB. `files` holds
-/// all others, including the WAL.
+/// One disk, in two parts. `store` holds only RocksDB's files. `files` holds all others, including
+/// the WAL.
 #[derive(Clone)]
 pub(crate) struct NamedDisk {
     pub files: Arc<MemoryFileSystem>,
@@ -71,7 +72,8 @@ pub fn limit_memory_sessions(name: &str, sessions: usize) -> Result<(), EngineEr
     Ok(())
 }
 
-/// Simulates a power loss on a disk that no engine has open, such as after a failed `open`.
+/// Simulates a power loss on a disk that no engine has open, such as after a failed `open`. `seed`
+/// determines which unsynced writes survive.
 pub fn crash_memory_disk(name: &str, seed: u64) -> Result<(), EngineError> {
     let crashed = disk(name)?.files.crash(seed);
     replace_files(name, crashed);
@@ -92,6 +94,7 @@ pub fn copy_memory_disk(from: &str, to: &str) -> Result<(), EngineError> {
     }
     let store = store.copy(&dir.join(STORE_DIR));
     let copy = NamedDisk {
+        // `clean_copy` treats all writes as synced, as after a clean shutdown.
         files: Arc::new(files.clean_copy()),
         store: store.map_err(|e| super::core::store_error(&e))?,
     };
@@ -99,12 +102,13 @@ pub fn copy_memory_disk(from: &str, to: &str) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Returns the node's saved information about its peers, such as the ids of their latest starts. It
-/// is kept in the incarnations file, next to the ids of the node's own starts.
+/// Returns the bytes in which the node has saved what it knows about its peers. Despite the name,
+/// this is not a Raft configuration. It is kept in the incarnations file; an incarnation is the
+/// random id that a node draws each time it starts.
 ///
 /// @throws ERAFT_DATA_MISSING if the disk has no data directory
 pub fn memory_membership_record(name: &str) -> Result<Vec<u8>, EngineError> {
-    let files = disk(name)?.files.clean_copy(); // reads of a copy trigger no injected faults
+    let files = disk(name)?.files.clean_copy(); // a copy has no injected faults
     let dir = find_data_dir(name, &files)?;
     Ok(Incarnations::read(&files, &dir)?.membership_record)
 }

@@ -4,15 +4,16 @@
 //!
 //! Input: `Options`, then WAL writes, apply requests and reads from any number of handles.
 //! Output: sequence numbers that show which WAL writes are durable, the results of applied
-//! commands, the responses to reads, and a coalesced notification when there is something to poll.
+//! commands, and the responses to reads. A handle polls for these, and is notified when there are
+//! new ones.
 //! Out of scope: deciding what is committed and who leads (`ts/raft`, `ts/multiraft`), and N-API
 //! (`native/binding`).
 //! May import: `wal`, `store`, `snapshot`, `command`, `record`, `sys`.
 //!
-//! There is one thread each for the WAL, apply, maintenance, snapshots and reclaiming deleted
-//! files, plus a pool of read threads. A panic in any of them fails the engine, not the process. In
-//! *stepped mode*, which the simulator uses, there are no threads and the caller drives all work
-//! through `EngineHandle::step`.
+//! There is one thread each for the WAL, apply, maintenance, snapshots and reclaiming the space of
+//! deleted files, plus a pool of read threads. A panic in any of them does not end the process. It
+//! *fails* the engine, whose calls then return errors. In *stepped mode*, which the simulator uses,
+//! there are no threads and the caller drives all work through `EngineHandle::step`.
 //!
 //! Start reading at `EngineHandle`, which `native/binding` calls.
 
@@ -77,6 +78,7 @@ pub use self::snapshots::SnapshotInfo;
 pub use self::unsafe_recovery::recover_data_dir;
 use crate::sys::Fault;
 
+/// The open engines of this process, by `Engine::token`.
 static ENGINES: Mutex<BTreeMap<u32, Weak<Engine>>> = Mutex::new(BTreeMap::new());
 static NEXT_TOKEN: AtomicU32 = AtomicU32::new(1);
 
@@ -85,8 +87,8 @@ pub struct Engine {
     /// Identifies this engine within the process; see `find`.
     token: u32,
     recovered: Vec<GroupRecovery>,
-    /// Every call holds the read lock while it runs. `close` takes the write lock, and so waits for
-    /// running calls.
+    /// The state that the handles and threads share. `None` once closed. Every call holds the read
+    /// lock while it runs. `close` takes the write lock, and so waits for running calls.
     core: RwLock<Option<Arc<Core>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     handle_count: AtomicUsize,
@@ -94,7 +96,7 @@ pub struct Engine {
 
 impl Engine {
     /// Opens the data directory, or formats an empty one. Blocks while it reads the WAL and opens
-    /// RocksDB.
+    /// RocksDB. `@throws` lists the codes of the errors that JavaScript receives.
     ///
     /// @throws ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION,
     ///   ERAFT_IO, ERAFT_CONFIG
@@ -141,8 +143,8 @@ impl Engine {
     }
 
     /// Stops the threads, writes a clean-shutdown marker to the WAL, closes all files and unlocks
-    /// the directory. Idempotent. Blocks until any running sync, store write and flush have
-    /// finished. Submissions that are not yet durable may be lost.
+    /// the directory. Idempotent. Blocks until any running WAL sync, RocksDB write and RocksDB
+    /// flush have finished. WAL writes that are not yet durable may be lost.
     ///
     /// With `flush`, the store is flushed first, so that the next start has nothing to replay.
     pub fn close(&self, flush: bool) {
@@ -163,7 +165,8 @@ impl Engine {
         core.apply_queue.clear();
         core.snapshots.clear();
         if flush && core.failure().is_none() {
-            // Errors are ignored: the next start replays the missing entries from the log.
+            // Write each group's executed entries to RocksDB, then flush it. Errors are ignored:
+            // the next start replays the missing entries from the log.
             for group in core.groups.read().keys() {
                 let _ = core.store.write(*group, /* no_slowdown */ false);
             }
@@ -182,15 +185,16 @@ impl Engine {
             let disk = memory_disk::disk(&name)?;
             Ok((name, disk.files))
         })?;
-        // Take the crashed copy first, and fail all further operations on the original. Closing the
-        // WAL then cannot make more data durable.
+        // `files.crash` returns a copy of the files as a power loss would leave them, which the
+        // next start will open. All further operations on the original fail, so closing the WAL
+        // cannot make more data durable.
         memory_disk::replace_files(&name, files.crash(seed));
         files.fail_at(files.operation_count() + 1, Fault::PowerLoss);
         self.close(/* flush */ false);
         Ok(())
     }
 
-    /// Sets the capacity of an in-memory disk. See `limit_memory_disk`.
+    /// Limits an in-memory disk to `bytes`, or removes the limit. See `limit_memory_disk`.
     pub fn set_capacity(&self, bytes: Option<u64>) -> Result<(), EngineError> {
         self.with_core(|core| {
             let name = core.options.memory_disk.as_deref();
@@ -281,7 +285,8 @@ fn start_threads(core: &Arc<Core>) -> Result<Vec<JoinHandle<()>>, EngineError> {
             thread::Builder::new()
                 .name(name.clone())
                 .spawn(move || {
-                    // A panic has already failed the engine.
+                    // The error can be ignored, because `catch_panic` has recorded it as the
+                    // engine's failure.
                     let _ = core.catch_panic(&name, || entry_point(&core));
                 })
                 .map_err(|e| EngineError::new(ErrorCode::Io, format!("cannot start a thread: {e}")))

@@ -31,8 +31,9 @@ pub(super) const LOG_DIR: &str = "log";
 pub(super) const STORE_DIR: &str = "store";
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
 const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
-/// New WAL segments stay small until the WAL exceeds this size, because a small WAL opens quickly.
-/// Used only if the store is configured to flush very often, which keeps the WAL short.
+/// If the store is configured to flush very often, the WAL is compacted early and can stay small,
+/// so that it opens quickly. New segments then keep the first segment's size until the WAL exceeds
+/// this size.
 const SMALL_WAL_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
 /// The id of the meta group: the Raft group that holds the cluster's metadata, and all keys until
 /// the first split.
@@ -62,8 +63,9 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
         Some(disk) => disk.files.clone(),
         None => Arc::new(RealFileSystem),
     };
-    // An unsafe recovery builds a new directory that is swapped in below. During that swap, the
-    // identity file may be absent.
+    // An unsafe recovery (a rebuild after quorum loss) leaves a new directory, which is swapped in
+    // below. A crash during that swap can leave no identity file, so skip the check if a swap is
+    // pending.
     if options.must_exist && !dir_swap::is_committed(&*fs, &dir)? {
         data_dir::require_store(&*fs, &dir)?;
     }
@@ -96,11 +98,13 @@ fn open_locked(
     let identity = load_or_create_identity(&*fs, &dir, &options)?;
     // Records this start, so that peers can detect a rollback to an older copy of the directory.
     let incarnations = begin_incarnation(&*fs, &dir, &options)?;
+    // `stepped` is the simulator's mode: there are no threads, and the caller drives the work.
     let clock = if options.stepped {
         Clock::Simulated(Arc::new(AtomicU64::new(0)))
     } else {
         Clock::Real(Instant::now())
     };
+    // The JavaScript threads to wake when background work completes.
     let subscribers = Arc::new(Subscribers::default());
     let store = open_store(
         &dir,
@@ -109,14 +113,17 @@ fn open_locked(
         in_memory_disk.map(|disk| disk.store),
     )?;
     let open_wal = || open_log(&fs, &dir, &options, &clock, &subscribers, &store);
+    // Also completes operations that a crash has interrupted.
     let (wal, mut logs) =
         reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
-    // Restarts each corrupt log that no longer matches the store after the store's flushed index.
+    // If corruption has left a log inconsistent with the store, make the log start after the
+    // store's flushed index. Returns the groups whose log ended before that index.
     let store_ahead = repair::rebase_damaged_logs(&dir, &wal, options.stepped, &store, &mut logs)?;
     let mut recovered = check_log_matches_store(&dir, &store, logs)?;
     for group in &mut recovered {
         group.store_ahead = store_ahead.contains(&group.log.group);
-        // After a suspected rollback, every log may lack entries, so report each one as damaged.
+        // A non-empty `rollback_reason` means that this directory is suspected to be an older copy.
+        // Every log may then lack entries, so report each one as damaged.
         if group.log.damage.is_none() && !incarnations.rollback_reason.is_empty() {
             group.log.damage = Some(Damage {
                 description: incarnations.rollback_reason.clone(),
@@ -183,6 +190,7 @@ fn open_log(
         threads: !options.stepped,
         direct_io: options.direct_io,
         busy_poll: Duration::from_micros(options.poll_micros),
+        // Marks the frames of this start, to tell them from stale bytes in a reused file.
         salt: options.entropy_seed(),
         repair_groups: match options.repair {
             true => groups_to_repair(store),
@@ -199,7 +207,8 @@ fn open_log(
     .map_err(|e| log_error(&path, &e))
 }
 
-/// Returns the groups that a corrupt WAL may have held entries for.
+/// Returns the groups to report as damaged if the WAL is corrupt, even if no trace of them is left
+/// in it.
 fn groups_to_repair(store: &Store) -> Vec<u32> {
     match store.groups() {
         groups if groups.is_empty() => vec![META_GROUP],
@@ -221,7 +230,8 @@ pub(super) fn open_store(
         memtable_bytes: options.memtable_bytes,
         compression: options.compression,
         memory_disk: in_memory_disk,
-        // Other values are derived from the same random bytes; the rotation makes this one differ.
+        // Seeds the ids of the RocksDB snapshots that scans pin. The rotation makes it differ from
+        // the WAL's salt.
         snapshot_id_seed: options.entropy_seed().rotate_left(32),
         limits: StoreLimits {
             read_snapshots_max: options.read_snapshots_max,

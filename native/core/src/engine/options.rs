@@ -9,8 +9,8 @@ pub use crate::store::Compression;
 pub struct Options {
     /// The data directory, created if missing. With `memory_disk`, a path on that disk.
     pub dir: PathBuf,
-    /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
-    /// formatted.
+    /// From 1 to 2^32 - 1, or zero to use the id stored in the directory. With zero, the directory
+    /// must already be formatted (initialized by an earlier start).
     pub node_id: u32,
     /// The id to give the data directory when it is formatted. Peers use it to tell this directory
     /// from all others. Zero derives it from `entropy`.
@@ -27,10 +27,10 @@ pub struct Options {
     pub stepped: bool,
     /// The name of an in-memory disk to use instead of the real file system.
     pub memory_disk: Option<String>,
-    /// Whether to reject a directory that has no store, instead of creating one.
+    /// Whether to reject a directory that has no RocksDB database, instead of creating one.
     pub must_exist: bool,
-    /// Whether to record each start, so that peers can detect that the directory was replaced by an
-    /// older copy. Needed if the node has peers or may get some.
+    /// Whether to record each start (an *incarnation*), so that peers can detect that the directory
+    /// was replaced by an older copy. Needed if the node has peers or may get some.
     pub track_incarnations: bool,
     /// Whether to open a directory with a corrupt log, so that peers can repair it. See
     /// `wal::GroupState::damage`.
@@ -41,6 +41,7 @@ pub struct Options {
     pub tail_bytes: usize,
     /// The size limit of a frame, the WAL's checksummed unit of writing.
     pub frame_bytes_max: usize,
+    /// Whether the WAL's writes bypass the page cache.
     pub direct_io: bool,
     /// How long the WAL thread busy-polls for new work before it sleeps.
     pub poll_micros: u64,
@@ -48,22 +49,24 @@ pub struct Options {
     pub cache_bytes: usize,
     pub memtable_bytes: usize,
     pub compression: Compression,
-    /// Must be at least 1, except in stepped mode.
+    /// The number of threads that serve reads from disk. Must be at least 1, unless `stepped` is
+    /// set.
     pub read_threads: usize,
     /// Limits the apply work that runs *inline*, on the calling JavaScript thread instead of the
-    /// apply thread. Up to this many bytes are written to RocksDB inline, and up to
-    /// `EXECUTE_INLINE_FACTOR` times as many bytes of entries are executed in memory inline. Zero
-    /// disables both.
+    /// apply thread. Entries are first executed in memory, and their effects are later written to
+    /// RocksDB. A write runs inline if it has at most this many bytes. Execution is cheaper, so its
+    /// limit is `EXECUTE_INLINE_FACTOR` times higher. With zero, nothing runs inline.
     pub inline_bytes_max: usize,
     /// `EngineHandle::submit` rejects log entries while more WAL bytes than this are unsynced.
     pub queue_bytes_max: u64,
-    /// Applying pauses while a JavaScript thread has not yet taken this many bytes of results, the
-    /// outcomes of applied write commands.
+    /// Applying pauses while this many bytes of results (the outcomes of write commands) are
+    /// waiting for a JavaScript thread to fetch them.
     pub results_bytes_max: usize,
-    /// A JavaScript thread's reads are rejected while its pending reads and their untaken responses
-    /// add up to this many bytes.
+    /// A JavaScript thread's new reads are rejected while its pending reads, and the responses that
+    /// it has not fetched yet, add up to this many bytes.
     pub responses_bytes_max: usize,
-    /// The store is flushed after this many applied log bytes, so that the log can be compacted.
+    /// RocksDB is flushed each time this many bytes of log entries have been applied, so that the
+    /// Raft log can be compacted.
     pub flush_log_bytes: u64,
     /// Maximum number of RocksDB snapshots that scans may pin at a time.
     pub read_snapshots_max: usize,
@@ -72,7 +75,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns 16 random bytes that are constant for this start.
+    /// Returns 16 random bytes, the same on every call until the next start. They are bytes 0..16
+    /// of `entropy`. `new_directory_id` uses bytes 16..24, and `entropy_seed` bytes 24..32.
     pub(crate) fn random_id(&self) -> [u8; 16] {
         self.entropy[..16].try_into().expect("16 bytes")
     }
@@ -86,7 +90,7 @@ impl Options {
         }
     }
 
-    /// Returns a random number that is constant for this start, and independent of the ids above.
+    /// Returns a random number, the same on every call until the next start.
     pub(crate) fn entropy_seed(&self) -> u64 {
         self.entropy_u64(24)
     }

@@ -18,21 +18,19 @@ use crate::store::{ReadSnapshot, ReadTier};
 use crate::wal::WalError;
 
 pub(crate) enum ReadRequest {
-    /// An encoded `ReadBatch` of point reads. All batches of one `EngineHandle::read` call share
-    /// the RocksDB `snapshot`.
+    /// An encoded `ReadBatch` of point reads, and the RocksDB snapshot to read them from.
     Read {
         snapshot: ReadSnapshot,
         batch: Vec<u8>,
     },
-    /// A `ScanRequest`.
+    /// An encoded `ScanRequest`: one page of a range scan.
     Scan { group: u32, request: Vec<u8> },
-    /// A `ChangeRequest`: one page of the change log, the group's recent key changes, from which
-    /// watches are served.
+    /// An encoded `ChangeRequest`: one page of the group's recent key changes, for a watch.
     Changes { group: u32, request: Vec<u8> },
     /// A search for expired keys.
     Expired { group: u32 },
-    /// Scans about `bytes` of live keys and values from `start_key`. Responds with their exact size
-    /// and the last key scanned.
+    /// Scans from `start_key` until about `bytes` of keys and values have been read. Responds with
+    /// their exact size and the last key scanned.
     MeasureSize {
         group: u32,
         start_key: Vec<u8>,
@@ -45,7 +43,8 @@ pub(crate) enum ReadRequest {
         to: u64,
         bytes_max: usize,
     },
-    /// One part of a Raft snapshot file. `bytes` is the part's estimated size.
+    /// One part (the header, a chunk of rows, or the trailer) of a Raft snapshot file. `bytes` is
+    /// the part's estimated size.
     SnapshotPart {
         id: SnapshotId,
         part_number: u32,
@@ -86,12 +85,15 @@ pub(crate) struct ReadQueue {
 }
 
 impl ReadQueue {
+    /// Wakes all read threads, so that they notice that the engine has stopped.
     pub fn wake_threads(&self) {
+        // The lock prevents a lost wake-up between a thread's check of `stopped` and its wait.
         let _guard = self.jobs.lock();
         self.wake.notify_all();
     }
 
-    /// Drops all queued requests, including their read snapshots, which keep the store open.
+    /// Drops all queued requests. This releases their RocksDB snapshots, which would otherwise keep
+    /// the store open.
     pub fn clear(&self) {
         self.jobs.lock().clear();
     }
@@ -129,14 +131,15 @@ pub(crate) fn run(core: &Core) {
                 }
             }
         };
+        // Backpressure: wait while the JavaScript thread has too many uncollected responses.
         job.completions
             .wait_for_responses_capacity(&|| core.stopped());
         serve(core, job);
     }
 }
 
-/// Serves the oldest request in stepped mode (the simulator's mode, without threads). Returns false
-/// if there is none.
+/// Serves the oldest request on the calling thread. The simulator calls this instead of running
+/// read threads. Returns false if there is no request.
 pub(crate) fn step(core: &Core) -> bool {
     let job = core.read_queue.jobs.lock().pop_front();
     let had_job = job.is_some();

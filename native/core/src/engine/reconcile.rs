@@ -31,10 +31,12 @@ use crate::wal::{GroupState, Wal, WalError};
 
 /// An open WAL and the recovered log state of each group.
 pub(super) type OpenedWal = (Wal, Vec<GroupState>);
+/// Takes the result of a write request to the WAL (its sequence number), and blocks until that
+/// write is durable.
 type AwaitDurable<'a> = dyn Fn(Result<u64, WalError>) -> Result<(), EngineError> + 'a;
 
-/// Opens the WAL with `open_wal` and completes all interrupted operations. Blocks. If `stepped`,
-/// the WAL has no thread and is driven by this call.
+/// Opens the WAL with `open_wal` and completes all interrupted operations. Blocks. If `stepped` (in
+/// the simulator), the WAL has no thread and is driven by this call.
 pub(super) fn open_and_reconcile(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -49,8 +51,9 @@ pub(super) fn open_and_reconcile(
                 await_durable(&wal, stepped, submitted)
                     .map_err(|error| reconcile_error(dir, &error))
             };
-            // The second step restarts each log at the position that a snapshot install or a split
-            // saved in the store. `|` rather than `||`, because both steps must run.
+            // `apply_pending_log_bases` makes each log begin at the position that a snapshot
+            // install or a split saved in the store. Both calls return true if they changed the
+            // WAL. `|` rather than `||`, because both must run.
             finish_removals(fs, dir, (store, &wal), &logs, &wait_durable)?
                 | apply_pending_log_bases(store, &wal, &logs, &wait_durable)?
         };
@@ -64,7 +67,8 @@ pub(super) fn open_and_reconcile(
         for log in &logs {
             rebuilt |= rebuild_split_child(store, &wal, &logs, log)?;
         }
-        store.take_split_children(); // discarded: they are reported with all recovered groups
+        store.take_split_children(); // clears the list; the caller gets all groups from `logs`
+        // A replayed split saves a new log position in the store, so repeat after any rebuild.
         if !rebuilt {
             return Ok((wal, logs));
         }
@@ -97,6 +101,7 @@ fn finish_removals(
     groups.dedup();
     for group in &groups {
         wait_durable(wal.remove_group(*group))?;
+        // Forget any corruption that was recorded for the group's log.
         wal.clear_damage(*group)
             .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
         remove_snapshot_files(fs, dir, *group)?;
@@ -113,7 +118,8 @@ fn rebuild_split_child(
     logs: &[GroupState],
     child: &GroupState,
 ) -> Result<bool, EngineError> {
-    // A log that starts at index 1 needs no state, because it can be replayed from the start.
+    // A log that starts at index 1 needs no state in the store, because it can be replayed from the
+    // start. So it counts as having state.
     let has_state =
         |log: &GroupState| log.compacted_index == 0 || store.applied(log.group).index > 0;
     if has_state(child) {
@@ -127,6 +133,7 @@ fn rebuild_split_child(
     if !has_state(parent) && !rebuild_split_child(store, wal, logs, parent)? {
         return Ok(false);
     }
+    // Apply the parent's entries up to the split entry, whose index is the child's compacted index.
     replay(wal, store, parent.group, child.compacted_index)?;
     Ok(has_state(child))
 }
@@ -141,7 +148,8 @@ fn contains_split(wal: &Wal, parent: &GroupState, child: &GroupState) -> bool {
     let Ok(bytes) = wal.read(parent.group, index, index, 0) else {
         return false;
     };
-    // A record is one encoded entry. "Trusted" skips the checksums, which the WAL has verified.
+    // A record is one encoded entry. `records_trusted` skips the checksums, which the WAL has
+    // verified.
     record::records_trusted(&bytes).flatten().any(|record| {
         let header = record.header();
         let split = (header.kind == KIND_SPLIT).then(|| Split::decode(record.payload()));

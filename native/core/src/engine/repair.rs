@@ -27,11 +27,10 @@ use super::error::EngineError;
 use crate::store::Store;
 use crate::wal::{Batch, GroupState, Wal, WalError};
 
-/// Restarts each damaged log after the store's flushed index, if the salvaged log does not match
-/// the store there. Returns the groups whose log lacked the flushed entry. Blocks. If `stepped`,
-/// the WAL has no thread and is driven by this call.
-///
-/// @throws ERAFT_IO, ERAFT_DISK_FULL
+/// Empties each damaged log and makes it start after the store's flushed index, unless the salvaged
+/// log matches the store at that index. Updates `logs` accordingly. Returns the groups in cases (1)
+/// and (2) above, whose log lacked the flushed entry. Blocks. If `stepped`, the WAL has no thread
+/// and is driven by this call.
 pub(super) fn rebase_damaged_logs(
     dir: &Path,
     wal: &Wal,
@@ -47,7 +46,7 @@ pub(super) fn rebase_damaged_logs(
         let (applied, flushed) = (store.applied(log.group), store.flushed_index(log.group));
         let (time, next_revision) = (applied.time, applied.revision + 1);
         let term_matches = term_at(log, flushed) == Some(applied.term);
-        // False in case (3) above.
+        // False in case (3) above. Meaningful only if the term matches.
         let tail_is_consistent =
             flushed < log.last_index || (log.last_time, log.next_revision) == (time, next_revision);
         let wait_durable = |submitted: Result<u64, WalError>| {
@@ -62,7 +61,8 @@ pub(super) fn rebase_damaged_logs(
                 ..Batch::default()
             }))?;
         }
-        // Keep the log if the store is empty, is behind the start of the log, or agrees with it.
+        // Keep the log if it agrees with the store, or if there is nothing to compare: the store is
+        // empty, or is behind the start of the log.
         if flushed == 0 || flushed < log.compacted_index || term_matches && tail_is_consistent {
             continue;
         }

@@ -31,8 +31,9 @@ pub(super) const BASE_RESERVE_BYTES: u64 = 1024 * 1024;
 const SMALLEST_ATTEMPT_BYTES: u64 = 64 * 1024;
 const GROWTH_STEP_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Returns the target size of the reserve when RocksDB's memtables hold `unflushed_bytes`. It is
-/// one step larger than needed, to leave room for further writes.
+/// Returns the target size of the reserve when RocksDB's memtables hold `unflushed_bytes`. Above
+/// the base size, it is rounded up and one `GROWTH_STEP_BYTES` is added, to leave room for further
+/// writes.
 pub(super) fn target_bytes(unflushed_bytes: u64) -> u64 {
     match unflushed_bytes {
         0..BASE_RESERVE_BYTES => BASE_RESERVE_BYTES,
@@ -40,7 +41,8 @@ pub(super) fn target_bytes(unflushed_bytes: u64) -> u64 {
     }
 }
 
-/// Returns true if the free space, not counting the reserve, is too small to flush the store.
+/// Returns true if the free space, not counting the reserve, is too small to flush the memtables.
+/// Always false while they hold less than `BASE_RESERVE_BYTES`.
 pub(super) fn is_space_low(dir: &Path, unflushed_bytes: u64) -> bool {
     unflushed_bytes >= BASE_RESERVE_BYTES
         && sys::free_bytes(dir).is_some_and(|free| free < unflushed_bytes)
@@ -48,7 +50,8 @@ pub(super) fn is_space_low(dir: &Path, unflushed_bytes: u64) -> bool {
 
 /// Deletes the reserve file to free its space.
 pub(super) fn release(fs: &dyn FileSystem, dir: &Path) {
-    // Ignore errors: either the file does not exist, or `open` will report the underlying problem.
+    // Ignore errors: either the file does not exist, or `Engine::open` will report the underlying
+    // problem.
     let _ = fs.remove(&dir.join(RESERVE_FILE));
 }
 
@@ -72,7 +75,8 @@ fn allocate(fs: &dyn FileSystem, dir: &Path, bytes: u64) -> io::Result<()> {
     file.allocate(bytes)?;
     let mut offset = file.len()?;
     if offset < bytes {
-        // This file system does not support preallocation, so write zeros.
+        // `allocate` succeeded without extending the file, so this file system does not support
+        // preallocation. Write zeros instead.
         let zeros = vec![0; BASE_RESERVE_BYTES as usize];
         while offset < bytes {
             let length = BASE_RESERVE_BYTES.min(bytes - offset);

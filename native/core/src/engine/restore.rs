@@ -40,13 +40,13 @@ pub const RESTORING_FILE: &str = "restoring";
 /// issued more revisions after the backup, and clients may remember them (as an ETag or in a
 /// condition). Reusing one for a different value would make such a condition match wrongly.
 const REVISIONS_SKIPPED: u64 = 1 << 32;
-/// Half of 2^53, the limit of JavaScript's exact integers. The other half is left for the new
-/// cluster's revisions.
+/// A backup's revision must be below this limit. JavaScript's integers are exact up to 2^53, so
+/// half of that range is left for the new cluster.
 const NEXT_REVISION_MAX: u64 = 1 << 52;
 
 /// Restores the backup `file` into `options.dir`, which must be missing or empty. The node gets the
 /// ids in `options` and the Raft configuration `conf`. The backup's shards are merged into the meta
-/// group, the only Raft group of a new cluster. Blocks.
+/// group, the only Raft group of a new cluster. Blocks the calling thread.
 ///
 /// @throws ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION before anything is written; ERAFT_CONFIG,
 ///   ERAFT_IO, ERAFT_DISK_FULL
@@ -66,6 +66,7 @@ pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<
             .map_err(|e| snapshot_error(&e))?;
     }
     check_backup_complete(&shards, file)?;
+    // The merged state gets the highest index, term and revision of any shard.
     let applied = shards
         .iter()
         .map(|shard| applied_position_of(shard.header()));
@@ -76,13 +77,14 @@ pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<
         &conf,
         file,
     )?;
-    let backup_id = shards[0].header().id; // unique to this backup
+    let backup_id = shards[0].header().id; // the first snapshot's id also identifies the backup
     create_cluster_dir(options, backup_id, |store| {
-        // The keys of all shards are collected in `merged`, which no group uses yet.
+        // Staged state is a set of rows that no group uses yet. Each shard is loaded as its own
+        // group, but its keys go into `merged`, which the meta group finally takes over.
         let merged = store.create_staged_state();
         for shard in &mut shards {
             let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
-            // The last argument: only the meta group's client sessions and users are kept.
+            // Only the meta group's client sessions and user accounts are kept.
             let staged = store.stage_shard_for_merge(&merged, &key_range, group == META_GROUP);
             load_snapshot(store, group, &staged.map_err(|e| store_error(&e))?, shard)?;
         }
@@ -155,6 +157,7 @@ pub(super) fn create_cluster_dir(
         bootstrap_id: restored_bootstrap_id(options.bootstrap_id.unwrap_or_default(), origin_id),
         node_id: options.node_id,
         directory_id: options.new_directory_id(),
+        // The node has not voted or acknowledged an entry yet.
         uninitialized: true,
         origin_id,
     };
@@ -208,8 +211,8 @@ pub(super) fn load_snapshot(
         .map_err(|e| store_error(&e))
 }
 
-/// Turns the loaded state into the start of a new cluster: skips revisions, clears the cluster id,
-/// and records that the log starts after the applied index.
+/// Turns the loaded state into the start of a new cluster: skips `REVISIONS_SKIPPED` revisions,
+/// clears the old cluster's id, and records that the log starts after the applied index.
 fn start_new_history(store: &Store, conf: Vec<u8>) -> Result<(), EngineError> {
     let before = store.applied(META_GROUP);
     let applied = AppliedPosition {
@@ -274,7 +277,8 @@ fn clear_unfinished_restore(fs: &dyn FileSystem, dir: &Path) -> Result<(), Engin
 }
 
 fn check_empty(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-    let temp_marker = dir.join(format!("{RESTORING_FILE}.tmp")); // left if writing the marker failed
+    // a crash while writing the marker may leave this
+    let temp_marker = dir.join(format!("{RESTORING_FILE}.tmp"));
     match list_files(fs, dir)?
         .iter()
         .find(|path| **path != temp_marker)

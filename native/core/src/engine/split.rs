@@ -49,6 +49,7 @@ pub(super) fn start_and_report_children(core: &Core) -> Result<(), EngineError> 
     let mut unreported = core.split_children.unreported.lock();
     for child in core.store.take_split_children() {
         let started = start_child_log(core, &child);
+        // `child.applied` is the position of the split entry in the parent's log.
         let is_superseded = core.store.applied(child.group).index > child.applied.index;
         match started {
             // The WAL rejects the base as outdated, because the child has since installed a
@@ -67,11 +68,13 @@ pub(super) fn start_and_report_children(core: &Core) -> Result<(), EngineError> 
             .reset_to_snapshot(&child.applied, conf, last_index);
         unreported.push(child);
         core.split_children.count.fetch_add(1, Ordering::Release);
+        // Wake the JavaScript threads, so that they take the child.
         core.subscribers.wake_all();
     }
     Ok(())
 }
 
+/// Submits the child's log base and initial hard state to the WAL.
 fn start_child_log(core: &Core, child: &SplitChild) -> Result<(), WalError> {
     let SplitChild {
         group,
@@ -79,6 +82,7 @@ fn start_child_log(core: &Core, child: &SplitChild) -> Result<(), WalError> {
         conf,
         ..
     } = child;
+    // The pair is the child's Raft configuration with its log index.
     let base = LogBase::after(applied, (applied.index, conf.clone()));
     submit_log_base(&core.wal, *group, &base)?;
     // A vote request can create the child's replica before the split is applied here, so it may

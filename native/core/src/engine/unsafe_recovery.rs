@@ -58,11 +58,13 @@ pub fn recover_data_dir(
         }
         let identity = *core.identity.lock();
         let old_data_dir = core.dir.join(dir_swap::OLD_DATA_DIR);
-        // A node that has never voted and has old data set aside is the result of a recovery.
+        // `uninitialized` means that the node has never voted. If it also has old data set aside,
+        // this directory was built by an earlier recovery.
         if identity.uninitialized && dir_swap::exists(&*core.fs, &old_data_dir)? {
-            return Ok(old_data_dir); // an interrupted earlier call already did the work
+            return Ok(old_data_dir); // nothing left to do
         }
         let groups = core.store.groups();
+        // The new cluster continues from the highest index, term and revision of any shard.
         let applied = groups.iter().map(|group| core.store.applied(*group));
         let applied = applied
             .reduce(AppliedPosition::max_with)
@@ -71,9 +73,9 @@ pub fn recover_data_dir(
         let options = Options {
             dir: dir_swap::prepare(&*core.fs, &core.dir)?,
             node_id: identity.node_id,
-            // The bootstrap id decides which nodes can form a cluster. The stored one is the
-            // configured hash XOR the random origin id of the last restore or recovery. This call
-            // undoes the XOR.
+            // Only nodes with the same bootstrap id can form a cluster. The stored id is a hash of
+            // the configuration, XORed with the *origin id*: a random id of the restore or recovery
+            // that created the directory. This call undoes the XOR, and so yields the plain hash.
             bootstrap_id: Some(restored_bootstrap_id(
                 identity.bootstrap_id,
                 identity.origin_id,
@@ -81,9 +83,9 @@ pub fn recover_data_dir(
             ..options
         };
         let mut origin_id: [u8; 16] = options.random_id();
-        // `create_cluster_dir` XORs this new origin id into the bootstrap id. The first 8 bytes of
-        // the bootstrap id must not change, because they say whether the cluster is a key-value
-        // store or runs a custom state machine.
+        // `create_cluster_dir` XORs this new origin id into the bootstrap id. Zero its first 8
+        // bytes, because that half of the bootstrap id must not change: it says whether the cluster
+        // is a key-value store or runs a custom state machine.
         origin_id[..8].fill(0);
         create_cluster_dir(options, origin_id, |store| {
             let merged = store.create_staged_state();
@@ -105,13 +107,13 @@ pub fn recover_data_dir(
 struct SurvivingShard {
     group: u32,
     key_range: KeyRange,
-    /// A snapshot that is newer than the shard's store and log.
+    /// A snapshot from the leader that is not installed yet, and is ahead of the shard's log.
     received_snapshot: Option<Reader>,
 }
 
-/// Lists the shards in key order. Of two shards with the same start key, the older one (the lower
-/// group id) comes first. The newer one has taken over the keys, and so overwrites the older one's
-/// data.
+/// Lists the shards in key order. Two shards have the same start key if the older one (the lower
+/// group id) has not applied the split that handed its keys to the newer one. The older one comes
+/// first, so that the newer one overwrites its data.
 fn surviving_shards(
     core: &Core,
     snapshots: &[SnapshotId],
@@ -143,16 +145,17 @@ fn surviving_shards(
     Ok(shards)
 }
 
-/// Copies the shard into `store` under the same group id, and replays the rest of its log. Its keys
-/// go into `merged`, which collects the keys of all shards. Splits in the log may create further
-/// groups in `store`.
+/// Copies the shard into the new directory's `store` under the same group id, and replays the rest
+/// of its log. Splits in the log may create further groups in `store`. The keys of all these groups
+/// go into `merged`, a state that is still under construction (*staged*).
 fn recover_shard(
     core: &Core,
     store: &Store,
     merged: &StagedState,
     shard: &mut SurvivingShard,
 ) -> Result<(), EngineError> {
-    // The last argument: only the meta group's client sessions and users are kept.
+    // `staged` directs the shard's rows into `merged`. Client sessions and users are kept only for
+    // the meta group.
     let staged = store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
     let staged = staged.map_err(|e| store_error(&e))?;
     if let Some(reader) = &mut shard.received_snapshot {

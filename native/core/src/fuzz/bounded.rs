@@ -7,8 +7,8 @@ use crate::engine::Hex;
 use crate::panics::catch_panic;
 use crate::sys::Prng;
 
-/// The length of a sequence of mutations that starts from one corpus input. Each mutation is kept
-/// if the decoder accepts it, so the input can drift far from its origin.
+/// The length of a sequence of mutations that starts from one corpus input. If the decoder accepts
+/// a mutated input, the next mutation builds on it, so the input can drift far from its origin.
 const MUTATIONS_PER_SEQUENCE: usize = 32;
 
 /// Defines one test for each `name: target, number of mutation sequences;` line.
@@ -30,6 +30,7 @@ tests! {
     snapshot: SNAPSHOT, 2_000;
     rows: ROWS, 2_000;
     redis: REDIS, 2_000;
+    // These fuzzers also execute their input in the state machine or the WAL, which is slow.
     machine: MACHINE, 200;
 }
 
@@ -37,6 +38,8 @@ tests! {
 #[should_panic(expected = "bytes allocated")]
 fn detects_a_decoder_that_allocates_an_unchecked_length() {
     let unchecked_decoder = |input: &mut [u8]| {
+        // Trust the u32 at offset 0 as a length. `Decoder::run` must panic at the excessive
+        // allocation.
         let length = length_at(input, 0).unwrap_or(0).min(1 << 20);
         std::hint::black_box(Vec::<u8>::with_capacity(length)).is_empty()
     };
@@ -49,6 +52,7 @@ fn detects_a_decoder_that_allocates_an_unchecked_length() {
 
 fn fuzz(decoder: &Decoder, seed: u64, sequences: usize) {
     let name = decoder.name;
+    // Returns true if the decoder accepts `input`.
     let run = |input: &[u8]| {
         catch_panic(|| decoder.run(input)).unwrap_or_else(|message| {
             panic!(
@@ -73,6 +77,7 @@ fn fuzz(decoder: &Decoder, seed: u64, sequences: usize) {
             for _ in 0..=random_below(3) / 2 {
                 mutate(
                     &mut mutated,
+                    // A mutation may splice in bytes from this other input.
                     &corpus[random_below(corpus.len())],
                     &mut random_below,
                 );

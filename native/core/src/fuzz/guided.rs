@@ -1,6 +1,6 @@
-//! Runs a fuzz target under libFuzzer. A *target* is a list of `Decoder`s, each of which fuzzes one
-//! input format. The first byte of each input selects the decoder. test/fuzz/libfuzzer.ts parses
-//! the output that this file prints.
+//! Runs a fuzz target under libFuzzer. A *target* is a list of `Decoder`s, each of which wraps the
+//! code that reads one input format. The first byte of each input selects the decoder.
+//! test/fuzz/libfuzzer.ts parses the output that this file prints.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -13,10 +13,13 @@ use crate::sys::Prng;
 /// reported as hanging.
 const HANG_SECONDS: i64 = 10;
 
+/// The number of inputs that were run.
 static EXECUTIONS: AtomicU64 = AtomicU64::new(0);
+/// The number of inputs that their decoder accepted as valid.
 static ACCEPTED: AtomicU64 = AtomicU64::new(0);
 
-/// Writes the corpus to the first directory in libFuzzer's arguments, and starts the hang detector.
+/// Writes each decoder's seed inputs to the corpus directory, which is the first directory on
+/// libFuzzer's command line. Also starts the hang detector.
 pub fn init(target: Target) {
     let names: Vec<_> = target.iter().map(|decoder| decoder.name).collect();
     eprintln!("decoders: {}", names.join(" "));
@@ -46,7 +49,7 @@ pub fn run(target: Target, input: &[u8]) -> bool {
     is_accepted
 }
 
-/// Mutates an input without changing its length or its decoder byte.
+/// Mutates an input without changing its length or its first byte, which selects the decoder.
 pub fn mutate_in_place(input: &mut [u8], seed: u32) {
     let Some((_, input)) = input.split_first_mut() else {
         return;

@@ -1,8 +1,9 @@
 //! Fuzzers for every decoder in this crate; see docs/fuzzing.md. They are not compiled into the
-//! addon.
+//! Node.js addon.
 //!
 //! Each module has its fuzzers in its own `fuzz.rs`, which can access private decoders. `bounded`
-//! runs them in `cargo test`, and `guided` runs them under libFuzzer (native/fuzz).
+//! runs them for a fixed number of inputs in `cargo test`, and `guided` runs them under libFuzzer
+//! (native/fuzz).
 
 #[cfg(test)]
 mod bounded;
@@ -12,7 +13,7 @@ mod memory;
 
 use crate::{command, engine, redis, snapshot, store, wal};
 
-/// Decoders that are fuzzed together.
+/// A group of fuzzers that run together. Each `Decoder` is the fuzzer for one input format.
 pub type Target = &'static [Decoder];
 
 pub const REQUESTS: Target = command::fuzz::REQUESTS;
@@ -95,6 +96,7 @@ impl Decoder {
     fn corpus(&self) -> Samples {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../test/fuzz/corpus.txt");
         let text = std::fs::read_to_string(path).expect("cannot read test/fuzz/corpus.txt");
+        // Each line is `<decoder name>:<input in hexadecimal>`.
         let hex_inputs = text
             .lines()
             .filter_map(|line| line.strip_prefix(self.name)?.strip_prefix(':'));
@@ -119,9 +121,9 @@ pub(crate) fn length_at(bytes: &[u8], offset: usize) -> Option<usize> {
     Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?) as usize)
 }
 
-/// Stores `checksum` at `offset`, so that a mutated input passes verification, and returns it. If
-/// the input has the byte 0xff at `offset`, nothing is stored, so that wrong checksums are tested
-/// too.
+/// Stores `checksum` at `offset`, so that a mutated input passes verification. Returns `checksum`.
+/// If the input has the byte 0xff at `offset`, nothing is stored, so that wrong checksums are
+/// tested too.
 pub(crate) fn fix_checksum(bytes: &mut [u8], offset: usize, checksum: u32) -> u32 {
     if bytes[offset] != 0xff {
         bytes[offset..offset + 4].copy_from_slice(&checksum.to_le_bytes());
@@ -146,7 +148,8 @@ pub(crate) fn fix_trailing_checksum(bytes: &mut [u8]) -> Option<u32> {
 }
 
 /// Applies one small mutation: overwrites a byte, writes an aligned boundary value, deletes a
-/// range, or splices in bytes from `other`.
+/// range, or splices in bytes from `other`, another input. `random_below(n)` returns a number in
+/// `0..n`.
 fn mutate(input: &mut Vec<u8>, other: &[u8], random_below: &mut impl FnMut(usize) -> usize) {
     let offset = random_below(input.len() + 1);
     let end = input.len().min(offset + random_below(16));

@@ -38,7 +38,7 @@ impl Request<'_> {
             ("eval_ro", [source, key_count, script_args @ ..]) => {
                 self.eval(source, key_count, script_args, /* is_read_only */ true)
             }
-            // LOAD is the only subcommand of SCRIPT that reaches the state machine.
+            // SCRIPT LOAD. The server handles the other subcommands without sending them here.
             ("script", [_load, source]) => self.script_load(source),
             ("watch", [key]) => self.watch_token(key).map(Reply::Bulk),
             (name, _) => self.dispatch(name, args),
@@ -54,8 +54,9 @@ impl Request<'_> {
     /// time changes.
     pub(crate) fn watch_token(&mut self, key: &[u8]) -> RedisResult<Vec<u8>> {
         let entry = self.keys.get(key)?;
-        // Each shard has its own clock. Use that of the key's shard, so that the token is the same
-        // whichever shard executes the request.
+        // Expiry times are relative to a shard's own clock. Convert to the clock of the key's
+        // shard, so that the token is the same even if another shard executes the request, as in a
+        // cross-shard transaction.
         let shard_time = |expires| self.keys.to_shard_time(key, expires);
         let revision_and_expiry = entry.map_or([0; 2], |entry| {
             [entry.revision, entry.expires.map_or(0, shard_time)]
@@ -73,6 +74,7 @@ impl Request<'_> {
                 .map(|key| self.get(key))
                 .collect::<RedisResult<_>>()
                 .map(Reply::Array),
+            // `value_or_empty` returns (value, expiry time).
             ("strlen", [key]) => Ok(Reply::count(self.value_or_empty(key)?.0.len())),
             ("getrange" | "substr", [key, from, to]) => {
                 self.get_range(key, integer(from)?, integer(to)?)
@@ -148,6 +150,7 @@ impl Request<'_> {
                 command_error(SYNTAX_ERROR)
             }
             ("flushdb" | "flushall", [] | [_]) => {
+                // The empty prefix lists all keys. `Event::Plain` is the default, here `del`.
                 for key in self.keys.list(b"")? {
                     self.keys.delete(&key, Event::Plain)?;
                 }
@@ -174,8 +177,8 @@ impl Request<'_> {
                         .into(),
                 ))
             }
-            // Only scripts get here, because commands from clients are validated before they are
-            // proposed.
+            // A known command with the wrong number of arguments. Only scripts get here, because
+            // the server validates a client's commands before they enter the Raft log.
             _ if is_write(name)
                 || READ_COMMANDS
                     .split(' ')
@@ -221,6 +224,7 @@ impl Request<'_> {
         if from == to || (!overwrite && self.keys.get(to)?.is_some()) {
             return Ok(false);
         }
+        // Validate the new key before deleting the old one.
         validate_key_value(to, /* value_bytes */ 0)?;
         self.keys.delete(from, Event::RenameFrom)?;
         self.put(to, &entry.value, entry.expires, Event::RenameTo)?;
@@ -256,6 +260,7 @@ impl Request<'_> {
         let prefix = glob::literal_prefix(pattern);
         let (pattern_suffix, mut matches) = (&pattern[prefix.len()..], Vec::new());
         for key in self.keys.list(prefix)? {
+            // Charge the cost budget for the match.
             self.keys.charge(key.len() * pattern_suffix.len())?;
             if glob::matches(pattern_suffix, &key[prefix.len()..]) {
                 matches.push(Reply::Bulk(key));

@@ -19,10 +19,10 @@ pub(super) struct TimeUnit {
 }
 
 impl TimeUnit {
-    pub(super) const EX: TimeUnit = TimeUnit::new(1000, false);
-    pub(super) const PX: TimeUnit = TimeUnit::new(1, false);
-    pub(super) const EXAT: TimeUnit = TimeUnit::new(1000, true);
-    pub(super) const PXAT: TimeUnit = TimeUnit::new(1, true);
+    pub(super) const EX: TimeUnit = TimeUnit::new(1000, /* is_absolute */ false);
+    pub(super) const PX: TimeUnit = TimeUnit::new(1, /* is_absolute */ false);
+    pub(super) const EXAT: TimeUnit = TimeUnit::new(1000, /* is_absolute */ true);
+    pub(super) const PXAT: TimeUnit = TimeUnit::new(1, /* is_absolute */ true);
 
     const fn new(ms_per_unit: i64, is_absolute: bool) -> TimeUnit {
         TimeUnit {
@@ -81,6 +81,8 @@ impl Request<'_> {
 
     /// Sets the key's expiry time, or deletes the key if that time has passed.
     fn set_expiry(&mut self, key: &[u8], expires_at: u64) -> RedisResult<()> {
+        // `Event::Plain` yields the default notification: `expire` for a new TTL, and `del` for a
+        // deletion.
         if expires_at > self.keys.now() {
             return self.keys.set_expiry(key, Some(expires_at), Event::Plain);
         }
@@ -88,6 +90,8 @@ impl Request<'_> {
         Ok(())
     }
 
+    /// Implements EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT. Replies 1 if the key exists and
+    /// `conditions` hold, and 0 otherwise.
     pub(super) fn expire(
         &mut self,
         command_name: &str,
@@ -137,6 +141,7 @@ impl Request<'_> {
     }
 
     pub(super) fn persist(&mut self, key: &[u8]) -> RedisResult {
+        // `value_or_empty` returns the value and its expiry time.
         let has_ttl = self.value_or_empty(key)?.1.is_some();
         if has_ttl {
             self.keys.set_expiry(key, None, Event::Persist)?;
@@ -175,6 +180,7 @@ impl Request<'_> {
                     } else {
                         0
                     };
+                    // Adding half a unit makes the division round to the nearest.
                     (origin_ms + unit.ms_per_unit / 2)
                         .saturating_add_unsigned(expires_at - self.keys.now())
                         / unit.ms_per_unit

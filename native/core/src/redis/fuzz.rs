@@ -21,6 +21,7 @@ pub(crate) const REDIS: Target = &[
         || text_samples(&["user:*:[a-c]? user:12:bx", "\\*[^x\\]]* *ab"]),
         |bytes| {
             let (pattern, text) = split_at_space(bytes);
+            // A matching text must start with the part of the pattern before its first wildcard.
             glob::matches(pattern, text)
                 .then(|| assert!(text.starts_with(glob::literal_prefix(pattern))))
                 .is_some()
@@ -83,8 +84,8 @@ const SCRIPTS: &[&str] = &[
 ];
 
 /// Runs a space-separated command, and checks that a failed command writes nothing. EVAL is exempt,
-/// because a script keeps the writes that it made before an error. An encoded reply that starts
-/// with `-` is an error.
+/// because a script keeps the writes that it made before an error. Returns true unless the reply is
+/// an error, whose encoding starts with `-`.
 fn fuzz_command(bytes: &mut [u8]) -> bool {
     let args: Vec<&[u8]> = bytes.split(|&byte| byte == b' ').collect();
     let mut keys = MockKeys::new(4 * 1024);
@@ -116,7 +117,8 @@ fn fuzz_script(source: &mut [u8]) -> bool {
 
 fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
     let (pattern, text) = split_at_space(bytes);
-    // The text, the pattern, the start offset, and whether the pattern is a literal string.
+    // The arguments of `search`, the matcher behind Lua's `string.find`: the text, the pattern, the
+    // start offset, and whether the pattern is a literal string.
     let args = [
         Value::text(text),
         Value::text(pattern),
@@ -139,7 +141,8 @@ fn fuzz_json(text: &mut [u8]) -> bool {
         return false;
     };
     let round_trip = call(b"encode", &value).and_then(|text| call(b"decode", &text));
-    // The round trip may exceed the budget, but must not fail in any other way.
+    // The round trip may exceed the budget (`RedisError::Abort`), but must not fail in any other
+    // way.
     assert!(!matches!(round_trip, Err(super::RedisError::Error(_))));
     true
 }
@@ -180,6 +183,7 @@ impl MockKeys {
     fn request(&mut self) -> Request<'_> {
         Request {
             keys: self,
+            // An arbitrary Unix time. Expiry uses a separate clock, `now`.
             received_at_ms: 1_000,
         }
     }

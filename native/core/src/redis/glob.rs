@@ -1,5 +1,6 @@
-//! Glob patterns for KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]` and `\`. `ts/server/redis/glob.ts`
-//! implements the same syntax for commands that do not go through the Raft log.
+//! Glob patterns for the Redis commands KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]`, and `\` to
+//! escape. `ts/server/redis/glob.ts` implements the same syntax for commands that do not go through
+//! the Raft log.
 
 /// Returns the literal prefix that all matches share.
 pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
@@ -18,6 +19,7 @@ pub(super) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
         } else if let Some(rest) = match_one(pattern, *byte) {
             (pattern, text) = (rest, text_rest);
         } else if let Some((rest, [_, retry_text @ ..])) = last_star {
+            // Mismatch: let the last `*` consume one more byte, and try again.
             (last_star, pattern, text) = (Some((rest, retry_text)), rest, retry_text);
         } else {
             return false;
@@ -44,6 +46,7 @@ fn match_set(mut items: &[u8], byte: u8, expect_member: bool) -> Option<&[u8]> {
     let mut is_member = false;
     loop {
         let (range_start, range_end, rest) = match items {
+            // The set ends at `]`, or at the end of the pattern if it is unclosed.
             [b']', rest @ ..] | rest @ [] => return (is_member == expect_member).then_some(rest),
             [b'\\', literal, rest @ ..] => (literal, literal, rest),
             [range_start, b'-', range_end, rest @ ..] => (range_start, range_end, rest),

@@ -28,16 +28,17 @@ pub(crate) use reply::Reply;
 /// A key's value and metadata (not a Raft log entry).
 pub(crate) struct Entry {
     pub value: Vec<u8>,
-    /// The number of the command that last wrote the value, like etcd's `mod_revision`.
+    /// The shard's command counter at the time the value was last written, like etcd's
+    /// `mod_revision`.
     pub revision: u64,
     /// The expiry time in log time, a clock that the leader advances through the Raft log. `None`
     /// if the key has no TTL.
     pub expires: Option<u64>,
 }
 
-/// The cause of a key's change, stored in `ChangeHeader.cause`.
-/// `ts/server/redis/keyspace-events.ts` maps it to a keyspace notification. The value 1 means that
-/// the key expired, which no command causes.
+/// The cause of a key's change. It is recorded with the change, and
+/// `ts/server/redis/keyspace-events.ts` maps it to a Redis keyspace notification. The value 1 is
+/// skipped here: it is reserved for a key's expiry, which no Redis command causes.
 #[derive(Clone, Copy)]
 pub(crate) enum Event {
     /// A write that needs no special name: its notification is `set`, `del` or `expire`, depending
@@ -78,8 +79,8 @@ pub(crate) trait KeyAccess {
     /// Returns the current log time.
     fn now(&self) -> u64;
     /// Converts `time` from the log time of the executing shard to that of the shard that owns
-    /// `key`. The two shards differ only in a cross-shard transaction; each shard has its own
-    /// clock.
+    /// `key`. Each shard has its own log time. The two shards differ only in a cross-shard
+    /// transaction, so by default `time` is returned unchanged.
     fn to_shard_time(&self, _key: &[u8], time: u64) -> u64 {
         time
     }
@@ -107,6 +108,7 @@ pub(crate) trait KeyAccess {
 pub(crate) struct Request<'k> {
     /// The stored data and the request's cost budget.
     pub keys: &'k mut dyn KeyAccess,
-    /// The Unix time at which a node received the request, by that node's clock.
+    /// The Unix time at which a node received the request, by that node's clock. It is part of the
+    /// log entry, so all replicas use the same value for TIME and for absolute expiry times.
     pub received_at_ms: i64,
 }

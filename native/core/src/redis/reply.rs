@@ -25,11 +25,12 @@ impl Reply {
         Reply::status("OK")
     }
 
-    /// Returns an integer reply for a count, or 0 or 1 for a boolean.
+    /// Returns an integer reply. `count` may also be a `bool`, which becomes 0 or 1.
     pub(super) fn count(count: impl Into<usize>) -> Reply {
         Reply::Integer(count.into() as i64)
     }
 
+    /// Returns a stored key's value as a bulk string, or null if the key does not exist.
     pub(super) fn value_or_null(entry: Option<super::Entry>) -> Reply {
         entry.map_or(Reply::Null, |entry| Reply::Bulk(entry.value))
     }
@@ -71,6 +72,7 @@ fn write_number(type_prefix: char, number: i64, out: &mut Vec<u8>) {
     write!(out, "{type_prefix}{number}\r\n").expect("writing to a Vec cannot fail");
 }
 
+/// Writes a one-line reply. Line breaks in `text` would end it early, so they become spaces.
 fn write_line(type_prefix: u8, text: &[u8], out: &mut Vec<u8>) {
     out.push(type_prefix);
     out.extend(text.iter().map(|&byte| match byte {

@@ -13,7 +13,7 @@ use super::{RedisError, RedisResult, Reply, Request, command_error};
 /// Kept small because every execution writes the source to the Raft log.
 const SOURCE_BYTES_MAX: usize = 64 * 1024;
 /// The flags accepted in a first line such as `#!lua flags=no-writes`. Only `no-writes` has an
-/// effect.
+/// effect. The empty string allows `flags=` with no value.
 const SHEBANG_FLAGS: [&str; 6] = [
     "",
     "no-writes",
@@ -50,8 +50,8 @@ impl Request<'_> {
         Ok(script.reply)
     }
 
-    /// Implements SCRIPT LOAD: checks that the script compiles and returns its SHA-1. The node that
-    /// received the command stores the source.
+    /// Implements SCRIPT LOAD: checks that the script compiles and returns its SHA-1. The source is
+    /// not stored here, but by the node that received the command.
     pub(super) fn script_load(&mut self, source: &[u8]) -> RedisResult {
         lua::check_compiles(self.strip_shebang(source)?.0, self)?;
         Ok(Reply::Bulk(lua::sha1(source).into()))
@@ -98,8 +98,8 @@ impl ScriptHost for Request<'_> {
 }
 
 /// One execution of a script. The Lua side (`lua/prelude.lua`) passes the name of an operation to
-/// `call`: `input` fetches KEYS and ARGV, `command` runs a Redis command, and `return` or `fail`
-/// delivers the result.
+/// `call`: `input` fetches KEYS and ARGV, `command` runs a Redis command, `setresp` selects the
+/// protocol version, and `return` or `fail` delivers the result.
 struct Script<'s, 'k> {
     request: &'s mut Request<'k>,
     source: &'s [u8],
@@ -227,7 +227,8 @@ impl Script<'_, '_> {
         values.map(|value| self.lua_to_reply(value)).collect()
     }
 
-    /// Copies a string and charges for it, because a table can refer to one long string many times.
+    /// Copies a string and charges for it. The charge is needed because a small table can refer to
+    /// one long string many times, and so produce a huge reply.
     fn copy_charged(&mut self, text: &[u8]) -> RedisResult<Vec<u8>> {
         self.charge(VALUE_COST + text.len())?;
         Ok(text.to_vec())

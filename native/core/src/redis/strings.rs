@@ -1,7 +1,8 @@
 //! Redis commands on strings and counters.
 //!
 //! `self.keys` is the request's access to the stored data (`KeyAccess`). Each write takes an
-//! `Event`, which selects the keyspace notification that subscribers receive.
+//! `Event`, which selects the keyspace notification that subscribers receive. `Event::Plain` gives
+//! the default one: `set` for a put, and `del` for a delete.
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_key_value};
 use super::expiry::TimeUnit;
@@ -18,7 +19,7 @@ fn to_float(arg: &[u8]) -> RedisResult<f64> {
 }
 
 /// The name and argument of the option chosen from a set of mutually exclusive ones. The name is
-/// empty if none was given.
+/// empty if none was given. `'w` is the lifetime of the request's arguments.
 type OptionGroup<'w> = (String, &'w [u8]);
 
 /// Parses the options of SET into three groups: the condition, the TTL and GET.
@@ -80,7 +81,8 @@ impl Request<'_> {
         let expires_at = TimeUnit::from_option(&ttl_option)
             .map(|unit| self.positive_expiry_time(command_name, unit, time))
             .transpose()?;
-        // `positive_expiry_time` turns any time in the past into the current time.
+        // `positive_expiry_time` rejects a time that is not positive, and turns any time in the
+        // past into the current time.
         let (is_expired, keeps_ttl) =
             (expires_at == Some(self.keys.now()), ttl_option == "keepttl");
         // An unconditional SET does not need the old value.
@@ -119,7 +121,7 @@ impl Request<'_> {
         })
     }
 
-    /// Implements MSET, and SETNX and MSETNX if `only_if_none_exist` is set. Returns true if the
+    /// Implements MSET. With `only_if_none_exist`, implements SETNX and MSETNX. Returns true if the
     /// keys were written.
     pub(super) fn set_many(
         &mut self,
@@ -172,7 +174,8 @@ impl Request<'_> {
     pub(super) fn get_range(&mut self, key: &[u8], from: i64, to: i64) -> RedisResult {
         let (value, _) = self.value_or_empty(key)?;
         let resolve_offset = |offset: i64| if offset < 0 { (value.len() as i64 + offset).max(0) } else { offset } as usize;
-        // Two negative offsets may both be clamped to 0, which would hide that the range is empty.
+        // If both offsets are negative, both may be clamped to 0, which would hide that `from` is
+        // after `to`.
         let is_reversed = from < 0 && from > to;
         let range = value.get(resolve_offset(from)..value.len().min(resolve_offset(to) + 1));
         Ok(Reply::Bulk(

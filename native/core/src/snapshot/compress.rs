@@ -1,13 +1,13 @@
-//! LZ4 block compression of snapshot chunks, using the library that RocksDB already links.
-//! Compressing takes less time than it saves in disk and network I/O. `raw` is uncompressed data,
-//! and `stored` is data as it appears in the file.
+//! LZ4 block compression of the chunks of a Raft snapshot file, using the LZ4 library that RocksDB
+//! already links. Compressing takes less time than it saves in disk and network I/O. `raw` is
+//! uncompressed data, and `stored` is data as it appears in the file.
 
 use std::ffi::c_int;
 
 use super::format::{COMPRESSION_LZ4, COMPRESSION_NONE};
 
-/// Decompressed data is at most this many times larger than its LZ4 input. A larger claimed length
-/// is rejected before memory is allocated for it.
+/// LZ4's maximum compression ratio. A `raw_length` that implies a higher ratio is rejected before
+/// memory is allocated for it.
 const LZ4_GROWTH_MAX: usize = 255;
 
 /// Appends `raw` to `out`, compressed if that makes it smaller. Returns the compression type used.
@@ -102,6 +102,7 @@ fn lz4_decompress(stored: &[u8], out: &mut [u8]) -> Option<usize> {
 mod tests {
     use super::*;
 
+    /// Checks that `raw` survives a round trip. Returns the compression type and the stored size.
     fn round_trip(raw: &[u8]) -> (u32, usize) {
         let mut stored = b"before".to_vec(); // 6 bytes that `compress` must append to
         let compression = compress(raw, &mut stored);
@@ -122,6 +123,7 @@ mod tests {
         assert_eq!(round_trip(b"a"), (COMPRESSION_NONE, 1));
         let (compression, bytes) = round_trip(&[7; 100_000]);
         assert!(compression == COMPRESSION_LZ4 && bytes < 1000, "{bytes}");
+        // Incompressible bytes from a linear congruential generator.
         let mut state = 1u32;
         let noise: Vec<u8> = std::iter::repeat_with(|| {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

@@ -10,20 +10,22 @@ use super::header::{CONF_BYTES_MAX, Header};
 use super::rows::{push_row, row_bytes};
 use super::verify::Summary;
 
-/// Each call appends whole parts to its `out`. Their concatenation is the snapshot.
+/// Methods that take `out` append complete parts to it. The snapshot is the concatenation of all
+/// parts.
 pub struct Encoder {
     /// The uncompressed rows of the current chunk.
     raw: Vec<u8>,
     chunk_rows: u32,
+    /// The totals of the finished chunks, for the trailer.
     summary: Summary,
     /// The running checksum over the checksums of all parts so far.
     combined_checksum: u32,
 }
 
 impl Encoder {
-    /// Appends the header.
+    /// Starts a snapshot by appending its header to `out`.
     ///
-    /// Errors: `Rejected` if the configuration is too large.
+    /// Errors: `Rejected` if the Raft membership configuration, `header.conf`, is too large.
     pub fn begin(header: &Header, out: &mut Vec<u8>) -> Result<Encoder, SnapshotError> {
         if header.conf.len() > CONF_BYTES_MAX {
             return Err(SnapshotError::rejected(
@@ -42,8 +44,8 @@ impl Encoder {
         })
     }
 
-    /// Adds a row. Keys must be added in ascending order. Returns true if the chunk is full; call
-    /// `end_chunk` before the next row then.
+    /// Adds a row. Keys must be added in ascending order. Returns true if the chunk is now full, in
+    /// which case the caller must call `end_chunk` before adding another row.
     ///
     /// Panics if the row does not fit in a chunk, which cannot happen within the key and value size
     /// limits.
@@ -64,6 +66,7 @@ impl Encoder {
         }
         let start = out.len();
         out.resize(start + CHUNK_HEADER_BYTES, 0);
+        // Appends the rows after the space reserved for the header, and returns the method used.
         let compression = compress(&self.raw, out);
         let chunk_header = ChunkHeader {
             sequence: self.summary.chunks,
@@ -72,6 +75,7 @@ impl Encoder {
             raw_length: self.raw.len() as u32,
             stored_length: (out.len() - start - CHUNK_HEADER_BYTES) as u32,
         };
+        // Adds the padding.
         out.resize(start + chunk_header.part_bytes(), 0);
         let checksum = chunk_header.write_into(&mut out[start..]);
         self.combined_checksum =

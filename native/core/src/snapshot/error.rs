@@ -18,8 +18,8 @@ pub enum SnapshotError {
         found: u32,
         supported: u32,
     },
-    /// The caller's input is invalid: for example a part of a snapshot that does not exist, or
-    /// received data that differs from the sender's earlier description of the snapshot.
+    /// The caller's input is invalid. For example, it asks for a part that the snapshot does not
+    /// have, or passes received data that does not match what the sender announced.
     #[error("{reason}")]
     Rejected { reason: String },
     #[error("no disk space left for the snapshot {}", file.display())]
@@ -53,7 +53,8 @@ impl SnapshotError {
         }
     }
 
-    /// Adds `bytes` to a corruption offset, for data that was decoded from the middle of a file.
+    /// Adds `bytes` to the offset of a `Damaged` error. Use it when the decoded data started
+    /// `bytes` into the file, to make the offset relative to the file.
     pub(super) fn offset_by(mut self, bytes: u64) -> SnapshotError {
         if let SnapshotError::Damaged { offset, .. } = &mut self {
             *offset += bytes;

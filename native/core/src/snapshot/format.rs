@@ -13,11 +13,11 @@
 
 use super::header::{HEADER_BYTES_MAX, header_length};
 
-/// A chunk ends once it has this many uncompressed bytes. It is small because the snapshot thread
-/// yields the CPU only between chunks: a 1 MiB chunk took up to 10 ms.
+/// A chunk ends once it has this many uncompressed bytes. The size is small because the snapshot
+/// thread yields the CPU only between chunks, and processing a 1 MiB chunk took up to 10 ms.
 pub const CHUNK_TARGET_BYTES: usize = 256 * 1024;
-/// The largest uncompressed chunk that this version writes: a chunk just below the target size,
-/// plus a row (a key and its value) of maximum size.
+/// An upper bound on the uncompressed chunks that this version writes. It covers a chunk just below
+/// the target size plus one more row (a key and its value) of maximum size.
 pub const CHUNK_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The snapshot header declares the file's largest chunk size. This is the highest value that a
 /// reader accepts there, which bounds its allocations.
@@ -40,8 +40,8 @@ const _: () = assert!(HEADER_BYTES_MAX <= PART_BYTES_MAX && PART_BYTES_MAX < u32
 /// this file), and a description.
 pub(super) type FormatError = (usize, &'static str);
 
-/// The header of a chunk. `raw_length` is the uncompressed size of its rows, and `stored_length`
-/// their size in the file.
+/// The header of a chunk. `sequence` is the chunk's number in the file, from 0. `raw_length` is the
+/// uncompressed size of its rows, and `stored_length` their size in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ChunkHeader {
     pub sequence: u32,
@@ -85,8 +85,8 @@ impl ChunkHeader {
         checksum
     }
 
-    /// Decodes the chunk header at the start of `bytes`. Checks its length against `raw_bytes_max`,
-    /// but not its checksum.
+    /// Decodes the chunk header at the start of `bytes`. Checks `raw_length` against
+    /// `raw_bytes_max`, but does not verify the checksum.
     pub fn decode(bytes: &[u8], raw_bytes_max: usize) -> Result<ChunkHeader, FormatError> {
         if bytes.len() < CHUNK_HEADER_BYTES {
             return Err((bytes.len(), "a chunk is truncated"));
@@ -128,6 +128,7 @@ impl ChunkHeader {
     }
 }
 
+/// Covers the whole chunk except for the checksum field, which is at offset 28.
 pub(super) fn chunk_checksum(part: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&part[..28]), &part[CHUNK_HEADER_BYTES..])
 }
@@ -178,7 +179,7 @@ impl Trailer {
 
 /// Returns the length of the part that starts with `prefix`, or `None` if no part starts there.
 /// `is_first` says that the part is the snapshot header. The length is at most `PART_BYTES_MAX`;
-/// checksums are not verified. `prefix` must have at least `HEADER_BYTES_MIN` bytes, or all
+/// checksums are not verified. `prefix` must have at least `header::HEADER_BYTES_MIN` bytes, or all
 /// remaining bytes of the file.
 pub(super) fn part_bytes(prefix: &[u8], is_first: bool) -> Option<usize> {
     if is_first {
@@ -215,6 +216,7 @@ pub fn parse_snapshot_name(name: &str) -> Option<SnapshotKey> {
             .then(|| u64::from_str_radix(digits, 16).ok())
             .flatten()
     };
+    // The arguments are the numbers of hex digits.
     let key = (number(8)? as u32, number(16)?, number(16)?);
     numbers.next().is_none().then_some(key)
 }

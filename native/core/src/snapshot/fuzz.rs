@@ -1,6 +1,7 @@
-//! Fuzzers for snapshots, both as parts (header, chunks and trailer) from a peer and as a backup
-//! file. Each returns true if its input was accepted. They exercise the decoders in `header.rs` and
-//! `format.rs`.
+//! Fuzzers for the snapshot decoders in `header.rs` and `format.rs`. `PARTS` treats its input as
+//! the parts that a peer sends (header, chunks and trailer), and `FILE` treats it as a backup file.
+//! A `Decoder` is a fuzzer: a name, valid sample inputs, and a function that returns true if an
+//! input is accepted.
 
 use std::path::Path;
 
@@ -14,8 +15,7 @@ pub(crate) const PARTS: Decoder = Decoder::new("snapshot-parts", samples, |bytes
     fix_checksums(bytes);
     is_complete_snapshot(bytes)
 });
-/// The allowance is the memory, in bytes, that the fuzzer may allocate regardless of the input's
-/// size.
+/// This fuzzer may allocate 1 MiB (the base allowance) regardless of the input's size.
 pub(crate) const FILE: Decoder =
     Decoder::new("snapshot-file", samples, fuzz_file).with_base_allowance(1 << 20);
 
@@ -33,7 +33,8 @@ fn is_complete_snapshot(mut bytes: &[u8]) -> bool {
             return false;
         }
         if let (0, Some(header)) = (offset, verifier.header()) {
-            // Compare from the group id, which follows the chunk size limit, up to the checksum.
+            // Skip bytes 0..20 (magic, version, length, and the writer's chunk size limit, which
+            // may differ from ours), and the last 8 (checksum and padding).
             let compared = 20..part.len() - 8;
             assert_eq!(header.encode()[compared.clone()], part[compared]);
         }
@@ -42,7 +43,8 @@ fn is_complete_snapshot(mut bytes: &[u8]) -> bool {
     verifier.is_complete()
 }
 
-/// Checks that a file is accepted exactly if its sequence of parts is accepted.
+/// Checks that a file is accepted as a single snapshot exactly if its sequence of parts is
+/// accepted. A backup file may also hold several snapshots in a row.
 fn fuzz_file(bytes: &mut [u8]) -> bool {
     fix_checksums(bytes);
     let (fs, path) = (MemoryFileSystem::new(), Path::new("/data/backup"));
@@ -51,7 +53,6 @@ fn fuzz_file(bytes: &mut [u8]) -> bool {
     let read = Reader::open_all(&fs, path)
         .and_then(|mut readers| readers[0].verify_all(&mut |_| true).map(|()| readers.len()));
     assert!(read.as_ref().err().is_none_or(is_format_error));
-    // `read` is the number of snapshots in the file.
     assert_eq!(read == Ok(1), is_complete_snapshot(bytes));
     read.is_ok()
 }
@@ -79,6 +80,7 @@ fn fix_checksums(mut bytes: &mut [u8]) -> Option<u32> {
             fix_checksum(part, length - 8, combined);
             return fix_trailing_checksum(part);
         }
+        // A chunk's checksum is the last 4 bytes of its header.
         checksum = fix_checksum(part, CHUNK_HEADER_BYTES - 4, chunk_checksum(part));
     }
 }

@@ -39,7 +39,8 @@ pub struct Header {
     pub bootstrap_id: [u8; 16],
     /// The cluster's random id. All zeros if it has none yet.
     pub cluster_id: [u8; 16],
-    /// The group that the snapshot was taken from. Its rows do not contain the group id.
+    /// The Raft group that the snapshot was taken from. The snapshot's rows (RocksDB keys and
+    /// values) do not contain the group id.
     pub group: u32,
     pub id: SnapshotId,
     /// The index of the last entry included.
@@ -50,7 +51,8 @@ pub struct Header {
     pub time: u64,
     /// The last revision (a per-group command counter, as in etcd) assigned up to that entry.
     pub revision: u64,
-    /// The lowest revision that the next entry may use.
+    /// The lowest revision that the next entry may use. It can exceed `revision + 1`, because
+    /// revisions may have gaps.
     pub next_revision: u64,
     /// The log index of `conf`, the group's encoded Raft configuration at the snapshot. `conf` is
     /// empty if none was saved.
@@ -100,6 +102,7 @@ impl Header {
             put_u64(&mut out, 72 + position * 8, number);
         }
         put_u32(&mut out, 120, self.conf.len() as u32);
+        // Packs two lengths and a flag; see the layout at the top of this file.
         let bounds = self.start.len() | self.end.len() << 15 | usize::from(self.system) << 31;
         put_u32(&mut out, 124, bounds as u32);
         let mut at = HEADER_FIXED_BYTES;
@@ -151,6 +154,8 @@ impl Header {
         };
         // The padding and the four bytes after the checksum must be zero.
         let zeros = [remaining, &bytes[checksum_offset + 4..]];
+        // `CHUNK_BYTES_READ_MAX` is the largest chunk size that a reader accepts, which bounds its
+        // allocations.
         if remaining.len() >= 8
             || chunk_bytes_max > CHUNK_BYTES_READ_MAX
             || bounds >> 30 & 1 != 0

@@ -32,7 +32,7 @@ impl Reader {
     /// Opens a file that holds exactly one snapshot. Reads the header, the trailer and each chunk's
     /// header.
     ///
-    /// Errors: `Damaged`, `Version`, `Io`.
+    /// Errors: `Damaged`, `Version` (unsupported format version), `Io`.
     pub fn open(fs: &dyn FileSystem, path: &Path) -> Result<Reader, SnapshotError> {
         let (file, length) = open(fs, path)?;
         let reader = Reader::open_at(&file, path, /* from */ 0, length)?;
@@ -72,13 +72,14 @@ impl Reader {
         };
         let header = scanner.read_header(from)?;
         let decoded = Header::decode(&header, path).map_err(|error| error.offset_by(from));
+        // The third value is the header's checksum.
         let (header, raw_bytes_max, _) = decoded?;
         let mut offsets = vec![from];
         let mut end = from + header.bytes() as u64;
         let summary = loop {
             offsets.push(end);
-            // The next chunk's number is the count of chunks so far: `offsets` has one element for
-            // each, plus the header's offset and `end`.
+            // `offsets` now holds the header's offset, one offset per earlier chunk, and `end`.
+            // Subtracting 2 thus gives the number of earlier chunks.
             match scanner.part_at(end, offsets.len() as u32 - 2, raw_bytes_max)? {
                 ScannedPart::Chunk(bytes) => end += bytes,
                 ScannedPart::Trailer(trailer) => break trailer,
@@ -144,10 +145,12 @@ impl Reader {
                     let decoded = Header::decode(part, &self.path).map(drop);
                     return decoded.map_err(|error| error.offset_by(self.offsets[0]));
                 }
-                // `offsets` has one element more than there are parts.
+                // The last part is the trailer. `offsets` has one element more than there are
+                // parts.
                 last if last == self.offsets.len() - 2 => Trailer::decode(part).map(drop),
                 _ => ChunkHeader::decode_verified(part, self.raw_bytes_max).map(drop),
             };
+            // `at` is the offset of the bad field within the part.
             verified.map_err(|(at, reason)| SnapshotError::Damaged {
                 file: self.path.clone(),
                 offset: self.offsets[part_number] + at as u64,

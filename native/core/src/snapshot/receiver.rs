@@ -1,5 +1,6 @@
-//! Receives a snapshot one *part* at a time: the header, each chunk of rows, and the trailer. Each
-//! part is verified before it is written, and an interrupted transfer can be resumed.
+//! Receives a Raft snapshot file one *part* at a time: the header, each chunk of rows (RocksDB keys
+//! with their values), and the trailer. Each part is verified before it is written, and an
+//! interrupted transfer can be resumed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use super::verify::Verifier;
 use super::writer::{append, remove_if_exists, sync_and_rename};
 use crate::sys::{self, File, FileSystem, OpenMode};
 
-/// Maximum unsynced bytes. One large sync at the end would delay WAL syncs on the same device.
+/// The file is synced each time this many bytes have been written. One large sync at the end would
+/// delay WAL syncs on the same device.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The sender's description of the snapshot that it is about to send.
@@ -20,6 +22,7 @@ const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 pub struct Announcement {
     pub index: u64,
     pub term: u64,
+    /// A random id that distinguishes snapshot files, even those with the same index and term.
     pub id: SnapshotId,
     /// The number of parts, including the header and the trailer.
     pub part_count: u32,
@@ -27,8 +30,8 @@ pub struct Announcement {
     pub bytes: u64,
 }
 
-/// An incoming snapshot. Its file has a temporary name until it is complete, and is kept when the
-/// receiver is dropped.
+/// An incoming snapshot. Its file has a temporary name, `partial_path`, until it is complete.
+/// Dropping the receiver keeps the file, so that the transfer can be resumed.
 pub struct Receiver {
     announcement: Announcement,
     file: Arc<dyn File>,
@@ -36,6 +39,8 @@ pub struct Receiver {
     path: PathBuf,
     synced_bytes: u64,
     next_part: u32,
+    /// Checks each part against the earlier ones. Its `offset` is the end of the last accepted
+    /// part.
     verifier: Verifier,
     is_done: bool,
 }
@@ -206,8 +211,8 @@ impl Receiver {
             .file
             .len()
             .map_err(SnapshotError::io("stat", &self.partial_path))?;
-        // After a failed sync, the file's length may also exist only in memory. Change it and
-        // change it back, so that the next sync persists it.
+        // After a failed sync, the file's length may exist only in memory, like its pages. Change
+        // the length and change it back, so that the next sync persists it.
         for bytes in [length + 1, length] {
             self.set_len(bytes)?;
         }
@@ -219,6 +224,7 @@ impl Receiver {
             {
                 break;
             }
+            // Write the part again at the same offset; see above.
             append(&*self.file, &self.partial_path, offset, &part)?;
             self.sync_if_due()?;
         }
@@ -235,6 +241,7 @@ impl Receiver {
     }
 
     /// Reads the part at `offset` into `part`. Returns false if no complete part starts there.
+    /// `file_length` is the size of the file.
     fn read_existing_part(
         &self,
         offset: u64,
@@ -248,6 +255,8 @@ impl Receiver {
                 .map_err(SnapshotError::io("read", &self.partial_path))
         };
         let remaining = length - offset;
+        // Read just enough for `part_bytes` to determine the part's length, and then the whole
+        // part.
         read(remaining.min(HEADER_BYTES_MIN as u64) as usize, part)?;
         match part_bytes(part, self.next_part == 0) {
             Some(bytes) if bytes as u64 <= remaining => read(bytes, part).map(|()| true),

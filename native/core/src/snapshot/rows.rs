@@ -23,8 +23,8 @@ pub(super) fn push_row(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     out.extend_from_slice(value);
 }
 
-/// Iterates over the rows of an uncompressed chunk. A truncated row yields a `None` item and ends
-/// the iteration.
+/// Iterates over the rows of an uncompressed chunk. Each item is an `Option`: for a truncated row,
+/// `next` returns `Some(None)`, and the iteration then ends.
 pub struct Rows<'a>(&'a [u8]);
 
 impl<'a> Rows<'a> {

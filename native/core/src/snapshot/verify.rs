@@ -39,8 +39,9 @@ pub(super) struct Verifier {
     /// The running checksum over the checksums of all parts so far.
     combined_checksum: u32,
     summary: Summary,
+    /// The last key of the most recent chunk. All later keys must be greater.
     last_key: Vec<u8>,
-    /// The uncompressed rows of the last chunk.
+    /// The uncompressed rows of the most recent chunk.
     raw: Vec<u8>,
     complete: bool,
 }
@@ -74,8 +75,9 @@ impl Verifier {
         self.offset
     }
 
-    /// Verifies the next part. A row for which `is_valid_row` returns false counts as corruption.
-    /// After an error the verifier still expects the same part, so a correct copy can follow.
+    /// Verifies the next part. A row (a key with its value) for which `is_valid_row` returns false
+    /// counts as corruption. After an error the verifier still expects the same part, so a correct
+    /// copy can follow.
     pub fn verify_part(
         &mut self,
         part: &[u8],
@@ -90,6 +92,7 @@ impl Verifier {
             return Ok(());
         };
         let raw_bytes_max = *raw_bytes_max;
+        // An error is a byte offset within the part, and a description.
         let result = if self.complete {
             Err((/* offset */ 0, "extra data after the trailer"))
         } else if is_trailer(part) {
@@ -160,7 +163,8 @@ impl Verifier {
         Rows::of(&self.raw)
     }
 
-    /// Converts a `FormatError`, which is a byte offset within the current part and a description.
+    /// Converts a `FormatError` (a byte offset within the current part, and a description) into a
+    /// `SnapshotError` with the offset in the file.
     pub fn damaged(&self, (offset, reason): FormatError) -> SnapshotError {
         SnapshotError::Damaged {
             file: self.file.clone(),
@@ -178,6 +182,8 @@ fn check_rows<'a>(
     previous_key: &[u8],
     is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
 ) -> Result<&'a [u8], FormatError> {
+    // Offsets in uncompressed rows are not file offsets, so errors point at the start of the
+    // chunk's body.
     let malformed = (CHUNK_HEADER_BYTES, "the rows of a chunk are malformed");
     let mut row_count = 0u32;
     let mut last: Option<&[u8]> = None;

@@ -11,7 +11,8 @@ use super::header::Header;
 use super::verify::Summary;
 use crate::sys::{self, File, FileSystem, OpenMode};
 
-/// Maximum unsynced bytes. One large sync at the end would delay WAL syncs on the same device.
+/// The file is synced whenever this many bytes are unsynced. One large sync at the end would delay
+/// WAL syncs on the same device.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 /// A snapshot file that is being written. It has a temporary name until `finish`.
@@ -21,7 +22,10 @@ pub struct Writer {
     path: PathBuf,
     written_bytes: u64,
     synced_bytes: u64,
+    /// Buffers the rows of the current chunk, and produces the bytes of the header, the chunks and
+    /// the trailer.
     encoder: Encoder,
+    /// Holds an encoded chunk while it is written. Kept so that its memory is reused.
     chunk_buffer: Vec<u8>,
 }
 
@@ -94,6 +98,7 @@ impl Writer {
     /// Tested:  tests/snapshot/create_crash.rs and tests/snapshot/receive.rs, at every file
     ///          operation.
     pub fn finish(self, fs: &dyn FileSystem) -> Result<Summary, SnapshotError> {
+        // `tail` receives the last chunk, if rows are still buffered, and the trailer.
         let mut tail = Vec::new();
         let summary = self.encoder.finish(&mut tail);
         append(&*self.file, &self.temp_path, self.written_bytes, &tail)?;
@@ -101,7 +106,7 @@ impl Writer {
         Ok(summary)
     }
 
-    /// Deletes the temporary file. If that fails, the next start deletes it.
+    /// Deletes the temporary file. If that fails, it is deleted when the node next starts.
     pub fn abandon(self, fs: &dyn FileSystem) {
         let _ = fs.remove(&self.temp_path);
     }

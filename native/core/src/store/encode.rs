@@ -12,9 +12,11 @@ use crate::command::limits::REPLY_BYTES_MAX;
 
 /// The encoded size of a `CommandResult`.
 pub(super) const RESULT_BYTES: usize = 24;
-/// The encoded size of an `EntryHeader`.
+/// The encoded size of an `EntryHeader`: value length (u32), key length and flags (u32), revision
+/// (u64).
 const ENTRY_BYTES: usize = 16;
-/// This and `VALUE_OMITTED` are the flag bits of `EntryHeader.key_length_and_flags`.
+/// This and `VALUE_OMITTED` are the flag bits of `EntryHeader.key_length_and_flags`. A value is
+/// omitted if it does not fit in the response.
 const PRESENT: u32 = 1 << 31;
 const VALUE_OMITTED: u32 = 1 << 30;
 
@@ -22,11 +24,12 @@ const VALUE_OMITTED: u32 = 1 << 30;
 const TABLE_OFFSET: usize = 20;
 
 /// Appends the root offset, the vtable, and a zeroed table of `table_bytes` that points to the
-/// vtable. `vtable` holds the offset of each field from `TABLE_OFFSET`, in the schema's field
-/// order. Returns the message's offset in `out`.
+/// vtable. `field_offsets` holds the offset of each field from `TABLE_OFFSET`, in the schema's
+/// field order, or 0 for an omitted field. Returns the message's offset in `out`.
 fn begin_message(out: &mut Vec<u8>, vtable: &[u16], table_bytes: usize) -> usize {
     let start = out.len();
     out.extend_from_slice(&(TABLE_OFFSET as u32).to_le_bytes());
+    // A vtable starts with its own size and the table's size, two bytes each.
     out.extend_from_slice(&(4 + 2 * vtable.len() as u16).to_le_bytes());
     out.extend_from_slice(&(table_bytes as u16).to_le_bytes());
     for field in vtable {
@@ -51,6 +54,7 @@ pub(super) struct ResultBatchHeader {
     pub(super) status: u8,
     pub(super) first_revision: u64,
     pub(super) count: u32,
+    /// The sequence number of the last batch that was applied for the client's session.
     pub(super) last_sequence: u64,
 }
 
@@ -67,6 +71,7 @@ pub(super) fn write_result_batch(
     results: &[u8],
     data: &[u8],
 ) {
+    // The offsets below are for status, first_revision, count, last_sequence, results and data.
     let offset_if_present = |offset: u16| if results.is_empty() { 0 } else { offset };
     let start = begin_message(
         out,
@@ -115,6 +120,7 @@ pub(super) struct WrittenEntry {
 
 impl<'o> ReadResultWriter<'o> {
     pub(super) fn new(out: &'o mut Vec<u8>, revision: u64, count: usize) -> ReadResultWriter<'o> {
+        // The offsets are for revision, entries and data.
         let start = begin_message(out, &[4, 12, 16], 20);
         let data_offset = start + READ_ENTRIES_OFFSET + count * ENTRY_BYTES;
         put_u64(out, start + 24, revision);
@@ -130,9 +136,9 @@ impl<'o> ReadResultWriter<'o> {
         }
     }
 
-    /// Adds an entry for a key that does not exist. Its revision field holds `absence_token`, a
-    /// number that changes if the key is written (see `RowCache::absence_token`), or zero if there
-    /// is no token.
+    /// Adds an entry for a key that does not exist. Its revision field holds `absence_token`: a
+    /// number by which a later read can tell whether the key was written in between, or zero if
+    /// there is none.
     pub(super) fn push_absent(&mut self, absence_token: u64) {
         put_u64(self.out, self.next_entry_offset + 8, absence_token);
         self.next_entry_offset += ENTRY_BYTES;
@@ -220,7 +226,8 @@ impl ScanPageWriter {
         self.entries.len() / ENTRY_BYTES
     }
 
-    /// Returns the size that the page would have with one more entry of `bytes`.
+    /// Returns the size that the page would have with one more entry, whose key and value total
+    /// `bytes`.
     pub(super) fn bytes_with(&self, bytes: usize) -> usize {
         PAGE_ENTRIES_OFFSET + self.entries.len() + ENTRY_BYTES + 4 + self.data.len() + bytes
     }
@@ -242,6 +249,7 @@ impl ScanPageWriter {
     /// root vtable -> vtable | revision snapshot entries→ data→ more zero n, entries … | n, data …
     /// ```
     pub(super) fn finish(&self, out: &mut Vec<u8>, header: ScanPageHeader) {
+        // The offsets are for revision, more, snapshot, entries and data.
         let start = begin_message(out, &[4, 28, 12, 20, 24], 32);
         put_u64(out, start + 24, header.revision);
         put_u64(out, start + 32, header.snapshot_id);

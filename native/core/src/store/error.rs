@@ -28,6 +28,7 @@ pub enum StoreError {
     /// No replica can apply the log entry, so the group must stop applying its log.
     #[error("cannot apply log entry {index}: {reason}")]
     InvalidEntry { index: u64, reason: String },
+    /// A client's request failed validation.
     #[error("{0}")]
     InvalidRequest(#[from] BatchError),
     /// The request went to the wrong Raft group, or the group has no state on this node. A group
@@ -53,9 +54,10 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Returns the numeric code that `ts/base/errors.ts` defines for this error.
+    /// Returns the numeric code of this error: the `wire` value in `ts/base/errors.ts`.
     pub fn error_code(&self) -> u16 {
         match self {
+            // Clients see both as ERAFT_OVERLOADED.
             StoreError::Busy | StoreError::TooManySnapshots => 3,
             StoreError::DiskFull { .. } => 4,
             StoreError::SnapshotLost => 10,
@@ -86,8 +88,8 @@ impl StoreError {
 }
 
 impl From<rocksdb::Error> for StoreError {
-    /// Classifies the error by its message, because RocksDB's C API has no error codes. `ErrorKind`
-    /// is parsed from the message too.
+    /// Classifies the error. A full disk can be recognized only by the message, because RocksDB's C
+    /// API has no error codes.
     fn from(error: rocksdb::Error) -> StoreError {
         let kind = error.kind();
         let reason = error.into_string();

@@ -29,6 +29,8 @@ use crate::fuzz::{Decoder, Samples, Target};
 use crate::generated::command::eraft::command as fbs;
 use crate::record::{KIND_COMMANDS, records_trusted};
 
+/// A `Target` is a list of fuzzers. Each `Decoder` is one fuzzer: a name, a function that returns
+/// sample inputs, and a function that checks one input.
 pub(crate) const ROWS: Target = &[
     Decoder::new("row", sample_rows, fuzz_row),
     Decoder::new(
@@ -100,7 +102,8 @@ fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::from(length).max(KEYSPACE_ID_BYTES))
 }
 
-/// Passes the value to every decoder, regardless of the key.
+/// Passes the key to every key parser, of which at most one may accept it, and the value to every
+/// value decoder.
 fn fuzz_row(bytes: &mut [u8]) -> bool {
     let Some((key, value)) = split_row(bytes) else {
         return false;
@@ -117,23 +120,28 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
             <= 1
     );
     if let Ok(stored) = StoredValue::parse(value) {
+        // Bytes 1..9 of a value's header hold its revision, which must survive re-encoding.
         assert!(value.ends_with(stored.bytes) && stored.header().0[1..9] == value[1..9]);
     }
     if let Ok(head) = ChangeLogHead::decode(Some(value)) {
+        // `floor` is the oldest readable position of the change log, from which watches are served.
         assert!(head.floor <= head.end);
     }
     if let Ok((results, data)) = decode_stored_results(value) {
+        // The encoding starts with a 4-byte length.
         assert_eq!(4 + results.len() + data.len(), value.len());
     }
-    // Parse it as page 0 of a change log that ends with this page, whose header has two bytes.
+    // Parse the value as the only page (number 0) of a change log. The log's end position is the
+    // page's size without its two-byte header.
     if let Ok((_, page)) = parse_page(0, Some(value), value.len().saturating_sub(2) as u64) {
         assert!(value.ends_with(page));
     }
     Store::is_valid_row(&key[KEYSPACE_ID_BYTES..], value)
 }
 
-/// Executes `batches` as the log entry (record) at index 2. A record of an unknown kind follows at
-/// index 3. Its error reverts the whole call, which leaves the store unchanged for the next input.
+/// Executes `batches` as the log entry (record) at index 2, after the sample store's only entry. A
+/// record of an unknown kind follows at index 3. Its error reverts the whole call, which leaves the
+/// store unchanged for the next input.
 fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreError> {
     let records = [
         sample_record(KIND_COMMANDS, 2, &build_payload(batches)),
@@ -150,7 +158,8 @@ fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), S
         mode,
         &mut Vec::new(),
     ) {
-        // execution hit its memory limit before index 3
+        // Execution stopped at its memory limit before index 3, so nothing was reverted. The write
+        // makes `with_store` discard this store.
         Ok(_) => store.write(GROUP, /* no_slowdown */ false).map(drop),
         Err(StoreError::InvalidEntry { index: 3, .. } | StoreError::Busy) => Ok(()),
         Err(error) => Err(error),

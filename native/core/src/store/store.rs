@@ -53,8 +53,8 @@ use crate::record::RecordView;
 
 /// How far a group has applied its log. `index`, `term` and `time` are those of the last record;
 /// `time` is log time, a replicated clock in ms that the leader stores in each record. `revision`
-/// is the last revision assigned. `cluster_id` comes from the first no-op entry, and is all zeros
-/// until that entry is applied.
+/// counts the group's commands, as in etcd. `cluster_id` is carried by the log's first no-op entry,
+/// and is all zeros until that entry is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppliedPosition {
     pub index: u64,
@@ -66,8 +66,8 @@ pub struct AppliedPosition {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyMode {
-    /// If true, a result is encoded for each client's batch of commands. If false, only the results
-    /// that client sessions store for retries are encoded.
+    /// If true, the results of all commands are encoded. If false, only those are encoded that a
+    /// client session must keep in order to answer a retry.
     pub wants_results: bool,
     /// If true, an operation fails with `Busy` instead of waiting for a RocksDB stall or a disk
     /// read. Set it on a latency-sensitive thread, such as the JavaScript thread.
@@ -80,6 +80,8 @@ pub struct ApplyMode {
 /// Dropping the store does not flush it; unflushed records are applied again from the log. A
 /// `ReadSnapshot` keeps the database open.
 pub struct Store {
+    /// The RocksDB snapshots that scans keep open. The next field holds those of reads that span
+    /// several shards.
     scan_snapshots: Mutex<ScanSnapshots>,
     pub(super) cross_shard_snapshots: Mutex<CrossShardSnapshots>,
     pub(super) writer: Mutex<Writer>,
@@ -89,11 +91,12 @@ pub struct Store {
     pub(super) published: Mutex<PublishedState>,
     pub(super) database: Arc<Database>,
     pub(super) row_cache: RowCache,
+    /// The last result of `digest`, a hash of a group's state for comparing replicas.
     pub(super) cached_digest: Mutex<Option<CachedDigest>>,
     pub(super) deletions_since_flush: AtomicU32,
     pub(super) bytes_since_flush: AtomicU64,
-    /// RocksDB's super version number as of the last `refresh_flushed`. The number changes with
-    /// each flush.
+    /// RocksDB's super version number as of the last `refresh_flushed`. Each flush changes the
+    /// number, so it shows whether there has been a flush since then.
     pub(super) checked_super_version: AtomicU64,
     limits: StoreLimits,
 }
@@ -113,15 +116,19 @@ impl Store {
         let database = Arc::new(Database::open(path, identity, &options)?);
         let groups = read_group_states(&database.db)?;
         let mut published = PublishedState {
+            // These tombstones mark the groups whose replica was removed from this node.
             tombstones: read_tombstones(&database.db)?.into_iter().collect(),
             ..PublishedState::default()
         };
-        // Queue the rows that no group owns for deletion. A keyspace is a numeric key prefix.
+        // Queue the rows that no group owns for deletion. A keyspace is a numeric prefix of RocksDB
+        // keys. Each group has one for its data, and one for its client sessions and other state.
         for (keyspace_id, rows) in find_orphans(&database.db, &groups)? {
             let keyspace = published.keyspaces.register_existing(keyspace_id);
             published.keyspaces.add_garbage(Garbage {
                 keyspace,
                 rows,
+                // The write that orphaned the rows is durable, so a crash cannot make them needed
+                // again.
                 is_disowning_flushed: true,
             });
         }
@@ -136,6 +143,7 @@ impl Store {
                         .or_insert_with(register)
                         .clone()
                 });
+            // The keys that cross-shard transactions have locked.
             let txn_locks = TxnLocks::load(&database, state.session_keyspace)?;
             let (descriptor, applied) = (
                 RangeDescriptor::new(data_keyspace, session_keyspace, state.key_range)
@@ -163,6 +171,7 @@ impl Store {
             apply_states,
             published: Mutex::new(published),
             database,
+            // The cache only needs a seed that differs on each open, so it reuses this one.
             row_cache: RowCache::new(options.row_cache_bytes(), options.snapshot_id_seed),
             cached_digest: Mutex::default(),
             deletions_since_flush: AtomicU32::new(0),
@@ -182,8 +191,8 @@ impl Store {
         groups
     }
 
-    /// Returns the position up to which the group is executed, written and visible to reads. Does
-    /// no I/O.
+    /// Returns the position up to which the group's records are written to RocksDB and visible to
+    /// reads. Does no I/O.
     pub fn applied(&self, group: u32) -> AppliedPosition {
         self.published.lock().applied(group)
     }
@@ -262,7 +271,8 @@ impl Store {
         }
         self.apply_states
             .set_open_bytes(&slot, state.open_batch.memory_bytes());
-        // Account for the key expiry timers that this call has set.
+        // Add the expiry timers that this call has set to the index by which expired keys are
+        // found.
         slot.expiry_index
             .lock()
             .on_executed(&state.open_batch.timers.writes()[first_timer..]);
@@ -274,8 +284,8 @@ impl Store {
         self.apply_states.open_bytes(group)
     }
 
-    /// Returns true if the last executed record is a split, which must be written before execution
-    /// continues.
+    /// Returns true if the last executed record splits the shard. It must be written before
+    /// execution continues.
     pub fn has_pending_split(&self, group: u32) -> bool {
         let slot = self.apply_states.find(group);
         slot.is_some_and(|slot| slot.lock().open_batch.split.is_some())

@@ -3,15 +3,17 @@
 use std::collections::VecDeque;
 use std::io;
 
-/// The number of bytes to free, or to zero (`wal/prealloc.rs`), in one step. Freeing 64 MiB at once
-/// takes 20 ms on ext4 and blocks writes to all files. That stalls the WALs of all nodes on the
-/// machine, which tend to compact their logs at the same time.
+/// The number of bytes to free in one step. `wal/prealloc.rs` also fills files with zeros in steps
+/// of this size. Freeing 64 MiB at once takes 20 ms on ext4 and blocks writes to all files. That
+/// stalls the WALs of all nodes on the machine, and those nodes tend to compact their logs at the
+/// same time.
 pub(crate) const IO_CHUNK_BYTES: u64 = 1 << 20;
 
 /// A queue of open, unlinked files with their remaining sizes, oldest first. A file must stay open
 /// until it is empty, because closing it frees all its remaining space at once.
 pub(crate) struct FileShrinker<F> {
     files: VecDeque<(F, u64)>,
+    /// Truncates a file to the given length.
     set_len: fn(&F, u64) -> io::Result<()>,
 }
 

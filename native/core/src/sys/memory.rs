@@ -109,9 +109,10 @@ impl MemoryFileSystem {
     }
 }
 
-// `begin_op` counts an operation and returns its injected fault, if any. So does
-// `begin_mutating_op`, except that it defers the error of a power loss: the change is still made
-// and may survive the crash, but the call fails.
+// `begin_op` counts an operation, and fails if an error is injected into it. So does
+// `begin_mutating_op`, except that it returns a power loss as `deferred_result`: the change is
+// still made and may survive the crash, and only then does the call fail. `next_fault` counts an
+// operation and leaves the fault to the caller.
 impl FileSystem for MemoryFileSystem {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk.lock();
@@ -136,6 +137,7 @@ impl FileSystem for MemoryFileSystem {
         let mut disk = self.disk.lock();
         let deferred_result = disk.begin_mutating_op()?;
         let inode = match (mode, disk.names.get(path)) {
+            // Direct I/O is not supported.
             (OpenMode::Direct, _) => return Err(io::ErrorKind::InvalidInput.into()),
             (OpenMode::Create, Some(_)) => return Err(io::ErrorKind::AlreadyExists.into()),
             (OpenMode::Create, None) => {
@@ -203,6 +205,7 @@ impl FileSystem for MemoryFileSystem {
         Ok(())
     }
 
+    /// Locks the file at `path`, and stores `text`, which describes the holder, in it.
     fn lock(&self, path: &Path, text: &str) -> io::Result<Box<dyn Lock>> {
         let mut disk = self.disk.lock();
         disk.begin_op()?;

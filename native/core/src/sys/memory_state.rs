@@ -1,5 +1,5 @@
-//! The state of a `MemoryFileSystem`: the cached contents, the durable contents, and the unsynced
-//! changes between them.
+//! The state of a `MemoryFileSystem`, the simulated disk of tests: the contents that reads see
+//! (like a page cache), the durable contents, and the unsynced changes between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,10 +38,8 @@ pub(super) struct Inode {
 #[derive(Clone)]
 enum Change {
     /// A write within one sector.
-    Write {
-        offset: usize,
-        bytes: Vec<u8>,
-    },
+    Write { offset: usize, bytes: Vec<u8> },
+    /// The file's new length.
     Length(usize),
 }
 
@@ -56,6 +54,7 @@ pub(super) struct Disk {
     /// The faults to inject, by operation number.
     pub(super) faults: BTreeMap<u64, Fault>,
     pub(super) operation_count: u64,
+    /// The limit on `used_bytes`, if any.
     pub(super) capacity: Option<u64>,
     durable_names: BTreeMap<PathBuf, usize>,
     pending_names: Vec<NameChange>,
@@ -86,7 +85,8 @@ impl Disk {
         Ok(fault)
     }
 
-    /// Starts an operation that has no effect if it fails.
+    /// Starts an operation that has no effect if it fails. `Fault::Short`, a short write, affects
+    /// only writes and is ignored here.
     pub(super) fn begin_op(&mut self) -> io::Result<()> {
         match self.next_fault()? {
             None | Some(Fault::Short) => Ok(()),
@@ -94,9 +94,10 @@ impl Disk {
         }
     }
 
-    /// Starts an operation that may take effect despite a power loss. An outer `Err` means that the
-    /// operation fails without effect. Otherwise the caller performs the operation and then returns
-    /// the inner result, which is an error if power was lost.
+    /// Starts an operation that may take effect despite a power loss. Returns:
+    /// - `Err` if the operation must fail without effect;
+    /// - `Ok(Ok(()))` if the caller must perform it and succeed;
+    /// - `Ok(Err(_))` if power was lost: the caller must perform it, and then return that error.
     pub(super) fn begin_mutating_op(&mut self) -> io::Result<io::Result<()>> {
         match self.next_fault()? {
             None | Some(Fault::Short) => Ok(Ok(())),
@@ -110,6 +111,7 @@ impl Disk {
         self.inodes.len() - 1
     }
 
+    /// Returns the total size of the files that still have a name.
     pub(super) fn used_bytes(&self) -> u64 {
         let linked: BTreeSet<usize> = self.names.values().copied().collect();
         linked
@@ -190,7 +192,8 @@ impl Disk {
         }
     }
 
-    /// See `MemoryFileSystem::crash`.
+    /// Returns a copy of the disk after a power loss: all synced data, and a subset of the unsynced
+    /// changes that `seed` chooses.
     pub(super) fn after_crash(&self, seed: u64) -> Self {
         let mut prng = Prng::new(seed);
         // Choose the surviving directory changes: all (mode 0), none (1), a prefix (2), or each one
@@ -217,7 +220,7 @@ impl Disk {
         self.restarted_with(inodes, names)
     }
 
-    /// See `MemoryFileSystem::clean_copy`.
+    /// Returns a copy of the disk in which all changes are durable, as after a clean shutdown.
     pub(super) fn clean_copy(&self) -> Self {
         let contents = self.inodes.iter().map(|file| file.content.clone());
         self.restarted_with(
@@ -253,8 +256,8 @@ impl Inode {
         self.content[offset] ^= mask;
     }
 
-    /// Writes within one sector. Skips a write that changes neither the cached nor the durable
-    /// contents, such as zeros over zeros.
+    /// Writes within one sector. Skips a write that changes neither `content` nor `durable`, such
+    /// as zeros over zeros. Bytes past the end of `durable` count as zeros.
     fn write_sector(&mut self, offset: usize, bytes: &[u8]) {
         let range = offset..offset + bytes.len();
         let durable = self.durable.get(offset..).unwrap_or_default();
@@ -284,7 +287,7 @@ impl Inode {
         for (position, change) in self.pending.iter().enumerate() {
             let sector = match change {
                 Change::Write { offset, .. } => offset / SECTOR_BYTES,
-                // Length changes are ordered as if they shared one extra sector.
+                // Length changes use an imaginary sector, so that losing one loses all later ones.
                 Change::Length(_) => usize::MAX,
             };
             let survives = match crash_mode {

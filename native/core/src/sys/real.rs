@@ -15,8 +15,9 @@ use super::{File, FileSystem, Lock, OpenMode, is_open_limit_error};
 /// connections also use descriptors, so the shortage is often brief.
 const OPEN_ATTEMPTS_MAX: u32 = 100;
 const OPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
-/// The number of attempts to open a directory in order to sync it. It is higher because the sync
-/// follows a rename that cannot be undone, so giving up would stop the node.
+/// The number of attempts to open a directory in order to sync it. It is higher than
+/// `OPEN_ATTEMPTS_MAX` because the sync follows a rename that cannot be undone, so giving up would
+/// stop the node.
 const DIR_SYNC_OPEN_ATTEMPTS_MAX: u32 = 3_000;
 
 fn open_with_retry<T>(attempts: u32, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
@@ -87,6 +88,7 @@ impl FileSystem for RealFileSystem {
         fs::remove_file(path)
     }
 
+    /// Returns the device and inode number, which identify the file.
     fn id(&self, path: &Path) -> io::Result<(u64, u64)> {
         let metadata = fs::metadata(path)?;
         Ok((metadata.dev(), metadata.ino()))
@@ -110,8 +112,9 @@ impl FileSystem for RealFileSystem {
         if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } != 0 {
             return Err(io::Error::last_os_error());
         }
-        // The text is only informational, so ignore errors: a full disk must not prevent locking.
-        // Overwrite before truncating, so that the file keeps its allocated block.
+        // `text` only describes the lock's holder, so ignore errors: a full disk must not prevent
+        // locking. Write first and truncate afterwards, so that the file keeps its allocated disk
+        // block.
         if file.write_all(text.as_bytes()).is_ok() {
             let _ = file.set_len(text.len() as u64);
         }

@@ -1,23 +1,27 @@
-//! Adaptive busy polling: a thread briefly spins for new work before it sleeps. `ts/multiraft/busy-poll.ts`
-//! does the same for the event loop, and explains the rationale.
+//! Adaptive busy polling: a thread briefly spins for new work before it sleeps. A *wait* lasts from
+//! when the thread runs out of work until new work arrives. `ts/multiraft/busy-poll.ts` does the
+//! same for the event loop, and explains the rationale.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// The upper bound of `BusyPoller::score`, which estimates whether polling pays off. A wait shorter
-/// than `max_duration` adds one, and a longer one subtracts `MISS_PENALTY`. The thread polls while
-/// the score is above half of `SCORE_MAX`, which holds if at least four in five waits are short.
+/// than `max_duration` adds one to the score, and a longer one subtracts `LONG_WAIT_PENALTY`. The
+/// thread polls while the score is above half of `SCORE_MAX`, which holds if at least four in five
+/// waits are short.
 const SCORE_MAX: u8 = 16;
 const MISS_PENALTY: u8 = 4;
-/// A yield that takes this long means that another thread ran. After `PREEMPTIONS_MAX` such yields,
-/// polling stops, because other threads need the CPU.
+/// The thread yields the CPU in each round of spinning. A yield that takes this long means that
+/// another thread ran. After `PREEMPTIONS_MAX` such yields in one wait, the thread stops spinning,
+/// because other threads need the CPU.
 const PREEMPTION_THRESHOLD: Duration = Duration::from_micros(50);
 const PREEMPTIONS_MAX: u8 = 3;
 /// A yield that takes this long means that a CPU-bound thread used a whole time slice. Sleeping
 /// then has lower latency, because the scheduler favors a thread that wakes up.
 const TIME_SLICE: Duration = Duration::from_millis(1);
-/// Polling is skipped for a number of waits after a yield that took longer than `TIME_SLICE`. That
-/// number doubles with each such yield, and decays with each poll.
+/// The bounds of the *backoff*: the number of waits without polling after a yield that took longer
+/// than `TIME_SLICE`. It doubles with each such yield, and is multiplied by `BACKOFF_DECAY` with
+/// each poll.
 const BACKOFF_MIN: f32 = 8.0;
 const BACKOFF_MAX: f32 = 4_096.0;
 const BACKOFF_DECAY: f32 = 0.98;

@@ -8,9 +8,9 @@ use crate::sys;
 /// Implements `Clone` because a fatal error is stored and returned from every later call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
-    /// Durable bytes have changed or are missing. No file was modified or removed. `group` is
-    /// `None` if several groups are affected or the group is unknown. `last_index` is `None` if the
-    /// end of the lost range is unknown.
+    /// Durable bytes have changed or are missing. The failed call has not modified or removed any
+    /// file. `group` is the affected Raft group, or `None` if there are several or it is unknown.
+    /// `last_index` is `None` if the end of the lost range is unknown.
     #[error(
         "the log is corrupted: {} at byte {offset}: {reason}; entries from index {first_index} {} may be lost",
         .file.display(), RangeEnd(.last_index)
@@ -26,8 +26,8 @@ pub enum WalError {
     /// The file was written by a newer version of eraft. No file was modified.
     #[error("{} has log format {found}; this eraft reads format {}", .file.display(), super::layout::FORMAT_VERSION)]
     UnsupportedFormat { file: PathBuf, found: u32 },
-    /// A system call failed. While the WAL is open, a failed write is fatal unless
-    /// `resource_exhausted` is set, which marks an error that may pass, such as a full disk.
+    /// A system call failed. `resource_exhausted` marks a possibly temporary error, such as a full
+    /// disk. Any other write error is fatal: the open WAL accepts no further writes.
     #[error("cannot {operation} {}: {message}", .file.display())]
     Io {
         operation: &'static str,

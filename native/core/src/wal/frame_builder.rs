@@ -3,8 +3,9 @@
 //!
 //! A frame is the unit that the WAL writes and syncs to a *segment* file. It holds *records*
 //! (encoded log entries) and *items* (metadata): hard states, configurations, group removals, and
-//! *bases*, which make a group's log start after a snapshot's last entry. To *publish* a frame is
-//! to record in `State` that it is durable.
+//! *bases*, which make a group's log start after a snapshot's last entry. A *submission* is the
+//! records and items of one call to the WAL. To *publish* a frame is to note in `State` that it is
+//! durable.
 //!
 //! SAFETY: the term and vote are written ahead of queued records, but the commit index is not.
 //! Claim:   after a crash, the commit index covers only entries that the caller had committed.
@@ -12,8 +13,9 @@
 //!          commit index written early could cover an old entry that a queued record is about to
 //!          replace, and recovery would treat the old entry as committed. So an early hard state
 //!          carries the commit index that is already durable, and each new commit index is written
-//!          with the last record of its batch.
-//! Assumes: terms never decrease, and the vote never changes within a term. `submit` rejects both.
+//!          with the last record of its submission.
+//! Assumes: terms never decrease, and the vote never changes within a term. `submit` rejects a
+//!          violation of either.
 //! Tested:  tests/wal/votes.rs (a_vote_that_overtakes_records_carries_the_old_commit_index).
 
 use std::ops::Range;
@@ -83,7 +85,8 @@ pub fn build(
         covered_votes_seq: state.last_seq,
         ..Frame::default()
     };
-    // New terms and votes overtake the queue, so they carry the old commit index (see SAFETY).
+    // `pending_votes` lists the groups with a new term or vote. These overtake the queue, so they
+    // carry the old commit index (see SAFETY).
     for &group in &state.pending_votes {
         let commit = state.groups[&group].persisted.hard_state.commit;
         frame.set_hard_state(state, group, commit);
@@ -243,8 +246,8 @@ impl Frame {
     }
 }
 
-/// Removes a durable frame's contents from the queue and records their locations. The frame's
-/// records start at byte `offset` of `segment`.
+/// Removes a durable frame's contents from the queue, and notes where each record is on disk. The
+/// frame's records start at byte `offset` of `segment`.
 pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
     for _ in 0..frame.complete_submissions {
         let submission = state
@@ -326,10 +329,12 @@ fn publish_base(
         .groups
         .get_mut(group)
         .expect("the group of a base must exist");
-    // The submitted state has had the base since it was queued; this updates the durable state.
+    // The group's view of its submitted log has included the base since it was queued. This updates
+    // the view of its durable log.
     group_log.publish_base(base, *keeps_entries);
     if !keeps_entries {
-        // All earlier entries of the group are obsolete, including those above the base's index.
+        // The base discards the group's whole log, including entries above the base's index, so no
+        // segment holds live entries of the group any more.
         for segment in state.segments.values_mut() {
             segment.contents.last_indexes.remove(group);
         }
@@ -356,7 +361,8 @@ fn publish_records(
             .groups
             .get_mut(&record.group)
             .expect("the group of a record must exist");
-        // The serial number tells this record from a later one that overwrote the same index.
+        // The serial number, which counts all submitted records, distinguishes this record from a
+        // later one that overwrote the same index.
         let serial = submission.first_serial + position as u64;
         group.set_location(record.index, serial, segment as u32, *offset);
         *offset += record.length;

@@ -33,9 +33,10 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocati
         let Ok(header) = SegmentHeader::decode(&bytes) else {
             break;
         };
-        // Recovery ignores the previous segment's frames from this segment's first sequence number
-        // onward. They are writes that a crash interrupted.
+        // If the previous segment has frames numbered `first_sequence` or higher, a crash
+        // interrupted their writes, and recovery ignores them.
         locations.retain(|location| location.header.sequence < header.first_sequence);
+        // Stop if frames are missing between the previous segment and this one.
         if next_sequence.is_some_and(|next_sequence| next_sequence < header.first_sequence) {
             break;
         }

@@ -1,12 +1,13 @@
-//! Fuzzers for the WAL's file formats. See `crate::fuzz` for how they are run.
+//! Fuzzers for the WAL's file formats. Each is a `Decoder`: a name, a function that returns valid
+//! samples, and a function that checks one mutated input and returns true if the input was
+//! accepted. See `crate::fuzz` for how they are run.
 //!
 //! A segment is one WAL file. It is a chain of checksummed frames, which hold records (log entries)
-//! and items (metadata); see `layout.rs`. Each fuzz function returns true if its input was
-//! accepted.
+//! and items (metadata); see `layout.rs`.
 //!
-//! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. These are
-//! covered indirectly: repair_state.rs layout.rs FrameHeader::decode GroupRepairState::decode
-//! Item::decode
+//! test/fuzz/complete.test.ts requires this file to mention every decoding function of the WAL, and
+//! its file. These are covered indirectly: `FrameHeader::decode` (layout.rs),
+//! `GroupRepairState::decode` (repair_state.rs) and `Item::decode`.
 
 use std::path::Path;
 
@@ -34,7 +35,7 @@ pub(crate) const ITEMS: Decoder = Decoder::new(
             .is_some()
     },
 );
-/// Fuzzes the file `damage`, which records the progress of a repair.
+/// Fuzzes the file named `damage`, which records the progress of a repair.
 pub(crate) const REPAIR_STATE: Decoder =
     Decoder::new("damage-note", sample_repair_states, |bytes| {
         fix_leading_checksum(bytes);
@@ -47,8 +48,8 @@ pub(crate) const REPAIR_STATE: Decoder =
             })
             .is_some()
     });
-/// Fuzzes the repair of a corrupted WAL. Each run may allocate an extra 1 MiB, whatever the input
-/// size.
+/// Fuzzes the repair of a corrupted WAL. Each run may allocate 1 MiB beyond the usual memory limit,
+/// which depends on the input size.
 pub(crate) const REPAIR: Decoder =
     Decoder::new("log-repair", sample_segments, open_and_repair).with_base_allowance(1 << 20);
 
@@ -106,7 +107,9 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
     fs.create_dir(dir).unwrap();
     write_file_durably(&fs, &segment_path(dir, 1), bytes).unwrap();
     let list_segments = || Ok(segment_numbers(&fs.list(dir).unwrap()));
-    // A corrupted WAL is repaired only if `groups` is not empty. `SALT` serves as the repair id.
+    // With a non-empty list of groups, `open` repairs a corrupted WAL and reports those groups as
+    // damaged. With an empty list, corruption is an error. Any number will do as the repair id, so
+    // `SALT` is reused.
     let open = |groups: &[u32]| super::repair::open(&fs, dir, list_segments, (groups, SALT));
     open(&[1])
         .map(|_| drop(open(&[]).unwrap()))

@@ -17,8 +17,8 @@ use super::types::{Base, Chunk, Damage, HardState};
 /// The position of a record on disk. It takes 12 bytes, so a million retained entries cost 12 MB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// The segment's number. Zero if the record is not durable yet; `offset` then holds the low
-    /// bits of the record's serial number.
+    /// The number of the segment (WAL file). Zero if the record is not durable yet; `offset` then
+    /// holds the low 32 bits of the record's serial number.
     pub segment: u32,
     pub offset: u32,
     pub length: u32,
@@ -44,7 +44,7 @@ pub struct DurableState {
     pub last_term: u64,
     /// Log time of the last entry. Log time is the replicated clock that decides key expiry.
     pub last_time: u64,
-    /// The first key-value revision that the next entry may use.
+    /// The first revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: u64,
 }
 
@@ -60,8 +60,8 @@ impl DurableState {
     }
 }
 
-/// The term and location, by index, of entries that were copied out of an old segment (see
-/// `rewrite.rs`).
+/// Maps the index of each entry that was copied out of an old segment (see `rewrite.rs`) to its
+/// term and new location.
 pub type RewrittenEntries = BTreeMap<u64, (u64, Location)>;
 
 #[derive(Default)]
@@ -84,12 +84,13 @@ pub struct GroupLog {
     pub persisted: DurableState,
     /// Number of bases that are queued but not yet durable.
     pub pending_bases: u32,
-    /// Index of the last base since the WAL was opened. A hard state that is submitted with a lower
-    /// commit index has its commit index raised to this value.
+    /// Index of the last base since the WAL was opened. The commit index of any later hard state is
+    /// raised to at least this value.
     pub last_base_index: u64,
     /// True while the group's removal is queued. Submissions for the group are rejected.
     pub is_removing: bool,
-    /// Sequence number (`Submission::wal_seq`) of the last submission that overwrote entries.
+    /// The WAL sequence number of the last submission that overwrote entries. Unlike serial
+    /// numbers, sequence numbers count whole submissions.
     pub last_overwrite_seq: u64,
     /// Set if the group may have lost acknowledged entries to corruption, until it is repaired.
     pub damage: Option<Damage>,
@@ -173,7 +174,8 @@ impl GroupLog {
         }
     }
 
-    /// Like `push`, for a record that is not durable yet. The record is also added to the tail.
+    /// Like `push`, for a record that is not durable yet. The record, which is `length` bytes at
+    /// `offset` in `bytes`, is also added to the tail.
     pub fn push_pending(
         &mut self,
         (index, term): (u64, u64),
@@ -217,6 +219,7 @@ impl GroupLog {
 
     /// Returns true if an overwrite or a base is queued but not durable. A crash would undo it, so
     /// recovery would still need the replaced entries, which are no longer in `locations`.
+    /// `durable_seq` is the sequence number of the last durable submission.
     pub fn has_pending_overwrite(&self, durable_seq: u64) -> bool {
         self.pending_bases > 0 || self.last_overwrite_seq > durable_seq
     }
@@ -251,8 +254,8 @@ impl GroupLog {
         }
     }
 
-    /// Extends the log backward with `rewritten`, so that it starts after (`index`, `term`).
-    /// Returns false if `rewritten` does not cover the whole gap.
+    /// Extends the log backward with the entries in `rewritten`, so that it starts after (`index`,
+    /// `term`). Returns false if `rewritten` lacks any entry between `index` and the current start.
     pub fn prepend(&mut self, index: u64, term: u64, rewritten: &RewrittenEntries) -> bool {
         let (end, missing) = (self.compacted_index, index + 1..=self.compacted_index);
         if rewritten.range(missing.clone()).count() as u64 != end - index {
@@ -270,6 +273,7 @@ impl GroupLog {
         let continues_run = term_runs
             .front()
             .is_some_and(|(_, term)| last_term == Some(*term));
+        // If the old first run continues the new last run, it is skipped, which merges the two.
         self.locations.extend(existing_locations);
         self.term_runs
             .extend(term_runs.into_iter().skip(continues_run.into()));
@@ -319,7 +323,8 @@ impl GroupLog {
     }
 
     /// Returns the (index, term) that the last compacted entry will have once the entries up to
-    /// `discarded_index` are discarded. Returns `persisted.compacted` if that discards nothing new.
+    /// `discarded_index` are discarded. Returns `persisted.compacted` if `discarded_index` is
+    /// `None` or is already compacted.
     pub fn compaction_point(&self, discarded_index: Option<u64>) -> (u64, u64) {
         let index =
             discarded_index.filter(|discarded_index| *discarded_index > self.persisted.compacted.0);

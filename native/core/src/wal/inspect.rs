@@ -18,10 +18,11 @@ pub struct LogSummary {
     pub segments: usize,
     /// Total size of the segments.
     pub bytes: u64,
+    /// The log and Raft state of each Raft group.
     pub groups: Vec<GroupState>,
 }
 
-/// Runs recovery in read-only mode. Like `Wal::open`, it reads every retained byte. Errors:
+/// Runs recovery in read-only mode. Like `Wal::open`, it reads all segments in full. Errors:
 /// `Corrupted`, `UnsupportedFormat`, `Io`.
 pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogSummary, WalError> {
     let names = fs.list(dir).map_err(WalError::io("list", dir))?;
@@ -53,9 +54,9 @@ pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogSummary, WalErr
     })
 }
 
-/// A wrapper that rejects all modifications, with one exception. Recovery writes the WAL's last
-/// frame (its last write) again, unchanged, to force it to disk. A write that changes no byte is
-/// therefore skipped and reported as successful.
+/// A wrapper that rejects all modifications, with one exception. Recovery rewrites the most recent
+/// write in the WAL, unchanged, to force it to disk. A write that changes no byte is therefore
+/// skipped and reported as successful.
 struct ReadOnlyFileSystem<'a>(&'a dyn FileSystem);
 
 struct ReadOnlyFile(Arc<dyn File>);
@@ -75,9 +76,11 @@ impl FileSystem for ReadOnlyFileSystem<'_> {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         match mode {
+            // Recovery opens files for writing. Allow that, and check each write in `write_at`.
             OpenMode::Read | OpenMode::Write => {
                 Ok(Arc::new(ReadOnlyFile(self.0.open(path, OpenMode::Read)?)))
             }
+            // `Direct` is for writes that bypass the page cache.
             OpenMode::Create | OpenMode::Direct => read_only_error(),
         }
     }

@@ -50,9 +50,9 @@ pub struct CheckpointedGroup {
     pub compacted_term: u64,
     pub last_index: u64,
     pub last_term: u64,
-    /// The last entry's log time: the replicated clock that decides key expiry.
+    /// The timestamp of the last entry, on the replicated clock that decides key expiry.
     pub last_time: u64,
-    /// The first key-value revision (as in etcd) that the next entry may use.
+    /// The first revision (write sequence number, as in etcd) that the next entry may use.
     pub next_revision: u64,
 }
 
@@ -78,8 +78,8 @@ pub enum Item<'a> {
     OldestSegment {
         segment: u64,
     },
-    /// Makes the group's log start after `base`. Later entries remain only if `keeps_entries` is
-    /// set.
+    /// Makes the group's log start after `base`, the last entry of an installed snapshot. Later
+    /// entries remain only if `keeps_entries` is set.
     Base {
         group: u32,
         base: Base,

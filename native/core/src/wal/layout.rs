@@ -12,7 +12,8 @@
 use crate::record;
 
 /// Stored in every segment header and frame header. Increment it for any format change, so that an
-/// older eraft rejects the newest segment instead of mistaking unknown data for a torn tail.
+/// older eraft rejects the newest segment. Otherwise it could mistake unknown data for an
+/// incomplete last write, and discard it.
 pub const FORMAT_VERSION: u32 = 4;
 /// The oldest readable format. Later formats only add to it.
 const FORMAT_VERSION_OLDEST: u32 = 1;
@@ -95,18 +96,20 @@ impl SegmentHeader {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {
-    /// Submitted hard states, configurations and records.
+    /// New Raft hard states, configurations and records.
     Batch = 1,
     /// The state of every Raft group, and the oldest segment that is still needed.
     Checkpoint = 2,
     /// An empty frame, written when the WAL is idle. Its presence proves that the previous frame
     /// was durable.
     Mark = 3,
-    /// Ends a segment. It is written once the next segment is durable, so that recovery can detect
-    /// the loss of that segment. It has the same sequence number as that segment's first frame.
+    /// Ends a segment. It is written once the next segment is durable, so recovery knows that a
+    /// next segment must exist. A seal has the same sequence number as the next segment's first
+    /// frame.
     Seal = 4,
-    /// Copies of still needed records from older segments, so that those segments can be deleted.
-    /// Unlike a record in a `Batch` frame, a copy does not truncate the log at its index.
+    /// Copies of the records in older segments that are still needed, so that those segments can be
+    /// deleted. A record in a `Batch` frame replaces the group's Raft log from its index on; a copy
+    /// does not.
     Rewrite = 5,
 }
 

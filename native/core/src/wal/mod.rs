@@ -141,9 +141,9 @@ impl Wal {
         submit::enqueue(&mut state, parsed, self.shared.options.segment_bytes)
     }
 
-    /// Wakes the writer thread. This is cheap while the writer is busy, because it checks the queue
-    /// again before it sleeps. Without this call, queued batches wait until the writer's idle
-    /// timeout.
+    /// Wakes the writer thread. Without this call, queued batches wait until the writer's idle
+    /// timeout. The call is cheap while the writer is busy: the writer then just checks the queue
+    /// again before it sleeps.
     pub fn wake_writer(&self) {
         self.shared.write_requested.store(true, Ordering::Relaxed);
         self.shared.wake_writer.notify_one();
@@ -210,9 +210,9 @@ impl Wal {
         read::read(&self.shared, group_id, (from, to), bytes_max)
     }
 
-    /// Allows the WAL to discard a group's entries up to `index`, which must all be applied. A
-    /// segment is deleted once no group needs it and a durable checkpoint records that. Until then
-    /// its entries remain readable.
+    /// Allows the WAL to discard a group's entries up to `index`, which must all be applied to the
+    /// state machine. A segment is deleted once a durable checkpoint says that no group needs it.
+    /// Until then its entries remain readable.
     pub fn compact(&self, group: u32, index: u64) {
         let mut state = self.shared.state.lock();
         if let Some(group) = state.groups.get_mut(&group) {
@@ -280,9 +280,9 @@ impl Wal {
         Ok(wal_seq)
     }
 
-    /// Durably forgets that a removed group lost data to corruption (`GroupState::damage`), so that
-    /// a new group with its id starts undamaged. For a group that still exists, use `set_repaired`.
-    /// Blocks. An `Io` error is not fatal for the WAL.
+    /// Durably clears the mark that a removed group lost data to corruption (`GroupState::damage`),
+    /// so that a new group with its id starts undamaged. For a group that still exists, use
+    /// `set_repaired`. Blocks. An `Io` error is not fatal for the WAL.
     pub fn clear_damage(&self, group_id: u32) -> Result<(), WalError> {
         remove_group::clear_damage(&self.shared, group_id)
     }
@@ -297,7 +297,8 @@ impl Wal {
             "step() requires a WAL without background threads"
         );
         let work = || -> Result<bool, WalError> {
-            // There is no idle timer without threads, so `idle_timeout_elapsed` is always true.
+            // The second argument is `idle_timeout_elapsed`. It is always true, because there is no
+            // idle timer without threads.
             let outcome = self.shared.writer.lock().step(&self.shared, true)?;
             Ok(outcome == StepOutcome::Progress
                 || self.shared.preallocator.lock().step(&self.shared)?)
@@ -308,9 +309,9 @@ impl Wal {
         })
     }
 
-    /// Tells the WAL whether the key-value store has run out of disk space. While it has, the WAL
-    /// deletes its preallocated spare files to free space for the store. It prepares no full-size
-    /// segments, so new entries stall once the active segment is full.
+    /// Tells the WAL whether the key-value store has run out of disk space. While `is_full` is set,
+    /// the WAL deletes its preallocated spare files to free space for the store. It also prepares
+    /// no full-size segments, so new entries stall once the active segment is full.
     pub fn set_store_disk_full(&self, is_full: bool) {
         self.shared.state.lock().store_disk_full = is_full;
         self.shared.wake_preallocator.notify_all();
@@ -387,6 +388,7 @@ impl Wal {
             .drain(..)
             .collect::<Vec<_>>()
             .into_iter();
+        // The writer is the first thread.
         let Some(writer) = threads.next() else { return };
         // A thread that panics stores the panic as the WAL's fatal error, so the result can be
         // ignored.

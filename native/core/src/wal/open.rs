@@ -35,12 +35,13 @@ pub fn open(
     fs.create_dir(dir).map_err(WalError::io("create", dir))?;
     let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
     let list_segments = || Ok(segment_numbers(&list_files()?));
-    // The salt is random for each open, so it also serves as a unique id for a repair.
+    // `repair_groups` is empty unless a corruption may be repaired. A repair also needs a unique
+    // id, for which `salt`, a random number that differs for each open, is reused.
     let repair_options = (&options.repair_groups[..], options.salt);
-    // Runs ordinary recovery, and repairs only if that finds a corruption.
+    // Despite its name, this runs ordinary recovery, and repairs only if that finds a corruption.
     let (Recovered { mut state, writer }, repair_state) =
         repair::open(&*fs, dir, list_segments, repair_options)?;
-    // Initialize the cached size of all Raft configurations, which bounds a checkpoint's size.
+    // Cache the space that all groups' Raft configurations take in a checkpoint.
     state.total_conf_item_bytes = state.sum_conf_item_bytes();
     let file_names = list_files()?;
     remove_obsolete_files(&*fs, dir, &file_names, &state)?;
@@ -65,11 +66,13 @@ pub fn open(
         repair_state: Mutex::new(repair_state),
     };
     begin_segment(&shared)?;
+    // Delete the file that records a repair's progress, if that repair is complete.
     repair::remove_state_if_repaired(&shared)?;
     Ok(shared)
 }
 
-/// Deletes half-prepared files, and segments that the last checkpoint no longer needs.
+/// Deletes unfinished spares (`.tmp`), and segments (`.log`) that are older than all recovered
+/// ones.
 fn remove_obsolete_files(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -121,7 +124,8 @@ fn adopt_spares(
 /// if the disk is full.
 fn begin_segment(shared: &Shared) -> Result<(), WalError> {
     while shared.state.lock().spares.is_empty() {
-        // No progress means that the disk has no space for a normal spare.
+        // Each `step` does part of the preparation. It returns false if the disk has no space for a
+        // spare of the normal size.
         if !shared.preallocator.lock().step(shared)? {
             shared.preallocator.lock().prepare_small(shared)?;
             break;
@@ -130,8 +134,10 @@ fn begin_segment(shared: &Shared) -> Result<(), WalError> {
     let Some(spare) = shared.take_spare() else {
         return Ok(());
     };
+    // `rotate` writes a checkpoint to the spare and makes it the active segment.
     match shared.writer.lock().rotate(shared, spare) {
-        Err(error) if error.is_resource_exhausted() => Ok(()), // the writer retries in its first step
+        // The disk is full or a similar limit was reached. The writer thread retries later.
+        Err(error) if error.is_resource_exhausted() => Ok(()),
         outcome => outcome.map(|outcome| debug_assert_eq!(outcome, StepOutcome::Progress)),
     }
 }

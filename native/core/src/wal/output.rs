@@ -1,5 +1,5 @@
-//! The writer's handle on a segment file. It pads each write to a page boundary, and uses either
-//! buffered or direct I/O.
+//! Writes to a *segment*, one file of the WAL. It pads each write to a page boundary, and uses
+//! either buffered or direct I/O.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -64,11 +64,11 @@ impl SegmentOutput {
     }
 
     /// Writes `slices` at `offset`, padded with zeros to the end of the page. Without padding, the
-    /// kernel would first have to read a last page that is not cached, which is common in a
-    /// recycled file.
+    /// kernel would have to read the partly written page from disk first, unless it is cached. That
+    /// is common when an old segment's file is reused.
     ///
-    /// Each write must start where the previous one ended. A failed write may be retried at the
-    /// same offset.
+    /// Each write must start where the previous one ended, not counting its padding. A failed write
+    /// may be retried at the same offset.
     pub fn write(&mut self, offset: usize, mut slices: Vec<IoSlice<'_>>) -> io::Result<()> {
         let end = offset + slices.iter().map(|slice| slice.len()).sum::<usize>();
         slices.push(IoSlice::new(
@@ -78,8 +78,8 @@ impl SegmentOutput {
             return sys::write_all_at(&*self.file, offset as u64, &mut slices);
         };
         let prefix_bytes = offset % PAGE_BYTES;
-        // The write starts inside the last page of the previous write. Move that page to the front,
-        // so that its bytes before `offset` are written again unchanged.
+        // This write starts inside the last page of the previous write. Move that page to the front
+        // of the buffer, so that its bytes before `offset` are written again unchanged.
         if prefix_bytes > 0 {
             let last_page = direct_buffer
                 .used_pages
@@ -106,7 +106,9 @@ impl SegmentOutput {
             &mut [IoSlice::new(bytes)],
         );
         if result.is_err() {
-            direct_buffer.used_pages = 1; // a retry needs the page that contains `offset`
+            // A retry needs the page that contains `offset`. It is now the first, so make it also
+            // the last.
+            direct_buffer.used_pages = 1;
         }
         result
     }
@@ -125,9 +127,9 @@ trait Flatten {
 impl Flatten for Vec<Page> {
     fn as_flattened_mut(&mut self) -> &mut [u8] {
         let length = self.len() * PAGE_BYTES;
-        // SAFETY: `Page` is `repr(C)` around a byte array of exactly its size (asserted above), so the vector's
-        // `length` bytes are initialised, contiguous and free of padding; the borrow of `self` lasts as long as the
-        // slice. Any byte pattern is a valid `Page`.
+        // SAFETY: `Page` is `repr(C)` around a byte array of exactly its size (asserted above), so
+        // the vector's `length` bytes are initialised, contiguous and free of padding; the borrow
+        // of `self` lasts as long as the slice. Any byte pattern is a valid `Page`.
         unsafe { std::slice::from_raw_parts_mut(self.as_mut_ptr().cast::<u8>(), length) }
     }
 }

@@ -1,5 +1,5 @@
-//! Preallocates *spare* files that become the next segments, and recycles or deletes obsolete
-//! segments.
+//! Preallocates *spare* files that become the WAL's next segments, and recycles or deletes
+//! *retired* segments, those that are no longer needed.
 //!
 //! A new file is filled with zeros and synced before it holds frames, the units that the WAL
 //! writes. A frame's fsync then has no metadata to commit, and an append cannot run out of disk
@@ -71,9 +71,9 @@ impl Preallocator {
         self.partial.is_some() || !self.shrinker.is_empty()
     }
 
-    /// Performs the first of these steps that applies: recycle or delete a retired (obsolete)
-    /// segment; zero one chunk of a new spare; shrink a deleted file by one chunk. Returns false if
-    /// there is no work or no disk space.
+    /// Performs the first of these steps that applies: recycle or delete a retired segment; zero
+    /// one chunk of a new spare; shrink a deleted file by one chunk. Returns false if there is no
+    /// work or no disk space.
     pub fn step(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let (retired, spare_count, is_disk_full) = {
             let mut state = shared.state.lock();
@@ -95,18 +95,19 @@ impl Preallocator {
                 }
                 recycled => recycled.map(|()| true),
             },
-            // After a full disk, the existing spare may be a small one, so prepare a normal one
-            // too.
+            // While `disk_full` is set, an existing spare may be only the small fallback, so keep
+            // trying to prepare a normal one.
             None if spare_count == 0 || is_disk_full => self.prepare_step(shared),
             None => Ok(self.shrinker.shrink_next_chunk()),
         }
     }
 
-    /// Deletes all files that hold no records, except one small spare, so that votes can still be
-    /// persisted. Returns false if there was nothing to delete.
+    /// Called while the key-value store (RocksDB) is out of disk space. Deletes all files that hold
+    /// no live records, but keeps one small spare so that votes can still be persisted. Returns
+    /// false if there was nothing to delete.
     ///
-    /// The key-value store has priority for disk space, because the log can only be compacted up to
-    /// the index that the store has flushed.
+    /// The store has priority for disk space, because the log can only be compacted up to the index
+    /// that the store has flushed.
     fn free_space_for_store(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let (retired, mut large_spares) = {
             let mut state = shared.state.lock();
@@ -129,7 +130,8 @@ impl Preallocator {
         if shared.state.lock().spares.is_empty() {
             self.prepare_small(shared)?;
         }
-        // The WAL now has no normal spare, so it reports a full disk too.
+        // The WAL now has no normal spare, so it reports a full disk too. `notify` tells the WAL's
+        // owner of the change.
         if !std::mem::replace(&mut shared.state.lock().disk_full, true) {
             (shared.notify)();
         }
@@ -218,7 +220,8 @@ impl Preallocator {
     fn next_spare_bytes(&self, shared: &Shared) -> u64 {
         let state = shared.state.lock();
         let preferred_bytes = state.next_segment_bytes(&shared.options);
-        // `min_segment_bytes` holds exactly one write. Double it to leave space for later writes.
+        // `min_segment_bytes` is just enough for the next write. Double it to leave space for later
+        // writes.
         let min_bytes = HALVED_BYTES_MIN.max(2 * state.min_segment_bytes());
         // The cap on the shift prevents an overflow.
         (preferred_bytes >> self.halvings.min(16))
@@ -241,7 +244,8 @@ impl Preallocator {
             prepared = prepared.and_then(PartialSpare::zero_next_chunk);
         }
         let result = prepared.and_then(|partial| self.finish_spare(shared, partial));
-        shared.state.lock().disk_full = true; // the disk still has no space for a normal segment
+        // A small spare does not end the disk-full state, but `add_spare` has cleared the flag.
+        shared.state.lock().disk_full = true;
         match result {
             Err(error) if error.is_resource_exhausted() => {
                 self.remove_temporary(shared).map(|()| false)

@@ -1,5 +1,8 @@
 //! Reads records (encoded Raft log entries), either from the *tail*, the in-memory cache of recent
-//! records, or from a segment file with checksum verification.
+//! records, or from a *segment*, one of the WAL's files, with checksum verification. A `Chunk` is a
+//! shared buffer with consecutive records of the tail.
+//!
+//! Each read of `from..=to` returns at least one record, and further ones up to `bytes_max`.
 
 use std::sync::Arc;
 
@@ -30,7 +33,7 @@ impl ReadRun {
 }
 
 /// Returns records `from..=to` from the tail without copying them, and the index of the last one
-/// returned. See `Wal::tail_chunks`.
+/// returned. Returns `None` if `from` is not in the tail.
 pub fn tail_chunks(
     shared: &Shared,
     group: u32,
@@ -46,7 +49,7 @@ pub fn tail_chunks(
         .chunks(from, to, bytes_max)
 }
 
-/// See `Wal::read_tail`.
+/// Like `tail_chunks`, but copies the records to the end of `out`.
 pub fn read_tail(
     shared: &Shared,
     group: u32,
@@ -64,7 +67,7 @@ pub fn read_tail(
     }
 }
 
-/// See `Wal::read`.
+/// Returns records `from..=to`: the durable ones from disk, and the others from the tail.
 pub fn read(
     shared: &Shared,
     group: u32,
@@ -80,10 +83,10 @@ pub fn read(
     Ok(out)
 }
 
-/// Returns the disk reads for the durable records, and the in-memory chunks for the remaining ones.
-/// Runs and chunks are looked up under one lock, because a record can be evicted from memory as
-/// soon as it is durable. Each run holds a reference to its segment, so that the file is not reused
-/// during the read.
+/// Returns the runs to read for the durable records, and the in-memory chunks for the remaining
+/// ones. Runs and chunks are looked up under one lock, because a record can be evicted from memory
+/// as soon as it is durable. Each run holds a reference to its segment, so that the file is not
+/// recycled during the read.
 fn locate(
     shared: &Shared,
     group_id: u32,

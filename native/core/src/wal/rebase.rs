@@ -27,9 +27,10 @@ use super::state::{QueuedBase, State, Submission};
 use super::submit::{LastEntries, check_checkpoint_size};
 use super::types::{Base, Batch};
 
-/// Validates and queues a base, and returns its WAL sequence number. `conf` is the snapshot's
-/// encoded Raft configuration with its index, and is stored unless the kept entries have a newer
-/// one.
+/// Validates and queues a base, and returns the sequence number by which the WAL reports it as
+/// durable. `conf` is the snapshot's encoded Raft configuration with its index, and is stored
+/// unless the kept entries have a newer one. A checkpoint must fit in `segment_bytes`, the size of
+/// one WAL file.
 pub fn enqueue(
     state: &mut State,
     group_id: u32,
@@ -71,7 +72,7 @@ pub fn enqueue(
         }),
         removed_group: None,
         records: Vec::new(),
-        // Unused, because this submission has no records to number.
+        // The serial number of the first record. Unused, because this submission has no records.
         first_serial: state.last_serial + 1,
         durable_records: 0,
         commits: Vec::new(),
@@ -95,8 +96,8 @@ fn validate(state: &State, group_id: u32, base: &Base) -> Result<bool, WalError>
     let Some(group) = state.groups.get(&group_id) else {
         return Ok(false);
     };
-    // Entries that the caller has released with `Wal::compact` count as compacted, even if they are
-    // still on disk.
+    // `released_index` is how far the caller has allowed compaction. Those entries count as
+    // compacted, even if they are still on disk.
     let compacted_index = group.compacted_index.max(group.released_index);
     if base.index < compacted_index {
         return reject("the base is below the compacted index");

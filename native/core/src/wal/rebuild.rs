@@ -1,10 +1,11 @@
 //! Replays the frames of a WAL, in order, to rebuild the state of its Raft groups. `recovery.rs`
 //! supplies the frames.
 //!
-//! A frame holds records (log entries) and items (metadata). A *checkpoint* frame has the state of
-//! all groups. A *base* item makes a group's log start after a snapshot's last entry. *Rewritten*
-//! entries are copies that were made so that an old segment could be deleted, so they can appear
-//! after entries with higher indexes.
+//! The WAL's files are *segments*, which consist of numbered, checksummed *frames*. A frame holds
+//! records (log entries) and items (metadata). A *checkpoint* frame has the state of all groups. A
+//! *base* is the last entry that a snapshot covers, and a `Base` item makes a group's log start
+//! after it. *Rewritten* entries are copies that were made so that an old segment could be deleted,
+//! so they can appear after entries with higher indexes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,6 +23,8 @@ use crate::record;
 /// The state of a replay in progress.
 #[derive(Default)]
 pub struct Replayer {
+    /// Each group's log. Its `persisted` field is the group's durable state: hard state,
+    /// configuration and end of the log.
     groups: BTreeMap<u32, GroupLog>,
     /// Each group's *compaction point*: the (index, term) of its last compacted entry, from the
     /// latest checkpoint or base. Until `finish`, `GroupLog::compacted_index` is a different value:
@@ -31,10 +34,11 @@ pub struct Replayer {
     /// them.
     rewritten: BTreeMap<u32, RewrittenEntries>,
     segment_number: u64,
-    /// The size of the records and each group's highest index in each segment, by segment number.
+    /// For each segment, by number: the total size of its records, and each group's highest index
+    /// in it.
     contents: BTreeMap<u64, SegmentContents>,
-    /// The sequence number and previous checksum that the next segment's header must have. `None`
-    /// before the first segment.
+    /// The values that the next segment's header must have: the sequence number of its first frame,
+    /// and the checksum of the frame before it. `None` before the first segment.
     expected_start: Option<(u64, u32)>,
     /// False until the first checkpoint is applied. That checkpoint initializes the groups.
     has_checkpoint: bool,
@@ -103,8 +107,10 @@ impl Replayer {
                 Item::HardState { group, state } => {
                     self.groups.entry(group).or_default().persisted.hard_state = state;
                 }
+                // `conf_records` holds only the configuration entries after `persisted.conf`.
                 Item::Conf { group, index, conf } => {
                     let group = self.groups.entry(group).or_default();
+                    // The largest size so far is used to bound the size of the next checkpoint.
                     group.conf_item_bytes =
                         group.conf_item_bytes.max(items::conf_bytes(conf.len()));
                     group.persisted.conf = Some((index, conf.into()));
@@ -132,6 +138,7 @@ impl Replayer {
         }
         self.has_checkpoint = true;
         let mut record_offset = frame.records_offset as u32;
+        // The frame was already verified, so `records_trusted` skips the records' checksums.
         for view in record::records_trusted(frame.records) {
             let view = view.map_err(|_| malformed(self))?;
             let header = view.header();
@@ -170,8 +177,8 @@ impl Replayer {
         }
     }
 
-    /// Applies a group's checkpoint item. The first checkpoint initializes the group. A later one
-    /// must match the replayed state; returns false if it does not.
+    /// Applies one group's part of a checkpoint. The first checkpoint initializes the group. A
+    /// later one must match the replayed state; returns false if it does not.
     fn apply_checkpointed_group(&mut self, group_id: u32, item: &CheckpointedGroup) -> bool {
         self.compacted
             .insert(group_id, (item.compacted_index, item.compacted_term));
@@ -192,7 +199,8 @@ impl Replayer {
         true
     }
 
-    /// Applies a `Base` item. See `rebase.rs`.
+    /// Applies a `Base` item (see `rebase.rs`). The entries after the base remain only if
+    /// `keeps_entries` is true.
     fn apply_base(&mut self, group_id: u32, base: &Base, keeps_entries: bool) {
         let group = self.groups.entry(group_id).or_default();
         group.persisted.apply_base(base, keeps_entries);
@@ -250,6 +258,8 @@ impl Replayer {
             group.relocate(header.index, existing, location);
             return true;
         }
+        // The entry precedes the replayed log. Keep it for `finish`, and track it if it is a
+        // configuration that is still needed.
         let rewritten = self.rewritten.entry(header.group).or_default();
         rewritten.insert(header.index, (header.term, location));
         let conf_records = &mut group.conf_records;
@@ -282,9 +292,9 @@ impl Replayer {
     /// Returns true if the log contained the base entry, so that its later entries validly follow
     /// the base.
     ///
-    /// The entry at the base's index may no longer be on disk, because entries that the caller has
-    /// discarded are not rewritten. That entry is known to have matched the base in two cases: it
-    /// was committed, or the next entry has the base's term, so that one leader created both.
+    /// The entry at the base's index may no longer be on disk, because entries that Raft no longer
+    /// needs are not rewritten. That entry is known to have matched the base in two cases: it was
+    /// committed, or the next entry has the base's term, so that one leader created both.
     fn contains_base(&self, group_id: u32, base: &Base) -> bool {
         let Some(group) = self.groups.get(&group_id) else {
             return false;
@@ -305,8 +315,8 @@ impl Replayer {
         }
     }
 
-    /// Tracks configuration entries: drops those that this record overwrites, and adds the record
-    /// if it is one.
+    /// Updates `conf_records`: drops the configuration entries that this record overwrites, and
+    /// adds the record if it is a configuration.
     fn track_conf_record(&mut self, header: &record::Header, payload: &[u8]) {
         let group = self.groups.entry(header.group).or_default();
         group
@@ -318,8 +328,9 @@ impl Replayer {
     }
 
     /// Called after a corruption. `repair_state` has a compaction point for each group, possibly
-    /// from a checkpoint beyond the corruption. Makes each log start no earlier than that point,
-    /// and returns the encoded `Base` items that record these changes, for the next checkpoint.
+    /// salvaged from a checkpoint beyond the corruption. Makes each log start no earlier than that
+    /// point. Returns the encoded `Base` items that describe these changes, to be written with the
+    /// next checkpoint.
     pub fn apply_salvaged_bases(&mut self, repair_state: &RepairState) -> Vec<u8> {
         let mut items = Vec::new();
         for GroupRepairState { group, base, .. } in &repair_state.groups {
@@ -377,13 +388,14 @@ impl Replayer {
             let hard_state = &mut group.persisted.hard_state;
             hard_state.commit = hard_state.commit.min(last_index);
             group.submitted_hard_state = *hard_state;
+            // The entries up to the *released* index are those that Raft no longer needs.
             group.released_index = index;
         }
         Ok(groups)
     }
 
-    /// Returns the error for a corruption of unknown extent. It names a group only if the WAL has
-    /// just one.
+    /// Returns the error for a corruption of unknown extent. The error names a group only if the
+    /// WAL has no other group.
     pub fn corruption_error(&self, file: &Path, offset: u64, reason: &'static str) -> WalError {
         let single_group = (self.groups.len() == 1)
             .then(|| self.groups.iter().next())

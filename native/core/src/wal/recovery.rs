@@ -1,23 +1,24 @@
-//! Recovers the state of every group when the WAL is opened, or reports the exact location of a
-//! corruption. Its only write is to overwrite the last frame with identical bytes.
+//! Recovers the state of every Raft group when the WAL is opened, or reports the exact location of
+//! a corruption. Its only write is to overwrite the last frame with identical bytes.
 //!
-//! The WAL's files (*segments*) hold checksummed *frames*. Each segment starts with a *checkpoint*
-//! frame, the state of all groups, and is renamed into place once that frame is durable. A *seal*
-//! frame ends a segment that has a successor.
+//! The WAL's files (*segments*) hold checksummed *frames* with consecutive sequence numbers. A
+//! *checkpoint* frame holds the state of all groups, and names the oldest segment that is still
+//! needed. Each segment starts with one, may contain more, and is renamed into place once the first
+//! is durable. A *seal* frame ends a segment that has a successor.
 //!
 //! | State of the newest segment                    | Conclusion                                                  |
 //! |------------------------------------------------|-------------------------------------------------------------|
 //! | invalid header or first checkpoint             | corrupted: both were durable before the file was renamed    |
 //! | shorter than its header states                 | corrupted: its length was durable before the rename         |
 //! | a seal follows the last valid frame            | corrupted: the next segment was durable, and is missing     |
-//! | invalid frame, with no valid header after it   | end of the WAL: the rest is a torn tail or recycled bytes   |
-//! | invalid frame, with a valid header after it    | corrupted: the frame was durable before the later write     |
+//! | invalid frame, with no frame header after it   | end of the WAL: the rest is a torn tail or recycled bytes   |
+//! | invalid frame, with a frame header after it    | corrupted: the frame was durable before the later write     |
 //!
 //! | State of an older segment                      | Conclusion                                                  |
 //! |------------------------------------------------|-------------------------------------------------------------|
-//! | older than the last checkpoint requires        | obsolete: not read                                          |
+//! | before the oldest needed segment               | obsolete: not read                                          |
 //! | missing, or invalid header                     | corrupted                                                   |
-//! | valid up to the next segment's first sequence  | intact: any further bytes are ignored                       |
+//! | valid up to the next segment's first frame     | intact: any further bytes are ignored                       |
 //! | an invalid frame before that point             | corrupted                                                   |
 
 use std::collections::BTreeMap;
@@ -53,8 +54,8 @@ struct SegmentFile {
 }
 
 /// Recovers from the given segments, which must be in ascending order. `repair_state` is the saved
-/// result of examining an earlier corruption (see `repair.rs`). If no segment was created since
-/// that corruption, only the frames before it are read.
+/// result of examining an earlier corruption (see `repair.rs`), and its `intact` is the range of
+/// valid frames before that corruption. If no segment was created since, only that range is read.
 pub fn recover(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -62,7 +63,8 @@ pub fn recover(
     repair_state: Option<&RepairState>,
 ) -> Result<Recovered, WalError> {
     let mut replayer = Replayer::default();
-    // Without segments, the WAL is new, or a repair has set all of its files aside.
+    // Without segments, the WAL is new, or a repair has moved all of its files away. See the end of
+    // this function for `repair_items` and the writer's fields.
     let Some(&last_segment) = segment_numbers.last() else {
         let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
             replayer.apply_salvaged_bases(repair_state)
@@ -143,8 +145,9 @@ pub fn recover(
             },
         );
     }
-    // After a corruption, apply compactions that only a checkpoint beyond it has recorded. The
-    // returned items go into the next checkpoint.
+    // A group's *base* is the point up to which its log is compacted. A repair may have salvaged
+    // (read from beyond the corruption) newer bases than the intact frames contain. Apply them.
+    // `repair_items` is the encoding of these changes, to be written with the next checkpoint.
     let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
         replayer.apply_salvaged_bases(repair_state)
     });
@@ -164,7 +167,10 @@ pub fn recover(
         bytes: newest.bytes as usize,
         recovered: true,
     };
-    // The writer continues the chain of frames. Its other fields have their initial values.
+    // The writer continues after the last recovered frame. The last four fields are idle defaults:
+    // no empty *mark* frame is due to prove the last frame durable, the disk is not known to be
+    // full, and no *rewrite* (copying live records out of old segments) is due or was attempted.
+    // `last_progress_marker` belongs to rewrites, not to mark frames.
     let writer = Writer {
         active: Some(active),
         segment: last_segment,
@@ -179,6 +185,7 @@ pub fn recover(
         state: State {
             groups,
             segments,
+            // The space after the last frame. It is truncated when the next segment starts.
             recovered_unused_bytes: newest_bytes - offset as u64,
             repair_items,
             ..State::default()

@@ -1,7 +1,8 @@
-//! Permanently removes a group's log after its replica was removed.
+//! Permanently removes a Raft group's log after its replica was removed from this node.
 //!
-//! The removal is stored as a `RemoveGroup` *item*: metadata in a *frame*, the unit that the WAL
-//! writes to its *segment* files. A *checkpoint* is a frame with the state of all groups.
+//! The WAL appends *frames* to its *segment* files. The removal is stored as a `RemoveGroup`
+//! *item*, a piece of metadata in a frame. A *checkpoint* is a frame with the state of all groups.
+//! A *submission* is one write request to the WAL.
 //!
 //! SAFETY: a removed log never reappears, and a later group with the same id starts empty.
 //! Claim:   once the removal is durable, recovery finds only what was submitted for the group after
@@ -27,6 +28,7 @@ pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
     let Some(group) = state.groups.get_mut(&group_id) else {
         return state.last_seq;
     };
+    // Reject further submissions, and cancel any write of the group's term and vote.
     group.is_removing = true;
     state
         .pending_votes
@@ -38,7 +40,7 @@ pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
         base: None,
         removed_group: Some(group_id),
         records: Vec::new(),
-        // Unused, because this submission has no records (log entries) to number.
+        // The running number of the first log entry. Unused, because this submission has none.
         first_serial: state.last_serial + 1,
         durable_records: 0,
         commits: Vec::new(),

@@ -1,11 +1,12 @@
-//! Opens a corrupted WAL with the frames that precede the corruption, and reports what each group
-//! may have lost.
+//! Opens a corrupted WAL with the frames that precede the corruption, and reports what each Raft
+//! group may have lost.
 //!
-//! A frame is the unit that the WAL writes to its segment files, and a *checkpoint* is a frame with
-//! the state of all groups. The *intact range* is the chain of valid frames before the corruption.
-//! The *salvage scan* (`salvage.rs`) reads the bytes after it for terms, votes and indexes. The
-//! affected segment files are *quarantined*: set aside under another name. The *repair state*
-//! (`repair_state.rs`) is the file that records these results.
+//! A frame is the unit that the WAL writes to its segment files. It holds log entries and *items*
+//! (metadata, such as a hard state). A *checkpoint* is a frame with the state of all groups. The
+//! *intact range* is the chain of valid frames before the corruption. The *salvage scan*
+//! (`salvage.rs`) reads the bytes after it for terms, votes and indexes. The affected segment files
+//! are *quarantined*: set aside under another name. The *repair state* (`repair_state.rs`) is the
+//! file that records these results.
 //!
 //! SAFETY: a replica with a corrupted WAL honors every vote that is still readable, and knows that
 //! it may have lost other votes and entries.
@@ -15,13 +16,14 @@
 //!          `open` reports the damage until `set_repaired` is called, even after a crash during
 //!          repair. (4) No byte of the WAL is destroyed.
 //! Why:     (1) Frames are read in order. The first invalid frame ends the logs of all groups,
-//!          because it may have held data of any group. Reading starts at the segment that the
-//!          latest valid checkpoint names, even if that checkpoint lies after the corruption,
-//!          because older segments may already be deleted. (2) The salvage scan reads every valid
-//!          frame after the corruption, and the next segment starts with the values that it found.
-//!          (3) The repair state is durable before any segment is changed, and every step is
-//!          idempotent. (4) Segments are renamed, not deleted. The segment in which the intact
-//!          range ends is copied before it is truncated.
+//!          because it may have held data of any group. Reading starts at the oldest segment that
+//!          the latest valid checkpoint still needs, even if that checkpoint lies after the
+//!          corruption, because older segments may already be deleted. (2) The salvage scan reads
+//!          every valid frame after the corruption, and the next new segment starts with the terms
+//!          and votes that the scan found. (3) The repair state is durable before any segment is
+//!          changed, and every step is idempotent. (4) Segments are renamed, not deleted. The
+//!          segment in which the intact range ends stays in use, and `rotate.rs` later truncates
+//!          it, so it is copied instead.
 //! Assumes: no new segment is created before the repair reaches `Stage::Quarantined`. A replica
 //!          does not vote or acknowledge entries while `GroupState::damage` is set.
 //! Tested:  tests/wal/repair.rs flips every bit of a small log and crashes at every operation of a
@@ -94,7 +96,7 @@ impl SegmentInfo {
 /// Finds the intact range, salvages the remaining bytes, and returns the new repair state.
 ///
 /// `segment_numbers` lists all segments in ascending order. `previous_state` is the repair state of
-/// an earlier corruption. `error` is the error with which recovery failed. `required_groups` are
+/// an earlier corruption. `error` is the error with which recovery failed. `known_groups` are
 /// reported as damaged even if the scan finds no trace of them.
 pub fn plan(
     fs: &dyn FileSystem,
@@ -117,7 +119,8 @@ pub fn plan(
     }
     let checkpoint = full_scan.latest_checkpoint.take().unwrap_or_default();
     let intact = intact_range(fs, &segments, checkpoint.oldest_segment)?;
-    // Scan only the bytes after the intact range, to learn whether any write may be untraceable.
+    // Scan only the bytes after the intact range. This tells, for each group, whether the readable
+    // frames account for every vote and entry that it may have acknowledged (`is_exact`).
     let mut damaged_scan = SalvageScan::new(intact.next_sequence, salts);
     for segment in segments
         .iter()
@@ -136,8 +139,8 @@ pub fn plan(
         && is_newest_complete
         && !damaged_scan.found_data_from(intact.next_sequence)
     {
-        // All frames have valid checksums but their contents are inconsistent. Repair cannot fix
-        // that.
+        // The intact range is the whole WAL, so recovery failed because the contents of valid
+        // frames are inconsistent. Repair cannot fix that.
         return Err(error.clone());
     }
     damaged_scan.finish(intact.next_sequence, is_newest_complete);
@@ -188,6 +191,7 @@ fn intact_range(
     let mut expected_number = first_segment;
     while let Some(segment) = remaining_segments.next() {
         let Some(header) = segment.header else { break };
+        // `last_segment` is 0 while the range is still empty.
         let continues_chain = intact_range.last_segment == 0
             || (header.first_sequence, header.previous_checksum)
                 == (intact_range.next_sequence, intact_range.last_checksum);
@@ -249,7 +253,9 @@ impl GroupRepairState {
         let previous_vote = previous.map_or((0, 0), |previous| (previous.term, previous.vote));
         // The higher term wins. Within a term, a vote wins over zero (no vote).
         let (term, vote) = previous_vote.max((salvaged.term, salvaged.vote));
-        // The last compacted entry, after which the repaired log starts.
+        // The last compacted entry, after which the repaired log starts. The checkpoint has only
+        // its index and term. Its timestamp and next key-value revision are replaced by upper
+        // bounds: the highest values that the scan found.
         let base = checkpoint
             .groups
             .get(&group)
@@ -260,8 +266,8 @@ impl GroupRepairState {
                 time: salvaged.last_time,
                 next_revision: salvaged.next_revision,
             });
-        // Use the latest configuration up to the compacted index, which is certainly committed. If
-        // there is none, use the oldest one found.
+        // Use the latest Raft configuration up to the compacted index, which is certainly
+        // committed. If there is none, use the oldest one found.
         let confs = full_scan.confs.get(&group);
         let conf = confs.and_then(|confs| {
             let committed = confs.range(..=base.index).next_back();
@@ -334,10 +340,11 @@ fn copy_durably(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalEr
     file.sync().map_err(WalError::io("sync", to))
 }
 
-/// Recovers the WAL, and returns the result with the repair state, if any. A corruption is an error
-/// if `required_groups` is empty. Otherwise it is repaired, and those groups are reported as
-/// damaged along with all groups found in the WAL. `repair_id` makes the names of quarantined files
-/// unique.
+/// Recovers the WAL, and returns the result with the repair state, if any.
+///
+/// `known_groups` lists the groups that the caller knows to exist. An empty list disables repair,
+/// so that a corruption is an error. After a repair, these groups are reported as damaged, along
+/// with all groups found in the WAL. `repair_id` makes the names of quarantined files unique.
 pub fn open(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -373,9 +380,9 @@ pub fn open(
     Ok((recovered, repair_state))
 }
 
-/// Raises the recovered terms and votes to the salvaged ones, and schedules them to be written at
-/// the start of the next segment. Also restores missing configurations and marks unrepaired groups
-/// as damaged.
+/// Raises the recovered terms and votes to the salvaged ones. Each change is also encoded into
+/// `repair_items`, which is written at the start of the next segment. Also restores missing
+/// configurations and marks unrepaired groups as damaged.
 fn apply_repair_state(recovered: &mut Recovered, repair_state: &RepairState) {
     let state = &mut recovered.state;
     for group_state in &repair_state.groups {

@@ -3,14 +3,15 @@
 //! which votes and entries each group may have acknowledged.
 //!
 //! The file is made durable before repair changes any segment, and is kept until every group is
-//! repaired. A healthy WAL does not have this file. The number before each field is its byte offset:
+//! repaired. A healthy WAL does not have this file. The number before each field is its byte
+//! offset:
 //!
 //! ```text
 //!  0 crc32c u32 of the rest | 4 magic "eDMG" | 8 version u32 2 | 12 stage u32 1 planned, 2 quarantined
 //! 16 id u64 | 24 first segment u64 | 32 last segment u64 (0 if none is intact) | 40 offset u64 | 48 sequence u64
 //! 56 last checksum u32 | 60 group count u32 | 64 quarantined segment count u32 | 68 zero u32
-//! 72 numbers of the quarantined segments, u64 each; then for each group:
-//!    0 group u32 | 4 is exact u32 | 8 highest index u64 | 16 highest term u64 | 24 its vote u64
+//! 72 numbers of the quarantined segments, u64 each; then a `GroupRepairState` for each group:
+//!    0 group u32 | 4 damage: is_exact u32, then highest_index, highest_term, highest_term_vote, u64 each
 //!   32 term u64 | 40 vote u64 | 48 base: index, term, time, next revision, u64 each
 //!   80 configuration index u64 | 88 its length u32 | 92 description length u32 | 96 repaired u32 | 100 zero u32
 //!  104 description, padded to 8, then the configuration, padded to 8
@@ -58,16 +59,20 @@ pub struct IntactRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRepairState {
     pub group: u32,
-    /// The estimate of the loss that is reported to the caller.
+    /// What the group may have lost: the highest index, term and vote found. `is_exact` is true if
+    /// the group cannot have acknowledged anything beyond them.
     pub damage: Damage,
-    /// Lower bound for the term and vote that recovery reports. They keep applying after the group
-    /// is repaired, when `damage` is no longer reported.
+    /// The highest term found, and the vote in it. The recovered hard state is never lower. They
+    /// duplicate the values in `damage`, because they are still enforced after the repair, when
+    /// `damage` is no longer reported.
     pub term: u64,
     pub vote: u64,
-    /// The last compacted entry. The recovered log must not start before it. All zeros if the log
-    /// was never compacted.
+    /// The last compacted entry: its index, term and log time (the replicated clock for key
+    /// expiry), and the next key revision after it. The recovered log must not start before it. All
+    /// zeros if the log was never compacted.
     pub base: Base,
-    /// Configuration and its index, used if the intact range has no configuration for the group.
+    /// The index and bytes of a Raft configuration, used if the intact range has none for the
+    /// group.
     pub conf: Option<(u64, Vec<u8>)>,
     /// True once the group has again received every entry that it may have acknowledged.
     pub repaired: bool,
@@ -79,8 +84,8 @@ pub struct RepairState {
     /// Identifies this repair in the names of quarantined files.
     pub id: u64,
     pub intact: IntactRange,
-    /// Numbers of the segments to quarantine: the last segment of the intact range, which is
-    /// copied, and all later segments, which are renamed.
+    /// Numbers of the segments to quarantine. The last segment of the intact range is copied,
+    /// because its intact part stays in use. All later segments are renamed.
     pub quarantined: Vec<u64>,
     pub groups: Vec<GroupRepairState>,
 }
@@ -261,6 +266,7 @@ impl GroupRepairState {
         }
     }
 
+    /// Returns the state and its encoded length.
     fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
         let header = bytes.get(..GROUP_HEADER_BYTES)?;
         let length = get_u32(header, 92) as usize;

@@ -36,10 +36,11 @@ use super::state::State;
 /// The records to copy in one frame.
 #[derive(Default)]
 pub struct RewriteBatch {
-    /// The source segment.
+    /// The number of the segment from which the records are copied.
     source_segment: u64,
     records: Vec<RewriteRecord>,
-    /// The disk reads that fetch `records`, in the same order, by group.
+    /// For each group, its id and the disk reads that fetch its records. A `ReadRun` fetches
+    /// several nearby records at once. The order is that of `records`.
     runs: Vec<(u32, Vec<ReadRun>)>,
     /// (group, highest released index) of each group that has no live records left in the source
     /// segment after this batch.
@@ -52,9 +53,9 @@ struct RewriteRecord {
     old_location: Location,
 }
 
-/// Selects the next records to copy into the remaining `available_bytes` of the active segment.
-/// Only the first record may make the frame exceed `bytes_max`. Returns `None` if nothing should be
-/// rewritten now.
+/// Selects the next records to copy. `active_segment` is the segment that is being appended to, and
+/// has `available_bytes` left. The records total at most `bytes_max`, unless the first alone is
+/// larger. Returns `None` if nothing should be rewritten now.
 pub fn plan(
     state: &State,
     active_segment: u64,
@@ -79,11 +80,14 @@ pub fn plan(
     };
     let mut bytes = 0;
     let tracked_segment = &state.segments[&segment];
+    // `last_indexes` has the highest log index that each group has in this segment.
     for (&group_id, &last_index) in &tracked_segment.contents.last_indexes {
         let group = &state.groups[&group_id];
         if last_index <= group.released_index {
             continue;
         }
+        // A write that replaces this group's entries is not durable yet. See "Assumes" at the top
+        // of the file.
         if group.has_pending_overwrite(state.durable_seq) {
             return None;
         }
@@ -113,9 +117,9 @@ pub fn plan(
     (!batch.finished_groups.is_empty()).then_some(batch)
 }
 
-/// Returns true if garbage makes up at least half of all record bytes and at least two segments'
-/// worth. The first condition keeps the copied bytes below the newly written bytes. The second
-/// avoids copying records that compaction would soon release.
+/// Returns true if the garbage in `segments` is at least as large as all live records, and at least
+/// twice the largest segment. The first condition keeps rewriting from writing more bytes than the
+/// caller does. The second avoids copying records that log compaction would soon release.
 fn has_enough_garbage(state: &State, segments: Range<u64>) -> bool {
     let (mut total_bytes, mut largest_segment_bytes) = (0, 0);
     for (_, tracked_segment) in state.segments.range(segments) {
@@ -145,7 +149,8 @@ fn frees_space(
     let bytes: usize = live_entries
         .map(|(_, location)| location.length as usize)
         .sum();
-    // An upper bound: any two consecutive frames together hold more than `bytes_max`.
+    // An upper bound on the number of frames needed, because any two consecutive frames together
+    // hold more than `bytes_max`.
     let frame_count = 1 + 2 * bytes / bytes_max;
     let is_mostly_garbage = 2 * bytes as u64 <= oldest.contents.bytes;
     bytes + frame_count * FRAME_OVERHEAD_BYTES <= available_bytes
@@ -157,8 +162,8 @@ impl RewriteBatch {
         self.records.is_empty()
     }
 
-    /// Reads and concatenates the records. Blocks. Errors: `Io`, `Corrupted`; neither is fatal for
-    /// the WAL.
+    /// Reads the records from disk, blocking the thread, and concatenates them. Errors: `Io`,
+    /// `Corrupted`; neither is fatal for the WAL.
     pub fn read(&self) -> Result<Vec<u8>, WalError> {
         let mut bytes = Vec::new();
         for (group, runs) in &self.runs {
@@ -170,8 +175,8 @@ impl RewriteBatch {
     }
 }
 
-/// Updates the records' locations once their copies are durable, starting at byte `offset` of
-/// `target_segment`.
+/// Points the in-memory index at the copies, which start at byte `offset` of `target_segment`.
+/// Called once the copies are durable.
 pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut offset: u32) {
     let RewriteBatch {
         source_segment: segment,

@@ -41,8 +41,8 @@ impl Writer {
             number <= u64::from(u32::MAX),
             "segment numbers must fit in the 32 bits of Location::segment"
         );
-        // The checkpoint names the oldest segment that is still needed, and each group's last
-        // compacted entry once the older segments are deleted.
+        // The segments before `oldest_segment` will be deleted. The checkpoint records that number,
+        // and each group's last entry that is discarded with them (its compaction point).
         let (oldest_segment, compaction_points, checkpoint_items) = {
             let state = shared.state.lock();
             let oldest_segment = state.oldest_needed(number);
@@ -74,17 +74,20 @@ impl Writer {
         self.publish_segment(shared, path, &spare, (oldest_segment, &compaction_points));
         // After each rotation, check whether copying records forward would free an old segment.
         self.rewrite = RewriteState::Due;
-        // The writer normally follows the last frame with an empty *mark* frame, so that recovery
-        // can tell its corruption from a torn write. A first checkpoint needs none: it is durable
-        // before the rename, so an invalid one is always corruption.
+        // A *mark* is an empty frame that the writer normally adds after its last frame. It proves
+        // that this frame was completely written, so recovery treats damage to it as corruption,
+        // not as a torn write. This checkpoint needs no mark, because it was durable before the
+        // file was renamed.
         self.needs_mark = false;
         if let Some(old_segment) = old_segment {
             let (segment, sequence, previous_checksum, _) = saved_position;
             match seal(old_segment, (segment, sequence, previous_checksum)) {
-                Err(error) if error.is_resource_exhausted() => {} // the seal only helps to detect a lost segment
+                // optional: a seal only helps to detect a lost segment
+                Err(error) if error.is_resource_exhausted() => {}
                 result => result?,
             }
-            // `seal` truncates the unused end of a segment from before the restart.
+            // This counted the unused end of the last segment from before the restart, which `seal`
+            // truncates.
             shared.state.lock().recovered_unused_bytes = 0;
         }
         Ok(StepOutcome::Progress)
@@ -167,7 +170,8 @@ impl Writer {
                 },
             );
             state.retire_segments(oldest_segment, compaction_points);
-            // The checkpoint has stored any state that was salvaged after a corruption.
+            // `repair_items` holds state changes from repairing a corrupted WAL. The checkpoint has
+            // now made them durable.
             state.repair_items.clear();
         }
         shared.wake_preallocator.notify_all();
@@ -176,11 +180,13 @@ impl Writer {
 }
 
 /// Appends a seal frame to the previous segment, so that recovery can detect the loss of its
-/// successor. A segment from before the restart is also truncated after the seal.
+/// successor. A segment that was written before the last restart (`recovered`) is also truncated
+/// after the seal. The tuple is the writer's position at the end of that segment.
 fn seal(
     mut old_segment: ActiveSegment,
     (segment, sequence, previous_checksum): (u64, u64, u32),
 ) -> Result<(), WalError> {
+    // A seal has no body, so the fields that describe one are zero.
     let header = FrameHeader {
         salt: old_segment.salt,
         segment,

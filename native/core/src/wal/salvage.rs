@@ -78,11 +78,11 @@ pub struct SalvageScan {
     exact_indexes: GroupSet,
     /// Sequence number of the next expected frame.
     sequence: u64,
-    /// True if the last frame found was a seal, which ends a segment and means that another must
-    /// follow.
+    /// True if the last frame found was a seal: a marker frame that ends a segment, and means that
+    /// another segment must follow.
     ends_with_seal: bool,
-    /// The salts (random values that frames carry) of the WAL's segments. A frame with another salt
-    /// is left over in a recycled file.
+    /// The salts of the WAL's segments. A salt is a random value that a segment repeats in each of
+    /// its frames. A frame with any other salt is left over from before the file was recycled.
     salts: BTreeSet<u64>,
 }
 
@@ -140,6 +140,7 @@ impl SalvageScan {
                     in_frame_body = false;
                     8
                 }
+                // This is a frame's trailer: a checksum, followed by `END_MAGIC`.
                 None if get_u32(rest, 4) == END_MAGIC => {
                     in_frame_body = false;
                     8
@@ -154,7 +155,8 @@ impl SalvageScan {
     /// `is_newest_complete` is true if the newest segment has a valid header and its full length.
     ///
     /// All groups become inexact if frames may be missing at the end of the WAL: the newest segment
-    /// is incomplete, its successor is lost, or no frame was found from the corruption onward.
+    /// is incomplete, the last seal has no segment after it, or no frame was found from the
+    /// corruption onward.
     pub fn finish(&mut self, intact_end_sequence: u64, is_newest_complete: bool) {
         if !is_newest_complete || self.ends_with_seal || self.sequence == intact_end_sequence {
             self.exact_votes.clear();
@@ -205,8 +207,8 @@ impl SalvageScan {
             }
             None => {}
         }
-        // The frame has records, but its header does not name a single group, so any group may have
-        // lost entries.
+        // The body has records besides its items, but the header does not name a single group, so
+        // any group may have lost entries.
         if header.body_bytes > header.items_bytes
             && header.first_index == 0
             && header.kind != FrameKind::Rewrite
@@ -221,6 +223,7 @@ impl SalvageScan {
         for item in items(bytes).flatten() {
             match item {
                 Item::HardState { group, state } => self.observe_hard_state(group, state),
+                // One group's part of a checkpoint.
                 Item::Group { group, item } => {
                     self.observe_hard_state(group, item.hard_state);
                     let salvaged = self.groups.entry(group).or_default();
@@ -230,6 +233,7 @@ impl SalvageScan {
                     self.exact_indexes.groups.insert(group);
                     checkpoint.groups.insert(group, item);
                 }
+                // A base is the last entry of a snapshot, after which the group's log starts.
                 Item::Base { group, base, .. } => {
                     let salvaged = self.groups.entry(group).or_default();
                     salvaged.last_index = salvaged.last_index.max(base.index);
@@ -271,8 +275,8 @@ impl SalvageScan {
     /// Scans a possible record in the body of a corrupted frame. Returns its length, or `None` if
     /// no record starts here.
     fn scan_record(&mut self, bytes: &[u8]) -> Option<usize> {
-        // Skip the whole record even if its checksum is wrong. The payload is client data, which
-        // could imitate a record or a frame.
+        // `parse_trusted` ignores the checksum, so that the whole record is skipped even if its
+        // checksum is wrong. The payload is client data, which could imitate a record or a frame.
         let unverified = record::parse_trusted(bytes).ok()?;
         let Ok(view) = record::parse(bytes) else {
             return Some(unverified.bytes().len());

@@ -1,6 +1,7 @@
-//! Iterates over the frames of one WAL segment and verifies each of them. Frames form a chain: each
-//! has the next sequence number and stores the checksum of its predecessor. A *seal* is the frame
-//! that ends a segment. See `layout.rs` for the format.
+//! Iterates over the frames of one WAL segment (file) and verifies each of them. A frame is the
+//! unit that the WAL writes and syncs. Frames form a chain: each has the next sequence number and
+//! stores the checksum of its predecessor. A *seal* is the frame that ends a segment. See
+//! `layout.rs` for the format.
 
 use super::layout::{
     FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, VerifiedFrame, verify_frame,
@@ -9,9 +10,11 @@ use super::layout::{
 /// A frame with valid checksums that continues the chain of frames.
 pub struct ScannedFrame<'a> {
     pub header: FrameHeader,
+    /// Encoded metadata, such as Raft hard states and configurations.
     pub items: &'a [u8],
+    /// Encoded log entries.
     pub records: &'a [u8],
-    /// Offset of the first record in the segment.
+    /// Offset of `records` from the start of the segment.
     pub records_offset: usize,
 }
 
@@ -46,14 +49,15 @@ impl<'a> FrameScanner<'a> {
     }
 
     /// Returns false for a stale frame from an earlier use of a recycled file. The salt is a random
-    /// value that changes each time the WAL is opened.
+    /// value that changes each time the WAL is opened, and `segment` is the segment's number.
     fn belongs_to_segment(&self, header: &FrameHeader) -> bool {
         header.salt == self.segment_header.salt && header.segment == self.segment_header.segment
     }
 
-    /// Returns the header at `offset` if it continues the chain of frames. It may be a seal. A
-    /// header's `synced_sequence` names the last frame that was durable when it was written, which
-    /// is always its predecessor.
+    /// Returns the header at `offset` if it continues the chain of frames. It may be the header of
+    /// a seal. `synced_sequence` is the number of the last frame that was durable when this frame
+    /// was written. That is always its predecessor, because the writer syncs each frame before
+    /// writing the next.
     pub fn header(&self) -> Option<FrameHeader> {
         let header = FrameHeader::decode(self.bytes.get(self.offset..)?)?;
         let is_next = self.belongs_to_segment(&header)
@@ -88,7 +92,8 @@ impl<'a> FrameScanner<'a> {
     }
 
     /// Searches the rest of the segment for the header of a later frame. Such a header proves that
-    /// the frame at `offset` was once durable, so that it is corrupted and not a torn write.
+    /// the invalid frame at `offset` was once durable, and is therefore corrupted rather than torn
+    /// by a crash.
     pub fn find_later_header(&self) -> Option<FrameHeader> {
         let proves_durable = |header: &FrameHeader| {
             self.belongs_to_segment(header) && header.synced_sequence >= self.sequence

@@ -1,4 +1,8 @@
 //! The state that the WAL's threads and callers share, and the WAL's file names.
+//!
+//! The *writer* thread appends to *segments*, the files that hold the WAL's data. The
+//! *preallocator* thread prepares *spares*, the files that become the next segments, and recycles
+//! or deletes old segments.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,21 +31,22 @@ pub struct Shared {
     /// True if `state.failure` is set. Callers check it very often, so it must be readable without
     /// the lock.
     pub has_failed: AtomicBool,
-    /// Wakes a busy-polling writer, as `wake_writer` wakes a sleeping one. It is only a hint; the
-    /// writer checks the queue itself.
+    /// A busy-polling writer watches this flag, whereas a sleeping one waits on `wake_writer`. The
+    /// flag is only a hint; the writer checks the queue of writes itself.
     pub write_requested: AtomicBool,
     pub wake_writer: Condvar,
     pub wake_preallocator: Condvar,
     pub writer: Mutex<Writer>,
     pub preallocator: Mutex<Preallocator>,
     pub sync_stats: SyncStats,
-    /// `None` unless the WAL was corrupted and the repair is not finished.
+    /// `None` unless the WAL was found corrupted, and a group has not yet recovered its lost
+    /// entries.
     pub repair_state: Mutex<Option<RepairState>>,
 }
 
 impl Shared {
-    /// Takes a spare (a preallocated file for the next segment of the WAL) that is large enough for
-    /// the next queued write. Smaller spares found on the way are queued for deletion.
+    /// Takes a spare that is large enough for the next queued write. Smaller spares found on the
+    /// way are queued for deletion.
     pub fn take_spare(&self) -> Option<Spare> {
         let mut state = self.state.lock();
         let min_bytes = state.min_segment_bytes().min(self.options.segment_bytes);
@@ -49,7 +54,8 @@ impl Shared {
             if spare.bytes >= min_bytes {
                 return Some(spare);
             }
-            // The deletion queue holds segments. A spare has no segment number, so it gets zero.
+            // `retired`, the deletion queue, holds segments. A spare has no segment number, so it
+            // gets zero.
             state.retired.push_back(Arc::new(Segment {
                 number: 0,
                 path: spare.path,
@@ -60,13 +66,14 @@ impl Shared {
         None
     }
 
-    /// Records whether writes are failing from resource exhaustion, and calls `notify`.
+    /// Records whether writes are failing for lack of disk space, quota, file descriptors or
+    /// memory, and calls `notify`.
     pub fn set_write_blocked(&self, is_blocked: bool) {
         self.state.lock().write_blocked = is_blocked;
         (self.notify)();
     }
 
-    /// Stores the first fatal error and stops all writing. The write is never retried, because
+    /// Stores the first fatal error and stops all writing. A failed write is never retried, because
     /// after a failed fsync the kernel may mark the lost pages clean and let the next fsync
     /// succeed.
     pub fn fail(&self, error: WalError) {
@@ -101,6 +108,8 @@ impl Shared {
         let state = self.state.lock();
         WalProgress {
             durable_seq: state.durable_seq,
+            // Both are sequence numbers of submitted writes. Terms and votes are written ahead of
+            // queued log entries, so they can be durable up to a higher number.
             durable_votes_seq: state.durable_votes_seq.max(state.durable_seq),
             bytes: state.bytes(),
             queued_bytes: state.queued_bytes,
@@ -152,6 +161,7 @@ pub struct SyncStats {
     pending_since_micros: AtomicU64,
     count: AtomicU64,
     total_micros: AtomicU64,
+    /// A histogram with the upper bounds `SYNC_BUCKET_MICROS`, and a last bucket for longer fsyncs.
     buckets: [AtomicU64; SYNC_BUCKET_MICROS.len() + 1],
 }
 
@@ -164,7 +174,7 @@ impl SyncStats {
     }
 }
 
-/// `<number>.log`: a segment, one of the files that hold the WAL's data.
+/// `<number>.log`: a segment.
 pub fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}.log"))
 }

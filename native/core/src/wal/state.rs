@@ -1,10 +1,11 @@
 //! The mutable state that the WAL's threads share under one lock: Raft groups, the submission
-//! queue, segments and errors.
+//! queue, segments and errors. The *writer* thread writes the queued submissions, and the
+//! *preallocator* thread prepares files for new segments.
 //!
 //! Segments are the WAL's files. They hold frames, which contain records (log entries) and items
 //! (metadata). A *checkpoint* is a frame with the state of all groups. Entries are *released* when
-//! the caller no longer needs them. Once all entries of a segment are released and a checkpoint has
-//! recorded that, the segment is *retired*: queued for recycling or deletion.
+//! `Wal::compact` declares them no longer needed. Once all entries of a segment are released and a
+//! checkpoint has recorded that, the segment is *retired*: queued for recycling or deletion.
 //!
 //! The lock is held only for bookkeeping, never during a system call or while records are copied.
 
@@ -20,7 +21,8 @@ use super::layout::{FRAME_OVERHEAD_BYTES, SEGMENT_HEADER_BYTES};
 use super::types::{Base, PAGE_BYTES, WalOptions};
 use crate::sys::File;
 
-/// A segment file that holds frames. Readers keep clones of the `Arc`; a file with readers is never recycled.
+/// A segment file that holds frames. Readers keep clones of the `Arc`; a file with readers is never
+/// recycled.
 pub struct Segment {
     pub number: u64,
     pub path: PathBuf,
@@ -36,8 +38,8 @@ pub struct TrackedSegment {
     pub contents: SegmentContents,
 }
 
-/// A summary of all records that were written to a segment, including overwritten ones. `bytes` is
-/// their total size.
+/// A summary of all records that were written to a segment, including those that a later append has
+/// replaced in the Raft log. `bytes` is their total size.
 #[derive(Default)]
 pub struct SegmentContents {
     /// Highest index of each group.
@@ -80,8 +82,9 @@ pub struct QueuedBase {
     pub keeps_entries: bool,
 }
 
-/// A queued batch, base or group removal that is not fully durable yet. Submissions are numbered in
-/// order by `wal_seq`, their *WAL sequence number*, and `bytes` holds their records.
+/// A queued write that is not fully durable yet: a batch of records, a base, or a group removal.
+/// Submissions are numbered in order by `wal_seq`, their *WAL sequence number*. `bytes` holds the
+/// submission's records.
 pub struct Submission {
     pub wal_seq: u64,
     pub bytes: Arc<Vec<u8>>,
@@ -101,7 +104,8 @@ pub struct Submission {
     pub confs: Vec<(u32, u64, Arc<[u8]>)>,
 }
 
-/// The records of one submission, cached in memory.
+/// The records of one submission, cached in memory. `last_serial` is the serial number of its last
+/// record, and `groups` lists the groups that have records in it.
 pub struct CachedBatch {
     pub wal_seq: u64,
     pub bytes: Arc<Vec<u8>>,
@@ -123,8 +127,8 @@ pub enum ShutdownMode {
 #[derive(Default)]
 pub struct State {
     pub groups: BTreeMap<u32, GroupLog>,
-    /// The space that all groups' Raft configurations may take in a checkpoint: the sum of their
-    /// `conf_item_bytes`. It is cached because the writer needs it in every step.
+    /// The space that all groups' Raft configurations may take in a checkpoint: the sum of
+    /// `GroupLog::conf_item_bytes`. It is cached because the writer needs it in every step.
     pub total_conf_item_bytes: usize,
     pub queue: VecDeque<Submission>,
     /// Groups with a new term or vote, which is written in the next frame, ahead of queued records.
@@ -139,8 +143,8 @@ pub struct State {
     /// Serial number of the last submitted record.
     pub last_serial: u64,
     pub segments: BTreeMap<u64, TrackedSegment>,
-    /// Unused bytes at the end of the last segment from before the restart. They are truncated when
-    /// the next segment starts.
+    /// The unused bytes at the end of the segment that was newest when the WAL was opened. They are
+    /// truncated when the next segment starts.
     pub recovered_unused_bytes: u64,
     /// Obsolete segments that the preallocator has yet to recycle or delete.
     pub retired: VecDeque<Arc<Segment>>,
@@ -149,19 +153,20 @@ pub struct State {
     pub writer_needs_spare: bool,
     pub cached_batches: VecDeque<CachedBatch>,
     pub cached_bytes: usize,
-    /// True while the key-value store is out of disk space. The WAL then frees space for it by
-    /// deleting all spares except a small one.
+    /// True while the key-value store (RocksDB) is out of disk space. The WAL then frees space for
+    /// it by deleting all spares except a small one.
     pub store_disk_full: bool,
     /// True if no spare can be prepared because the disk is full.
     pub disk_full: bool,
-    /// True if the last write to a segment failed from resource exhaustion.
+    /// True if the last write to a segment failed with an error that may pass, such as `ENOSPC` or
+    /// `ENOMEM`.
     pub write_blocked: bool,
     pub failure: Option<WalError>,
     pub closing: Option<ShutdownMode>,
     /// Encoded items that are written at the start of the first checkpoint after a corruption.
-    /// Repair can raise terms, votes and compacted indexes above those in the intact frames. These
-    /// items record the changes, so that recovery does not reject the checkpoint as contradicting
-    /// those frames.
+    /// Repair (`repair.rs`) can raise terms, votes and compacted indexes above those in the frames
+    /// before the corruption. These items record the changes, so that recovery does not reject the
+    /// checkpoint as contradicting those frames.
     pub repair_items: Vec<u8>,
     /// True if `Wal::compact` was called since the writer last checked for segments to retire.
     pub release_requested: bool,
@@ -179,9 +184,9 @@ impl State {
         }
     }
 
-    /// Returns the number of the oldest segment that must be kept, at most `active_segment`. A
-    /// segment must be kept if it has unreleased entries, or entries of a group with a queued base.
-    /// Recovery needs that group's old log until the base is durable.
+    /// Returns the number of the oldest segment that must be kept, at most `active_segment`, the
+    /// one being written. A segment must be kept if it has unreleased entries, or entries of a
+    /// group with a queued base. Recovery needs that group's old log until the base is durable.
     pub fn oldest_needed(&self, active_segment: u64) -> u64 {
         let is_needed = |tracked: &TrackedSegment| {
             tracked
@@ -206,7 +211,8 @@ impl State {
         self.durable_seq + released_indexes.sum::<u64>()
     }
 
-    /// Returns true if any group has an overwrite or a base that is queued but not durable.
+    /// Returns true if any group has queued a base, or an append that replaces entries, which is
+    /// not durable yet.
     pub fn has_pending_overwrite(&self) -> bool {
         let mut groups = self.groups.values();
         groups.any(|group| group.has_pending_overwrite(self.durable_seq))
@@ -220,7 +226,8 @@ impl State {
             .is_some_and(|first| *first < self.oldest_needed(active_segment))
     }
 
-    /// Returns each group's compaction point after the segments before `oldest` are deleted.
+    /// Returns the last compacted entry that each group will have once the segments before `oldest`
+    /// are deleted.
     pub fn compaction_points(&self, oldest: u64) -> CompactionPoints {
         let obsolete: Vec<_> = self.segments.range(..oldest).collect();
         let compacted = self.groups.iter().map(|(group_id, group)| {
@@ -235,7 +242,8 @@ impl State {
         compacted.collect()
     }
 
-    /// Encodes the items of a checkpoint, which hold the durable state of every group.
+    /// Encodes the items of a checkpoint, which hold the durable state of every group. `oldest` is
+    /// the oldest segment that is still needed.
     pub fn encode_checkpoint(&self, oldest: u64, compaction_points: &CompactionPoints) -> Vec<u8> {
         assert_eq!(
             self.total_conf_item_bytes,
@@ -276,7 +284,8 @@ impl State {
             .sum()
     }
 
-    /// Reserves space in future checkpoints for a configuration of `conf_bytes`.
+    /// Reserves space in future checkpoints for a Raft configuration whose payload has
+    /// `conf_bytes`.
     pub fn reserve_conf_bytes(&mut self, group_id: u32, conf_bytes: usize) {
         let group = self.groups.entry(group_id).or_default();
         let extra_bytes = items::conf_bytes(conf_bytes).saturating_sub(group.conf_item_bytes);
@@ -299,7 +308,7 @@ impl State {
             .extend(obsolete.into_values().map(|tracked| tracked.segment));
     }
 
-    /// Evicts the oldest durable batches until the record cache fits in `tail_bytes`. The caller
+    /// Evicts the oldest durable batches until the cache fits in `cached_bytes_max`. The caller
     /// should drop the result after releasing the lock, because freeing large buffers is slow.
     pub fn evict(&mut self, tail_bytes: usize) -> Vec<CachedBatch> {
         let mut evicted = Vec::new();
@@ -323,8 +332,10 @@ impl State {
         evicted
     }
 
-    /// Returns the preferred size of the next segment. If `segment_bytes_first` is set, segments
-    /// start at that size and grow with the WAL's size above `growth_threshold_bytes`.
+    /// Returns the preferred size of the next segment. That is `segment_bytes`, unless
+    /// `segment_bytes_first` is set. Segments then start at that smaller size and grow up to
+    /// `segment_bytes`: each is about as large as the existing ones together, minus
+    /// `growth_threshold_bytes`.
     pub fn next_segment_bytes(&self, options: &WalOptions) -> u64 {
         let Some(first_segment_bytes) = options.segment_bytes_first else {
             return options.segment_bytes;
@@ -357,8 +368,9 @@ impl State {
                 + items::REMOVE_GROUP_BYTES
         });
         // Space for the first checkpoint, a second one that retires old segments, and the next
-        // write. The five overheads are an allowance for that write's frame and for the empty mark
-        // and seal frames (see `FrameKind`).
+        // write. The five frame overheads are an allowance for that write's frame and for empty
+        // frames: those that mark the WAL as idle, and the one that ends the segment (see
+        // `FrameKind`).
         let bytes = SEGMENT_HEADER_BYTES
             + 2 * self.checkpoint_bytes()
             + 5 * FRAME_OVERHEAD_BYTES

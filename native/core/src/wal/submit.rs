@@ -31,6 +31,7 @@ pub fn parse(batch: Batch) -> Result<ParsedBatch, WalError> {
     let mut offset = 0;
     for parsed in record::records_trusted(&batch.records) {
         let view = parsed.map_err(|_| WalError::InvalidBatch {
+            // The group and the index are unknown.
             group: 0,
             index: 0,
             reason: "the records are malformed",
@@ -71,9 +72,9 @@ fn keep_last_per_group(batch: Batch) -> Batch {
     }
 }
 
-/// Validates and queues a batch, and returns its WAL sequence number, by which the caller learns
-/// when it is durable. For an empty batch, returns the previous submission's number.
-/// `segment_bytes` is the maximum size of a WAL file.
+/// Validates and queues a batch. Returns its WAL sequence number, by which the caller learns when
+/// it is durable. For an empty batch, returns the previous submission's number. `segment_bytes` is
+/// the maximum size of a segment (one WAL file).
 pub fn enqueue(
     state: &mut State,
     parsed: ParsedBatch,
@@ -98,7 +99,8 @@ pub fn enqueue(
     }
     state.last_seq += 1;
     let bytes = Arc::new(batch.records);
-    // Serial numbers count all submitted records, and so tell apart two records with one index.
+    // Every submitted record gets a serial number, which tells it apart from a record that later
+    // overwrites the same index.
     let first_serial = state.last_serial + 1;
     for (record, &term) in records.iter().zip(&terms) {
         state.last_serial += 1;
@@ -112,11 +114,12 @@ pub fn enqueue(
     let mut commits = Vec::with_capacity(batch.hard_states.len());
     for (group, mut hard_state) in batch.hard_states {
         let existing = state.groups.entry(group).or_default();
-        // The caller may have built this hard state before a snapshot raised the commit index (see
-        // `Wal::rebase`).
+        // A snapshot install raises the commit index to the snapshot's index, `last_base_index`.
+        // The caller may have built this hard state before that.
         hard_state.commit = hard_state.commit.max(existing.last_base_index);
         let submitted = &mut existing.submitted_hard_state;
-        // A new term or vote is written ahead of the queue. The commit index waits for its records.
+        // A new term or vote is written before the queued records. A commit index is written only
+        // with or after the records that it covers.
         if (submitted.term, submitted.vote) != (hard_state.term, hard_state.vote)
             && !state.pending_votes.contains(&group)
         {
@@ -127,12 +130,13 @@ pub fn enqueue(
     }
     let mut confs = Vec::with_capacity(batch.confs.len());
     for (group, index, conf) in batch.confs {
-        // Account for the configuration in the size of future checkpoints.
+        // Reserve space for the configuration in future checkpoints (see `check_checkpoint_size`).
         state.reserve_conf_bytes(group, conf.len());
         confs.push((group, index, conf.into()));
     }
     if !records.is_empty() {
         let groups = last_entries.into_keys().collect();
+        // Cache the records, so that replication and apply need not read them from disk.
         state.cached_bytes += bytes.capacity();
         state.cached_batches.push_back(CachedBatch {
             wal_seq: state.last_seq,
@@ -192,7 +196,7 @@ fn check_records(
         let previous_term = match (last_entries.get(&group), state.groups.get(&group)) {
             (Some(&(last_index, term)), _) if index == last_index + 1 => Some(term),
             (Some(_), _) => return reject("the record indexes are not consecutive"),
-            // The caller has released this index for compaction, so it must not be overwritten.
+            // The caller has allowed this index to be compacted, so it must not be overwritten.
             (None, Some(group)) if index <= group.released_index => None,
             (None, Some(group)) => group.term_at(index - 1),
             (None, None) => (index == 1).then_some(0),
@@ -208,6 +212,8 @@ fn check_records(
     Ok(last_entries)
 }
 
+/// Checks that each hard state is a valid successor of its group's previous one. A `vote` of zero
+/// means that the replica has not voted.
 fn check_hard_states(
     state: &State,
     hard_states: &[(u32, HardState)],
@@ -265,6 +271,7 @@ pub fn check_checkpoint_size(
     }
     new_groups.sort_unstable();
     new_groups.dedup();
+    // A checkpoint holds a fixed-size item for each group, plus the group's configuration.
     let mut bytes = state.checkpoint_bytes() + new_groups.len() * items::GROUP_BYTES;
     for (group, _, conf) in &batch.confs {
         let reserved_bytes = state

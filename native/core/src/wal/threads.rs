@@ -1,6 +1,7 @@
 //! The WAL's two background threads. The writer appends and syncs frames. The preallocator prepares
 //! *spares*, the files that become the next segments, and disposes of *retired* (obsolete)
-//! segments. Without threads, `Wal::step` runs the same steps.
+//! segments. If `WalOptions::threads` is false, the caller does the same work by calling
+//! `Wal::step`.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -14,11 +15,11 @@ use super::shared::Shared;
 use super::state::ShutdownMode;
 use super::writer::StepOutcome;
 
-/// After this much idle time, the writer appends an empty frame, which proves to recovery that the
-/// previous frame was durable (`FrameKind::Mark`).
+/// After this much idle time, the writer appends an empty *mark frame* (`FrameKind::Mark`). It
+/// proves to crash recovery that the previous frame was durable.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
-/// The pause between two chunks when a file is zeroed or shrunk, unless the writer is waiting for a
-/// spare.
+/// The preallocator zeroes new spares and shrinks retired segments in chunks. This is the pause
+/// between two chunks, unless the writer is waiting for a spare.
 const THROTTLE_DELAY: Duration = Duration::from_millis(6);
 /// The retry interval while the disk is full.
 const DISK_FULL_RETRY: Duration = Duration::from_millis(250);
@@ -52,8 +53,8 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
         .unwrap_or_default()
 }
 
-/// The writer's main loop. Submissions accumulate in the queue during each fsync and share the next
-/// one, so batching needs no timer.
+/// The writer's main loop. Submitted writes accumulate in the queue during each fsync and share the
+/// next fsync, so batching needs no timer.
 fn run_writer(shared: &Shared) -> Result<(), WalError> {
     let mut idle_timeout_elapsed = false;
     let mut poller = BusyPoller::new(shared.options.busy_poll);
@@ -67,6 +68,7 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
             poller.poll(|| shared.write_requested.load(Ordering::Relaxed));
         }
         let mut state = shared.state.lock();
+        // `Abandon` closes at once. Any other mode first drains the queue.
         if state.failure.is_some() || state.closing == Some(ShutdownMode::Abandon) {
             return Ok(());
         }
@@ -94,7 +96,8 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
                 }
                 false
             }
-            // Sleep unless a write or a compaction (`release_requested`) arrived during the step.
+            // Sleep unless a write or a request to retire compacted segments (`release_requested`)
+            // arrived during the step.
             StepOutcome::Idle if state.queue.is_empty() && !state.release_requested => shared
                 .wake_writer
                 .wait_for(&mut state, IDLE_TIMEOUT)

@@ -17,23 +17,23 @@ pub(super) const PAGE_BYTES: usize = 4096;
 /// The WAL's configuration. Invalid values are rejected, not adjusted.
 #[derive(Clone)]
 pub struct WalOptions {
-    /// The maximum size of a segment file: a multiple of 4096, at most 1 GiB. A record may take
-    /// half a segment, so 16 MiB is enough for any valid record. The value may change between
+    /// The maximum size of a segment file: a multiple of 4096, at most 1 GiB. A record may fill at
+    /// most half a segment; 16 MiB segments can hold any valid record. The value may change between
     /// restarts.
     pub segment_bytes: u64,
     /// If set, the first segment has this size, and each new segment is about as large as all
     /// existing ones together, up to `segment_bytes`. A small WAL then uses little disk space. A
     /// segment is made larger if a record requires it.
     pub segment_bytes_first: Option<u64>,
-    /// Only with `segment_bytes_first`: this much of the existing segments' size is ignored when
-    /// the next segment is sized. A WAL that stays below it keeps small segments, and opens
-    /// quickly.
+    /// Only with `segment_bytes_first`: this amount is subtracted from the existing segments' total
+    /// size when the next segment is sized. A WAL that is smaller than this amount therefore keeps
+    /// small segments, and opens quickly.
     pub growth_threshold_bytes: u64,
     /// Size of the *tail*, the in-memory cache of recent records, which serves replication and
     /// apply. Records that are not durable yet are kept even above this limit.
     pub tail_bytes: usize,
-    /// No further record is added to a frame beyond this size. It bounds the time that a vote waits
-    /// for the write in progress.
+    /// Once a frame has this size, no further record is added to it. This bounds the time that a
+    /// vote waits for the write in progress.
     pub frame_bytes_max: usize,
     /// If true, background threads write frames and prepare segments. If false, the caller must
     /// call `Wal::step`.
@@ -41,16 +41,15 @@ pub struct WalOptions {
     /// Bypasses the page cache if the file system supports it. Saves 20 to 40 µs on a single small
     /// write.
     pub direct_io: bool,
-    /// How long the writer busy-polls before it sleeps, provided that most recent waits were
-    /// shorter than this.
+    /// How long the writer thread busy-polls for work before it sleeps. It polls only while its
+    /// waits for work are usually shorter than this.
     pub busy_poll: Duration,
-    /// A random value that must differ for each `open`. Frames carry it, so stale bytes in a
-    /// recycled file are never taken for valid frames.
+    /// A random value that must differ for each `open`. Frames carry it, so stale bytes in a reused
+    /// segment file are never taken for valid frames.
     pub salt: u64,
-    /// Enables repair if not empty; otherwise a corrupted WAL fails to open. Repair keeps the
-    /// frames before the corruption, and reports every group found in the WAL as damaged. The
-    /// groups listed here are reported as damaged even if no trace of them is left. See
-    /// `repair.rs`.
+    /// The groups that are known to exist on this node. A non-empty list enables repair; otherwise
+    /// a corrupted WAL fails to open. Repair keeps the frames before the corruption, and reports as
+    /// damaged both these groups and every group that it finds in the WAL. See `repair.rs`.
     pub repair_groups: Vec<u32>,
     /// A monotonic clock in microseconds. Used only for fsync statistics.
     pub clock_micros: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -107,7 +106,7 @@ pub struct Base {
     pub term: u64,
     /// The entry's log time: the replicated clock that decides key expiry.
     pub time: u64,
-    /// The first key-value revision that the next entry may use.
+    /// The first revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: u64,
 }
 
@@ -146,7 +145,7 @@ pub struct GroupState {
     pub last_time: u64,
     /// The first revision that the next record may use. Zero if the group never had a record.
     pub next_revision: u64,
-    /// The index and bytes of the last saved `ConfState`.
+    /// The log index and the encoding of the last saved `ConfState`.
     pub conf: Option<(u64, Vec<u8>)>,
     /// (index, `ConfState`) of the configuration entries after `conf`, in ascending order.
     pub conf_records: Vec<(u64, Vec<u8>)>,
@@ -169,14 +168,14 @@ pub struct DurableGroup {
 /// The result of `Wal::read_tail`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TailRead {
-    /// Whole records up to and including index `last` were appended.
+    /// Whole records up to and including index `last` were copied to the caller's buffer.
     Read { last: u64 },
     /// The first requested record is not in memory, or does not exist.
     Missing,
 }
 
 /// Consecutive whole records of one group, in a buffer shared with the WAL. Their checksums are
-/// already verified, so `record::records_trusted` can iterate over them.
+/// already verified, so readers may skip that check (`record::records_trusted`).
 #[derive(Clone)]
 pub struct Chunk {
     pub(super) bytes: Arc<Vec<u8>>,
@@ -210,8 +209,8 @@ pub struct WalProgress {
     /// All submissions up to this WAL sequence number are durable. `Wal::submit` assigns the
     /// numbers.
     pub durable_seq: u64,
-    /// Like `durable_seq`, for terms and votes only. It can be higher, because they are written
-    /// first.
+    /// Like `durable_seq`, for terms and votes only. It can be higher, because terms and votes are
+    /// written ahead of queued records.
     pub durable_votes_seq: u64,
     pub bytes: u64,
     pub queued_bytes: usize,

@@ -14,8 +14,8 @@
 //!          seal is the only frame without its own fsync, and no frame follows it in its file. A
 //!          write that fails from resource exhaustion is retried at the same offset, which is safe
 //!          because it was never reported as durable.
-//! Tested:  tests/wal/crash.rs (a crash at every operation), tests/wal/corruption.rs (flips every bit
-//!          of a small log).
+//! Tested:  tests/wal/crash.rs (a crash at every operation), tests/wal/corruption.rs (flips every
+//!          bit of a small log).
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -56,8 +56,8 @@ pub struct ActiveSegment {
     pub offset: usize,
     /// Size of the file.
     pub bytes: usize,
-    /// True for the last segment from before the restart. It receives no more frames, and is sealed
-    /// and truncated at `offset` by the next rotation.
+    /// True if this segment was the last one before the restart. It receives no more frames. The
+    /// next rotation (switch to a new segment) seals it and truncates it at `offset`.
     pub recovered: bool,
 }
 
@@ -87,15 +87,16 @@ pub struct Writer {
     /// True if the last step failed from resource exhaustion, such as a full disk.
     pub is_resource_exhausted: bool,
     pub rewrite: RewriteState,
-    /// The value of `State::progress_marker` when a full disk last triggered a rewrite. Another
-    /// attempt is pointless until that value changes.
+    /// The value of `State::progress_marker` when a full disk last triggered a rewrite. The marker
+    /// changes whenever entries are compacted or written, and another attempt is pointless until
+    /// then.
     pub last_progress_marker: u64,
 }
 
 impl Writer {
     /// Performs one step. In order of priority, it rewrites old records if that is due, writes
-    /// queued submissions, retires obsolete segments, or writes a mark frame if
-    /// `idle_timeout_elapsed` is set.
+    /// queued submissions (submitted batches), retires obsolete segments (see `retire_segments`),
+    /// or writes a mark frame if `idle_timeout_elapsed` is set.
     ///
     /// Does nothing after a fatal error. Resource exhaustion is not fatal: the step returns
     /// `Blocked`, and the next step retries.
@@ -131,6 +132,8 @@ impl Writer {
             // a full disk.
             let checkpoint_reserve = state.checkpoint_bytes() + FRAME_OVERHEAD_BYTES;
             let available_bytes = self.remaining_bytes().saturating_sub(checkpoint_reserve);
+            // Submitted records may not use this part of `available_bytes`, but items such as votes
+            // may.
             let reserved_bytes = match state.disk_full && state.spares.is_empty() {
                 true => self.vote_reserve_bytes() + self.rewrite_reserve_bytes(&state),
                 false => 0,
@@ -203,8 +206,8 @@ impl Writer {
 
     /// Returns the space reserved for rewrites while the disk is full: an eighth of the active
     /// segment. Nothing is reserved while at least half of the segment is free, because one record
-    /// may need half a segment. Nothing is reserved while an overwrite is queued either, because
-    /// rewriting cannot proceed until the overwrite is durable.
+    /// may need half a segment. Nor is anything reserved while a queued submission replaces
+    /// existing log entries, because rewriting cannot proceed until that submission is durable.
     fn rewrite_reserve_bytes(&self, state: &State) -> usize {
         match self.remaining_bytes() < self.segment_bytes() / 2 && !state.has_pending_overwrite() {
             true => self.segment_bytes() / 8,
@@ -247,16 +250,19 @@ impl Writer {
         let records_offset = start + FRAME_HEADER_BYTES + frame.items.len();
         let evicted = {
             let mut state = shared.state.lock();
+            // Remove the now durable submissions from the queue, and record where they are stored.
+            // Then shrink the record cache to its limit, `tail_bytes`.
             frame_builder::publish(&mut state, frame, self.segment, records_offset as u32);
             state.evict(shared.options.tail_bytes)
         };
         (shared.notify)();
+        // Freeing large buffers is slow, so it happens last and outside the lock.
         drop(evicted);
         Ok(StepOutcome::Progress)
     }
 
-    /// Rewrites one batch of live records from the oldest needed segment. Returns false if there
-    /// are none, or if rewriting is not worthwhile.
+    /// Rewrites some of the still needed records of the oldest segment that has any. Returns false
+    /// if there are none, or if rewriting is not worthwhile.
     fn rewrite_batch(
         &mut self,
         shared: &Shared,
@@ -287,6 +293,7 @@ impl Writer {
             offset = active.offset + FRAME_HEADER_BYTES;
             self.write_frame(shared, FrameKind::Rewrite, &[], &[&records], None)?;
         }
+        // From now on, read these records from their copies.
         rewrite::publish(&mut shared.state.lock(), batch, self.segment, offset as u32);
         Ok(true)
     }
@@ -307,6 +314,7 @@ impl Writer {
             .iter()
             .flat_map(|slice| record::records_trusted(slice));
         let checksums = views.map(|view| view.expect("submit has validated the record").checksum());
+        // The frame's checksum covers the header, the items and the checksum of each record.
         let checksum = layout::commit_checksum(&header, items, checksums);
         let trailer = layout::encode_trailer(checksum);
         let mut slices = Vec::with_capacity(records.len() + 4);
@@ -364,6 +372,7 @@ impl Writer {
                 return Ok(false);
             }
             let oldest_segment = state.oldest_needed(self.segment);
+            // For each group, how far its log is compacted once the older segments are gone.
             let compaction_points = state.compaction_points(oldest_segment);
             let items = state.encode_checkpoint(oldest_segment, &compaction_points);
             (oldest_segment, compaction_points, items)

@@ -9,6 +9,8 @@ use proptest::prelude::*;
 use crate::support::batches::{Batch, ScanRequest, encode_read_batch};
 use crate::support::seeds;
 
+/// Returns 0 for a valid batch, and otherwise the numeric error code: 20 = empty key, 21 = key too
+/// large, 22 = value too large, 23 = batch too large, 25 = bad request.
 fn error_code(batch: &Batch) -> u16 {
     verify_batch(&batch.encode()).map_or_else(BatchError::error_code, |_| 0)
 }
@@ -16,6 +18,11 @@ fn error_code(batch: &Batch) -> u16 {
 #[test]
 fn valid_batches_pass_and_report_their_command_count() {
     let long = vec![b'k'; limits::KEY_BYTES_MAX];
+    // Pairs of a batch and its command count. The builder's methods are `in_session(session,
+    // sequence, acknowledged)`, `delete_range(first, end, limit or -1, from_end)`, and
+    // `transact(n)`, which makes the next n commands (its "parts") one transaction. `register`
+    // opens a session. A sequence number may be at most 256 ahead of the acknowledged one, and a
+    // range bound may be one byte longer than a key.
     let valid = [
         (Batch::new().put(b"k", b""), 1),
         (
@@ -83,6 +90,8 @@ fn valid_batches_pass_and_report_their_command_count() {
 fn each_invalid_batch_is_rejected_with_its_error_code() {
     let long = vec![b'k'; limits::KEY_BYTES_MAX + 1];
     let longer = vec![b'k'; limits::KEY_BYTES_MAX + 2];
+    // The arguments of `command` are kind, flags, number of parts, key, value and a numeric
+    // operand, such as a TTL. Numbers must be below 2^53, to be exact in JavaScript.
     let put = |batch: Batch| batch.put(b"k", b"v");
     #[rustfmt::skip]
     let cases = [
@@ -192,6 +201,7 @@ fn invalid_reads_and_scans_are_rejected() {
         21
     );
     assert_eq!(request(|scan| scan.limit = 0), 25);
+    // A page holds at most 16,384 entries.
     assert_eq!(request(|scan| scan.limit = 16_385), 25);
     assert!(parse_scan(&encode_read_batch(&[b"x"], false)[..16]).is_err());
 }
@@ -228,6 +238,7 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
         count += 1;
         let mut seen_operation = false;
         for _ in 0..command.sub_command_count {
+            // Conditions come first. Operations have kinds 1 to 4: put, append, delete, increment.
             let part = commands.next().expect("a part");
             prop_assert!(!(seen_operation && part.is_condition()));
             prop_assert!(
@@ -235,6 +246,7 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
             );
             seen_operation |= !part.is_condition();
         }
+        // The two ranges are all top-level kinds. The kinds between them occur only as parts.
         prop_assert!(matches!(command.kind, 1..=kind::USERS | kind::JOURNAL..=kind::FORGET));
         prop_assert!(
             command.key.len() <= limits::KEY_BYTES_MAX + 1
@@ -246,6 +258,7 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
         .commands()
         .map(|command| command.key.len() + command.value.len())
         .sum();
+    // Each command header has 24 bytes, and the encoding adds at most 128 bytes.
     prop_assert!(sum + batch.header_count() * 24 <= bytes.len());
     prop_assert!(sum + batch.header_count() * 24 + 128 >= bytes.len());
     Ok(())

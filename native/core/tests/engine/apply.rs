@@ -1,5 +1,9 @@
-//! Records are applied once and in log order, inline or on the apply thread, and their results keep
-//! that order.
+//! Records are applied once and in log order, inline (on the calling thread) or on the apply
+//! thread, and their results keep that order.
+//!
+//! `handle.apply(group, index, want_results)` returns true if the entries up to `index` are applied
+//! when it returns, and false if the work was queued. `submit` returns a WAL sequence number
+//! (`seq`) and a log index.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -46,6 +50,7 @@ fn small_apply_batches_run_inline_and_large_ones_on_the_apply_thread() {
     let handle = open(memory_options(&disk_name("inline"))).unwrap();
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[put(1, 1), put(2, 2)]).unwrap();
+    // The test options allow at most 4,096 bytes inline.
     let (_, large) = submit(&handle, &mut log, &[Batch::new().put(b"large", &[1; 8000])]).unwrap();
     let (_, last) = submit(&handle, &mut log, &[put(1, 3)]).unwrap();
     run_until_idle(&handle);
@@ -96,8 +101,10 @@ fn results_are_returned_in_whole_records() {
     }
     run_until_idle(&handle);
     handle.apply(GROUP, 4, true).unwrap();
-    // Each returned header is 8 bytes longer than the queued one.
+    // `take_results` adds 8 bytes, for the group id, to the header of each of the four queued
+    // results.
     let total_bytes = handle.poll().results_bytes as usize + 4 * 8;
+    // If the buffer is too small, the return value is minus the size that the first entry needs.
     let needed = handle.take_results(&mut []);
     assert!(needed < 0 && -needed as usize <= total_bytes / 4);
     let mut buffer = vec![0; (-needed) as usize + 3];
@@ -202,6 +209,7 @@ fn mixed_inline_and_threaded_applies_keep_log_order() {
     }
     assert_eq!(next_index, 301);
     let (revision, entries) = read(&handle, &[b"all"]);
+    // Each of the 300 entries has two commands, and each command takes one revision.
     assert_eq!(revision, 600);
     let all = entries[0].as_ref().unwrap().value.clone().unwrap();
     assert_eq!(all, (0..300u64).map(|n| n as u8).collect::<Vec<_>>());
@@ -228,7 +236,8 @@ fn notifications_are_coalesced_until_the_next_poll() {
         seq = submit(&handle, &mut log, &[put(n, n)]).unwrap().0;
     }
     receiver.recv_timeout(HANG_TIMEOUT).unwrap();
-    // Until `poll` re-arms the notification, further durable writes do not trigger it.
+    // Until `handle.poll` re-arms the notification, further durable writes do not trigger it. A
+    // second handle observes the progress without re-arming the first.
     let second = EngineHandle::new(handle.engine().clone(), Some(notify_channel().0)).unwrap();
     wait_until(|| second.poll().durable_seq >= seq);
     assert_eq!(notifications.load(Ordering::SeqCst), 1);

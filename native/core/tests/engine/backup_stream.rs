@@ -1,5 +1,9 @@
 //! A backup stream yields a complete snapshot of the state at the time it was opened, independently
 //! of any snapshot file being created.
+//!
+//! The last argument of an asynchronous engine call (5, 50 or 51 here) is an arbitrary *tag*, by
+//! which `expect_ok` and `expect_error` find the response. `fill(handle, log, first_key, count,
+//! bytes)` appends and applies `count` entries, each with a value of that many bytes.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -20,11 +24,13 @@ fn large_segment_options(name: &str) -> Options {
     }
 }
 
+/// Opens a stream of the group's current state (which the argument 0 selects), and returns its id.
 fn open_stream(handle: &EngineHandle) -> u32 {
     handle.open_stream(GROUP, 0, 50).unwrap();
     decode_u32(&expect_ok(handle, 50))
 }
 
+/// Returns the stream's next bytes, or an empty vector at its end.
 fn read_stream(handle: &EngineHandle, stream: u32) -> Vec<u8> {
     handle.read_stream(stream, 51).unwrap();
     expect_ok(handle, 51)
@@ -58,7 +64,7 @@ fn a_stream_contains_the_state_at_the_time_it_was_opened() {
     let mut log = LogBuilder::default();
     fill(&handle, &mut log, 1, 20, 50_000);
     handle.create_snapshot(GROUP, 5).unwrap();
-    // A snapshot at index 20 is now in progress.
+    // One unit of background work starts a snapshot at index 20, but does not complete it.
     assert!(handle.step().unwrap() && handle.poll().responses_bytes == 0);
     fill(&handle, &mut log, 21, 1, 10);
     let early = open_stream(&handle);
@@ -68,7 +74,7 @@ fn a_stream_contains_the_state_at_the_time_it_was_opened() {
     bytes.extend(read_to_end(&handle, early));
     assert_eq!(index_of(&bytes), 21);
     assert_eq!(index_of(&read_to_end(&handle, late)), 41);
-    // Streams write no files. The only file is the snapshot at index 20.
+    // Streams write no files. The only file is the snapshot at index 20 (hex 14).
     let files = memory_files(&name).unwrap();
     let names = files.list(Path::new("/data/snapshots")).unwrap();
     assert_eq!(names, ["00000001-0000000000000014-0000000000000001.snap"]);
@@ -80,6 +86,7 @@ fn streams_are_limited_in_number_and_released_when_closed() {
     handle.open_stream(GROUP, 0, 50).unwrap();
     assert_eq!(expect_error(&handle, 50), ErrorCode::BadRequest); // Nothing has been applied.
     fill(&handle, &mut LogBuilder::default(), 1, 3, 10);
+    // Eight streams are the limit.
     let streams: Vec<u32> = (0..8).map(|_| open_stream(&handle)).collect();
     handle.open_stream(GROUP, 0, 50).unwrap();
     assert_eq!(expect_error(&handle, 50), ErrorCode::Overloaded);
@@ -95,7 +102,7 @@ fn streams_are_limited_in_number_and_released_when_closed() {
     assert_eq!(expect_error(&handle, 50), ErrorCode::Overloaded);
     drop(other);
     assert_ne!(open_stream(&handle), abandoned);
-    handle.engine().close(false); // Open streams do not block the shutdown.
+    handle.engine().close(/* flush */ false); // Open streams do not block the shutdown.
 }
 
 /// A follower may be waiting for the snapshot, and a backup can take hours.

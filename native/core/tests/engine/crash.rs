@@ -1,5 +1,8 @@
 //! Cuts the power at every file operation of a scripted run. Everything acknowledged must be
 //! recovered, and the recovered store must equal the result of some prefix of the log.
+//!
+//! A record is one log entry, and a submission is one write to the WAL. `hard_state` takes the
+//! term, the vote and the commit index.
 
 use std::collections::BTreeMap;
 
@@ -15,22 +18,26 @@ use crate::support::engines::*;
 #[derive(Default)]
 struct Observed {
     directory_id: Option<u64>,
-    /// True once `mark_initialized` has returned.
+    /// True once `mark_initialized` has returned. That call durably records that the node may have
+    /// voted or acknowledged entries.
     member_known: bool,
+    /// The highest term reported as durable.
     term: u64,
-    /// The last log index reported as durable. The next two fields hold the last submitted and the
-    /// last applied index.
+    /// The last log index reported as durable.
     durable: u64,
+    /// The last log index submitted.
     submitted: u64,
+    /// The last log index applied.
     applied: u64,
     /// The WAL sequence number, term and last log index of each submission.
     submissions: Vec<(u64, u64, u64)>,
 }
 
-/// Returns the batches of record `n`. They write a unique key, overwrite two keys and append to
-/// another.
+/// Returns the command batches of record `n`. They write a unique key, overwrite two keys and
+/// append to another.
 fn commands(n: u64) -> Vec<Batch> {
     let filler = vec![n as u8; 700];
+    // `put(n, n)` writes `value-<n>` to `key-<n>`.
     let unique = put(n, n).put(b"often", format!("{n}").as_bytes());
     vec![
         unique,
@@ -114,16 +121,20 @@ fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
             observed.submissions.push((seq, term, index));
             if index % 3 == 0 {
                 step_until_idle(&handle, observed)?;
-                handle.apply(GROUP, observed.durable, index % 2 == 0)?;
+                handle.apply(
+                    GROUP,
+                    observed.durable,
+                    /* want_results */ index % 2 == 0,
+                )?;
                 take_results(&handle);
             }
         }
         step_until_idle(&handle, observed)?;
-        handle.apply(GROUP, observed.durable, true)?;
+        handle.apply(GROUP, observed.durable, /* want_results */ true)?;
         step_until_idle(&handle, observed)?;
         take_results(&handle);
-        // Requests truncation beyond the flushed index: the store is flushed only in every second
-        // term.
+        // Allows log compaction beyond the index that the store has flushed to disk, since it
+        // flushes only in every second term. The engine must keep the unflushed entries anyway.
         handle.allow_compaction(GROUP, observed.applied)?;
         step_until_idle(&handle, observed)?;
         if term % 2 == 0 {
@@ -131,7 +142,7 @@ fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
             step_until_idle(&handle, observed)?;
         }
     }
-    handle.engine().close(true);
+    handle.engine().close(/* flush */ true);
     Ok(())
 }
 
@@ -167,13 +178,15 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
         "{last}, told {}, seed {seed}",
         observed.durable
     );
+    // `flushed` is the last index whose effects RocksDB has on disk. The log must have all entries
+    // after it.
     assert!(group.flushed >= group.log.compacted_index && group.flushed <= last);
     assert_eq!(
         group.applied.index, group.flushed,
         "the store recovers only flushed state"
     );
     assert_state_at(&handle, group.applied.index, seed);
-    handle.apply(GROUP, last, false).unwrap();
+    handle.apply(GROUP, last, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     assert!(
         handle.failure().is_none(),
@@ -190,10 +203,12 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
     };
     submit(&handle, &mut log, &commands(last + 1)).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, last + 1, true).unwrap();
+    handle
+        .apply(GROUP, last + 1, /* want_results */ true)
+        .unwrap();
     run_until_idle(&handle);
     assert_state_at(&handle, last + 1, seed);
-    handle.engine().close(true);
+    handle.engine().close(/* flush */ true);
 }
 
 fn assert_state_at(handle: &EngineHandle, index: u64, seed: u64) {
@@ -206,17 +221,24 @@ fn assert_state_at(handle: &EngineHandle, index: u64, seed: u64) {
     if index == 0 {
         return;
     }
+    // One read request, with tag (request id) 1.
     let frames = frame(
         1,
-        &batches::encode_read_batch(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>(), false),
+        &batches::encode_read_batch(
+            &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(),
+            /* no_values */ false,
+        ),
     );
     let mut buffer = vec![0; MIB];
     handle.read(GROUP, &frames, &mut buffer).unwrap();
     run_until_idle(handle); // A read that needs the disk completes through the response queue.
     let (_, entries) = match take_responses(handle).pop() {
+        // Tag 1, status 0 (success).
         Some((1, 0, bytes)) => batches::decode_read_result(&bytes),
         Some(other) => panic!("seed {seed}: {other:?}"),
         None => {
+            // The read was served from memory. `buffer` has the length, the tag and then the
+            // result.
             let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
             batches::decode_read_result(&buffer[8..8 + length])
         }
@@ -287,7 +309,9 @@ fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
             handle.step().unwrap();
             observe(&handle, &mut observed);
             if n % 4 == 3 {
-                handle.apply(GROUP, observed.durable, false).unwrap();
+                handle
+                    .apply(GROUP, observed.durable, /* want_results */ false)
+                    .unwrap();
             }
             if n % 10 == 9 {
                 handle.flush().unwrap();
@@ -321,7 +345,7 @@ fn submissions_accepted_on_a_full_disk_become_durable_once_space_is_free() {
         0,
         "a full disk must not fail the engine"
     );
-    handle.apply(GROUP, 1, false).unwrap(); // Apply and reads still work.
+    handle.apply(GROUP, 1, /* want_results */ false).unwrap(); // Apply and reads still work.
     run_until_idle(&handle);
     assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()));
     files.set_capacity(None);

@@ -1,5 +1,6 @@
 //! The data directory as a whole: missing, foreign or removed directories, opening on a full disk,
-//! and incarnations.
+//! and incarnations. An incarnation is a random id for one start of the node. The directory lists
+//! its past ones, so a restored older copy is recognized by lacking the later ones.
 
 use std::path::Path;
 
@@ -14,7 +15,7 @@ fn must_exist_does_not_create_a_missing_directory() {
     let path = dir.path().join("not/there");
     let must_exist = |exists| Options {
         must_exist: exists,
-        ..options(&path, None)
+        ..options(&path, /* memory_disk */ None)
     };
     assert_eq!(error_code(open(must_exist(true))), ErrorCode::DataMissing);
     assert!(!dir.path().join("not").exists());
@@ -25,6 +26,7 @@ fn must_exist_does_not_create_a_missing_directory() {
 #[test]
 fn a_directory_with_unrelated_files_is_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
+    // The engine also uses the names `reserve` and `log`, but these files belong to someone else.
     for (name, text) in [("reserve", "the wine list"), ("log/today", "")] {
         std::fs::create_dir_all(dir.path().join("log")).unwrap();
         std::fs::write(dir.path().join(name), text).unwrap();
@@ -48,6 +50,7 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
         std::fs::rename(&path, dir.path().join("elsewhere")).unwrap();
         if replaced {
             std::fs::create_dir(&path).unwrap();
+            // As if another node had created and locked a directory at the same path.
             std::fs::write(path.join("LOCK"), "another").unwrap();
         }
         handle.flush().unwrap();
@@ -72,6 +75,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     let files = memory_files(&name).unwrap();
     files.set_capacity(Some(files.used_bytes()));
     let big = vec![7; 20_000];
+    // Writes until the disk is full and some records can no longer be made durable.
     while !handle.poll().disk_full || handle.poll().queued_bytes == 0 {
         submit(
             &handle,
@@ -91,7 +95,9 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
             ..LogBuilder::default()
         };
         let record = log.record(&[put(1, term)]);
-        let seq = handle.submit(&record, hard_state(term, 1, 0)).unwrap();
+        let seq = handle
+            .submit(&record, hard_state(term, /* vote */ 1, /* commit */ 0))
+            .unwrap();
         run_until_idle(&handle);
         assert!(handle.poll().durable_seq >= seq, "term {term}");
         close(handle);
@@ -101,6 +107,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
 #[test]
 fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     let name = disk_name("incarnations");
+    // `entropy` seeds the incarnation id. `repair` allows opening a log that is marked as damaged.
     let start_with_entropy = |entropy| {
         open(Options {
             track_incarnations: true,
@@ -112,6 +119,7 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     };
     let handle = start_with_entropy(1);
     let first = handle.incarnation().unwrap();
+    // The membership record holds opaque data about the other nodes.
     handle.set_membership_record(b"of others").unwrap();
     run_until_idle(&handle);
     close(handle);
@@ -121,7 +129,7 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     assert!(first != second && handle.has_incarnation(first).unwrap());
     assert_eq!(handle.membership_record().unwrap(), b"of others");
     close(handle);
-    // Restores an older copy of the file, as from a backup.
+    // Restores an older copy of the incarnations file, as from a backup.
     let files = memory_files(&name).unwrap();
     let path = Path::new("/data").join(INCARNATIONS_FILE);
     let bytes = eraft_core::sys::read_file(&old, &path).unwrap();
@@ -129,10 +137,12 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     let handle = start_with_entropy(3);
     assert!(handle.has_incarnation(first).unwrap() && !handle.has_incarnation(second).unwrap());
     submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
+    // This marks every log as damaged, across restarts, until `set_repaired`.
     handle.set_rollback_suspected("it is an old copy").unwrap();
     run_until_idle(&handle);
-    handle.engine().crash(1).unwrap();
+    handle.engine().crash(/* seed */ 1).unwrap();
     let handle = start_with_entropy(4);
+    // `is_exact` is false if it is not known how much of the log was lost.
     let corruption = handle.recovered()[0]
         .log
         .damage
@@ -147,12 +157,13 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     assert_eq!(start_with_entropy(5).recovered()[0].log.damage, None);
 }
 
-/// Peer handshakes can arrive while a repair completes, and then two threads write the incarnations
-/// file.
+/// A peer's handshake updates the membership record, and can arrive while a log repair completes.
+/// Two threads then write the incarnations file, which holds both kinds of state.
 #[test]
 fn concurrent_updates_of_peer_data_and_repair_state_succeed() {
     let dir = tempfile::tempdir().unwrap();
     let handle = open(Options {
+        // Use real background threads.
         stepped: false,
         track_incarnations: true,
         repair: true,

@@ -1,5 +1,13 @@
-//! Execution returns results before they are written to RocksDB. These tests cover reads in that
-//! interval, the triggers for the write, failed writes and crashes.
+//! The engine handles a committed entry in two steps. `execute` computes its changes and results in
+//! memory, and `apply` later writes the changes to RocksDB (the store). These tests cover reads
+//! between the two steps, what triggers the write, failed writes and crashes.
+//!
+//! Both calls return true if they did the work *inline*, on the calling thread, and false if they
+//! queued it for the apply thread. With `memory_options`, the threads' work runs only in `step` or
+//! `run_until_idle`.
+//!
+//! A record is an encoded log entry. `put(k, v)` builds a write of "value-v" to key number k, and
+//! `take_results` returns (index, group, replies) for each executed entry.
 
 use eraft_core::engine::{Cause, Engine, EngineHandle, ErrorCode, Options, memory_store};
 
@@ -30,6 +38,7 @@ fn applied(handle: &EngineHandle) -> u64 {
     handle.applied(GROUP).unwrap()
 }
 
+/// Reads from memory only. Fails with -1 if the key does not exist, and with -2 on a miss.
 fn get_cached(handle: &EngineHandle, key: &[u8]) -> Result<Vec<u8>, i64> {
     let mut buffer = vec![0; MIB];
     let length = handle.get_cached(GROUP, key, &mut buffer).unwrap();
@@ -58,7 +67,7 @@ fn execute_returns_results_without_advancing_the_applied_index() {
     assert_eq!(take_results(&handle)[0].2[0].first_revision, 1);
     run_until_idle(&handle);
     assert_eq!((applied(&handle), handle.revision(GROUP).unwrap()), (0, 0));
-    assert!(handle.apply(GROUP, index, true).unwrap());
+    assert!(handle.apply(GROUP, index, /* want_results */ true).unwrap());
     assert_eq!((applied(&handle), handle.revision(GROUP).unwrap()), (1, 1));
     assert!(
         take_results(&handle).is_empty(),
@@ -66,7 +75,7 @@ fn execute_returns_results_without_advancing_the_applied_index() {
     );
 }
 
-/// A read that requires a log index calls `apply` up to that index.
+/// A read that must see a certain log index calls `apply` up to that index, and relies on this.
 #[test]
 fn apply_writes_executed_entries_of_any_size() {
     let handle = open(memory_options(&disk_name("demand"))).unwrap();
@@ -74,11 +83,11 @@ fn apply_writes_executed_entries_of_any_size() {
     for n in 1..=3 {
         execute(&handle, &mut log, &[put(n, n)]);
     }
-    assert!(handle.apply(GROUP, 3, false).unwrap());
+    assert!(handle.apply(GROUP, 3, /* want_results */ false).unwrap());
     assert_eq!(applied(&handle), 3);
     execute(&handle, &mut log, &[Batch::new().put(b"large", &LARGE)]);
     assert!(
-        !handle.apply(GROUP, 4, false).unwrap(),
+        !handle.apply(GROUP, 4, /* want_results */ false).unwrap(),
         "a large batch is written by the apply thread"
     );
     assert_eq!(applied(&handle), 3);
@@ -87,7 +96,7 @@ fn apply_writes_executed_entries_of_any_size() {
     assert_eq!(value(&handle, 3), Some(b"value-3".to_vec()));
 }
 
-/// A read that requires no log index must still see every write whose result this node has
+/// Even a read that is not preceded by `apply` must see every write whose result this node has
 /// returned.
 #[test]
 fn a_read_never_misses_a_write_whose_result_was_returned() {
@@ -105,15 +114,20 @@ fn a_read_never_misses_a_write_whose_result_was_returned() {
     );
     run_until_idle(&handle);
     assert_eq!(get_cached(&handle, b"large"), Ok(LARGE.to_vec()));
-    // A pending write whose result was not returned need not be visible.
+    // A cached read does not miss because of a pending write (to "l") whose result was not
+    // returned.
     submit_durably(
         &handle,
         &mut log,
         &[Batch::new().put(b"large", b"small now")],
     );
-    handle.apply(GROUP, 4, false).unwrap();
+    handle.apply(GROUP, 4, /* want_results */ false).unwrap();
     let index = submit_durably(&handle, &mut log, &[Batch::new().put(b"l", &LARGE)]);
-    assert!(!handle.apply(GROUP, index, false).unwrap());
+    assert!(
+        !handle
+            .apply(GROUP, index, /* want_results */ false)
+            .unwrap()
+    );
     assert_eq!(get_cached(&handle, b"large"), Ok(b"small now".to_vec()));
 }
 
@@ -128,13 +142,13 @@ fn a_failed_store_write_is_retried_without_losing_data() {
         execute(&handle, &mut log, &[put(n, n)]);
         let before = applied(&handle);
         store.fail_next_writes(attempts);
-        assert!(!handle.apply(GROUP, n, false).unwrap());
+        assert!(!handle.apply(GROUP, n, /* want_results */ false).unwrap());
         for _ in 1..attempts {
             assert!(!handle.step().unwrap());
         }
         assert_eq!(applied(&handle), before);
-        // Execution continues during the retries. Blind writes run at once; commands that read wait
-        // for the pending write.
+        // Execution continues during the retries. A put reads nothing, so it runs at once. An
+        // append reads the store, so it waits for the pending write.
         execute(&handle, &mut log, &[put(1000, n)]);
         let index = submit_durably(
             &handle,
@@ -147,7 +161,9 @@ fn a_failed_store_write_is_retried_without_losing_data() {
         handle.execute(GROUP, index).unwrap();
         run_until_idle(&handle);
         assert_eq!(take_results(&handle).last().unwrap().0, index);
-        handle.apply(GROUP, index, false).unwrap();
+        handle
+            .apply(GROUP, index, /* want_results */ false)
+            .unwrap();
         run_until_idle(&handle);
         assert_eq!((applied(&handle), handle.poll().failure_code), (index, 0));
         assert_eq!(value(&handle, n), Some(format!("value-{n}").into_bytes()));
@@ -156,6 +172,7 @@ fn a_failed_store_write_is_retried_without_losing_data() {
             Some(format!("value-{n}").into_bytes())
         );
     }
+    // Each iteration wrote three entries, and appended the index of its first one.
     let (_, entries) = read(&handle, &[b"all"]);
     assert_eq!(entries[0].as_ref().unwrap().value, Some(vec![1, 4, 7, 10]));
 }
@@ -168,11 +185,15 @@ fn a_failed_store_write_is_retried_before_the_entries_that_depend_on_it() {
     execute(&handle, &mut log, &[put(1, 1)]);
     let index = submit_durably(&handle, &mut log, &[Batch::new().append(b"all", b"a")]);
     memory_store(&name).unwrap().fail_next_writes(2);
-    assert!(!handle.apply(GROUP, 1, false).unwrap());
+    assert!(!handle.apply(GROUP, 1, /* want_results */ false).unwrap());
     assert!(!handle.step().unwrap());
-    // The append must read the store, so it waits for the failed write. The number of steps
-    // matters: on a thread, each failed step costs a backoff of up to a second.
-    assert!(!handle.apply(GROUP, index, false).unwrap());
+    // The append must read the store, so it waits for the failed write. Recovery must take few
+    // steps, because the real apply thread backs off for up to a second after each failed one.
+    assert!(
+        !handle
+            .apply(GROUP, index, /* want_results */ false)
+            .unwrap()
+    );
     for _ in 0..5 {
         handle.step().unwrap();
     }
@@ -187,7 +208,7 @@ fn a_store_write_that_keeps_failing_fails_the_engine_without_data_loss() {
     let mut log = LogBuilder::default();
     execute(&handle, &mut log, &[put(1, 1)]);
     store.fail_next_writes(u32::MAX);
-    assert!(!handle.apply(GROUP, 1, false).unwrap());
+    assert!(!handle.apply(GROUP, 1, /* want_results */ false).unwrap());
     for _ in 0..10 {
         handle.step().unwrap();
     }
@@ -197,7 +218,7 @@ fn a_store_write_that_keeps_failing_fails_the_engine_without_data_loss() {
     store.fail_next_writes(0);
     let handle = open(memory_options(&name)).unwrap();
     assert_eq!(handle.recovered()[0].log.last_index, 1);
-    handle.apply(GROUP, 1, false).unwrap();
+    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()));
 }
@@ -208,7 +229,7 @@ fn a_failed_flush_fails_the_engine_without_data_loss() {
     let handle = open(memory_options(&name)).unwrap();
     let mut log = LogBuilder::default();
     execute(&handle, &mut log, &[put(1, 1)]);
-    handle.apply(GROUP, 1, false).unwrap();
+    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     memory_store(&name).unwrap().fail_next_flushes(1);
     handle.flush().unwrap();
     while handle.step().unwrap() {}
@@ -216,7 +237,7 @@ fn a_failed_flush_fails_the_engine_without_data_loss() {
     assert_error(&failure, ErrorCode::Failed, Cause::StoreFlushFailed);
     close(handle);
     let handle = open(memory_options(&name)).unwrap();
-    handle.apply(GROUP, 1, false).unwrap();
+    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()));
 }
@@ -236,7 +257,7 @@ fn the_log_is_not_compacted_before_executed_entries_are_flushed() {
         0,
         "nothing has been written to the store yet"
     );
-    handle.apply(GROUP, 200, false).unwrap();
+    handle.apply(GROUP, 200, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     handle.flush().unwrap();
     handle.allow_compaction(GROUP, 200).unwrap();
@@ -256,9 +277,9 @@ fn a_clean_shutdown_writes_executed_entries() {
     assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()));
 }
 
-/// A session sends increments, and each result is returned before its write. Crashes, writes and
-/// flushes occur at varying points. A duplicate of any unacknowledged batch must get the original
-/// reply and must not be applied again.
+/// A client session sends numbered batches of increments, and each result is returned before its
+/// changes are written. Crashes, writes and flushes occur at varying points. A resent batch must
+/// get the original reply and must not be applied again.
 #[test]
 fn a_crash_between_execute_and_apply_changes_no_result() {
     for crash_at in 1..=24u64 {
@@ -266,6 +287,8 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
         let mut handle = open(memory_options(&name)).unwrap();
         let mut log = LogBuilder::default();
         let id = execute(&handle, &mut log, &[Batch::register()])[0].first_revision;
+        // The last argument is always 0: the client acknowledges no reply, so the session keeps all
+        // of them.
         let batch = |n: u64| Batch::in_session(id, n, n.saturating_sub(30)).increment(b"n", 1);
         let mut original_replies = Vec::new();
         for n in 1..=24u64 {
@@ -279,25 +302,32 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
                 CommandResult::number(n as i64)
             );
             if n % 5 == 0 {
-                handle.apply(GROUP, log.index, false).unwrap();
+                handle
+                    .apply(GROUP, log.index, /* want_results */ false)
+                    .unwrap();
             }
             if n % 7 == 0 {
                 handle.flush().unwrap();
                 run_until_idle(&handle);
             }
             if n == crash_at {
-                handle.engine().crash(n).unwrap();
+                handle.engine().crash(/* seed */ n).unwrap();
                 handle = open(memory_options(&name)).unwrap();
                 let group = &handle.recovered()[0];
                 assert_eq!(
                     group.log.last_index, log.index,
                     "every entry whose result was returned is durable"
                 );
+                // The crash lost executed entries, unless both an apply (n % 5) and a flush (n % 7)
+                // just ran.
                 assert!(group.applied.index < log.index || n % 35 == 0);
-                handle.apply(GROUP, log.index, n % 2 == 0).unwrap();
+                handle
+                    .apply(GROUP, log.index, /* want_results */ n % 2 == 0)
+                    .unwrap();
                 run_until_idle(&handle);
                 let repeated = take_results(&handle);
                 assert_eq!(repeated.is_empty(), n % 2 == 1);
+                // Entry 1 registered the session, so the first batch has index 2.
                 for (index, _, replies) in repeated.into_iter().filter(|result| result.0 > 1) {
                     assert_eq!(
                         replies,
@@ -320,7 +350,9 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
             );
             assert_eq!(repeated[0].first_revision, first[0].first_revision);
         }
-        handle.apply(GROUP, log.index, false).unwrap();
+        handle
+            .apply(GROUP, log.index, /* want_results */ false)
+            .unwrap();
         run_until_idle(&handle);
         let (_, entries) = read(&handle, &[b"n", b"k"]);
         let values: Vec<_> = entries
@@ -337,6 +369,7 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
 fn execution_concurrent_with_store_writes_keeps_log_order() {
     let (notify, notifications) = notify_channel();
     let options = Options {
+        // Every fifth record is larger than this, and so goes to the apply thread.
         inline_bytes_max: 512,
         results_bytes_max: 8 * MIB,
         ..threaded_options(&disk_name("beside"))
@@ -368,12 +401,13 @@ fn execution_concurrent_with_store_writes_keeps_log_order() {
             handle.execute(GROUP, index).unwrap();
         }
         if n % 21 == 0 {
-            handle.apply(GROUP, index, true).unwrap();
+            handle.apply(GROUP, index, /* want_results */ true).unwrap();
         }
         let before = handle.revision(GROUP).unwrap();
         if n % 10 == 0 && before > 0 {
-            // A read sees only whole records, and at least the applied revision. There is nothing
-            // to read before the first write.
+            // Each record has two commands and so takes two revisions. A read sees only whole
+            // records, which makes its revision even, and it sees at least the applied revision.
+            // There is nothing to read before the first write.
             let (revision, entries) = read(&handle, &[b"count"]);
             let count = entries[0].as_ref().map(|entry| entry.revision);
             assert!(revision >= before && revision % 2 == 0);
@@ -384,7 +418,9 @@ fn execution_concurrent_with_store_writes_keeps_log_order() {
     while drain_results(&handle) <= RECORDS {
         wait_notified(&handle, &notifications, || handle.poll().results_bytes > 0);
     }
-    handle.apply(GROUP, RECORDS, true).unwrap();
+    handle
+        .apply(GROUP, RECORDS, /* want_results */ true)
+        .unwrap();
     wait_notified(&handle, &notifications, || {
         handle.applied(GROUP).unwrap() == RECORDS
     });

@@ -1,5 +1,8 @@
-//! Errors that fail the engine (unknown record kinds, disk errors, panics), and errors that only
-//! reject a request (overload, invalid input).
+//! Errors that stop the whole storage engine (unknown record kinds, disk errors, panics), and
+//! errors that only reject a request (overload, invalid input).
+//!
+//! A record is an encoded log entry. `put(k, v)` builds a write of "value-v" to key number k. With
+//! `memory_options`, the engine has no threads and works only in `step` or `run_until_idle`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
@@ -17,13 +20,14 @@ fn an_unknown_record_kind_stops_apply_before_that_record() {
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     handle
-        .submit(&log.raw_record(99, b"", 0), Vec::new())
+        .submit(&log.raw_record(/* unknown kind */ 99, b"", 0), Vec::new())
         .unwrap();
     submit(&handle, &mut log, &[put(1, 2)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 3, true).unwrap();
+    handle.apply(GROUP, 3, /* want_results */ true).unwrap();
     run_until_idle(&handle);
     let failure = handle.failure().expect("failed");
+    // Entries 1 to 3 were submitted for apply together, and the cause names the first of them.
     let cause = Cause::ApplyFailed {
         group: GROUP,
         index: 1,
@@ -34,10 +38,13 @@ fn an_unknown_record_kind_stops_apply_before_that_record() {
         ErrorCode::CannotApply.wire_code()
     );
     assert_eq!(
-        error_code(handle.submit(&[], hard_state(2, 1, 0))),
+        error_code(handle.submit(&[], hard_state(/* term */ 2, /* vote */ 1, /* commit */ 0))),
         ErrorCode::Failed
     );
-    assert_eq!(error_code(handle.apply(GROUP, 3, true)), ErrorCode::Failed);
+    assert_eq!(
+        error_code(handle.apply(GROUP, 3, /* want_results */ true)),
+        ErrorCode::Failed
+    );
     let mut buffer = [0; 64];
     assert_eq!(
         error_code(handle.read(GROUP, &[], &mut buffer)),
@@ -57,6 +64,7 @@ fn a_failed_wal_write_fails_the_engine() {
     let handle = open(memory_options(&disk_name("failed"))).unwrap();
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
+    // Fail the next file operation, which is the WAL write.
     handle.engine().fail_operation(1, Fault::Error).unwrap();
     while handle.step().unwrap() {}
     assert_eq!(handle.poll().durable_seq, 0);
@@ -64,7 +72,7 @@ fn a_failed_wal_write_fails_the_engine() {
     let failure = handle.failure().unwrap();
     assert_error(&failure, ErrorCode::Failed, Cause::LogWriteFailed);
     assert_eq!(
-        error_code(handle.submit(&[], hard_state(2, 1, 0))),
+        error_code(handle.submit(&[], hard_state(/* term */ 2, /* vote */ 1, /* commit */ 0))),
         ErrorCode::Failed
     );
 }
@@ -90,6 +98,7 @@ fn a_panic_in_a_thread_fails_the_engine_but_not_the_process() {
     for thread in ["eraft-apply", "eraft-read-0"] {
         let (notify, notifications) = notify_that_panics_in(thread);
         let options = Options {
+            // Apply nothing on the calling thread, so that the apply thread does the work.
             inline_bytes_max: 0,
             ..threaded_options(&disk_name("panic"))
         };
@@ -97,13 +106,16 @@ fn a_panic_in_a_thread_fails_the_engine_but_not_the_process() {
         let mut log = LogBuilder::default();
         let (seq, index) = submit(&handle, &mut log, &[put(1, 1)]).unwrap();
         wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-        handle.apply(GROUP, index, true).unwrap();
+        handle.apply(GROUP, index, /* want_results */ true).unwrap();
         if thread == "eraft-read-0" {
             wait_notified(&handle, &notifications, || {
                 handle.applied(GROUP).unwrap() == index
             });
             handle.poll();
-            handle.fetch_records(GROUP, 1, 1, 1000, 5).unwrap();
+            // Give the read thread some work: fetch entry 1 from disk.
+            handle
+                .fetch_records(GROUP, 1, 1, /* bytes_max */ 1000, /* tag */ 5)
+                .unwrap();
         }
         wait_notified(&handle, &notifications, || handle.poll().failure_code != 0);
         let failure = handle.failure().unwrap();
@@ -111,7 +123,7 @@ fn a_panic_in_a_thread_fails_the_engine_but_not_the_process() {
         assert!(failure.message.contains(thread), "{failure}");
         assert!(failure.message.contains(PANIC_PAYLOAD), "{failure}");
         assert_eq!(
-            error_code(handle.submit(&[], hard_state(2, 1, 0))),
+            error_code(handle.submit(&[], hard_state(/* term */ 2, /* vote */ 1, /* commit */ 0))),
             ErrorCode::Failed
         );
         close(handle);
@@ -127,17 +139,20 @@ fn a_full_wal_queue_rejects_records_but_accepts_votes() {
     let handle = open(options).unwrap();
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[Batch::new().put(b"k", &[0; 2000])]).unwrap();
+    // A rejected submission still advances the builder's index, so save a copy to go back to.
     let before = log;
     assert_eq!(
         error_code(submit(&handle, &mut log, &[put(1, 1)])),
         ErrorCode::Overloaded
     );
-    handle.submit(&[], hard_state(1, 1, 0)).unwrap();
+    handle
+        .submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))
+        .unwrap();
     run_until_idle(&handle);
     log = before;
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 2, false).unwrap();
+    handle.apply(GROUP, 2, /* want_results */ false).unwrap();
     assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()));
 }
 
@@ -148,6 +163,7 @@ fn invalid_records_are_rejected_and_not_queued() {
         error_code(handle.submit(&[1; 100], Vec::new())),
         ErrorCode::BadRequest
     );
+    // The next record has index 6, but the log is empty.
     let mut gap = LogBuilder {
         index: 5,
         ..LogBuilder::default()

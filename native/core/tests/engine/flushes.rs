@@ -1,4 +1,6 @@
-//! All nodes receive the same writes, but they must not all flush at the same moment.
+//! All nodes receive the same writes, but they must not all flush RocksDB's memtable, and so be
+//! slow, at the same moment. Each engine picks a random threshold between half of the configured
+//! size and that size.
 
 use std::collections::BTreeSet;
 
@@ -7,21 +9,25 @@ use eraft_core::engine::Options;
 use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 
-/// Returns the log index at which an engine with this entropy flushes for the first time.
+/// Returns the log index at which an engine flushes for the first time. `entropy` seeds its random
+/// choices.
 fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path(), None);
+    let mut options = options(dir.path(), /* memory disk */ None);
     options.entropy = [entropy; 32];
     configure(&mut options);
     let handle = open(options).unwrap();
     let mut log = LogBuilder::default();
+    // Persist term 1 and a vote for node 1, without entries.
     handle.submit(&[], hard_state(1, 1, 0)).unwrap();
     let before = handle.poll().flush_count;
     while handle.poll().flush_count == before {
         let put = Batch::new().put(&log.index.to_be_bytes(), &[7; 24 * 1024]);
         let (_, index) = submit(&handle, &mut log, &[put]).unwrap();
         run_until_idle(&handle);
-        handle.apply(GROUP, index, false).unwrap();
+        handle
+            .apply(GROUP, index, /* want_results */ false)
+            .unwrap();
         run_until_idle(&handle);
     }
     close(handle);
@@ -34,6 +40,7 @@ fn flushes_triggered_by_log_size_are_staggered_across_nodes() {
     let indexes: BTreeSet<u64> = indexes.collect();
     assert!(indexes.len() > 1, "{indexes:?}");
     assert!(
+        // At 24 KiB per entry, this is 0.5 to 1 MiB. `flush_log_bytes` is 1 MiB.
         indexes.iter().all(|index| (21..=43).contains(index)),
         "{indexes:?}"
     );
@@ -43,6 +50,7 @@ fn flushes_triggered_by_log_size_are_staggered_across_nodes() {
 fn flushes_triggered_by_memtable_size_are_staggered_across_nodes() {
     let configure = |options: &mut Options| {
         options.memtable_bytes = 6 * MIB;
+        // High enough that the memtable fills up first.
         options.flush_log_bytes = 64 * MIB as u64;
     };
     let indexes: BTreeSet<u64> = (1..=3)

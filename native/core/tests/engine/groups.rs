@@ -1,4 +1,9 @@
-//! Several groups in one engine: a group that is blocked must not block the others.
+//! Several Raft groups in one engine: a group that is blocked must not block the others.
+//!
+//! The last argument of a snapshot request is a *tag*, which its response repeats. A *step* is one
+//! unit of the engine's background work. `execute` computes entries' results in memory, and `apply`
+//! also writes them to RocksDB. Both return true if they finished, and false if they queued the
+//! work.
 
 use eraft_core::engine::{EngineHandle, Options, ReadOutcome, SnapshotInfo, memory_store};
 use eraft_core::record::{self, Header};
@@ -26,7 +31,9 @@ fn write(handle: &EngineHandle, group: u32, log: &mut LogBuilder, keys: std::ops
             .submit(&record_of(group, log, key), Vec::new())
             .unwrap();
         run_until_idle(handle);
-        handle.apply(group, log.index, false).unwrap();
+        handle
+            .apply(group, log.index, /* want_results */ false)
+            .unwrap();
         run_until_idle(handle);
     }
 }
@@ -34,15 +41,20 @@ fn write(handle: &EngineHandle, group: u32, log: &mut LogBuilder, keys: std::ops
 fn value_in(handle: &EngineHandle, group: u32, key: u64) -> Option<Vec<u8>> {
     let mut buffer = vec![0; MIB];
     let keys = format!("key-{key:04}");
-    let request = frame(9, &encode_read_batch(&[keys.as_bytes()], false));
+    let request = frame(
+        /* tag */ 9,
+        &encode_read_batch(&[keys.as_bytes()], /* no_values */ false),
+    );
     let outcome = handle.read(group, &request, &mut buffer);
     assert!(matches!(outcome, Ok(ReadOutcome::Written(_))));
+    // The response has an 8-byte header that starts with the length.
     let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
     let (_, mut entries) = decode_read_result(&buffer[8..8 + length]);
     entries.remove(0).and_then(|entry| entry.value)
 }
 
-/// Returns the bytes of the response with `tag`. Panics if it is an error.
+/// Runs the engine until it is idle, and returns the bytes of the response with `tag`. Panics if
+/// that response is an error.
 fn expect_ok(handle: &EngineHandle, tag: u32) -> Vec<u8> {
     run_until_idle(handle);
     let responses = take_responses(handle);
@@ -137,7 +149,7 @@ fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
     }
 }
 
-/// The other group writes and executes an entry between any two steps of the installation.
+/// Group 1 writes and executes an entry between any two steps of the installation in `OTHER_GROUP`.
 #[test]
 fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
     let (from, to) = (disk_name("groups-from"), disk_name("groups-to"));
@@ -171,7 +183,9 @@ fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
         }
     }
     run_until_idle(&handle);
-    handle.apply(1, log.index, false).unwrap();
+    handle
+        .apply(1, log.index, /* want_results */ false)
+        .unwrap();
     run_until_idle(&handle);
     assert!(steps > 3);
     assert_eq!(handle.applied(1).unwrap(), steps);
@@ -181,8 +195,8 @@ fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
     );
 }
 
-/// A suspended group cannot write its executed entries, so the memory that they use must not block
-/// other groups.
+/// A group that is suspended for a snapshot installation cannot write its executed entries to
+/// RocksDB, so the memory that they use must not block other groups.
 #[test]
 fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
     let (from, to) = (disk_name("groups-from"), disk_name("groups-to"));
@@ -200,6 +214,7 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
         .submit(&record_of(1, &mut log, 1), Vec::new())
         .unwrap();
     let mut large = LogBuilder::default();
+    // Exceeds the engine's limit of 16 MiB of executed but unwritten entries.
     for _ in 0..17 {
         let record = large.record(&[Batch::default().put(b"large", &vec![7; MIB - 4096])]);
         let parsed = record::parse(&record).unwrap();
@@ -228,6 +243,7 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
     handle
         .install_snapshot(OTHER_GROUP, info.index, info.term, None, 5)
         .unwrap();
+    // Starts the installation.
     for _ in 0..5 {
         assert!(handle.step().unwrap());
     }
@@ -259,9 +275,14 @@ fn executed_entries_of_several_groups_are_written_and_retried_together() {
         for group in groups {
             assert!(handle.execute(group, index).unwrap());
         }
+        // No write fails for index 1. For index 2, one write fails and is retried.
         store.fail_next_writes(index as u32 - 1);
         for group in groups {
-            assert!(!handle.apply_deferred(group, index, false).unwrap());
+            assert!(
+                !handle
+                    .apply_deferred(group, index, /* want_results */ false)
+                    .unwrap()
+            );
         }
         for _ in 1..index {
             assert!(!handle.step().unwrap() && applied(index - 1));

@@ -1,5 +1,12 @@
 //! Installing a received snapshot on a running replica: the resulting state, and reads during the
 //! installation.
+//!
+//! `leader` has 20 applied entries of term 3: puts of keys 0 to 16, the registration of session 18,
+//! and that session's two increments of `counter`. Its configuration, `members`, has index 5.
+//! `follower(disk, 6, 2)` is in term 4, and has six other entries of term 2, with keys from 100.
+//! Key 16 is named `key-0016`.
+//!
+//! Asynchronous calls take an arbitrary tag (such as 8, 30 or 41), which identifies their response.
 
 use eraft_core::engine::{EngineHandle, ErrorCode, Options, inject_bit_rot};
 
@@ -40,7 +47,8 @@ fn an_install_replaces_keys_sessions_and_log() {
     );
 
     // The log continues after the snapshot, and the session is known: a duplicate has no effect,
-    // and the next batch is applied.
+    // and the next batch is applied. `in_session` takes the session id, the sequence number and the
+    // last acknowledged sequence number.
     let duplicate = Batch::in_session(18, 2, 0).increment(b"counter", 1);
     let next = Batch::in_session(18, 3, 2).increment(b"counter", 1);
     for handle in [&leader, &handle] {
@@ -73,9 +81,9 @@ fn an_install_replaces_keys_sessions_and_log() {
     assert_eq!(digest(&reopened), digest(&leader));
 }
 
-/// When entries after the snapshot are lost, the log's revision and time must go back too, because
-/// the leader sends the same entries again. This must also hold if the node is repaired and
-/// restarted before it receives any entry.
+/// When entries after the snapshot are lost, the log's next revision and its time (the replicated
+/// clock that decides expiry) must go back too, because the leader sends the same entries again.
+/// This must also hold if the node is repaired and restarted before it receives any entry.
 #[test]
 fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
     let mut empty_log_cases = 0;
@@ -97,6 +105,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
         handle.engine().crash(seed).unwrap();
         inject_bit_rot(&to, seed).unwrap();
         let repairing = Options {
+            // As on any node that has peers: record each start of the data directory.
             track_incarnations: true,
             repair: true,
             ..follower_options(&to)
@@ -111,6 +120,8 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
             21 + entries_after_snapshot,
             "seed {seed}: {group:?}"
         );
+        // The rest applies only if the corruption left the log empty right after the snapshot.
+        // `store_ahead` means that recovery had to move the log's start up to the store's index.
         if entries_after_snapshot > 0 || group.store_ahead {
             continue;
         }
@@ -169,7 +180,9 @@ fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
     let (leader, mut log) = leader(&from);
     let info = create_snapshot(&leader);
     let handle = open(follower_options(&to)).unwrap();
-    handle.submit(&[], hard_state(3, 0, 0)).unwrap();
+    handle
+        .submit(&[], hard_state(/* term */ 3, /* vote */ 0, /* commit */ 0))
+        .unwrap();
     // The follower has the leader's log plus three more entries, and has applied the first four.
     let mut bytes = vec![0; MIB];
     let read = leader.read_tail(GROUP, 1, 20, MIB, &mut bytes).unwrap();
@@ -178,12 +191,12 @@ fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
         submit(&handle, &mut log, &[put(50 + n, n)]).unwrap();
     }
     run_until_idle(&handle);
-    handle.apply(GROUP, 4, false).unwrap();
+    handle.apply(GROUP, 4, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     send_snapshot(&read_parts(&leader, &info), &info, &handle);
     install_snapshot(&handle, &info);
     assert_eq!(digest(&handle), digest(&leader));
-    handle.apply(GROUP, 23, false).unwrap();
+    handle.apply(GROUP, 23, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     assert_eq!(value(&handle, 52), Some(b"value-2".to_vec()));
 }
@@ -202,6 +215,7 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
         }
         .encode()
     };
+    // Snapshot id 1 asks the scan to pin a new read snapshot, whose id the page returns.
     handle.scan(GROUP, 30, &scan(1)).unwrap();
     let page = batches::decode_scan_page(&expect_ok(&handle, 30));
     assert_eq!(page.entries[0].key, b"key-0100");
@@ -212,8 +226,10 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
     while handle.poll().responses_bytes == 0 {
         assert!(handle.step().unwrap());
         let mut buffer = vec![0; 4096];
-        let keys = batches::encode_read_batch(&[b"key-0100", b"key-0016"], false);
+        let keys =
+            batches::encode_read_batch(&[b"key-0100", b"key-0016"], /* no_values */ false);
         handle.read(GROUP, &frame(9, &keys), &mut buffer).unwrap();
+        // The response follows an 8-byte header that starts with its length.
         let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
         let (_, entries) = batches::decode_read_result(&buffer[8..8 + length]);
         match (&entries[0], &entries[1]) {
@@ -222,6 +238,7 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
             mixed => panic!("neither the old state nor the new one: {mixed:?}"),
         }
     }
+    // The reads have covered several steps before the switch, and at least one after it.
     assert!(old > 2 && new > 0, "old {old}, new {new}");
     expect_ok(&handle, 31);
     handle.scan(GROUP, 32, &scan(page.snapshot)).unwrap();
@@ -248,16 +265,19 @@ fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
     handle
         .install_snapshot(GROUP, info.index, info.term, None, 43)
         .unwrap();
-    // By now the installation has superseded the entries that this call would apply.
+    // Run the installation far enough that it supersedes the entries which the `apply` below asks
+    // for.
     for _ in 0..8 {
         handle.step().unwrap();
     }
-    handle.apply(GROUP, 6, true).unwrap();
+    handle.apply(GROUP, 6, /* want_results */ true).unwrap();
     run_until_idle(&handle);
     let responses: Vec<(u32, u32)> = take_responses(&handle)
         .into_iter()
         .map(|(tag, status, _)| (tag, status))
         .collect();
+    // Only the first installation (tag 41) succeeds, with status 0. It also cancels the earlier
+    // request 40.
     let overloaded = u32::from(ErrorCode::Overloaded.wire_code());
     assert_eq!(
         responses,
@@ -300,6 +320,7 @@ fn an_install_works_with_background_threads() {
     handle
         .receive_snapshot(GROUP, announcement(&info), 1)
         .unwrap();
+    // Each response is the number of the next part (chunk) to send.
     assert_eq!(decode_u32(&await_ok(1)), 0);
     for (part_number, part) in parts.iter().enumerate() {
         handle
@@ -315,9 +336,9 @@ fn an_install_works_with_background_threads() {
     let (seq, index) = submit(&handle, &mut log, &[put(1, 5)]).unwrap();
     handle.start_wal_write().unwrap();
     wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-    handle.apply(GROUP, index, true).unwrap();
+    handle.apply(GROUP, index, /* want_results */ true).unwrap();
     wait_notified(&handle, &notifications, || {
         handle.applied(GROUP).unwrap() == index
     });
-    handle.engine().close(true);
+    handle.engine().close(/* flush */ true);
 }

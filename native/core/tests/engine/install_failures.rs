@@ -1,5 +1,10 @@
-//! Snapshot transfers and installations that are rejected, delayed or fail the engine. None of them
-//! may lose data.
+//! Snapshot transfers and installations that are rejected, are delayed, or put the storage engine
+//! into its failed state. None of them may lose data.
+//!
+//! `leader` has applied 20 entries of term 3, so its snapshot is at index 20 and term 3.
+//! `follower(disk, n, term)` has applied `n` other entries of `term`. The last argument of an
+//! asynchronous call is a tag, by which `expect_ok` and `expect_error` await its response. `digest`
+//! returns the applied index and a hash of the state.
 
 use std::path::Path;
 
@@ -34,7 +39,9 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
             submit_and_apply(&handle, &mut log, &[put(100 + n, n)]);
         }
         handle
-            .install_snapshot(GROUP, info.index, info.term, None, 2)
+            .install_snapshot(
+                GROUP, info.index, info.term, /* conf */ None, /* tag */ 2,
+            )
             .unwrap();
         assert_eq!(expect_error(&handle, 2), ErrorCode::BadRequest);
         assert_eq!(digest(&handle), before);
@@ -57,10 +64,12 @@ fn a_snapshot_overtaken_by_apply_during_verification_is_rejected() {
     handle
         .install_snapshot(GROUP, info.index, info.term, None, 2)
         .unwrap();
+    // Runs one unit of work, so that the install has started but not finished.
     handle.step().unwrap();
-    handle.apply(GROUP, 20, false).unwrap();
+    handle.apply(GROUP, 20, /* want_results */ false).unwrap();
     assert_eq!(expect_error(&handle, 2), ErrorCode::BadRequest);
     assert_eq!(handle.applied(GROUP).unwrap(), 20);
+    // The result of the last `put(100 + n, n)` above is still there.
     assert_eq!(value(&handle, 119), Some(b"value-19".to_vec()));
     submit_and_apply(&handle, &mut log, &[put(1, 1)]);
 }
@@ -79,6 +88,7 @@ fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
     );
     let info = transfer_snapshot(&leader, &handle);
     let fs = memory_files(&to).unwrap();
+    // The name is `<group>-<index>-<term>`, in hex.
     let path = Path::new("/data/snapshots/00000001-0000000000000014-0000000000000003.snap");
     let good_bytes = sys::read_file(&*fs, path).unwrap();
     for offset in [30, 200, good_bytes.len() - 60, good_bytes.len() - 1] {
@@ -101,6 +111,7 @@ fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
     assert!(handle.failure().is_none());
     drop(handle);
     eraft_core::engine::delete_memory_disk(&to);
+    // A node of another cluster: its bootstrap id differs from the leader's.
     let foreign_node = open(Options {
         bootstrap_id: Some([9; 16]),
         ..follower_options(&to)
@@ -121,6 +132,8 @@ fn an_out_of_order_or_unannounced_part_is_rejected() {
     let (handle, _) = follower(&to, 6, 2);
     let info = create_snapshot(&leader);
     let parts = read_parts(&leader, &info);
+    // `receive_snapshot` announces a snapshot, and `receive_part` delivers one numbered part of its
+    // file. Both respond with the number of the next part to send.
     handle.receive_part(GROUP, 0, &parts[0], 1).unwrap();
     assert_eq!(
         expect_error(&handle, 1),
@@ -218,8 +231,9 @@ fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
     let failure = handle.failure().unwrap();
     assert_error(&failure, ErrorCode::Failed, Cause::SnapshotInstallFailed);
     assert_eq!(handle.poll().failure_code, ErrorCode::Failed.wire_code());
-    handle.engine().close(true);
+    handle.engine().close(/* flush */ true);
     let reopened = open(follower_options(&to)).unwrap();
+    // The state is either the snapshot or the old one, which had at most 7 entries.
     assert!(digest(&reopened) == digest(&leader) || reopened.applied(GROUP).unwrap() <= 7);
 }
 
@@ -234,7 +248,9 @@ fn an_install_waits_for_an_apply_that_is_blocked_by_a_full_disk() {
     handle.flush().unwrap();
     let (_, index) = submit(&handle, &mut log, &[put(7, 7)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, index, false).unwrap();
+    handle
+        .apply(GROUP, index, /* want_results */ false)
+        .unwrap();
     run_until_idle(&handle);
     assert_eq!(
         handle.applied(GROUP).unwrap(),

@@ -1,7 +1,7 @@
 //! The data directory lock excludes other processes.
 //!
-//! The child process briefly inherits the lock files of concurrent tests. That is harmless, because an engine unlocks
-//! its file explicitly instead of only closing it.
+//! The child process briefly inherits the lock files of concurrent tests. That is harmless, because
+//! an engine unlocks its file explicitly instead of only closing it.
 
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -1,4 +1,6 @@
-//! Fault injection on in-memory disks: capacity limits, bit rot, copies and crashes.
+//! Fault injection on in-memory disks: capacity limits, bit rot, copies and crashes. A disk is
+//! identified by its name, and outlives the engines that open it. The store is the key-value state
+//! machine on RocksDB. The engine has no threads here: `step` and `run_until_idle` do its work.
 
 use eraft_core::engine::{
     ErrorCode, copy_memory_disk, delete_memory_disk, inject_bit_rot, limit_memory_disk,
@@ -8,11 +10,13 @@ use eraft_core::engine::{
 use crate::support::batches::{self, GROUP, LogBuilder};
 use crate::support::engines::*;
 
-/// Writes 20 entries, one per WAL frame, and shuts down cleanly.
+/// Writes 20 entries, each in its own WAL frame (one checksummed write), and shuts down cleanly.
 fn fill(name: &str) {
     let handle = open(memory_options(name)).unwrap();
     let mut log = LogBuilder::default();
-    handle.submit(&[], hard_state(3, 2, 0)).unwrap();
+    handle
+        .submit(&[], hard_state(/* term */ 3, /* vote */ 2, /* commit */ 0))
+        .unwrap();
     for n in 0..20 {
         submit(&handle, &mut log, &[put(n, n)]).unwrap();
         handle.step().unwrap();
@@ -84,7 +88,9 @@ fn a_copied_disk_has_the_same_contents_and_is_independent() {
         );
         let (_, index) = submit(&handle, log, &[put(n, n)]).unwrap();
         run_until_idle(&handle);
-        handle.apply(GROUP, index, false).unwrap();
+        handle
+            .apply(GROUP, index, /* want_results */ false)
+            .unwrap();
         handle.flush().unwrap();
         run_until_idle(&handle);
         assert_eq!(handle.flushed(GROUP).unwrap(), index);
@@ -92,6 +98,7 @@ fn a_copied_disk_has_the_same_contents_and_is_independent() {
     };
     write(&name, &mut log, 1);
     copy_memory_disk(&name, &copy).unwrap();
+    // `LogBuilder` is `Copy`, so both disks continue from the same log position.
     let mut diverged_log = log;
     write(&name, &mut diverged_log, 2);
     write(&copy, &mut log, 3);
@@ -130,13 +137,13 @@ fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
     assert!(!handle.poll().disk_full && handle.poll().durable_seq >= seq);
 
     // The store hits the full disk during a flush, and then rejects writes, as RocksDB does.
-    handle.apply(GROUP, 5, false).unwrap();
+    handle.apply(GROUP, 5, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     engine.set_capacity(Some(0)).unwrap();
     handle.flush().unwrap();
     run_until_idle(&handle);
     assert!(handle.poll().disk_full && handle.flushed(GROUP).unwrap() == 0);
-    handle.apply(GROUP, 10, false).unwrap();
+    handle.apply(GROUP, 10, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     assert_eq!(handle.applied(GROUP).unwrap(), 5);
     engine.set_capacity(None).unwrap();
@@ -159,7 +166,7 @@ fn a_full_store_detects_free_space_without_a_new_write() {
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 1, false).unwrap();
+    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     let engine = handle.engine();
     engine.set_capacity(Some(0)).unwrap();
@@ -192,6 +199,7 @@ fn a_crash_preserves_everything_reported_as_durable() {
         let initial = handle.durable_log(GROUP).unwrap();
         assert_eq!((initial.first_index, initial.last_index), (1, 0));
         for n in 0..seed {
+            // The hard state is (term, vote, commit). Every fourth entry starts a new term.
             let record = log.record(&[put(n, n)]);
             handle
                 .submit(&record, hard_state(1 + n / 4, 1 + n / 4 % 3, n))

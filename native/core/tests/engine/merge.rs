@@ -26,7 +26,8 @@ fn write(handle: &EngineHandle, log: &mut LogBuilder, batches: &[Batch]) {
     run_until_idle(handle);
 }
 
-/// Submits a split that moves the keys from `key` upwards to `group`. Returns the child's log.
+/// Submits a split that moves the keys from `key` upwards to the new shard `group`, the child.
+/// Returns the child's log, which continues at the parent's index.
 fn split(handle: &EngineHandle, log: &mut LogBuilder, group: u32, key: &str) -> LogBuilder {
     let payload = Split {
         group,
@@ -40,11 +41,14 @@ fn split(handle: &EngineHandle, log: &mut LogBuilder, group: u32, key: &str) -> 
 }
 
 fn apply(handle: &EngineHandle, log: &LogBuilder) {
-    handle.apply(log.group, log.index, false).unwrap();
+    handle
+        .apply(log.group, log.index, /* want_results */ false)
+        .unwrap();
     run_until_idle(handle);
 }
 
-/// Returns the keys and values of an engine with one group, and the number of its other rows.
+/// Returns the client keys and values of an engine with one group, and the number of its other
+/// RocksDB rows, such as client sessions. Reads them from a new snapshot.
 fn content(
     handle: &EngineHandle,
     fs: &dyn FileSystem,
@@ -58,6 +62,8 @@ fn content(
     let (mut values, mut others) = (BTreeMap::new(), 0);
     let mut collect_row = |(key, value): (&[u8], &[u8])| {
         match key {
+            // A client key has the prefix 3. Its stored value starts with a version byte and an
+            // 8-byte revision.
             [3, name @ ..] => drop(values.insert(text(name), text(&value[9..]))),
             _ => others += 1,
         }
@@ -74,7 +80,8 @@ fn values(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     owned.collect()
 }
 
-/// Returns the snapshots of three shards. Two of them have a session with the same id.
+/// Returns the snapshots of three shards, which were split at "h" and "p". A backup is their
+/// concatenation. The first and the third shard each have a client session.
 fn backup() -> Vec<Vec<u8>> {
     let handle = open(memory_options(&disk_name("shards"))).unwrap();
     let mut first = LogBuilder::default();
@@ -97,12 +104,14 @@ fn backup() -> Vec<Vec<u8>> {
     [1, 2, 3].map(snapshot).to_vec()
 }
 
+/// Restores the backup `bytes` into `/data` on the in-memory disk `name`.
 fn restore(name: &str, bytes: &[u8]) -> Result<(), EngineError> {
     let fs = memory_files(name).unwrap();
     fs.create_dir(Path::new("/backup")).unwrap();
     let path = PathBuf::from("/backup/file");
     let file = fs.open(&path, OpenMode::Create).unwrap();
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
+    // "alone" stands for the new cluster's Raft configuration, which the engine treats as opaque.
     restore_data_dir(&path, b"alone".to_vec(), memory_options(name))
 }
 
@@ -125,6 +134,8 @@ fn a_backup_of_several_shards_is_restored_as_one_shard() {
         (values(&all), 1),
         "only the session of group 1 is kept"
     );
+    // `recovered` lists the groups found at startup. The third shard has the longest log, of 5
+    // entries. A restore skips 2^32 revisions, so that none of the old cluster's are reused.
     let group = &handle.recovered()[0];
     assert_eq!((group.log.group, group.log.last_index), (GROUP, 5));
     assert_eq!(
@@ -169,6 +180,7 @@ fn an_incomplete_backup_is_rejected_with_the_affected_key_range() {
         (first.len()..=corrupted_offset).contains(&(offset as usize)),
         "{error}"
     );
+    // A backup that is truncated inside the second or the third snapshot is rejected too.
     for length in [first.len() + 7, first.len() + 200, all.len() - 8] {
         let error = restore(&disk_name("cut"), &all[..length]).unwrap_err();
         assert_eq!(error.code, ErrorCode::DataDamaged, "{length}");
@@ -177,6 +189,7 @@ fn an_incomplete_backup_is_rejected_with_the_affected_key_range() {
 
 /// Runs unsafe recovery on the directory, and returns the resulting keys and values.
 fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String> {
+    // Different random bytes, so that the new cluster gets new ids.
     let other = Options {
         entropy: [9; 32],
         ..options(dir, None)
@@ -216,7 +229,8 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
             );
             all[3] = ("o", "5");
         }
-        // Each batch is checked on its own: only the one whose key moved to the child is rejected.
+        // The entry with "b" and "n" comes after the split. Only the batch with "n" is rejected,
+        // because that key has moved to the child.
         assert_eq!(
             recover_and_read(handle, &dir),
             values(&all),
@@ -266,7 +280,7 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
 fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
     let handle = open(memory_options(&disk_name("timed"))).unwrap();
     let mut first = LogBuilder::default();
-    let expiring = Batch::new().command(kind::PUT, 0, 0, b"a", b"", 10);
+    let expiring = Batch::new().command(kind::PUT, 0, 0, b"a", b"", /* TTL in ms */ 10);
     write(&handle, &mut first, &[expiring]);
     let mut second = split(&handle, &mut first, 2, "h");
     apply(&handle, &first);
@@ -285,6 +299,8 @@ fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
     let handle = open(memory_options(&name)).unwrap();
     let (found, _) = content(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
     assert_eq!(
+        // The value is empty, so only its stored expiry time remains. "a" had 9 ms left, which now
+        // count from the second shard's log time: 1 ms per entry.
         found["a"].as_bytes(),
         (START_TIME + second.index + 9).to_le_bytes()
     );

@@ -1,5 +1,7 @@
-//! The checks made when a data directory is opened: its identity, and whether its WAL and store
-//! belong together.
+//! The checks made when a data directory is opened: its identity, and whether its WAL (`log/`) and
+//! its RocksDB store (`store/`) belong together. The identity file has the node id, a random
+//! directory id, and the bootstrap id, which identifies the cluster. A node is `uninitialized`
+//! until it may have voted or acknowledged an entry.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,6 +14,7 @@ use eraft_core::engine::{
 use crate::support::batches::{self, GROUP, LogBuilder};
 use crate::support::engines::*;
 
+/// Options for a directory on the real file system, with node id 1 and bootstrap id `[7; 16]`.
 fn on_disk(dir: &Path) -> Options {
     options(dir, None)
 }
@@ -20,12 +23,14 @@ fn on_disk(dir: &Path) -> Options {
 fn fill(handle: &EngineHandle) {
     let mut log = LogBuilder::default();
     handle.mark_initialized().unwrap();
-    handle.submit(&[], hard_state(1, 1, 0)).unwrap();
+    handle
+        .submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))
+        .unwrap();
     for n in 0..10 {
         submit(handle, &mut log, &[put(n, n)]).unwrap();
     }
     run_until_idle(handle);
-    handle.apply(GROUP, 10, false).unwrap();
+    handle.apply(GROUP, 10, /* want_results */ false).unwrap();
     run_until_idle(handle);
     handle.flush().unwrap();
     run_until_idle(handle);
@@ -48,7 +53,8 @@ fn a_directory_is_initialized_once_and_keeps_its_identity() {
     assert!(!handle.identity().unwrap().uninitialized);
     close(handle);
 
-    // With other entropy and no bootstrap id, the identity comes from the directory.
+    // `entropy` would seed a new directory id. An existing directory keeps its own id, and supplies
+    // the bootstrap id.
     let reopened = open(Options {
         entropy: [9; 32],
         bootstrap_id: None,
@@ -90,6 +96,7 @@ fn a_different_cluster_or_node_id_is_rejected_without_changes() {
 fn a_directory_cannot_be_opened_twice_in_one_process() {
     let dir = tempfile::tempdir().unwrap();
     let handle = open(on_disk(dir.path())).unwrap();
+    // A different path to the same directory.
     let error = open_error(on_disk(
         &dir.path().join("../").join(dir.path().file_name().unwrap()),
     ));
@@ -121,6 +128,7 @@ fn a_corrupted_or_newer_identity_file_is_rejected() {
         ErrorCode::DataDamaged
     );
     let mut newer = good.clone();
+    // Byte 8 is the format version, and the last four bytes are the checksum.
     newer[8] = 2;
     let checksum = crc32c::crc32c(&newer[..60]);
     newer[60..].copy_from_slice(&checksum.to_le_bytes());
@@ -186,7 +194,7 @@ fn a_wal_older_than_the_store_is_rejected() {
     };
     submit(&handle, &mut log, &[put(1, 11)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 11, false).unwrap();
+    handle.apply(GROUP, 11, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     close(handle);
     fs::remove_dir_all(&log_dir).unwrap();
@@ -210,12 +218,12 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
     fs::remove_dir_all(dir.path().join("store")).unwrap();
     let handle = open(on_disk(dir.path())).unwrap();
     assert_eq!(handle.recovered()[0].applied.index, 0);
-    handle.apply(GROUP, 10, false).unwrap();
+    handle.apply(GROUP, 10, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     assert_eq!(value(&handle, 9), Some(b"value-9".to_vec()));
     handle.flush().unwrap();
     run_until_idle(&handle);
-    // Writes until a segment is deleted, so that some entries exist only in the store.
+    // Writes until a WAL segment is deleted, so that some entries exist only in the store.
     let mut log = LogBuilder {
         index: 10,
         next_revision: 11,
@@ -226,7 +234,9 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
         let big = batches::Batch::new().put(b"big", &[1; 8192]);
         submit(&handle, &mut log, &[big]).unwrap();
         run_until_idle(&handle);
-        handle.apply(GROUP, log.index, false).unwrap();
+        handle
+            .apply(GROUP, log.index, /* want_results */ false)
+            .unwrap();
         run_until_idle(&handle);
         handle.flush().unwrap();
         handle.allow_compaction(GROUP, log.index).unwrap();
@@ -285,6 +295,7 @@ fn a_directory_without_permission_is_an_io_error() {
 #[test]
 fn node_id_zero_opens_only_an_existing_directory() {
     let dir = tempfile::tempdir().unwrap();
+    // Node id 0 means "use the id that the directory has".
     let without_node_id = || Options {
         node_id: 0,
         ..on_disk(dir.path())
@@ -305,6 +316,7 @@ fn invalid_options_are_rejected() {
     assert_eq!(error_code(open(threadless)), ErrorCode::Config);
     assert_eq!(
         error_code(open(Options {
+            // Not a multiple of 4096.
             segment_bytes: 5000,
             ..memory_options(&name)
         })),
@@ -315,8 +327,9 @@ fn invalid_options_are_rejected() {
 #[test]
 fn an_engine_is_found_by_its_token_while_it_is_open() {
     let handle = open(memory_options(&disk_name("token"))).unwrap();
+    // The token is a number by which other threads can find the engine.
     let token = handle.engine().token();
-    let second = EngineHandle::new(Engine::find(token).unwrap(), None).unwrap();
+    let second = EngineHandle::new(Engine::find(token).unwrap(), /* notify */ None).unwrap();
     drop(handle); // The second handle keeps the engine open.
     second.identity().unwrap();
     drop(second);

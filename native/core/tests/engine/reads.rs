@@ -1,5 +1,7 @@
-//! Reads, scans, log fetches and their limits. A cached key is read synchronously. Other keys are
-//! read later from the same read snapshot, and returned through the response queue.
+//! Reads, scans, log fetches and their limits. A key in memory is read synchronously. Other keys
+//! are read later from the same read snapshot, and returned through the response queue. Each
+//! request has a `tag`, an id that the caller chooses. `take_responses` returns `(tag, status,
+//! bytes)` tuples, where status 0 means success. `put(k, v)` writes `key-000k` = `value-v`.
 
 use eraft_core::engine::{Engine, EngineHandle, ErrorCode, Options, ReadOutcome};
 use eraft_core::record;
@@ -10,6 +12,7 @@ use crate::support::batches::{
 use crate::support::engines::*;
 
 /// Applies and flushes records 1 to `count`, and reopens the engine so that its cache is empty.
+/// Each record has two commands, so the next revision is `2 * count + 1`.
 fn open_with_cold_cache(name: &str, count: u64) -> EngineHandle {
     let handle = open(memory_options(name)).unwrap();
     let mut log = LogBuilder::default();
@@ -19,7 +22,9 @@ fn open_with_cold_cache(name: &str, count: u64) -> EngineHandle {
         submit(&handle, &mut log, &[put(n, n), filler]).unwrap();
     }
     run_until_idle(&handle);
-    handle.apply(GROUP, count, false).unwrap();
+    handle
+        .apply(GROUP, count, /* want_results */ false)
+        .unwrap();
     run_until_idle(&handle);
     close(handle);
     open(memory_options(name)).unwrap()
@@ -35,10 +40,10 @@ fn an_uncached_read_completes_later_from_the_same_read_snapshot() {
     };
     submit(&handle, &mut log, &[put(100, 1)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 21, false).unwrap();
+    handle.apply(GROUP, 21, /* want_results */ false).unwrap();
     let frames = [
-        frame(1, &encode_read_batch(&[b"key-0003"], false)),
-        frame(2, &encode_read_batch(&[b"key-0100"], false)),
+        frame(1, &encode_read_batch(&[b"key-0003"], /* no_values */ false)),
+        frame(2, &encode_read_batch(&[b"key-0100"], /* no_values */ false)),
     ]
     .concat();
     let mut buffer = vec![0; MIB];
@@ -47,6 +52,7 @@ fn an_uncached_read_completes_later_from_the_same_read_snapshot() {
         matches!(outcome, ReadOutcome::Written(bytes) if bytes > 0),
         "{outcome:?}"
     );
+    // Each result in the buffer starts with its length and its tag. Length 0 means deferred.
     let u32_at = |at: usize| u32::from_le_bytes(buffer[at..at + 4].try_into().unwrap());
     assert_eq!(
         (u32_at(0), u32_at(4)),
@@ -61,7 +67,7 @@ fn an_uncached_read_completes_later_from_the_same_read_snapshot() {
     // A write that is applied after the read began is not in its read snapshot.
     submit(&handle, &mut log, &[put(3, 999)]).unwrap();
     step_wal_only(&handle);
-    handle.apply(GROUP, 22, false).unwrap();
+    handle.apply(GROUP, 22, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     let responses = take_responses(&handle);
     assert_eq!((responses.len(), responses[0].0, responses[0].1), (1, 1, 0));
@@ -87,9 +93,9 @@ fn a_read_serves_only_the_frames_that_fit_the_buffer() {
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 1, false).unwrap();
+    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     let frames = [
-        frame(1, &encode_read_batch(&[b"key-0001"], false)),
+        frame(1, &encode_read_batch(&[b"key-0001"], /* no_values */ false)),
         frame(2, b"garbage."),
     ]
     .concat();
@@ -118,6 +124,7 @@ fn a_read_serves_only_the_frames_that_fit_the_buffer() {
         !responses[0].2.is_empty(),
         "an error response has a message"
     );
+    // Cuts the input inside the header of the second frame, and then of the first.
     for length in [frames.len() - 9, 5] {
         assert_eq!(
             error_code(handle.read(GROUP, &frames[..length], &mut buffer)),
@@ -138,9 +145,9 @@ fn synchronous_reads_are_bounded_by_the_buffer_size() {
     )
     .unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 1, false).unwrap();
+    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     run_until_idle(&handle);
-    let one = frame(1, &encode_read_batch(&[b"large"], false));
+    let one = frame(1, &encode_read_batch(&[b"large"], /* no_values */ false));
     let mut buffer = vec![0; 35_000];
     let outcome = handle.read(GROUP, &one.repeat(1_000), &mut buffer).unwrap();
     assert!(
@@ -168,6 +175,7 @@ fn a_scan_reads_from_its_pinned_snapshot_until_it_is_closed() {
         run_until_idle(&handle);
         take_responses(&handle).pop().expect("a response")
     };
+    // `snapshot` is 0 to read the current state, 1 to pin a new snapshot, or a pinned one's id.
     let (tag, status, bytes) = scan(1, 1);
     assert_eq!((tag, status), (1, 0));
     let page = decode_scan_page(&bytes);
@@ -179,7 +187,7 @@ fn a_scan_reads_from_its_pinned_snapshot_until_it_is_closed() {
     };
     submit(&handle, &mut log, &[Batch::new().delete(b"filler-1")]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 11, false).unwrap();
+    handle.apply(GROUP, 11, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     assert_eq!(
         decode_scan_page(&scan(2, page.snapshot).2).keys()[0],
@@ -217,6 +225,7 @@ fn an_idle_scan_snapshot_expires() {
         .unwrap();
     run_until_idle(&handle);
     let snapshot_id = decode_scan_page(&take_responses(&handle)[0].2).snapshot;
+    // The idle timeout in these tests is 1,000 ms.
     handle.set_now(11_500).unwrap();
     handle
         .scan(
@@ -246,6 +255,7 @@ fn log_records_are_read_from_memory_or_fetched_from_disk() {
         0,
         "no records are in memory after a restart"
     );
+    // The arguments are: group, first index, last index, byte limit, tag.
     handle.fetch_records(GROUP, 5, 9, 100_000, 7).unwrap();
     handle.fetch_records(GROUP, 5, 30, 1, 8).unwrap();
     handle.fetch_records(GROUP, 31, 40, 100_000, 9).unwrap();
@@ -275,6 +285,7 @@ fn log_records_are_read_from_memory_or_fetched_from_disk() {
     let needed = handle
         .read_tail(GROUP, 31, 32, MIB, &mut buffer[..8])
         .unwrap();
+    // A result of -n means that the buffer needs n bytes.
     assert!(needed < 0);
     assert_eq!(
         handle.read_tail(GROUP, 31, 32, MIB, &mut buffer).unwrap(),
@@ -318,8 +329,9 @@ fn pending_requests_count_towards_the_response_limit() {
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 1, false).unwrap();
+    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     run_until_idle(&handle);
+    // The pending fetch reserves its byte limit of 2,000, which exceeds `responses_bytes_max`.
     handle.fetch_records(GROUP, 1, 1, 2000, 1).unwrap();
     handle
         .scan(GROUP, 2, &ScanRequest::default().encode())
@@ -342,6 +354,8 @@ fn pending_requests_count_towards_the_response_limit() {
 #[test]
 fn a_cached_read_never_reads_the_disk() {
     let handle = open_with_cold_cache(&disk_name("peek"), 3);
+    // `get_cached` returns the value's length, -1 if the key does not exist, -2 if the read would
+    // need the disk, or -3 - n if the buffer needs n bytes.
     let mut buffer = [0; 64];
     assert_eq!(
         handle.get_cached(GROUP, b"key-0001", &mut buffer).unwrap(),
@@ -359,7 +373,7 @@ fn a_cached_read_never_reads_the_disk() {
     )
     .unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 4, false).unwrap();
+    handle.apply(GROUP, 4, /* want_results */ false).unwrap();
     assert_eq!(
         handle.get_cached(GROUP, b"key-0001", &mut buffer).unwrap(),
         7
@@ -380,13 +394,18 @@ fn a_cached_read_never_reads_the_disk() {
 #[test]
 fn each_handle_gets_only_its_own_responses_and_results() {
     let one = open(memory_options(&disk_name("two"))).unwrap();
-    let two = EngineHandle::new(Engine::find(one.engine().token()).unwrap(), None).unwrap();
+    // A second handle to the same engine, which is looked up by its token.
+    let two = EngineHandle::new(
+        Engine::find(one.engine().token()).unwrap(),
+        /* notify */ None,
+    )
+    .unwrap();
     let mut log = LogBuilder::default();
     submit(&one, &mut log, &[put(1, 1)]).unwrap();
     submit(&one, &mut log, &[put(2, 2)]).unwrap();
     run_until_idle(&one);
-    one.apply(GROUP, 1, true).unwrap();
-    two.apply(GROUP, 2, true).unwrap();
+    one.apply(GROUP, 1, /* want_results */ true).unwrap();
+    two.apply(GROUP, 2, /* want_results */ true).unwrap();
     one.fetch_records(GROUP, 1, 1, MIB, 1).unwrap();
     two.fetch_records(GROUP, 2, 2, MIB, 1).unwrap();
     run_until_idle(&one);
@@ -402,7 +421,7 @@ fn each_handle_gets_only_its_own_responses_and_results() {
             index
         );
     }
-    one.engine().close(true);
+    one.engine().close(/* flush */ true);
     assert_eq!(
         error_code(two.submit(&[], hard_state(1, 1, 0))),
         ErrorCode::Closed

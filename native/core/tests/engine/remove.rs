@@ -1,5 +1,10 @@
 //! Removing a replica from a node. After any failure, either the whole replica or only its
-//! tombstone remains, and other groups in the same keyspace keep their data.
+//! *tombstone* (a durable mark of the removal) remains. Other groups in the same keyspace (RocksDB
+//! key prefix) keep their data.
+//!
+//! In `SplitScenario`, group 2 splits off from group 1, and group 3 from group 2. The last argument
+//! of a request is a *tag*, which its response repeats. The argument of `crash` is a seed that
+//! decides which unsynced writes are lost.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +17,7 @@ use crate::support::engines::*;
 use crate::support::snapshots::*;
 use crate::support::split_scenario::{LAST_INDEXES, SplitScenario, small_options};
 
+/// A replica id is a counter (7) above a 32-bit node id (1).
 const REPLICA_ID: u64 = 7 << 32 | 1;
 
 /// Returns an engine with three groups in one keyspace. Group 2 also has a snapshot.
@@ -38,7 +44,7 @@ fn is_removed(handle: &EngineHandle, group: u32) -> bool {
 #[test]
 fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     let name = disk_name("remove");
-    let mut scenario = SplitScenario::new(false);
+    let mut scenario = SplitScenario::new(/* flushes */ false);
     let handle = open_with_three_groups(&name, &mut scenario);
     let info = create_snapshot_of(&handle, 2);
     let parts = read_parts(&handle, &info);
@@ -87,7 +93,7 @@ fn a_tombstone_prevents_a_later_split_from_creating_the_group() {
     let name = disk_name("early");
     let handle = open(small_options(&name)).unwrap();
     remove(&handle, 2).unwrap();
-    let mut scenario = SplitScenario::new(false);
+    let mut scenario = SplitScenario::new(/* flushes */ false);
     scenario.run(&handle, &mut BTreeMap::new()).unwrap();
     assert_eq!(handle.applied(GROUP).unwrap(), LAST_INDEXES[0]);
     assert!(is_removed(&handle, 2) && handle.take_split_children().unwrap().is_empty());
@@ -97,7 +103,7 @@ fn a_tombstone_prevents_a_later_split_from_creating_the_group() {
 #[test]
 fn removing_a_parent_keeps_its_split_children() {
     let name = disk_name("parent");
-    let mut scenario = SplitScenario::new(false);
+    let mut scenario = SplitScenario::new(/* flushes */ false);
     let handle = open_with_three_groups(&name, &mut scenario);
     remove(&handle, 2).unwrap();
     handle.engine().crash(3).unwrap();
@@ -109,6 +115,8 @@ fn removing_a_parent_keeps_its_split_children() {
     }
 }
 
+/// Reopens the engine and checks that group 2 is either intact or fully removed. If the removal was
+/// `acknowledged`, the group must be removed.
 fn check_recovery(name: &str, scenario: &mut SplitScenario, acknowledged: bool, context: &str) {
     let handle = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
     let removed = is_removed(&handle, 2);
@@ -143,6 +151,8 @@ fn check_recovery(name: &str, scenario: &mut SplitScenario, acknowledged: bool, 
     assert!(is_removed(&handle, 2), "{context}");
 }
 
+/// The first pass injects no fault and counts the removal's file operations. With `flushes`, the
+/// scenario flushes the store and compacts the log as it runs.
 fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
     let mut scenario = SplitScenario::new(flushes);
     let mut operations = 1;
@@ -171,18 +181,18 @@ fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
 
 #[test]
 fn removal_is_atomic_under_a_power_loss_at_any_operation() {
-    inject_fault_at_every_operation(false, Fault::PowerLoss);
-    inject_fault_at_every_operation(true, Fault::PowerLoss);
+    inject_fault_at_every_operation(/* flushes */ false, Fault::PowerLoss);
+    inject_fault_at_every_operation(/* flushes */ true, Fault::PowerLoss);
 }
 
 #[test]
 fn removal_is_atomic_under_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(true, Fault::Error);
+    inject_fault_at_every_operation(/* flushes */ true, Fault::Error);
 }
 
 #[test]
 fn removal_is_atomic_under_a_crash_between_any_two_steps() {
-    let mut scenario = SplitScenario::new(false);
+    let mut scenario = SplitScenario::new(/* flushes */ false);
     let mut steps = 0;
     loop {
         let name = disk_name("steps");
@@ -194,7 +204,7 @@ fn removal_is_atomic_under_a_crash_between_any_two_steps() {
             .any(|response| response.0 == 9);
         match steps % 2 {
             0 => handle.engine().crash(steps).unwrap(),
-            _ => handle.engine().close(true),
+            _ => handle.engine().close(/* flush */ true),
         }
         check_recovery(
             &name,
@@ -213,11 +223,12 @@ fn removal_is_atomic_under_a_crash_between_any_two_steps() {
 
 #[test]
 fn a_removal_resumed_at_startup_survives_another_power_loss() {
-    let mut scenario = SplitScenario::new(false);
+    let mut scenario = SplitScenario::new(/* flushes */ false);
     let mut crash_during_removal = || {
         let name = disk_name("again");
         let handle = open_with_three_groups(&name, &mut scenario);
         handle.remove_group(2, REPLICA_ID, 9).unwrap();
+        // Runs until the group is gone from the store, which is before the removal has finished.
         while handle.descriptor(2).unwrap().is_some() {
             handle.step().unwrap();
         }
@@ -249,7 +260,7 @@ fn a_removal_resumed_at_startup_survives_another_power_loss() {
 #[test]
 fn requests_for_a_group_that_is_being_removed_are_rejected() {
     let name = disk_name("busy");
-    let mut scenario = SplitScenario::new(false);
+    let mut scenario = SplitScenario::new(/* flushes */ false);
     let handle = open_with_three_groups(&name, &mut scenario);
     handle.remove_group(2, REPLICA_ID, 9).unwrap();
     handle.remove_group(2, REPLICA_ID, 10).unwrap();
@@ -264,6 +275,7 @@ fn requests_for_a_group_that_is_being_removed_are_rejected() {
             .1
     };
     let busy = u32::from(ErrorCode::Overloaded.wire_code());
+    // Status 0 is success.
     assert_eq!([9, 10, 11].map(status), [0, busy, busy]);
     assert_eq!(handle.failure(), None);
     assert!(is_removed(&handle, 2));

@@ -1,5 +1,9 @@
-//! Opening a directory with a corrupted WAL in repair mode. The log must agree with the store, and
-//! stays marked as corrupted until the repair completes.
+//! Opening a directory with a corrupted WAL in repair mode. The log must agree with the store (the
+//! state machine on RocksDB), and stays marked as corrupted, in `log.damage`, until `set_repaired`
+//! is called.
+//!
+//! The tests use named in-memory disks. `crash(seed)` simulates a power loss, and `hard_state`
+//! takes a term, a vote and a commit index.
 
 use eraft_core::engine::{
     EngineHandle, ErrorCode, Options, ReadOutcome, delete_memory_disk, inject_bit_rot,
@@ -16,13 +20,14 @@ use crate::support::snapshots::create_snapshot;
 
 const ENTRIES: u64 = 40;
 
-/// Writes `ENTRIES` entries and flushes the first `flushed` of them. Then shuts down cleanly if
-/// `clean` is set, and crashes otherwise.
+/// Writes `ENTRIES` entries, and applies and flushes the first `flushed` of them. Then shuts down
+/// cleanly if `clean` is set, and crashes otherwise.
 fn write_entries(name: &str, flushed: u64, clean: bool) {
     let handle = open(memory_options(name)).unwrap();
     handle.mark_initialized().unwrap();
     let mut log = LogBuilder::default();
     for n in 1..=ENTRIES {
+        // Start a new term every nine entries.
         log.term = 1 + n / 9;
         let record = log.record(&[put(n, n)]);
         handle
@@ -30,7 +35,7 @@ fn write_entries(name: &str, flushed: u64, clean: bool) {
             .unwrap();
         run_until_idle(&handle);
         if n == flushed {
-            handle.apply(GROUP, n, false).unwrap();
+            handle.apply(GROUP, n, /* want_results */ false).unwrap();
             run_until_idle(&handle);
             handle.flush().unwrap();
             run_until_idle(&handle);
@@ -44,6 +49,7 @@ fn write_entries(name: &str, flushed: u64, clean: bool) {
 
 fn repair_options(name: &str) -> Options {
     Options {
+        // Record each start, as a node that has peers does.
         track_incarnations: true,
         repair: true,
         ..memory_options(name)
@@ -54,8 +60,14 @@ fn repair_options(name: &str) -> Options {
 fn value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
     let key = format!("key-{key:04}");
     let mut buffer = vec![0; 4096];
-    let frame = frame(9, &encode_read_batch(&[key.as_bytes()], false));
+    // 9 is an arbitrary request id. Requests and responses start with an 8-byte header of length
+    // and id.
+    let frame = frame(
+        9,
+        &encode_read_batch(&[key.as_bytes()], /* omit_values */ false),
+    );
     let bytes = match handle.read(GROUP, &frame, &mut buffer).unwrap() {
+        // Without an immediate response, wait for a queued one, which is (id, status, bytes).
         ReadOutcome::Written(0) => {
             run_until_idle(handle);
             take_responses(handle).remove(0).2
@@ -81,6 +93,7 @@ fn checked_recovery(handle: &EngineHandle) -> eraft_core::engine::GroupRecovery 
     assert!(group.applied.index <= log.last_index, "{group:?}");
     assert!(log.hard_state.commit <= log.last_index, "{group:?}");
     assert!(log.hard_state.term >= group.applied.term, "{group:?}");
+    // `term_runs` has the first index and the term of each run of entries with the same term.
     let run = log
         .term_runs
         .iter()
@@ -91,6 +104,7 @@ fn checked_recovery(handle: &EngineHandle) -> eraft_core::engine::GroupRecovery 
         "the log agrees with the last applied entry: {group:?}"
     );
     if log.last_index == group.applied.index && log.last_index > 0 {
+        // Entry n has the time `START_TIME + n` and uses revision n.
         let position = (log.last_time, log.next_revision);
         assert_eq!(
             position,
@@ -121,6 +135,8 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         let corruption = first.log.damage.clone().expect("damaged");
         assert_eq!(first.applied.index, flushed, "{context}");
         assert!(corruption.highest_index <= ENTRIES, "{context}");
+        // Intact data after the corruption shows exactly how far the log went. Otherwise the values
+        // are lower bounds.
         if corruption.is_exact {
             assert_eq!(corruption.highest_index, ENTRIES, "{context}");
             assert_eq!(
@@ -134,6 +150,8 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
             first.log.sizes.is_empty() && flushed > 0,
             "{context}"
         );
+        // `store_ahead` means that the damaged log ended before the flushed index, and so was
+        // emptied. `log.sizes` has one element per retained entry.
         store_ahead_cases += u32::from(first.store_ahead);
         for key in 1..=flushed {
             assert_eq!(
@@ -165,7 +183,9 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
             submit(&handle, &mut log, &[put(key, key)]).unwrap();
         }
         run_until_idle(&handle);
-        handle.apply(GROUP, log.index, false).unwrap();
+        handle
+            .apply(GROUP, log.index, /* want_results */ false)
+            .unwrap();
         run_until_idle(&handle);
         handle.set_repaired(GROUP).unwrap();
         for key in 1..=ENTRIES + 2 {
@@ -246,7 +266,7 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
                 run_until_idle(&handle);
             }
         }
-        handle.apply(GROUP, 9, false).unwrap();
+        handle.apply(GROUP, 9, /* want_results */ false).unwrap();
         run_until_idle(&handle);
         handle.flush().unwrap();
         run_until_idle(&handle);

@@ -1,5 +1,9 @@
 //! Restoring a backup into the data directory of a new cluster, and inspecting files without
 //! changing them.
+//!
+//! `name` is always the name of an in-memory disk. The second argument of `restore_data_dir` is the
+//! new Raft configuration, which the engine treats as opaque bytes. The bootstrap id is a hash of a
+//! cluster's name and initial members, and a digest is a checksum of a group's state.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -17,23 +21,27 @@ use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
 
+/// Applies ten entries in term 3: nine puts, and the registration of a client session.
 fn write_entries(handle: &EngineHandle) -> LogBuilder {
     let mut log = LogBuilder {
         term: 3,
         ..LogBuilder::default()
     };
-    handle.submit(&[], hard_state(3, 1, 0)).unwrap();
+    handle
+        .submit(&[], hard_state(/* term */ 3, /* vote */ 1, /* commit */ 0))
+        .unwrap();
     for n in 0..9 {
         submit(handle, &mut log, &[put(n, n)]).unwrap();
     }
     submit(handle, &mut log, &[Batch::register()]).unwrap();
     run_until_idle(handle);
-    handle.apply(GROUP, 10, false).unwrap();
+    handle.apply(GROUP, 10, /* want_results */ false).unwrap();
     run_until_idle(handle);
     log
 }
 
-/// Returns a backup: the concatenated parts of a snapshot.
+/// Returns the bytes of a backup of `write_entries`. A backup is a snapshot file, which is read in
+/// parts.
 fn backup() -> Vec<u8> {
     let name = disk_name("backup");
     let handle = open(memory_options(&name)).unwrap();
@@ -45,7 +53,8 @@ fn backup() -> Vec<u8> {
     found
 }
 
-/// Returns every row of a snapshot: keys, sessions and their stored results.
+/// Returns every RocksDB key-value pair in a snapshot: user keys, client sessions and their saved
+/// results.
 fn rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let name = disk_name("rows");
     let file = put_file(&name, bytes);
@@ -70,6 +79,7 @@ fn restored_options(name: &str) -> Options {
     }
 }
 
+/// Durably writes `bytes` as the backup file on the disk `name`, and returns its path.
 fn put_file(name: &str, bytes: &[u8]) -> PathBuf {
     let fs = memory_files(name).unwrap();
     fs.create_dir(Path::new("/backup")).unwrap();
@@ -89,11 +99,13 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     let file = put_file(&name, &bytes);
     restore_data_dir(&file, b"new members".to_vec(), restored_options(&name)).unwrap();
     let handle = open(Options {
+        // Opening with different random bytes must not matter.
         entropy: [5; 32],
         ..restored_options(&name)
     })
     .unwrap();
     let identity = handle.identity().unwrap();
+    // `uninitialized` means that the node has never voted or acknowledged an entry.
     assert_eq!((identity.node_id, identity.uninitialized), (3, true));
     assert_ne!(
         identity.bootstrap_id, [8; 16],
@@ -123,6 +135,7 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     );
     assert_eq!(group.log.conf, Some((10, b"new members".to_vec())));
     assert_eq!(
+        // The backup ends at revision 10, and a restore adds 2^32.
         (group.log.next_revision, group.applied.revision),
         ((1 << 32) + 11, (1 << 32) + 10),
         "revisions skip those that the old cluster may have used since the backup"
@@ -135,7 +148,7 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     };
     submit(&handle, &mut log, &[put(1, 77)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 11, false).unwrap();
+    handle.apply(GROUP, 11, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     assert_eq!(value(&handle, 1), Some(b"value-77".to_vec()));
     // The restored cluster can create snapshots of its own.
@@ -163,7 +176,8 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
         let error = restore_data_dir(&file, Vec::new(), restored_options(&name)).unwrap_err();
         assert_eq!(error.code, ErrorCode::DataDamaged, "byte {offset}");
         assert!(
-            matches!(&error.cause, Some(Cause::SnapshotDamaged { file: offset, .. }) if *offset == file),
+            // In this pattern, `offset` is bound to the path of the damaged file.
+            matches!(&error.cause, Some(Cause::SnapshotDamaged { file: damaged_file, .. }) if *damaged_file == file),
             "{error}"
         );
         assert!(
@@ -183,6 +197,8 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
         ErrorCode::Config
     );
     let handle = open(restored_options(&name)).unwrap();
+    // A restore is also rejected while the directory is open, and afterwards because it has been
+    // used.
     let code = |outcome: Result<(), eraft_core::engine::EngineError>| outcome.unwrap_err().code;
     assert_eq!(
         code(restore_data_dir(&file, Vec::new(), restored_options(&name))),
@@ -202,8 +218,8 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
     );
 }
 
-/// Restores without faults. Returns the numbers of the disk operations that this took, and the
-/// resulting digest.
+/// Restores without faults. Returns the range of sequence numbers of the restore's disk operations,
+/// and the resulting applied index and digest.
 fn restore_without_faults(bytes: &[u8]) -> (RangeInclusive<u64>, (u64, String)) {
     let name = disk_name("count");
     let file = put_file(&name, bytes);
@@ -232,8 +248,9 @@ fn a_failed_restore_can_be_retried_without_cleanup() {
         if let Err(error) = restore() {
             failed += 1;
             let retry = restore();
-            // The retry may fail only if the first attempt had restored everything, and failed
-            // while it synced the removal of the marker file or opened the directory.
+            // The retry may fail only if the first attempt had already restored everything, and
+            // failed afterwards: while it synced the removal of the marker file "restoring", or
+            // while it opened the directory. `disk.id` fails if the file does not exist.
             let complete = disk.id(Path::new("/data/restoring")).is_err();
             assert!(
                 retry.is_ok() || (complete && disk.id(Path::new("/data/identity")).is_ok()),
@@ -317,15 +334,17 @@ fn inspect_reports_the_contents_without_changing_any_file() {
     let data = dir.path().join("data");
     let handle = open(options(&data, None)).unwrap();
     let mut log = write_entries(&handle);
-    handle.save_conf(GROUP, 4, b"AB").unwrap();
+    handle.save_conf(GROUP, /* index */ 4, b"AB").unwrap();
     run_until_idle(&handle);
     create_snapshot(&handle);
     handle.flush().unwrap();
     run_until_idle(&handle);
     submit(&handle, &mut log, &[put(1, 2)]).unwrap();
     run_until_idle(&handle);
-    handle.engine().close(false);
+    handle.engine().close(/* flush */ false);
     let before = read_all_files(dir.path());
+    // The name has the group, index and term in hexadecimal. In the report, "4142" is the
+    // configuration "AB".
     let snapshot = data.join("snapshots/00000001-000000000000000a-0000000000000003.snap");
     let report = inspect_files(&snapshot).unwrap();
     for expected in [

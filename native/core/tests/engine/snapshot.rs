@@ -1,5 +1,10 @@
 //! Snapshots are created in the background. Each holds the complete state at one log index, and the
 //! engine offers the newest one.
+//!
+//! A background request takes a *tag* as its last argument: an arbitrary number that identifies its
+//! response, for example in `expect_ok(&handle, tag)`. Status 0 means success. Snapshots are read
+//! in numbered *parts*. `snapshot_name` takes (group, index, term). `name` selects an in-memory
+//! disk. Unless `stepped` is false, the engine works only in `step` and `run_until_idle`.
 
 use std::path::Path;
 
@@ -13,7 +18,7 @@ use crate::support::snapshots::*;
 
 const SNAPSHOT_DIR: &str = "/data/snapshots";
 
-/// Returns options with segments that are big enough for large values.
+/// Returns options with WAL segments and frames that are big enough for large values.
 fn large_segment_options(name: &str) -> Options {
     Options {
         segment_bytes: MIB as u64,
@@ -22,7 +27,8 @@ fn large_segment_options(name: &str) -> Options {
     }
 }
 
-/// Submits and applies the next entry, with an incompressible value of `bytes` bytes.
+/// Submits and applies the next entry. It has two puts, and so uses two revisions: a small value,
+/// and an incompressible one of `bytes` bytes.
 fn write(handle: &EngineHandle, log: &mut LogBuilder, bytes: usize) {
     let n = log.index + 1;
     let mut state = n;
@@ -37,7 +43,7 @@ fn write(handle: &EngineHandle, log: &mut LogBuilder, bytes: usize) {
     let batch = put(n, n).put(format!("large-{:03}", n % 40).as_bytes(), &noise);
     submit(handle, log, &[batch]).unwrap();
     run_until_idle(handle);
-    handle.apply(GROUP, n, false).unwrap();
+    handle.apply(GROUP, n, /* want_results */ false).unwrap();
     run_until_idle(handle);
 }
 
@@ -72,6 +78,7 @@ fn a_snapshot_records_its_position_and_configuration() {
     for _ in 0..3 {
         write(&handle, &mut log, 10);
     }
+    // Configurations at log indexes 2 and 9. The snapshot at index 3 must contain the first.
     handle.save_conf(GROUP, 2, b"two members").unwrap();
     handle.save_conf(GROUP, 9, b"not yet").unwrap();
     let info = create_snapshot(&handle);
@@ -110,7 +117,11 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
             handle.step().unwrap();
         }
         handle
-            .apply(GROUP, handle.poll().durable_seq, false)
+            .apply(
+                GROUP,
+                handle.poll().durable_seq,
+                /* want_results */ false,
+            )
             .unwrap();
     }
     assert!(
@@ -229,6 +240,7 @@ fn a_rejected_or_failed_creation_leaves_no_file() {
         [snapshot_name((GROUP, 20, 1))],
         "only the older snapshot remains"
     );
+    // Fail each disk operation of the creation in turn, until it succeeds.
     for operation in 1..12 {
         handle.create_snapshot(GROUP, 5).unwrap();
         fs.fail_at(fs.operation_count() + operation, Fault::Error);
@@ -258,6 +270,8 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
     let second = create_snapshot(&handle);
     close(handle);
     let fs = memory_files(&name).unwrap();
+    // A `.tmp` file was being created, and is deleted. A `.part` file was being received, and is
+    // kept so that the transfer can resume.
     for leftover in [
         format!("{}.tmp", snapshot_name((GROUP, 9, 1))),
         format!("{}.part", snapshot_name((GROUP, 8, 1))),
@@ -266,6 +280,7 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
         fs.open(&Path::new(SNAPSHOT_DIR).join(leftover), OpenMode::Create)
             .unwrap();
     }
+    // An empty file with the name of a complete snapshot is deleted too.
     fs.open(
         &Path::new(SNAPSHOT_DIR).join(snapshot_name((GROUP, 7, 1))),
         OpenMode::Create,
@@ -368,7 +383,9 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     let persist_and_apply = |handle: &EngineHandle, seq: u64, index: u64| {
         handle.start_wal_write().unwrap();
         wait_notified(handle, &notifications, || handle.poll().durable_seq >= seq);
-        handle.apply(GROUP, index, false).unwrap();
+        handle
+            .apply(GROUP, index, /* want_results */ false)
+            .unwrap();
         wait_notified(handle, &notifications, || {
             handle.applied(GROUP).unwrap() >= index
         });
@@ -402,5 +419,5 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
         &mut |_| true,
     )
     .unwrap();
-    handle.engine().close(true);
+    handle.engine().close(/* flush */ true);
 }

@@ -1,5 +1,7 @@
-//! Splits in the engine: children are reported, their logs are initialized, and no group is lost in
-//! a power failure.
+//! Shard splits in the storage engine: children (the groups that splits create) are reported, their
+//! logs are initialized, and no group is lost in a power failure. In `SplitScenario`, group 1
+//! (`GROUP`) splits off group 2 at key `h` and log index 7, and group 2 splits off group 3 at key
+//! `p` and log index 11. A child's log continues from that index.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +20,8 @@ use crate::support::engines::*;
 use crate::support::snapshots::*;
 use crate::support::split_scenario::{LAST_INDEXES, SplitScenario, small_options};
 
-/// A vote that a replica of group 2 cast before it had any state.
+/// A vote that a replica of group 2 cast before it had any state. `vote` is a replica id, whose
+/// lower 32 bits are the node id.
 const VOTE: HardState = HardState {
     term: 9,
     vote: 5 << 32 | 1,
@@ -34,7 +37,7 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
         handle.descriptor(GROUP).unwrap().is_none()
             && handle.take_split_children().unwrap().is_empty()
     );
-    let mut scenario = SplitScenario::new(false);
+    let mut scenario = SplitScenario::new(/* flushes */ false);
     let mut acknowledged_indexes = BTreeMap::new();
     for _ in 0..7 {
         assert_eq!(handle.poll().split_count, 0);
@@ -137,6 +140,7 @@ fn check_recovery(
         let log = &group.log;
         let acknowledged = acknowledged_indexes.get(&log.group).copied().unwrap_or(0);
         assert!(log.last_index >= acknowledged, "{context}: {log:?}");
+        // A child that has log entries must also have its data in the store.
         let has_state = group.applied.index > 0 || log.last_index == 0 || log.group == GROUP;
         assert!(has_state, "{context}: {log:?}");
         voted |= log.group == 2 && log.hard_state.vote == VOTE.vote;
@@ -159,6 +163,8 @@ fn check_recovery(
     assert_eq!(applied, LAST_INDEXES, "{context}");
 }
 
+/// Runs the scenario once per file operation, with `fault` injected into that operation, and checks
+/// the recovery. With `flushes`, the scenario also flushes the store and compacts the log.
 fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
     let mut scenario = SplitScenario::new(flushes);
     let run = |scenario: &mut SplitScenario, operation: Option<u64>| {
@@ -175,7 +181,10 @@ fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
         let mut acknowledged_indexes = BTreeMap::new();
         let completed = scenario.run(&handle, &mut acknowledged_indexes);
         let operations = files.operation_count() - before;
-        handle.engine().crash(operation.unwrap_or(1)).unwrap();
+        handle
+            .engine()
+            .crash(/* seed */ operation.unwrap_or(1))
+            .unwrap();
         (name, acknowledged_indexes, completed.is_ok(), operations)
     };
     let (name, acknowledged_indexes, completed, operations) = run(&mut scenario, None);
@@ -191,24 +200,24 @@ fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
 
 #[test]
 fn splits_survive_a_power_loss_at_any_operation_without_flushes() {
-    inject_fault_at_every_operation(false, Fault::PowerLoss);
+    inject_fault_at_every_operation(/* flushes */ false, Fault::PowerLoss);
 }
 
 #[test]
 fn splits_survive_a_power_loss_at_any_operation_with_flushes() {
-    inject_fault_at_every_operation(true, Fault::PowerLoss);
+    inject_fault_at_every_operation(/* flushes */ true, Fault::PowerLoss);
 }
 
 #[test]
 fn splits_survive_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(true, Fault::Error);
+    inject_fault_at_every_operation(/* flushes */ true, Fault::Error);
 }
 
 #[test]
 fn a_child_log_without_a_matching_split_is_rejected() {
     let name = disk_name("orphan");
     let handle = open(small_options(&name)).unwrap();
-    let mut scenario = SplitScenario::new(false);
+    let mut scenario = SplitScenario::new(/* flushes */ false);
     for _ in 0..6 {
         scenario
             .advance(&handle, GROUP, &mut BTreeMap::new())
@@ -231,6 +240,7 @@ fn a_child_log_without_a_matching_split_is_rejected() {
     };
     let dir = Path::new("/data/log");
     let (wal, _) = Wal::open(fs, dir, options, Arc::new(|| ())).unwrap();
+    // Gives group 2 a log that starts after index 5, although the split has not happened.
     wal.rebase(2, 5, 1, 0, 1, None).unwrap();
     wal.close().unwrap();
     drop(wal);
@@ -244,7 +254,7 @@ fn a_child_log_without_a_matching_split_is_rejected() {
 fn snapshots_of_split_children_can_be_installed_on_another_node() {
     let (source_disk, target_disk) = (disk_name("half"), disk_name("other"));
     let handle = open(small_options(&source_disk)).unwrap();
-    let mut scenario = SplitScenario::new(true);
+    let mut scenario = SplitScenario::new(/* flushes */ true);
     scenario.run(&handle, &mut BTreeMap::new()).unwrap();
     let target = open(second(&target_disk)).unwrap();
     for group in [3, 2] {
@@ -263,6 +273,7 @@ fn snapshots_of_split_children_can_be_installed_on_another_node() {
     assert_eq!(target.digest(2).unwrap(), handle.digest(2).unwrap());
 }
 
+/// Returns the options for a second node.
 fn second(name: &str) -> Options {
     Options {
         node_id: 2,
@@ -270,7 +281,8 @@ fn second(name: &str) -> Options {
     }
 }
 
-/// Uses the apply thread; the other tests step the engine manually.
+/// A split reaches RocksDB at once, although other executed entries may stay in memory for a while.
+/// This test uses the apply thread; the other tests step the engine manually.
 #[test]
 fn a_split_is_written_as_soon_as_it_is_executed() {
     let name = disk_name("soon");
@@ -284,7 +296,7 @@ fn a_split_is_written_as_soon_as_it_is_executed() {
         key: b"m".to_vec(),
         conf: Vec::new(),
     };
-    let second = log.raw_record(KIND_SPLIT, &split.encode(), 0);
+    let second = log.raw_record(KIND_SPLIT, &split.encode(), /* count */ 0);
     let third = log.record(&[put(2, 2)]);
     let seq = handle
         .submit(&[first, second, third].concat(), Vec::new())
@@ -318,11 +330,13 @@ fn a_thousand_groups_are_recovered_on_open() {
             key: key.into(),
             conf: vec![1; 100],
         };
-        records.extend(log.raw_record(KIND_SPLIT, &split.encode(), 0));
+        records.extend(log.raw_record(KIND_SPLIT, &split.encode(), /* count */ 0));
     }
     handle.submit(&records, Vec::new()).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, log.index, false).unwrap();
+    handle
+        .apply(GROUP, log.index, /* want_results */ false)
+        .unwrap();
     run_until_idle(&handle);
     assert_eq!(
         handle.take_split_children().unwrap().len(),
@@ -333,6 +347,6 @@ fn a_thousand_groups_are_recovered_on_open() {
         let handle = open(large()).unwrap();
         assert_eq!(handle.recovered().len(), GROUPS as usize);
         assert_eq!(handle.applied(GROUPS).unwrap(), 2);
-        handle.engine().close(true);
+        handle.engine().close(/* flush */ true);
     }
 }

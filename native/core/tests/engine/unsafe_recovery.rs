@@ -1,5 +1,5 @@
-//! Unsafe recovery: a surviving node's data becomes a new cluster, whose directory replaces the old
-//! one.
+//! Unsafe recovery: after a quorum is lost for good, a surviving node's data becomes a new cluster.
+//! The new data directory is swapped with the old one at the next open.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,10 +17,13 @@ use crate::support::engines::*;
 use crate::support::install_fixtures;
 use crate::support::snapshots::{self, digest};
 
+/// Recovery advances the revision by this much, so that it does not reuse revisions that the old
+/// cluster may have issued.
 const SKIPPED_REVISIONS: u64 = 1 << 32;
 
 /// Returns a node with one applied and flushed entry, followed by two entries that are not known to
-/// be committed.
+/// be committed. `put(1, 2)` sets `key-0001` to `value-2`, and the last entry is a compare-and-swap
+/// of key 2.
 fn surviving_node(dir: &Path) -> EngineHandle {
     let handle = open(options(dir, None)).unwrap();
     let mut log = LogBuilder {
@@ -28,10 +31,14 @@ fn surviving_node(dir: &Path) -> EngineHandle {
         ..LogBuilder::default()
     };
     handle.mark_initialized().unwrap();
-    handle.submit(&[], hard_state(3, 1, 0)).unwrap();
+    handle
+        .submit(&[], hard_state(/* term */ 3, /* vote */ 1, /* commit */ 0))
+        .unwrap();
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, 1, false).unwrap();
+    handle
+        .apply(GROUP, /* to */ 1, /* want_results */ false)
+        .unwrap();
     handle.flush().unwrap();
     run_until_idle(&handle);
     let key = b"key-0002";
@@ -45,18 +52,26 @@ fn surviving_node(dir: &Path) -> EngineHandle {
     handle
 }
 
+/// Runs the recovery with a placeholder Raft configuration, `alone`. Returns the path at which the
+/// old data will be kept. `snapshots` lists received snapshots that are ahead of the log.
 fn recover(handle: &EngineHandle, dir: &Path, snapshots: &[SnapshotId]) -> PathBuf {
     let options = Options {
+        // Other random bytes than the old directory had, so that the new one gets different ids.
         entropy: [9; 32],
         ..options(dir, None)
     };
     recover_data_dir(handle.engine(), snapshots, b"alone".to_vec(), options).unwrap()
 }
 
-/// Reads a value from memory or from disk.
+/// Reads a value. If it is in memory, `buffer` receives it after an 8-byte header that starts with
+/// the length. Otherwise the length is 0, and the response arrives later under the request's
+/// arbitrary tag, 9.
 fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
     let mut buffer = vec![0; MIB];
-    let batch = encode_read_batch(&[format!("key-{key:04}").as_bytes()], false);
+    let batch = encode_read_batch(
+        &[format!("key-{key:04}").as_bytes()],
+        /* no_values */ false,
+    );
     handle.read(GROUP, &frame(9, &batch), &mut buffer).unwrap();
     let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
     let response = match length {
@@ -92,6 +107,7 @@ fn recovery_applies_the_whole_log_and_preserves_the_old_data() {
     let group = handle.recovered()[0].clone();
     assert_eq!((group.log.compacted_index, group.log.last_index), (3, 3));
     assert_eq!(group.log.conf, Some((3, b"alone".to_vec())));
+    // The old cluster's id is cleared.
     assert_eq!(group.applied.cluster_id, [0; 16]);
     assert_eq!(
         (group.applied.revision, group.log.next_revision),
@@ -214,6 +230,7 @@ fn a_failed_recovery_leaves_no_files() {
     let dir = parent.path().join("data");
     let handle = surviving_node(&dir);
     let before = std::fs::read_dir(&dir).unwrap().count();
+    // An engine that runs its own threads (`stepped: false`) needs at least one read thread.
     let invalid = Options {
         read_threads: 0,
         stepped: false,
@@ -229,6 +246,7 @@ fn recovery_does_not_overwrite_data_kept_by_an_earlier_recovery() {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("data");
     let handle = surviving_node(&dir);
+    // The directory in which a recovery keeps the old data.
     std::fs::create_dir(dir.join("before-recovery")).unwrap();
     let outcome = recover_data_dir(handle.engine(), &[], Vec::new(), options(&dir, None));
     assert_eq!(error_code(outcome), ErrorCode::Config);

@@ -1,6 +1,9 @@
-//! Injects a fault at every file operation, and a crash between any two steps, of receiving and
-//! installing a snapshot. The reopened engine must have either the whole old state or the whole new
-//! state.
+//! Receives and installs a snapshot, with a fault at every file operation and with a crash between
+//! any two steps. The reopened engine must have either the whole old state or the whole new state.
+//!
+//! A *step* is one unit of the engine's background work. The last argument of a request is a *tag*,
+//! which its response repeats. The argument of `crash` is a seed that decides which unsynced writes
+//! are lost.
 
 use eraft_core::engine::{
     EngineError, EngineHandle, Options, SnapshotInfo, crash_memory_disk, delete_memory_disk,
@@ -12,14 +15,16 @@ use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
 
-/// A snapshot, and the digest of the sender's state.
+/// A snapshot, in the parts in which it is transferred, and the sender's applied index and state
+/// hash.
 struct SentSnapshot {
     info: SnapshotInfo,
     parts: Vec<Vec<u8>>,
     digest: (u64, String),
 }
 
-/// Returns a snapshot in term 3 with a session and `entries` data entries.
+/// Returns a snapshot in term 3 with a client session and `entries` data entries, each with a value
+/// of `bytes` bytes.
 fn sent(entries: u64, bytes: usize) -> SentSnapshot {
     let name = disk_name("sender");
     let handle = open(Options {
@@ -62,8 +67,8 @@ fn small_options(name: &str) -> Options {
     }
 }
 
-/// Returns a receiver and its digest. It has a session and five entries of its own, two of them
-/// flushed.
+/// Returns the engine that will receive the snapshot, and its digest. It has five entries of its
+/// own. The first registers a client session, and the first two are flushed.
 fn receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
     let handle = open(small_options(name))?;
     handle.mark_initialized()?;
@@ -75,7 +80,7 @@ fn receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
     submit(&handle, &mut log, &[Batch::register()])?;
     submit(&handle, &mut log, &[put(2, 2)])?;
     run_until_idle(&handle);
-    handle.apply(GROUP, 2, false)?;
+    handle.apply(GROUP, 2, /* want_results */ false)?;
     run_until_idle(&handle);
     handle.flush()?;
     run_until_idle(&handle);
@@ -83,7 +88,7 @@ fn receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
         submit(&handle, &mut log, &[put(n, n)])?;
     }
     run_until_idle(&handle);
-    handle.apply(GROUP, 5, false)?;
+    handle.apply(GROUP, 5, /* want_results */ false)?;
     run_until_idle(&handle);
     let before = digest(&handle);
     Ok((handle, before))
@@ -91,6 +96,7 @@ fn receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
 
 fn receive(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
     handle.receive_snapshot(GROUP, announcement(&sent.info), 1)?;
+    // Each response is the number of the next part to send.
     let mut next = decode_u32(&try_await_response(handle, 1)?);
     while next < sent.info.part_count {
         handle.receive_part(GROUP, next, &sent.parts[next as usize], 2)?;
@@ -104,8 +110,9 @@ fn install_sent(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), Engine
     try_await_response(handle, 3).map(drop)
 }
 
-/// Reopens the engine after a crash and checks that it has the old or the new state. If it has the
-/// old one, repeats the installation.
+/// Reopens the engine after a crash and checks that it has the old state (`before`) or the new one.
+/// If it has the old one, repeats the installation. `acknowledged` says that the installation had
+/// reported success, so the state must be new.
 fn check_recovery(
     name: &str,
     sent: &SentSnapshot,
@@ -138,7 +145,7 @@ fn check_recovery(
         );
     } else {
         assert_eq!((log.compacted_index, log.last_index), (0, 5), "{context}");
-        handle.apply(GROUP, 5, false).unwrap();
+        handle.apply(GROUP, 5, /* want_results */ false).unwrap();
         run_until_idle(&handle);
         assert_eq!(&digest(&handle), before, "{context}");
         receive(&handle, sent).unwrap_or_else(|e| panic!("{context}: {e}"));
@@ -154,7 +161,9 @@ fn check_recovery(
     };
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     run_until_idle(&handle);
-    handle.apply(GROUP, log.index, false).unwrap();
+    handle
+        .apply(GROUP, log.index, /* want_results */ false)
+        .unwrap();
     run_until_idle(&handle);
     assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()), "{context}");
     close(handle);
@@ -267,9 +276,10 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
         next_revision: 6,
         ..LogBuilder::default()
     };
+    // Counts the submissions that cannot become durable for lack of space.
     let mut waiting = 0;
     while waiting < 3 {
-        // Two of these exceed the space that is reserved for rewrites.
+        // Two of these exceed the space that the WAL reserves for copying live records forward.
         let filler = Batch::new().put(b"filler", &[1; 700]);
         let (seq, index) = submit(&handle, &mut log, &[filler]).unwrap();
         run_until_idle(&handle);
@@ -303,6 +313,7 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
         handle
             .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
             .unwrap();
+        // Runs until the new state is activated, which is before the installation has finished.
         while digest(&handle) == before {
             handle.step().unwrap();
         }
@@ -320,7 +331,7 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
         fs.fail_at(fs.operation_count() + operation, Fault::PowerLoss);
         let opened = open(small_options(&name));
         if let Ok(handle) = opened {
-            // The power failed during one of the last operations.
+            // The open succeeded, so the power failed during one of its last operations.
             let _ = handle.engine().crash(operation);
         } else {
             crash_memory_disk(&name, operation).unwrap();

@@ -13,6 +13,8 @@ use crate::support::snapshots::*;
 
 #[test]
 fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
+    // Returns an engine with entries 1 to 9, and its snapshot at index 8. Each entry has a 200-byte
+    // value.
     let open_with_snapshot = |name: &str| {
         let handle = open(memory_options(name)).unwrap();
         let mut log = LogBuilder::default();
@@ -23,6 +25,8 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
         fill(&handle, &mut log, 9, 1, 200);
         (handle, first)
     };
+    // A run without faults finds the numbers of the file operations that create the second
+    // snapshot.
     let counting_disk = disk_name("count");
     let (handle, _) = open_with_snapshot(&counting_disk);
     let setup = memory_files(&counting_disk).unwrap().operation_count();
@@ -34,9 +38,9 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
         memory_files(&name)
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);
-        handle.create_snapshot(GROUP, 1).unwrap();
-        let acknowledged = try_await_response(&handle, 1).is_ok();
-        handle.engine().crash(operation).unwrap();
+        handle.create_snapshot(GROUP, /* tag */ 1).unwrap();
+        let acknowledged = try_await_response(&handle, /* tag */ 1).is_ok();
+        handle.engine().crash(/* seed */ operation).unwrap();
         let handle =
             open(memory_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
         let latest = handle
@@ -57,7 +61,7 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
         verify(
             &*fs,
             &Path::new("/data/snapshots").join(&names[0]),
-            &mut |_| true,
+            /* is_valid_row */ &mut |_| true,
         )
         .unwrap_or_else(|e| panic!("operation {operation}: {e}"));
         delete_memory_disk(&name);

@@ -1,4 +1,5 @@
-//! Snapshot files match docs/snapshot-format.md, and any other bytes are rejected.
+//! Snapshot files match docs/snapshot-format.md, and any other bytes are rejected. A file is a
+//! sequence of *parts*: a header, chunks of rows (RocksDB key-value pairs), and a trailer.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -14,6 +15,8 @@ fn disk() -> MemoryFileSystem {
     fs
 }
 
+/// Returns a header with arbitrary values. `conf` is the encoded Raft configuration, `start` and
+/// `end` are the key range, and `system` says that the rows are cluster metadata, not client data.
 fn header(id: u8) -> Header {
     Header {
         bootstrap_id: [7; 16],
@@ -33,7 +36,9 @@ fn header(id: u8) -> Header {
     }
 }
 
-/// Returns row `i` in the store's format, with `filler` extra value bytes.
+/// Returns row `i`, with `filler` extra value bytes. The key starts with the row kind (3 is data),
+/// followed by the client's key, which here starts with two zero bytes. The value starts with a
+/// format version (1) and a u64 revision.
 fn row(i: u64, filler: usize) -> (Vec<u8>, Vec<u8>) {
     let key = [&[3, 0, 0][..], format!("key-{i:04}").as_bytes()].concat();
     let mut value = vec![1, i as u8, 0, 0, 0, 0, 0, 0, 0];
@@ -48,6 +53,7 @@ fn row(i: u64, filler: usize) -> (Vec<u8>, Vec<u8>) {
     (key, value)
 }
 
+/// Writes a snapshot of the rows with these numbers to `FILE`, and returns its bytes.
 fn write(
     fs: &MemoryFileSystem,
     header: &Header,
@@ -73,6 +79,7 @@ fn replace_file(fs: &MemoryFileSystem, bytes: &[u8]) {
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
 }
 
+/// Verifies `FILE`, with a row callback that accepts every row.
 fn check(fs: &MemoryFileSystem) -> Result<(Header, Summary), SnapshotError> {
     verify(fs, Path::new(FILE), &mut |_| true)
 }
@@ -98,6 +105,7 @@ fn a_written_snapshot_reads_back_unchanged() {
     assert_eq!(rows, (0..25).map(|i| row(i, 100)).collect::<Vec<_>>());
     assert_eq!((summary.chunks, summary.rows), (3, 25));
     let reader = Reader::open(&fs, Path::new(FILE)).unwrap();
+    // The header, 3 chunks and the trailer are parts 0 to 4.
     let mut whole = Vec::new();
     for number in 0..reader.part_count() {
         reader.read_part(number, &mut whole).unwrap();
@@ -146,11 +154,15 @@ fn the_bytes_match_the_format_specification() {
             .flat_map(|n| n.to_le_bytes())
             .collect::<Vec<u8>>()
     };
+    // Magic, format version, header size, maximum chunk size, group.
     let mut header_bytes = [b"ERAFTSNP".to_vec(), u32s(&[4, 144, 2 << 20, 1])].concat();
+    // Bootstrap id, cluster id, snapshot id.
     header_bytes.extend([7; 16]);
     header_bytes.extend([8; 16]);
     header_bytes.extend([9; 16]);
+    // Index, term, time, revision, next revision, configuration index.
     header_bytes.extend(u64s(&[90, 4, 1234, 500, 501, 80]));
+    // The length of `conf`. Then the length of `start` in the low bits, with `system` in bit 31.
     header_bytes.extend(u32s(&[7, 1 | 1 << 31]));
     header_bytes.extend(b"membersb");
     let header_crc = crc32c::crc32c(&header_bytes);
@@ -158,17 +170,20 @@ fn the_bytes_match_the_format_specification() {
 
     let mut raw = Vec::new();
     for i in 0..2u8 {
+        // Key length, value length.
         raw.extend(u32s(&[11, 9]));
         raw.extend([3, 0, 0]);
         raw.extend(format!("key-{i:04}").as_bytes());
         raw.extend([1, i, 0, 0, 0, 0, 0, 0, 0]);
     }
     assert_eq!(raw.len(), 56);
-    // The compressed bytes depend on LZ4, so they are taken from the file and checked only by
-    // reading them back.
+    // The compressed bytes depend on LZ4, so they and their length (at byte 20 of the 32-byte chunk
+    // header) are taken from the file. They are checked only by reading them back.
     let stored =
         u32::from_le_bytes(written[header_bytes.len() + 20..][..4].try_into().unwrap()) as usize;
     let chunk_end = header_bytes.len() + 32 + stored.next_multiple_of(8);
+    // Magic, chunk number, compression (1 is LZ4), rows, uncompressed length, compressed length,
+    // zero.
     let mut chunk = [b"eCHK".to_vec(), u32s(&[0, 1, 2, 56, stored as u32, 0])].concat();
     let body = &written[header_bytes.len() + 32..chunk_end];
     let chunk_crc = crc32c::crc32c(&[&chunk[..], body].concat());
@@ -176,6 +191,7 @@ fn the_bytes_match_the_format_specification() {
     chunk.extend(body);
     assert!(body[stored..].iter().all(|&byte| byte == 0));
 
+    // Magic, chunks, zero, rows, uncompressed bytes.
     let mut trailer = [b"eSNPTAIL".to_vec(), u32s(&[1, 0]), u64s(&[2, 56])].concat();
     trailer.extend(u32s(&[crc32c::crc32c(&u32s(&[header_crc, chunk_crc]))]));
     trailer.extend(u32s(&[crc32c::crc32c(&trailer)]));
@@ -235,6 +251,7 @@ fn missing_reordered_or_foreign_parts_are_detected() {
     };
     let one = split_into_parts(&write(&fs, &header(1), 0..9, 3, 10));
     let other = split_into_parts(&write(&fs, &header(2), 0..9, 3, 11));
+    // Part 0 is the header, 1 to 3 are the chunks, and 4 is the trailer.
     let mut wrong = vec![
         vec![&one[0], &one[1], &one[3], &one[4]],
         vec![&one[0], &one[2], &one[1], &one[3], &one[4]],
@@ -260,6 +277,7 @@ fn missing_reordered_or_foreign_parts_are_detected() {
 fn a_newer_version_is_not_reported_as_corruption() {
     let fs = disk();
     let mut bytes = write(&fs, &header(1), 0..1, 1, 0);
+    // The format version is at byte 8, and this header's checksum at byte 136.
     bytes[8] = 5;
     let checksum = crc32c::crc32c(&bytes[..136]);
     bytes[136..140].copy_from_slice(&checksum.to_le_bytes());
@@ -282,8 +300,9 @@ fn a_newer_version_is_not_reported_as_corruption() {
 fn an_out_of_range_length_is_rejected() {
     let fs = disk();
     let good = write(&fs, &header(1), 0..3, 3, 10);
-    // Sets each length field (header, configuration, raw chunk, stored chunk) to a huge value, and
-    // recomputes the header checksum.
+    // Sets each length field to a huge value, and recomputes the header checksum at byte 136. The
+    // fields are the sizes of the header and of the configuration, and the uncompressed and
+    // compressed sizes of the first chunk, which starts at byte 144.
     for i in [12, 120, 144 + 16, 144 + 20] {
         let mut bad = good.clone();
         bad[i..i + 4].copy_from_slice(&0xFFFF_FFF8u32.to_le_bytes());

@@ -1,5 +1,8 @@
-//! Receiving a snapshot. Each part is verified before it is written, an interrupted transfer
-//! resumes, and the file gets its final name only when it is complete.
+//! Receiving a Raft snapshot. The sender first sends an *announcement* (the snapshot's id, log
+//! position and size), and then the file in *parts*: the header, the chunks of rows, and the
+//! trailer. Each part is verified before it is written, an interrupted transfer resumes, and the
+//! file gets its final name only when it is complete. The closure `|_| true` in these tests is a
+//! row validator that accepts every row.
 
 use std::path::Path;
 
@@ -15,7 +18,8 @@ fn disk() -> MemoryFileSystem {
     fs
 }
 
-/// Returns the parts of a snapshot and its announcement.
+/// Returns the parts of a snapshot and its announcement. Each row has its own chunk, so there are
+/// `rows + 2` parts.
 fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
     let fs = disk();
     let header = Header {
@@ -28,6 +32,7 @@ fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
     let path = Path::new("/s/a.snap");
     let mut writer = Writer::begin(&fs, path, Path::new("/s/a.tmp"), &header).unwrap();
     for i in 0..rows {
+        // The key starts with the row kind; 3 is user data.
         writer.add_row(&[&[3, 0, 0][..], &i.to_be_bytes()].concat(), &[id; 700]);
         writer.end_chunk().unwrap();
     }
@@ -263,7 +268,8 @@ fn a_transfer_resumes_after_a_power_loss_at_any_operation() {
         for seed in 0..6 {
             let fs = disk();
             fs.fail_at(operation, Fault::PowerLoss);
-            let _ = receive_with_restart(&fs); // Fails, unless the power was lost at the last operation.
+            // Fails, unless the power was lost at the last operation.
+            let _ = receive_with_restart(&fs);
             let fs = fs.crash(operation * 100 + seed);
             let names = fs.list(Path::new("/s")).unwrap();
             if names.contains(&"b.snap".to_owned()) {
@@ -288,7 +294,8 @@ fn data_from_a_failed_sync_is_not_trusted_on_resume() {
         for extra_operations in 0..8 {
             let fs = disk();
             for _ in 0..extra_operations {
-                // Varies the operation number, which decides what a failed sync loses.
+                // Each `list` only advances the operation counter. The number of the failing
+                // operation decides what a failed sync loses.
                 fs.list(Path::new("/s")).unwrap();
             }
             fs.fail_at(operation + extra_operations, Fault::Error);

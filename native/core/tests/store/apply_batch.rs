@@ -1,4 +1,8 @@
-//! Apply batches are atomic and ordered. Also covers invalid and malformed log records.
+//! Apply batches are atomic and ordered. Also covers invalid and malformed log records. A *record*
+//! is a Raft log entry, and holds client command batches (`Batch`). An *apply batch* is the records
+//! that are written to RocksDB together. Each command takes one revision. `transact(n)` makes the
+//! next n commands one transaction, and `Batch::in_session` takes a session id, a sequence number
+//! and the last acknowledged sequence number.
 
 use eraft_core::record::{self, Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP};
 use eraft_core::store::{ApplyMode, StoreError};
@@ -64,6 +68,8 @@ fn commands_see_earlier_writes_of_the_same_apply_batch() {
             Batch::new().put_previous(b"n", b"x"),
         ]),
     ];
+    // `found[r].1[b]` is the reply to batch b of record r. The first two results are the counter's
+    // new value and the length after the append.
     let found = db.apply_from(0);
     assert_eq!(
         found[0].1[1].results,
@@ -89,6 +95,7 @@ fn an_apply_batch_is_atomic() {
     ]);
     let before = db.applied();
     let mut log = db.log;
+    // 99 is an unknown record kind.
     let bad = log.raw_record(99, b"", 0);
     let mut out = b"kept".to_vec();
     let bytes = [&good[..], &bad].concat();
@@ -157,6 +164,7 @@ fn records_that_cannot_be_applied_stop_apply() {
             matches!(error, StoreError::InvalidEntry { index: 1..=3, .. }),
             "{name}: {error}"
         );
+        // 48 is `ErrorCode::Failed`.
         assert_eq!(error.error_code(), 48);
         assert_eq!(db.get(b"k"), Some((1, b"v".to_vec())), "{name}");
     }
@@ -187,11 +195,11 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     let mut unknown = single.to_vec();
     push_batches(
         &mut unknown,
-        &[Batch::new().command(99, 0, 0, b"k", b"", 0)],
+        &[Batch::new().command(/* unknown kind */ 99, 0, 0, b"k", b"", 0)],
     );
     unknown.extend_from_slice(single);
-    // Each case has a name, (first revision, count), the payload, the expected number of replies
-    // and the expected last revision.
+    // Each case has a name, the header's (first revision, command count), the payload, the expected
+    // number of replies and the expected last revision.
     let cases = [
         ("sound", (2, 2), &payload[..], 2, 3),
         ("a repeated revision", (1, 2), &payload, 2, 3),
@@ -243,7 +251,8 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     }
 }
 
-/// With `no_slowdown`, an apply batch that needs uncached data returns `Busy` and changes nothing.
+/// With `no_slowdown`, which forbids waiting for the disk, an apply batch that needs uncached data
+/// returns `Busy` and changes nothing.
 #[test]
 fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
     let mut db = TestStore::new();
@@ -267,7 +276,7 @@ fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
             .increment(b"n", 1),
         Batch::new().put_previous(b"n", b"y"),
         Batch::new().transact(1).exists(b"n"),
-        Batch::new().delete_range(b"", b"", -1, false),
+        Batch::new().delete_range(b"", b"", /* no limit */ -1, /* from_end */ false),
     ] {
         let mut log = db.log;
         let record = log.record(&[batch]);
@@ -290,8 +299,8 @@ fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
     );
 }
 
-/// Reordering inside the RocksDB write batch must not be visible, also for keys with a common
-/// prefix.
+/// Writes may be reordered inside the RocksDB write batch. That must not change the result, even
+/// for keys with a common prefix.
 #[test]
 fn the_last_write_of_a_key_wins() {
     let mut db = TestStore::new();
@@ -322,6 +331,8 @@ fn the_last_write_of_a_key_wins() {
     assert_eq!(db.entries(), model);
 }
 
+/// Returns the (key, revision, value) entries that a batch of puts (kind 1) and deletes must leave
+/// in an empty store.
 fn model_of(batch: &Batch) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
     let mut entries = std::collections::BTreeMap::new();
     let mut data = &batch.data[..];

@@ -1,4 +1,7 @@
-//! A group's change log: its contents, its retention, and that a gap is always reported.
+//! A group's change log, the recent changes from which watches are served: its contents, its
+//! retention, and that a gap is always reported. A *cursor* is a watcher's byte position in that
+//! log. The last argument of `next_page` is a page size in bytes, and 0 gives the changes of one
+//! command.
 
 use eraft_core::command::kind;
 use eraft_core::command::limits::CHANGE_LOG_RETENTION_MS;
@@ -11,6 +14,8 @@ use crate::support::time_and_watch::Watcher;
 
 const MIB: u32 = 1 << 20;
 
+/// Makes the group record its changes for the next `CHANGE_LOG_RETENTION_MS`, and returns a watcher
+/// at the end of the change log. The key only selects the shard.
 fn watch(shards: &mut ShardedStore) -> Watcher {
     Watcher {
         position: shards.retain_changes(GROUP, b"a"),
@@ -18,11 +23,13 @@ fn watch(shards: &mut ShardedStore) -> Watcher {
     }
 }
 
+/// Counts the group's RocksDB rows: one per key, plus the change log's head row and its 4 KiB
+/// pieces.
 fn row_count(shards: &ShardedStore) -> usize {
     let mut count = 0;
     let mut count_row = |_: &[u8], _: &[u8]| {
         count += 1;
-        false
+        false // Do not pause.
     };
     shards
         .store()
@@ -43,6 +50,8 @@ fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
         "a group without watchers stores no change log"
     );
     let mut watcher = watch(&mut shards);
+    // `transact(2)` makes the next two commands a transaction. The first transaction is rolled
+    // back, because the value of `a` is not a number. `TOUCH` sets a time to live, here 9 ms.
     let batch = Batch::new()
         .append(b"a", b"y")
         .transact(2)
@@ -53,8 +62,12 @@ fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
         .increment(b"n", 2)
         .put(b"b", b"z")
         .key_command(kind::TOUCH, b"a", 9);
-    shards.apply_one(GROUP, batch.delete_range(b"b", b"", -1, false));
-    shards.split(GROUP, 2, b"m");
+    // Deletes all keys from `b` upwards.
+    shards.apply_one(
+        GROUP,
+        batch.delete_range(b"b", b"", /* no limit */ -1, /* from_end */ false),
+    );
+    shards.split(GROUP, /* child_id */ 2, b"m");
     shards.apply_one(2, Batch::new().put(b"z", b"1"));
     let pages = [0; 6].map(|_| {
         watcher
@@ -77,6 +90,7 @@ fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
         Watcher::default().next_page(shards.store(), 2, 0).unwrap(),
         ["put z=1"]
     );
+    // No change starts at this position.
     watcher.position = 1;
     assert_eq!(
         watcher.next_page(shards.store(), GROUP, 0),
@@ -90,6 +104,7 @@ fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
     let put_both = |value| Batch::new().put(b"a", value).put(b"b", value);
     shards.apply_one(GROUP, put_both(b"1"));
     let mut watcher = Watcher {
+        // Starts the initial listing of current values at the lowest possible key.
         next_unsent_key: vec![0],
         ..watch(&mut shards)
     };
@@ -136,6 +151,7 @@ fn the_change_log_is_bounded_and_independent_of_apply_batches() {
     shards.apply_one(GROUP, Batch::new().put(b"a", &[b'x'; 1_000_000]));
     shards.store().flush().unwrap();
     let appends = |count| (0..count).fold(Batch::new(), |batch, _| batch.append(b"a", b"y"));
+    // Each append records the whole 1 MB value, so 140 appends overflow the 128 MiB change log.
     for _ in 0..14 {
         shards.apply_one(GROUP, appends(10));
     }
@@ -143,6 +159,7 @@ fn the_change_log_is_bounded_and_independent_of_apply_batches() {
         first.next_page(shards.store(), GROUP, MIB),
         Err(HistoryLost)
     );
+    // 128 MiB in 4 KiB pieces, plus one partial piece, the head row and the key.
     assert!(row_count(&shards) <= 32 * 1024 + 3);
     let mut second = watch(&mut shards);
     shards.apply_one(GROUP, appends(10_000)); // This would be 10 GB of changes.
@@ -152,6 +169,7 @@ fn the_change_log_is_bounded_and_independent_of_apply_batches() {
     );
     watch(&mut shards);
     shards.apply_one(GROUP, appends(1));
+    // A store that applies the same log in one go must reach the same state.
     let mut other = ShardedStore::new();
     other.logs = std::mem::take(&mut shards.logs);
     other.catch_up(GROUP);
@@ -162,7 +180,9 @@ fn the_change_log_is_bounded_and_independent_of_apply_batches() {
 fn a_cursor_pointing_at_a_forged_change_header_is_rejected() {
     let mut shards = ShardedStore::new();
     let mut watcher = watch(&mut shards);
+    // Skips the 24-byte header and the one-byte key of the next change, and so points at its value.
     watcher.position += 25;
+    // The fields are kind (1 is a put), cause, key length, value length, revision and position.
     let forged = ChangeHeader::new(1, 0, 0, 30, 1, watcher.position);
     shards.apply_one(GROUP, Batch::new().put(b"a", &forged.0).put(b"b", b"other"));
     assert_eq!(

@@ -1,4 +1,9 @@
 //! The effect and the result of each command.
+//!
+//! Every command takes the next revision, starting at 1. `get` returns (revision, value), and
+//! `entries` returns (key, revision, value). A failed command has status 2 (not a number) or 3
+//! (over a limit). In `delete_range(first, end, limit, from_end)`, an empty bound is unbounded, and
+//! a limit of -1 means none.
 
 use eraft_core::command::limits;
 use eraft_core::store::StoreLimits;
@@ -6,6 +11,8 @@ use eraft_core::store::StoreLimits;
 use crate::support::batches::{Batch, CommandResult, Entry, Reply};
 use crate::support::stores::TestStore;
 
+/// Returns the reply to an applied batch of `count` commands. `last_sequence` is 0 because these
+/// batches belong to no client session.
 fn success(first_revision: u64, count: u32, results: Vec<CommandResult>) -> Reply {
     Reply {
         status: 0,
@@ -85,6 +92,7 @@ fn append_sees_earlier_commands_of_the_batch() {
             .append(b"a", b"s")
             .append(b"a", b"t"),
     );
+    // An append returns the new length, and a put or a delete returns 0.
     assert_eq!(reply.results, [3, 0, 1, 2].map(CommandResult::number));
     assert_eq!(db.value(b"a"), Some(b"st".to_vec()));
 }
@@ -238,7 +246,8 @@ fn delete_range_sees_earlier_writes_of_the_apply_batch() {
         .delete_range(b"", b"", 2, true);
     assert_eq!(db.apply_one(from_end).results[3], CommandResult::number(2));
     assert_eq!(db.entries(), [(b"c".to_vec(), 7, b"after".to_vec())]);
-    // After a failed transaction, the range sees the keys as they are in RocksDB.
+    // The next 3 commands form a transaction, which fails at its increment (operation 2, the
+    // `number` in its result). The range deletion after it must not see the rolled-back puts.
     let rolled_back = Batch::new()
         .transact(3)
         .put(b"c", b"no")

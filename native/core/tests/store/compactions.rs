@@ -1,4 +1,5 @@
-//! Throttled RocksDB compactions, on real files.
+//! RocksDB compactions, on real files. A group's digest is a checksum of its state, which a
+//! compaction must not change.
 
 use eraft_core::command::Split;
 use eraft_core::record::KIND_SPLIT;
@@ -8,7 +9,7 @@ use crate::support::batches::{Batch, GROUP, LogBuilder, parse_records};
 use crate::support::stores::{IDENTITY, WITHOUT_RESULTS};
 use crate::support::waiting::wait_until;
 
-const FLUSHES: usize = 14; // Compaction starts at 12 files.
+const FLUSHES: usize = 14; // Each flush adds a file, and compaction starts at 12 files.
 const KEYS: usize = 64;
 
 fn open(dir: &tempfile::TempDir) -> Store {
@@ -19,7 +20,8 @@ fn open(dir: &tempfile::TempDir) -> Store {
     Store::open(dir.path(), IDENTITY, options).unwrap()
 }
 
-/// Returns about 1 MiB of writes that overwrite the earlier rounds and delete every fourth key.
+/// Returns the writes of round `n`, about 1 MiB. They overwrite the values of earlier rounds, and
+/// delete every fourth key.
 fn round(n: usize) -> Batch {
     let value = vec![n as u8; 16 * 1024];
     (0..KEYS).fold(Batch::new(), |batch, key| {
@@ -40,6 +42,7 @@ fn wait_for_compaction(store: &Store, dir: &tempfile::TempDir) {
 fn a_bloom_filter_larger_than_the_cache_is_not_reread_for_each_key() {
     let bytes_read = || -> u64 {
         let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        // The first field, `rchar`, counts the bytes that this thread has read.
         io.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
     let dir = tempfile::tempdir().unwrap();
@@ -57,6 +60,8 @@ fn a_bloom_filter_larger_than_the_cache_is_not_reread_for_each_key() {
             .unwrap();
     };
     let key = |n: u32| n.to_be_bytes();
+    // Write 768,000 keys in 12 files. Compaction merges them, and the result has a large Bloom
+    // filter.
     for file in 0..12 {
         for part in file * 8..file * 8 + 8 {
             apply(
@@ -68,6 +73,7 @@ fn a_bloom_filter_larger_than_the_cache_is_not_reread_for_each_key() {
     }
     wait_for_compaction(&store, &dir);
     let before = bytes_read();
+    // Each append looks up its key.
     apply((0..100).fold(Batch::new(), |batch, n| batch.append(&key(n), b"x")));
     assert!(bytes_read() - before < 1 << 20);
 }
@@ -92,12 +98,14 @@ fn background_compaction_preserves_the_state() {
     }
     let before = store.digest(GROUP).unwrap();
     wait_for_compaction(&store, &dir);
-    store.flush().unwrap(); // Also clears the cached digest.
+    store.flush().unwrap(); // The flush clears the cached digest, so that it is recomputed.
     assert_eq!(store.digest(GROUP).unwrap(), before);
     drop(store);
     assert_eq!(open(&dir).digest(GROUP).unwrap().1, before.1);
 }
 
+/// After a split, the parent and the child store their keys under the same RocksDB key prefix
+/// (keyspace).
 #[test]
 fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
     let dir = tempfile::tempdir().unwrap();
@@ -113,6 +121,7 @@ fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
         apply(log.record(&[incompressible_batch("a", n)]));
         apply(log.record(&[incompressible_batch("h", n)]));
     }
+    // The child, group 2, receives the 8 MiB of keys that start with "h".
     let split = Split {
         group: 2,
         key: b"h".to_vec(),
@@ -123,16 +132,17 @@ fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
     let before = store.status().bytes;
     assert!(before > 15 << 20, "{before} bytes");
     let sibling_digest = store.digest(GROUP).unwrap();
-    store.remove(2, 1).unwrap();
+    store.remove(/* group */ 2, /* replica_id */ 1).unwrap();
     store.collect_garbage().unwrap();
     wait_until(|| store.status().bytes <= before * 2 / 3);
-    store.flush().unwrap(); // Also clears the cached digest.
+    store.flush().unwrap(); // The flush clears the cached digest, so that it is recomputed.
     assert_eq!(store.digest(GROUP).unwrap(), sibling_digest);
 }
 
 /// Returns a batch with 1 MiB of incompressible values.
 fn incompressible_batch(prefix: &str, n: u64) -> Batch {
     let mut state = n;
+    // A linear congruential generator.
     let mut byte = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005) + 1;
         (state >> 56) as u8

@@ -1,4 +1,5 @@
-//! Reads, scans and status calls on several threads while another thread applies records.
+//! Reads, scans and status calls on several threads while another thread applies records (Raft log
+//! entries).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,8 +14,8 @@ use crate::support::stores::{TestStore, WITHOUT_RESULTS};
 const KEYS: u8 = 20;
 const RECORDS: u64 = 2000;
 
-/// Each record writes its number to every key and uses `KEYS` revisions. A read is consistent if
-/// all values equal the record number that its revision implies.
+/// Record n writes the value n to every key. Each write takes one revision, so a consistent read at
+/// revision `n * KEYS` finds n in every key.
 #[test]
 fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
     let mut db = TestStore::new();
@@ -36,7 +37,7 @@ fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
             )
             .unwrap();
     };
-    apply(&records[0]); // A group without state cannot be read.
+    apply(&records[0]); // A group cannot be read until it has applied a record.
     std::thread::scope(|scope| {
         for reader in [read, read_twice, scan] {
             let done = &done;
@@ -68,8 +69,8 @@ fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
     assert_eq!(store.flushed_index(GROUP), RECORDS);
 }
 
-/// Checks that a cached read returns a value between those of read snapshots taken before and after
-/// it.
+/// Checks that a cached read (from memory only, without a snapshot) returns a record number between
+/// those of two read snapshots, one taken before it and one after.
 fn check_cached_read(store: &Store) {
     let record = || store.read_snapshot(GROUP).unwrap().revision() / u64::from(KEYS);
     let (before, mut value) = (record(), Vec::new());
@@ -103,7 +104,9 @@ fn read_from_snapshot(store: &Store, snapshot: &ReadSnapshot, tier: ReadTier) ->
     let keys: Vec<[u8; 1]> = (0..KEYS).map(|key| [key]).collect();
     let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
     let mut out = Vec::new();
-    let batch = encode_read_batch(&keys, false);
+    let batch = encode_read_batch(&keys, /* no_values */ false);
+    // `read` returns false if `tier` is `Memory` and a key is not cached. Then retry with disk
+    // access.
     let found = store.read(snapshot, &batch, tier, &mut out).unwrap()
         || store
             .read(snapshot, &batch, ReadTier::All, &mut out)
@@ -116,7 +119,12 @@ fn read_from_snapshot(store: &Store, snapshot: &ReadSnapshot, tier: ReadTier) ->
 fn scan(store: &Store) -> (u64, Vec<Entry>) {
     let mut out = Vec::new();
     store
-        .scan(GROUP, &ScanRequest::default().encode(), 0, &mut out)
+        .scan(
+            GROUP,
+            &ScanRequest::default().encode(),
+            /* now_ms */ 0,
+            &mut out,
+        )
         .unwrap();
     let page = decode_scan_page(&out);
     (page.revision, page.entries)

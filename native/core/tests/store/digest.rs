@@ -1,5 +1,11 @@
-//! A group's digest does not depend on apply batch boundaries or crashes, and differs for any other
-//! state.
+//! A group's digest is a checksum of its state. It must change with the state, but must not depend
+//! on crashes or on how records (encoded log entries) were grouped into apply batches (RocksDB
+//! writes).
+//!
+//! A `Batch` is something else: the commands of one client request. `Batch::register()` creates a
+//! session, which deduplicates batches, and its revision is the session id. `Batch::in_session`
+//! takes (session id, sequence number, highest sequence number whose reply the client has
+//! received).
 
 use eraft_core::store::StoreLimits;
 use proptest::prelude::*;
@@ -21,13 +27,14 @@ fn digest(db: &TestStore) -> String {
     digest
 }
 
-/// Selects the command kind, session, key and value of a batch. The session may be an evicted one,
-/// and the batch a duplicate.
+/// Four random bytes that select the command kind, session, key and value of a batch. The selected
+/// session may have been evicted, and the batch may be a duplicate.
 type BatchSpec = (u8, u8, u8, u8);
 
 /// Returns a store whose log has one unapplied record for each spec.
 fn build_log(specs: &[BatchSpec]) -> TestStore {
     let mut db = new_store();
+    // The id and the last sequence number of each session.
     let mut sessions: Vec<(u64, u64)> = Vec::new();
     for &(command_kind, session, key, value) in specs {
         let (key, value) = ([b'k', key % 5], [value]);
@@ -50,7 +57,9 @@ fn build_log(specs: &[BatchSpec]) -> TestStore {
             2 => new_batch().put(&key, &value).put_previous(&key, b"again"),
             3 => new_batch().append(&key, &value).delete_previous(&key),
             4 => Batch::new().delete(&key),
-            5 => new_batch().delete_range(b"k", b"l", 2, false),
+            5 => {
+                new_batch().delete_range(b"k", b"l", /* limit */ 2, /* from_end */ false)
+            }
             6 => new_batch().append(&key, &value).increment(b"n", 3),
             _ => new_batch().put_previous(&key, &value),
         };
@@ -60,8 +69,8 @@ fn build_log(specs: &[BatchSpec]) -> TestStore {
     db
 }
 
-/// Applies the records in apply batches of the given sizes, cycling through them. Size 0 means a
-/// crash, and 9 a flush.
+/// Applies the records in apply batches of the given sizes, cycling through the sizes. Two values
+/// are special: 0 means a crash, and 9 a flush. If there are no sizes, applies all records at once.
 fn apply_in_batches(specs: &[BatchSpec], batch_sizes: &[usize]) -> TestStore {
     let mut db = build_log(specs);
     let mut batch_sizes = batch_sizes.iter().cycle();
@@ -101,7 +110,8 @@ proptest! {
         batch_sizes in prop::collection::vec(prop::sample::select(&[1usize, 1, 2, 3, 7, 9, 0][..]), 1..8),
     ) {
         let whole = digest(&apply_in_batches(&specs, &[]));
-        // Each cycle ends with an apply and a flush, so it makes progress despite crashes.
+        // End each cycle with an apply (2) and a flush (9), so that it makes progress despite
+        // crashes.
         let batch_sizes = [&batch_sizes[..], &[2, 9]].concat();
         prop_assert_eq!(digest(&apply_in_batches(&specs, &batch_sizes)), whole);
     }
@@ -124,7 +134,8 @@ proptest! {
     }
 }
 
-/// The in-memory store also compacts when it flushes. A cached digest must never be stale.
+/// A flush of the in-memory store also runs a RocksDB compaction. The store caches the digest, so
+/// this also checks that the cached value is never stale.
 #[test]
 fn the_digest_does_not_depend_on_flushes_or_compactions() {
     let mut flushed = new_store();
@@ -153,7 +164,8 @@ fn sessions_and_the_applied_index_affect_the_digest() {
     let id = db.applied().revision;
     db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"v"));
     digests.insert(digest(&db));
-    db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"v")); // A duplicate, but the applied index advances.
+    // A duplicate, but the applied index advances.
+    db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"v"));
     digests.insert(digest(&db));
     assert_eq!(digests.len(), 4);
     // The same data at the same index and revision, written with and without a session.
@@ -168,6 +180,7 @@ fn sessions_and_the_applied_index_affect_the_digest() {
         written(|id| Batch::in_session(id, 1, 0)),
         written(|_| Batch::new())
     );
+    // An empty store and an unknown group have a digest too, at applied index 0.
     assert_eq!(new_store().store().digest(GROUP).unwrap().0.index, 0);
     let untouched = digest(&db);
     assert_eq!(db.store().digest(GROUP + 1).unwrap().0.index, 0);

@@ -1,5 +1,9 @@
-//! Executed but unwritten records are invisible to reads, stay in memory until they are written,
-//! and are executed again after a crash.
+//! The store applies a record (a log entry) in two steps. `execute` computes its replies and adds
+//! its changes to the in-memory *apply batch*, and `write` writes that to RocksDB. Executed but
+//! unwritten records are invisible to reads, and are executed again after a crash. A `Batch` is one
+//! client's list of commands. `Batch::register()` creates a session, whose id is the revision of
+//! that command, and `Batch::in_session(id, sequence, acknowledged)` numbers a batch so that a
+//! duplicate is applied once.
 
 use eraft_core::store::{ApplyMode, StoreError};
 
@@ -15,6 +19,7 @@ fn execute(db: &mut TestStore, batches: &[Batch]) -> Vec<Reply> {
     execute_last(db).expect("evaluated")
 }
 
+/// Executes the last record of the log, and returns its replies.
 fn execute_last(db: &TestStore) -> Result<Vec<Reply>, StoreError> {
     let record = db.records.last().expect("a record");
     let mut results = Vec::new();
@@ -31,7 +36,7 @@ fn execute_last(db: &TestStore) -> Result<Vec<Reply>, StoreError> {
 /// Attempts a store write, and makes it fail.
 fn fail_to_write(db: &TestStore) {
     db.disk.fail_next_writes(1);
-    let outcome = db.store().write(GROUP, false);
+    let outcome = db.store().write(GROUP, /* no_slowdown */ false);
     assert!(matches!(outcome, Err(StoreError::Io { .. })), "{outcome:?}");
 }
 
@@ -47,7 +52,7 @@ fn executed_records_become_visible_atomically_when_written() {
     let mut value = Vec::new();
     db.store().get_cached(GROUP, b"k", &mut value).unwrap();
     assert_eq!(value, b"old");
-    let applied = db.store().write(GROUP, false).unwrap();
+    let applied = db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     assert_eq!((applied.index, applied.revision), (3, 5));
     assert_eq!(db.applied(), applied);
     let expected = [
@@ -65,7 +70,9 @@ fn a_record_sees_earlier_records_whether_written_or_not() {
         let found = execute(&mut db, &[Batch::new().increment(b"n", 1)]);
         assert_eq!(found[0].results, [CommandResult::number(n)]);
         if n % 3 == 0 {
-            db.store().write(GROUP, n % 2 == 0).unwrap();
+            db.store()
+                .write(GROUP, /* no_slowdown */ n % 2 == 0)
+                .unwrap();
         }
     }
     assert_eq!(db.value(b"n"), Some(b"18".to_vec()));
@@ -77,20 +84,27 @@ fn an_apply_batch_whose_write_failed_is_retried_before_later_ones() {
     execute(&mut db, &[Batch::new().put(b"k", b"1").put(b"l", b"1")]);
     fail_to_write(&db);
     assert_eq!((db.applied().index, db.entries().len()), (0, 0));
-    // Blind writes continue. A batch that must read an entry returns `Busy` and has no effect.
+    // Writes that read nothing can still be executed. A batch that must read a key (here, `append`)
+    // returns `Busy` and has no effect.
     execute(&mut db, &[Batch::new().put(b"k", b"2")]);
     fail_to_write(&db);
     let batch = Batch::new().put(b"m", b"3").append(b"l", b"3");
     let record = db.log.record(&[batch]);
     db.records.push(record);
     assert_eq!(execute_last(&db), Err(StoreError::Busy));
-    assert_eq!(db.store().write(GROUP, false).unwrap().index, 2);
+    assert_eq!(
+        db.store()
+            .write(GROUP, /* no_slowdown */ false)
+            .unwrap()
+            .index,
+        2
+    );
     assert_eq!(db.value(b"l"), Some(b"1".to_vec()));
     assert_eq!(
         execute_last(&db).unwrap()[0].results[1],
         CommandResult::number(2)
     );
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     let expected = [
         (b"k".to_vec(), 3, b"2".to_vec()),
         (b"l".to_vec(), 5, b"13".to_vec()),
@@ -106,18 +120,21 @@ fn range_deletions_and_duplicates_wait_for_a_pending_write() {
     let first = Batch::in_session(id, 1, 0).increment(b"n", 5);
     let original_reply = execute(&mut db, std::slice::from_ref(&first));
     fail_to_write(&db);
-    for batch in [Batch::new().delete_range(b"", b"", -1, false), first] {
+    for batch in [
+        Batch::new().delete_range(b"", b"", /* no limit */ -1, /* from_end */ false),
+        first,
+    ] {
         let record = db.log.record(&[batch]);
         db.records.push(record);
         assert_eq!(execute_last(&db), Err(StoreError::Busy));
-        db.store().write(GROUP, false).unwrap();
+        db.store().write(GROUP, /* no_slowdown */ false).unwrap();
         execute_last(&db).unwrap();
         fail_to_write(&db);
     }
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     let duplicate = Batch::in_session(id, 1, 0).increment(b"n", 5);
     assert_eq!(execute(&mut db, &[duplicate]), original_reply);
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     assert_eq!(db.entries(), []);
 }
 
@@ -129,13 +146,26 @@ fn replay_after_a_crash_produces_the_same_replies() {
     let id = db.apply_one(Batch::register()).first_revision;
     let mut original_replies = Vec::new();
     for n in 1..=12u64 {
+        // The last four batches stay unacknowledged, so the store keeps their replies.
         let batch = Batch::in_session(id, n, n.saturating_sub(4)).increment(b"n", 1);
         original_replies.push(execute(&mut db, &[batch.put_previous(b"k", &[n as u8])]));
         match n {
             4 => db.store().flush().unwrap(), // Nothing has been written yet.
-            6 => assert_eq!(db.store().write(GROUP, false).unwrap().index, 7),
+            6 => assert_eq!(
+                db.store()
+                    .write(GROUP, /* no_slowdown */ false)
+                    .unwrap()
+                    .index,
+                7
+            ),
             7 => db.store().flush().unwrap(),
-            9 => assert_eq!(db.store().write(GROUP, false).unwrap().index, 10),
+            9 => assert_eq!(
+                db.store()
+                    .write(GROUP, /* no_slowdown */ false)
+                    .unwrap()
+                    .index,
+                10
+            ),
             _ => {}
         }
     }
@@ -147,6 +177,7 @@ fn replay_after_a_crash_produces_the_same_replies() {
     fail_to_write(&db);
     db.reopen();
     assert_eq!(db.applied().index, 7, "only flushed state is recovered");
+    // Record 0 is the registration, 1 to 12 are the originals, and 13 to 16 the duplicates.
     let lost_records = db.records.split_off(7);
     for (n, record) in (7..).zip(lost_records) {
         db.records.push(record);
@@ -162,7 +193,7 @@ fn replay_after_a_crash_produces_the_same_replies() {
             original_replies[n as usize - 1][0].results
         );
     }
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     assert_eq!(db.value(b"n"), Some(b"12".to_vec()));
     assert_eq!(db.value(b"k"), Some(vec![12]));
 }
@@ -173,13 +204,14 @@ fn only_the_last_write_of_a_key_is_stored() {
     for n in 0..100u8 {
         execute(&mut db, &[Batch::new().put(&[n % 7], &[n]).delete(b"gone")]);
     }
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     db.store().flush().unwrap();
     let found: Vec<_> = db
         .entries()
         .into_iter()
         .map(|(key, _, value)| (key, value))
         .collect();
+    // The value of key k is the largest n below 100 with n % 7 == k.
     let expected = (0..7u8).map(|k| (vec![k], vec![if k < 2 { 98 + k } else { 91 + k }]));
     assert_eq!(found, expected.collect::<Vec<_>>());
 }
@@ -196,7 +228,7 @@ fn a_failed_call_leaves_the_open_apply_batch_unchanged() {
         Batch::in_session(id, 2, 1).append(b"k", b"b"),
         Batch::register(),
     ]);
-    let bad = db.log.raw_record(99, b"", 0);
+    let bad = db.log.raw_record(/* invalid kind */ 99, b"", 0);
     let mut results = b"kept".to_vec();
     let mode = ApplyMode {
         wants_results: true,
@@ -221,7 +253,7 @@ fn a_failed_call_leaves_the_open_apply_batch_unchanged() {
         (2, &[CommandResult::number(2)][..])
     );
     assert_eq!(first[0].results, [CommandResult::number(1)]);
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     assert_eq!(db.value(b"k"), Some(b"ab".to_vec()));
     assert_eq!(db.scan(&ScanRequest::default()).entries.len(), 1);
     assert_eq!(db.store().status().sessions, Some(2));
@@ -257,8 +289,8 @@ fn a_panic_during_execution_becomes_an_error_for_that_record() {
     );
 }
 
-/// Inline execution blocks the JavaScript thread, so it must not iterate over a range or read many
-/// large values.
+/// Inline execution (`no_slowdown`) runs on the JavaScript thread and blocks it, so it must not
+/// iterate over a range or read many large values.
 #[test]
 fn inline_execution_returns_busy_for_expensive_commands() {
     let mut db = TestStore::new();
@@ -271,8 +303,11 @@ fn inline_execution_returns_busy_for_expensive_commands() {
         wants_results: true,
         no_slowdown: true,
     };
+    // A transaction of nine parts: eight conditions, and the put that is added below.
     let conditions = (0..8).fold(Batch::new().transact(9), |batch, _| batch.exists(b"large"));
-    let range = Batch::new().delete_range(b"a", b"b", -1, false);
+    let range = Batch::new().delete_range(
+        b"a", b"b", /* no limit */ -1, /* from_end */ false,
+    );
     for (batch, expected) in [
         (conditions.put(b"a", b"1"), CommandResult::default()),
         (range, CommandResult::number(1)),
@@ -298,27 +333,30 @@ fn a_put_invalidates_the_empty_range_cache() {
         let range = Batch::new().delete_range(b"q/", b"q0", limit, from_end);
         execute(db, &[range])[0].results[0].clone()
     };
+    // A queue of nine keys with the prefix `q/`. The key `q0` is the first one after that prefix.
     let jobs = (0..9u8).fold(Batch::new(), |batch, n| batch.put(&[b'q', b'/', n], b""));
     execute(&mut db, &[jobs.put(b"q0", b"")]);
     for written in [true, false, true] {
-        db.store().write(GROUP, false).unwrap();
+        db.store().write(GROUP, /* no_slowdown */ false).unwrap();
         assert_eq!(delete_range(&mut db, 1, false), CommandResult::number(1));
         assert_eq!(delete_range(&mut db, 1, true), CommandResult::number(1));
         execute(&mut db, &[Batch::new().put(b"q/\0", b"again")]);
         if written {
-            db.store().write(GROUP, false).unwrap();
+            db.store().write(GROUP, /* no_slowdown */ false).unwrap();
         }
         assert_eq!(delete_range(&mut db, 2, false), CommandResult::number(2));
         execute(&mut db, &[Batch::new().put(b"q/\x08", b"again")]);
     }
     assert_eq!(delete_range(&mut db, -1, false), CommandResult::number(3));
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     execute(&mut db, &[Batch::new().put(b"q/a", b"").put(b"q/b", b"")]);
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     // The range deletion of a failed call is rolled back.
-    let range = Batch::new().delete_range(b"q/", b"q0", -1, false);
+    let range = Batch::new().delete_range(
+        b"q/", b"q0", /* no limit */ -1, /* from_end */ false,
+    );
     let good = db.log.record(&[range]);
-    let bytes = [&good[..], &db.log.raw_record(99, b"", 0)].concat();
+    let bytes = [&good[..], &db.log.raw_record(/* invalid kind */ 99, b"", 0)].concat();
     let outcome = db.store().execute(
         GROUP,
         &mut parse_records(&bytes),
@@ -334,6 +372,6 @@ fn a_put_invalidates_the_empty_range_cache() {
         execute_last(&db).unwrap()[0].results,
         [CommandResult::number(2)]
     );
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     assert_eq!(db.entries().len(), 1);
 }

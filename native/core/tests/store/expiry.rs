@@ -1,4 +1,8 @@
 //! Keys with a TTL: their visibility, and how expired keys are found and deleted.
+//!
+//! Times are in milliseconds. `expire_due_keys` deletes the expired keys and returns their number.
+//! `transact(n)` makes the next n commands one transaction. `TOUCH` sets a key's TTL, or removes it
+//! if the TTL is 0. `split(parent, child, key)` moves the keys from `key` on to a new group.
 
 use eraft_core::command::kind;
 use eraft_core::store::CachedRead;
@@ -28,7 +32,7 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
         Ok(CachedRead::Absent)
     );
     let batch = Batch::new()
-        .delete_range(b"", b"", -1, false)
+        .delete_range(b"", b"", /* no limit */ -1, /* from_end */ false)
         .increment(b"a", 1)
         .append(b"b", b"xy");
     let batch = batch
@@ -37,6 +41,8 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
         .transact(2)
         .absent(b"e")
         .revision_is(b"f", 0);
+    // The commands treat each key as absent: nothing is deleted, the increment yields 1, and the
+    // append yields length 2.
     assert_eq!(
         shards.apply_one(GROUP, batch).results,
         [0, 1, 2, 0, 0, 0].map(CommandResult::number)
@@ -53,6 +59,7 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
 #[test]
 fn append_and_increment_keep_the_ttl_while_put_and_touch_replace_it() {
     let mut shards = ShardedStore::new();
+    // Increments the key "counted" by 1. The TTL applies only if that creates the key.
     let increment_with_ttl = |batch: Batch, ms: u64| {
         batch.command(kind::INCREMENT, 0, 0, b"counted", &ms.to_le_bytes(), 1)
     };
@@ -86,6 +93,7 @@ fn append_and_increment_keep_the_ttl_while_put_and_touch_replace_it() {
             .map(|(key, revision, _)| format!("{} {revision}", key.escape_ascii()))
             .collect::<Vec<_>>()
     };
+    // Each string is a remaining key and its revision. `TOUCH` does not change the revision.
     assert_eq!(keys_after(10), ["kept 5", "put 9", "touched 4"]);
     assert_eq!(keys_after(100), ["kept 5", "put 9"]);
     assert_eq!(shards.store().earliest_expiry(GROUP), None);
@@ -95,6 +103,7 @@ fn append_and_increment_keep_the_ttl_while_put_and_touch_replace_it() {
 fn every_key_expires_exactly_once_across_splits_and_crashes() {
     let mut shards = ShardedStore::new();
     let put = |batch: Batch, i: i64| {
+        // Multiplying by a prime scatters the TTLs over 1 to 1,000 ms.
         batch.put_with_ttl(format!("{i:04}").as_bytes(), b"", 1 + i * 7_919 % 1_000)
     };
     shards.apply_one(GROUP, (0..10_000).fold(Batch::new(), put));
@@ -149,6 +158,8 @@ fn expiry_batches_grow_only_when_writes_outpace_them() {
         shards.store().find_expired_keys(GROUP, &mut batch).unwrap();
         batch.len()
     };
+    // A batch grows with the number of TTLs that were set between searches. A single burst is
+    // ignored, so only the second search, which follows two bursts, returns a larger batch.
     let normal_bytes = expiry_batch_bytes_after(0..5_000);
     assert!(expiry_batch_bytes_after(5_000..6_000) > 10 * normal_bytes);
     assert_eq!(expiry_batch_bytes_after(0..0), normal_bytes);

@@ -1,4 +1,8 @@
 //! The store's rows match docs/log-format.md byte for byte, and obsolete rows are deleted.
+//!
+//! A row's key starts with a 4-byte keyspace id and a kind: 1 metadata, 2 session, 3 data.
+//! `Batch::register` opens a client session, and `Batch::in_session` takes a session id, a sequence
+//! number, and the sequence number up to which the client has acknowledged results.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,8 +14,8 @@ use crate::support::stores::WITHOUT_RESULTS;
 
 type RawRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The SipHash-2-4 of `SECRET`, computed independently of eraft. The store keeps this hash instead
-/// of the secret.
+/// The SipHash-2-4 of the session secret that `Batch` uses, computed independently of eraft. The
+/// store keeps this hash instead of the secret.
 const SECRET_HASH: u64 = 0x95d2_f9f9_7315_48e1;
 
 /// Applies each element of `records` as one apply batch, flushes, and returns all RocksDB rows.
@@ -59,7 +63,10 @@ fn keys_and_values_have_their_documented_form() {
             Batch::in_session(1, 2, 0).put(b"key", b"newer"),
         ]),
     ];
+    // The stored result of the increment: a length, 24 bytes of command results that end in 7.
     let result = [&[24, 0, 0, 0][..], &[0; 16], &7u64.to_le_bytes()].concat();
+    // For each unacknowledged batch: its first revision, its command count (u32), and whether its
+    // results are stored (u8).
     let window = [
         &u64_bytes(&[3])[..],
         &[1, 0, 0, 0, 1],
@@ -67,6 +74,8 @@ fn keys_and_values_have_their_documented_form() {
         &[1, 0, 0, 0, 0],
     ]
     .concat();
+    // Version, secret hash, last sequence, acknowledged sequence, revision of the last use, and the
+    // number of unacknowledged batches, followed by those batches.
     let session = [
         &[1][..],
         &u64_bytes(&[SECRET_HASH, 2, 0, 4]),
@@ -82,12 +91,16 @@ fn keys_and_values_have_their_documented_form() {
         (
             b"\0\0\0\0\x01group\0\0\0\x01".to_vec(),
             [
+                // Version, data and session keyspaces, system flag, and the lengths of the range's
+                // bounds. Then the applied index, term, log time, revision and cluster id.
                 &[2, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0][..],
                 &u64_bytes(&[2, 4, START_TIME + 2, 4]),
                 &[0; 16],
             ]
             .concat(),
         ),
+        // `h` rows hold sessions, and `r` rows their results. A data value is a version, a revision
+        // and the client's value.
         (b"\0\0\0\x01\x02h\0\0\0\0\0\0\0\x01".to_vec(), session),
         (
             b"\0\0\0\x01\x02r\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01".to_vec(),

@@ -1,4 +1,6 @@
-//! Limits on apply batches, records, range deletions and replies.
+//! Limits on records (Raft log entries), apply batches (the records written to RocksDB together),
+//! range deletions and replies. The *cost budget* limits the work that one record may cause. A
+//! command's status is 0 for success, 3 for "over the limit" (permanent) and 4 for "retry later".
 
 use eraft_core::command::limits;
 use eraft_core::store::StoreLimits;
@@ -20,6 +22,8 @@ fn appends_beyond_the_cost_budget_of_a_record_are_rejected() {
     let results = db
         .apply_one(appends.put(&key(0), b"").increment(&key(0), 1))
         .results;
+    // Each value is almost 1 MiB, so 65 appends succeed. The put reads nothing, but the increment
+    // does.
     let status: Vec<u8> = results.iter().map(|result| result.status).collect();
     assert_eq!(status, [vec![0; 65], vec![4; 15], vec![0, 4]].concat());
     assert_eq!(
@@ -44,9 +48,10 @@ fn appends_to_one_large_value_share_its_bytes() {
             &mut Vec::new(),
         )
         .unwrap();
+    // The memory used by the open apply batch, which is executed but not yet written to RocksDB.
     let open_bytes = db.store().open_batch_bytes(GROUP);
     assert!(open_bytes < 2_000_000, "{open_bytes}");
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     assert_eq!(db.value(b"log").unwrap().len(), 920_000);
 }
 
@@ -56,6 +61,8 @@ fn appends_to_one_large_value_share_its_bytes() {
 fn conditions_on_a_large_value_count_towards_the_cost_budget() {
     let mut db = TestStore::new();
     db.apply_one(Batch::new().put(b"large", &vec![b'x'; 1 << 20]));
+    // `transact(n)` makes the next n commands one transaction. The first has 100 conditions and a
+    // put.
     let many = Batch::new().transact(101).absent(b"large");
     let many = (0..99).fold(many, |batch, _| batch.exists(b"large"));
     let batch = many
@@ -66,6 +73,7 @@ fn conditions_on_a_large_value_count_towards_the_cost_budget() {
     let results = db
         .apply_one(batch.delete_previous(b"large").put(b"c", b"1"))
         .results;
+    // The two transactions, the delete that returns the previous value, and the plain put.
     assert_eq!(results, [3, 4, 4, 0].map(CommandResult::status));
     assert_eq!((db.value(b"a"), db.value(b"b")), (None, None));
     assert!(db.value(b"large").is_some() && db.value(b"c").is_some());
@@ -81,7 +89,7 @@ fn range_deletions_in_a_record_are_limited_in_cost_and_number() {
     db.apply_one(fill.clone());
     let ranges = |from: &[u8]| {
         (0..16).fold(Batch::new(), |batch, _| {
-            batch.delete_range(from, b"", -1, false)
+            batch.delete_range(from, b"", /* no limit */ -1, /* from_end */ false)
         })
     };
     let status = |replies: Vec<Reply>| -> Vec<u8> {
@@ -99,12 +107,13 @@ fn range_deletions_in_a_record_are_limited_in_cost_and_number() {
         ]
         .concat()
     );
+    // These 80 ranges are empty, but a record may scan only 64 ranges.
     let found = status(db.apply(&[(); 5].map(|()| ranges(b"x"))));
     assert_eq!(found, [vec![0; 64], vec![4; 16]].concat());
 }
 
 /// The cost of a record must be the same on every replica. A value that the previous record deleted
-/// or appended to costs the same whether it comes from the overlay or from RocksDB.
+/// or appended to costs the same whether it is still in the open apply batch or already in RocksDB.
 #[test]
 fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
     const LARGE: usize = (1 << 20) - 16;
@@ -121,8 +130,8 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
             .append(b"gone", b"")
             .delete(b"gone")]),
     );
-    // After 63 large values, the budget allows the first append to `gone` and one more, which
-    // copies the value.
+    // After 63 large values, the budget allows the first append to the key `gone`, and the second,
+    // which copies the value. The third is rejected.
     let appends = (0..63).fold(Batch::new(), |batch, n| batch.append(&key(n), b"2"));
     records.push(
         log.record(&[
@@ -133,6 +142,8 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
                 .append(b"gone", b"4"),
         ]),
     );
+    // Applies the last `last_batch_size` records as one apply batch, and returns the statuses of
+    // the last record's commands.
     let state = |last_batch_size: usize| {
         let db = TestStore::new();
         for record in &records[..records.len() - last_batch_size] {
@@ -185,6 +196,7 @@ fn a_large_apply_batch_ends_early_at_a_record_boundary() {
         .apply(GROUP, &mut records, WITHOUT_RESULTS, &mut Vec::new())
         .unwrap();
     drop(records);
+    // An apply batch ends at 64 MiB.
     assert_eq!(applied.index, 64);
     assert_eq!(
         consumed, 64,
@@ -206,7 +218,7 @@ fn a_large_apply_batch_ends_early_at_a_record_boundary() {
     );
 }
 
-/// The keys of a large range are buffered in many chunks, and must stay intact.
+/// The keys of a large range are buffered in many chunks, and none may be lost or corrupted.
 #[test]
 fn a_large_range_is_deleted_completely() {
     let limits = StoreLimits {
@@ -222,7 +234,12 @@ fn a_large_range_is_deleted_completely() {
     }
     let ranges = Batch::new()
         .delete_range(&key(5), &key(10_000), -1, false)
-        .delete_range(&key(12_000), b"", 1000, true)
+        .delete_range(
+            &key(12_000),
+            b"",
+            /* limit */ 1000,
+            /* from_end */ true,
+        )
         .delete_range(b"", b"", 2, false)
         .append(&key(4), b"+");
     assert_eq!(
@@ -230,6 +247,7 @@ fn a_large_range_is_deleted_completely() {
         [9995, 1000, 2, 2].map(CommandResult::number)
     );
     let remaining = db.entries();
+    // The results above are the three counts of deleted keys, and the length after the append.
     assert_eq!(remaining.len(), 16_000 - 9995 - 1000 - 2);
     assert_eq!(
         (

@@ -1,5 +1,9 @@
-//! Locks in the state machine: acquisition order, fencing tokens and notification of the next
+//! The store's lock commands: acquisition order, fencing tokens and notification of the next
 //! waiter.
+//!
+//! A waiter is notified by an event in the group's change log, and then repeats its `LOCK`. The
+//! tests show events as "kind key=value": "turn <id>=" says that it is this waiter's turn, and
+//! "delete lock=" that the lock's key was deleted.
 
 use eraft_core::command::kind::{LOCK, RENEW, UNLOCK};
 
@@ -7,6 +11,10 @@ use crate::support::batches::{Batch, GROUP};
 use crate::support::shards::ShardedStore;
 use crate::support::time_and_watch::Watcher;
 
+/// Applies a command to the key "lock" in the newest group. `client` is repeated to form the
+/// 16-byte id of the requester. `LOCK` and `RENEW` return the fencing token, or 0 if the client
+/// does not hold the lock; such a `LOCK` joins the queue. `UNLOCK` returns 1 on success, and
+/// otherwise 0.
 fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ms: i64) -> i64 {
     let group = *shards.store().groups().last().unwrap_or(&GROUP);
     shards
@@ -33,6 +41,7 @@ fn waiters_acquire_in_fifo_order_with_increasing_tokens_across_a_split() {
         ],
         [0, 0]
     );
+    // Moves the lock to group 2. The holder and the queue must survive that, and a crash.
     shards.split(GROUP, 2, b"l");
     shards.crash();
     assert_eq!(lock_command(shards, UNLOCK, b'a', 0), 1);
@@ -61,6 +70,7 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
         [0, 0]
     );
     assert_eq!(lock_command(shards, RENEW, b'a', 20), first_token);
+    // Starts recording changes, and watches from the current end of the change log.
     let mut watcher = Watcher {
         position: shards.retain_changes(GROUP, b"k"),
         ..Watcher::default()
@@ -74,6 +84,7 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
             .join(", ")
     };
     assert_eq!(
+        // At 12 ms nothing has expired, at 24 ms holder a has, and at 54 ms waiter b has.
         [12, 12, 30].map(&mut changes_after),
         [
             "",
@@ -90,6 +101,7 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
         ],
         [0, token]
     );
+    // An ordinary put to the key takes the lock away from its holder.
     shards.apply_one(GROUP, Batch::new().put(b"lock", b"by hand"));
     assert_eq!(
         [

@@ -1,5 +1,8 @@
-//! Checks the store against the reference model. Random records with every command and with
-//! sessions are executed and written at random points, with crashes in between.
+//! Checks the store against the reference model. Random records (log entries), which cover every
+//! command and client sessions, are executed and written at random points, with crashes in between.
+//! Executing a record computes its replies and adds its changes to the in-memory *apply batch*.
+//! Writing that batch to RocksDB makes the changes visible to reads. A `Batch`, in contrast, is one
+//! client's list of commands.
 
 use eraft_core::command::verify_batch;
 use eraft_core::store::{ApplyMode, StoreError, StoreLimits};
@@ -21,12 +24,13 @@ const LIMITS: fn() -> StoreLimits = || StoreLimits {
 enum Step {
     /// Appends a record with these batches to the log, without executing it.
     Record(Vec<BatchSpec>),
-    /// Executes the pending records into the open apply batch.
+    /// Executes the records that have not been executed yet.
     Execute,
-    /// Writes the open apply batch. With `false`, the write fails.
+    /// Writes the apply batch. With `false`, the write is made to fail.
     Write(bool),
     Flush,
-    /// Crashes, and executes the lost records again, this many per call.
+    /// Crashes, and executes the lost records again. The number is how many records each `execute`
+    /// call gets.
     Crash(usize),
     Scan(ScanRequest),
 }
@@ -50,8 +54,9 @@ struct Harness {
     registered: Vec<u64>,
     /// The model's replies for each record.
     expected: Vec<Vec<Reply>>,
-    /// The number of records executed. `written` counts those that are visible to reads.
+    /// The number of records executed.
     executed: usize,
+    /// The number of records written to RocksDB, and so visible to reads.
     written: usize,
     /// True if the last store write failed.
     write_failed: bool,
@@ -86,6 +91,7 @@ impl Harness {
         else {
             return Batch::register();
         };
+        // `session` counts back from the newest session. Id 0 means no session.
         let id = session
             .and_then(|nth| self.registered.iter().rev().nth(nth))
             .copied()
@@ -112,6 +118,7 @@ impl Harness {
             let batch = self.batch(spec);
             verify_batch(&batch.encode()).expect("a valid batch");
             if matches!(spec, BatchSpec::Register) {
+                // A session's id is the revision (command number) of its registration.
                 self.registered.push(revision);
             }
             expected.push(self.model.apply_batch(&batch, revision));
@@ -123,13 +130,14 @@ impl Harness {
         self.expected.push(expected);
     }
 
-    /// Executes the next `count` records, and compares every reply with the model's.
+    /// Executes up to `count` further records, and compares every reply with the model's.
     fn execute(&mut self, count: usize) -> Result<(), TestCaseError> {
         let end = self.expected.len().min(self.executed + count);
         let bytes = self.db.records[self.executed..end].concat();
         let mut results = Vec::new();
-        // Follows the engine: try inline first, then in the mode that may read the disk. If the
-        // store is still busy, retry the failed write.
+        // Does what the storage engine does: first tries the mode that must not block
+        // (`no_slowdown`), then the mode that may read the disk. If the store is still busy, an
+        // earlier write has failed and must be retried first.
         let inline = ApplyMode {
             wants_results: true,
             no_slowdown: true,
@@ -162,7 +170,7 @@ impl Harness {
     }
 
     fn write(&mut self) -> Result<(), TestCaseError> {
-        let written = self.db.store().write(GROUP, false);
+        let written = self.db.store().write(GROUP, /* no_slowdown */ false);
         prop_assert_eq!(written, Ok(self.db.applied()));
         (self.written, self.write_failed) = (self.executed, false);
         prop_assert_eq!(self.db.applied().index, self.written as u64);
@@ -171,7 +179,7 @@ impl Harness {
 
     fn failed_write(&mut self) -> Result<(), TestCaseError> {
         self.db.disk.fail_next_writes(1);
-        let written = self.db.store().write(GROUP, false);
+        let written = self.db.store().write(GROUP, /* no_slowdown */ false);
         self.db.disk.fail_next_writes(0);
         let nothing_to_write = self.written == self.executed;
         prop_assert_eq!(written.is_ok(), nothing_to_write);
@@ -218,6 +226,7 @@ impl Harness {
         Ok(())
     }
 
+    /// Compares the store's keys, revision and number of sessions with the model's.
     fn check(&self) -> Result<(), TestCaseError> {
         let expected: Vec<_> = self
             .model
@@ -236,6 +245,7 @@ impl Harness {
 }
 
 proptest! {
+    // Runs 400 cases.
     #![proptest_config(seeds::config(400))]
 
     #[test]
@@ -244,6 +254,7 @@ proptest! {
         for step in &steps {
             match step {
                 Step::Record(specs) => harness.record(specs),
+                // There are never more records than steps, so this executes all of them.
                 Step::Execute => harness.execute(steps.len())?,
                 Step::Write(false) => harness.failed_write()?,
                 Step::Write(true) => harness.write()?,

@@ -1,5 +1,7 @@
-//! Opening, flushing and reopening a store on real files: durability, identity checks and
-//! corruption.
+//! Opening, flushing and reopening a store (the key-value state machine on RocksDB) on real files:
+//! durability, identity checks and corruption. A record is one encoded log entry. Dropping a store
+//! loses what was not flushed, as a crash does. The identity is a byte string that is saved when
+//! the store is created, and must match at each open.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -59,6 +61,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
     store.flush().unwrap();
     assert_eq!(store.flushed_index(GROUP), 1);
     apply(&store, &second);
+    // Updates `flushed_index` after any flush that RocksDB started itself.
     store.refresh_flushed().unwrap();
     assert_eq!(
         (store.applied(GROUP).index, store.flushed_index(GROUP)),
@@ -107,6 +110,7 @@ fn a_background_flush_advances_the_flushed_index() {
 fn each_group_keeps_its_own_state() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
+    // Registers one client session in `GROUP`, and then another in group 70,000.
     let record = LogBuilder::default().record(&[Batch::register()]);
     apply(&store, &record);
     let header = eraft_core::record::Header {
@@ -150,6 +154,7 @@ fn a_store_with_another_identity_is_rejected() {
     let error = Store::open(dir.path(), b"somebody else", StoreOptions::default())
         .err()
         .unwrap();
+    // 42 is `ErrorCode::DataMismatch`.
     assert_eq!(
         (&error, error.error_code()),
         (&StoreError::IdentityMismatch, 42)
@@ -189,6 +194,7 @@ fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
         .collect()
 }
 
+/// Creates a store in `dir` that has SST files.
 fn store_with_tables(dir: &Path) {
     let store = open(dir).unwrap();
     let batch = (0..100u8).fold(Batch::new(), |batch, n| batch.put(&[n], &[n; 500]));
@@ -243,7 +249,7 @@ fn a_flipped_bit_in_an_sst_file_is_detected_on_read() {
         store.scan(
             GROUP,
             &batches::ScanRequest::default().encode(),
-            0,
+            /* now_ms */ 0,
             &mut Vec::new(),
         )
     });
@@ -259,16 +265,22 @@ fn a_directory_that_cannot_be_created_is_an_io_error() {
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
     let error = open(&file.join("store")).err().unwrap();
+    // 45 is `ErrorCode::Io`.
     assert_eq!(error.error_code(), 45, "{error}");
 }
 
+/// Each new leader appends a no-op entry with 16 random bytes. The bytes of the first such entry
+/// become the cluster id.
 #[test]
 fn the_first_noop_entry_fixes_the_cluster_id() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
     let mut log = LogBuilder::default();
     let cluster = |store: &Store| store.applied(GROUP).cluster_id;
-    apply(&store, &log.raw_record(KIND_NOOP, &[7; 16], 0));
+    apply(
+        &store,
+        &log.raw_record(KIND_NOOP, &[7; 16], /* commands */ 0),
+    );
     assert_eq!(cluster(&store), [7; 16]);
     apply(&store, &log.raw_record(KIND_NOOP, &[8; 16], 0));
     apply(&store, &log.record(&[Batch::new().put(b"a", b"1")]));

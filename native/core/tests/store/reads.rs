@@ -1,4 +1,8 @@
-//! Reads and scans: read snapshots, memory-only reads, paging and pinned scans.
+//! Reads and scans: read snapshots (fixed views of the data), memory-only reads, paging, and pinned
+//! scans, which read all their pages from one read snapshot.
+//!
+//! Each write takes the next revision, starting at 1. A decoded read result is the store's revision
+//! and one entry per key; `Entry::some` takes a revision and a value.
 
 use std::sync::Arc;
 
@@ -37,12 +41,13 @@ fn a_read_snapshot_does_not_see_later_writes() {
         db.store()
             .read(
                 &snapshot,
-                &encode_read_batch(&[b"a", b"b", b"c"], false),
+                &encode_read_batch(&[b"a", b"b", b"c"], /* no_values */ false),
                 ReadTier::Memory,
                 &mut out
             )
             .unwrap()
     );
+    // A read appends to `out`, so its result starts after the 6 bytes of "before".
     let entries = vec![Entry::some(1, b"1"), Entry::some(2, b"2"), None];
     assert_eq!(decode_read_result(&out[6..]), (2, entries));
     assert_eq!(
@@ -83,7 +88,7 @@ fn a_read_without_values_returns_only_revisions() {
         db.store()
             .read(
                 &db.store().read_snapshot(GROUP).unwrap(),
-                &encode_read_batch(&keys, true),
+                &encode_read_batch(&keys, /* no_values */ true),
                 ReadTier::All,
                 &mut out
             )
@@ -118,7 +123,7 @@ fn a_memory_only_read_misses_on_uncached_keys() {
     for keys in [&many[1..2], &many] {
         let snapshot = db.store().read_snapshot(GROUP).unwrap();
         let mut out = b"before".to_vec();
-        let batch = encode_read_batch(keys, false);
+        let batch = encode_read_batch(keys, /* no_values */ false);
         assert!(
             !db.store()
                 .read(&snapshot, &batch, ReadTier::Memory, &mut out)
@@ -155,6 +160,7 @@ fn a_cached_read_sees_the_latest_applied_state() {
         db.store().get_cached(GROUP, &key(1), &mut out),
         Ok(CachedRead::Found)
     );
+    // The value's 100 bytes were appended to the "+".
     assert_eq!(out.len(), 101);
     assert_eq!(
         db.store().get_cached(GROUP, b"nothing", &mut out),
@@ -181,6 +187,7 @@ fn values_that_exceed_the_reply_size_are_omitted() {
         .flatten()
         .map(|entry| entry.value.is_some())
         .collect();
+    // A reply has less than 4 MiB, so only three of the 1 MiB values fit, and then the small one.
     assert_eq!(has_value, [true, true, true, false, false, true]);
 }
 
@@ -188,6 +195,7 @@ fn values_that_exceed_the_reply_size_are_omitted() {
 fn malformed_reads_are_request_errors() {
     let db = store_with_keys(1);
     let mut out = Vec::new();
+    // 25 is ERAFT_BAD_REQUEST, and 20 is ERAFT_KEY_EMPTY.
     let error_code =
         |found: Result<_, StoreError>| found.map(|_: bool| ()).unwrap_err().error_code();
     assert_eq!(
@@ -210,7 +218,7 @@ fn malformed_reads_are_request_errors() {
     );
     assert_eq!(
         db.store()
-            .scan(GROUP, b"garbage", 0, &mut out)
+            .scan(GROUP, b"garbage", /* now_ms */ 0, &mut out)
             .unwrap_err()
             .error_code(),
         25
@@ -261,6 +269,7 @@ fn pages_are_bounded_in_bytes_but_never_empty() {
             .put(b"b", &[0; 10])
             .put(b"c", &[0; 10]),
     );
+    // Returns the number of entries and the encoded size of the first page.
     let sizes = |page_bytes| {
         let mut out = Vec::new();
         db.store()
@@ -271,7 +280,7 @@ fn pages_are_bounded_in_bytes_but_never_empty() {
                     ..ScanRequest::default()
                 }
                 .encode(),
-                0,
+                /* now_ms */ 0,
                 &mut out,
             )
             .unwrap();
@@ -287,13 +296,17 @@ fn pages_are_bounded_in_bytes_but_never_empty() {
 #[test]
 fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     let mut db = store_with_keys(5);
+    // In a request, `snapshot: 1` pins a new read snapshot, and a larger number is the id of a
+    // pinned one. In a response it is that id, which must fit a JavaScript number, or 0 if nothing
+    // is pinned.
     let first = db.scan(&ScanRequest {
         limit: 2,
         snapshot: 1,
         ..ScanRequest::default()
     });
     assert!(first.more && first.snapshot > 1 && first.snapshot < 1 << 53);
-    db.apply_one(Batch::new().delete_range(b"", b"", -1, false));
+    // Deletes all keys: the range is unbounded, and -1 means no limit.
+    db.apply_one(Batch::new().delete_range(b"", b"", -1, /* from_end */ false));
     let next_page = ScanRequest {
         first: b"key000002".to_vec(),
         limit: 2,
@@ -312,7 +325,7 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     assert_eq!((last.keys().len(), last.more, last.snapshot), (3, false, 0));
     assert_eq!(db.store().status().read_snapshots, 0);
     assert_eq!(
-        db.try_scan(&next_page, 0).err(),
+        db.try_scan(&next_page, /* now_ms */ 0).err(),
         Some(StoreError::SnapshotLost)
     );
     assert_eq!(db.scan(&ScanRequest::default()).keys().len(), 0);
@@ -331,8 +344,8 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     );
 }
 
-/// A large value is fetched once per request, however often its key is repeated. Keys beyond the
-/// fetch limit are left for a later request.
+/// One request fetches at most 32 MiB of values from RocksDB. A large value is fetched once,
+/// however often its key is repeated. Keys beyond the limit are left for a later request.
 #[test]
 fn the_bytes_fetched_for_one_read_are_bounded() {
     let mut db = TestStore::new();
@@ -353,6 +366,7 @@ fn the_bytes_fetched_for_one_read_are_bounded() {
     };
     let same = vec![&[7u8][..]; 16_384];
     let entries = read(&same, false);
+    // Only three copies of the value fit in the reply. Key 7 was the eighth write.
     assert_eq!(entries.iter().filter(|e| e.value.is_some()).count(), 3);
     assert!(entries.iter().all(|entry| entry.revision == 8));
     assert!(read(&same, true).iter().all(|entry| entry.revision == 8));
@@ -365,7 +379,8 @@ fn the_bytes_fetched_for_one_read_are_bounded() {
         "revision 0 means that the key must be requested again"
     );
     assert!(read(&keys, true).iter().all(|entry| entry.revision > 0));
-    // An inline read is limited by the caller's byte budget.
+    // `read_cached_within` subtracts the bytes that it examines from the caller's budget, and
+    // returns false once a read no longer fits.
     let (mut budget, mut out) = (3 << 20, Vec::new());
     let one = encode_read_batch(&[&[39]], false);
     let mut fits = || {

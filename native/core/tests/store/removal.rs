@@ -1,4 +1,8 @@
-//! Removing a group from the store, and the effect on other groups in the same keyspace.
+//! Removing a Raft group's replica from the store, and the effect on other groups in the same
+//! keyspace (a RocksDB key prefix, which a split's child shares with its parent).
+//!
+//! `remove(group, replica_id)` deletes the state and leaves a tombstone, so that the replica is not
+//! created again. `finish_removal` records that the group's log is deleted too.
 
 use eraft_core::store::{AppliedPosition, CachedRead, KeyRange, StoreError};
 
@@ -27,13 +31,14 @@ fn fill(shards: &mut ShardedStore, group: u32, prefix: &str) {
     }
 }
 
-/// Returns a store with keys `a…` in group 1, `h…` in group 2 and `p…` in group 3, all in one
-/// keyspace.
+/// Returns a store with keys `a…` in group 1 (`GROUP`), `h…` in group 2 and `p…` in group 3, all in
+/// one keyspace.
 fn three_groups() -> ShardedStore {
     let mut shards = ShardedStore::new();
     for prefix in ["a", "h", "p"] {
         fill(&mut shards, GROUP, prefix);
     }
+    // `split(parent, child, key)` returns the groups that it created.
     assert_eq!(shards.split(GROUP, 2, b"h").len(), 1);
     assert_eq!(shards.split(2, 3, b"p").len(), 1);
     shards
@@ -42,7 +47,9 @@ fn three_groups() -> ShardedStore {
 /// Returns the size of the SST files after garbage collection and compaction.
 fn sst_bytes(shards: &ShardedStore) -> u64 {
     for _ in 0..8 {
-        // The in-memory store compacts once flushes have created enough files.
+        // RocksDB compacts once flushes have created enough files. To give each flush something to
+        // write, a dummy row goes into a staged state (the temporary target of a snapshot install),
+        // which is then discarded.
         shards.store().collect_garbage().unwrap();
         let store = shards.store();
         let staged = store.create_staged_state();
@@ -74,7 +81,7 @@ fn removing_a_group_deletes_only_its_own_rows() {
         } else {
             shards.store().collect_garbage().unwrap();
             let mut out = Vec::new();
-            let batch = batches::encode_read_batch(&[b"h000"], false);
+            let batch = batches::encode_read_batch(&[b"h000"], /* no_values */ false);
             let tier = eraft_core::store::ReadTier::All;
             shards
                 .store()
@@ -110,6 +117,7 @@ fn removing_a_group_deletes_only_its_own_rows() {
 fn a_group_without_state_serves_no_reads() {
     let mut shards = three_groups();
     shards.store().remove(2, 7).unwrap();
+    // Group 2 was removed, and group 9 never existed.
     for group in [2, 9] {
         assert!(shards.store().read_snapshot(group).is_none());
         assert!(shards.store().export(group).is_none());
@@ -119,6 +127,7 @@ fn a_group_without_state_serves_no_reads() {
             Ok(CachedRead::NotInMemory),
             "a cached read must not report the key as absent"
         );
+        // 0 scans the current state, and 1 asks for a new read snapshot.
         for snapshot in [0, 1] {
             let scan = ScanRequest {
                 snapshot,
@@ -137,7 +146,8 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     let mut shards = ShardedStore::new();
     fill(&mut shards, GROUP, "a");
     fill(&mut shards, GROUP, "h");
-    shards.store().remove(2, 7).unwrap(); // As if a snapshot had created it earlier.
+    // As if a Raft snapshot had created group 2 before the split was applied here.
+    shards.store().remove(2, 7).unwrap();
     shards.store().finish_removal(2).unwrap();
     let before = sst_bytes(&shards);
     assert!(shards.split(GROUP, 2, b"h").is_empty());
@@ -162,7 +172,7 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     };
     shards
         .store()
-        .install_state(2, &staged, range, applied, b"")
+        .install_state(2, &staged, range, applied, /* log_base */ b"")
         .unwrap();
     assert_eq!(shards.store().applied(2), applied);
     assert_eq!(shards.store().removed_replicas(), [(2, 7)]);

@@ -1,5 +1,9 @@
 //! Replacing a group's state, as a snapshot installation does. Readers see either the old state or
 //! the new one.
+//!
+//! A *row* is one RocksDB key with its value. New rows are first added to a *staged state*, which
+//! `install_state` then activates. `db.get` returns a key's revision and value. The store first
+//! *executes* a log record in memory, and `write` later puts its effects into RocksDB.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -15,8 +19,8 @@ use crate::support::stores::*;
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Returns the rows and the applied position of a state with `sessions` sessions, in which every
-/// key has `value`.
+/// Returns the rows and the applied position of a state with `sessions` client sessions, in which
+/// every key has `value`.
 fn state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> (Rows, AppliedPosition) {
     let mut db = TestStore::new();
     for _ in 0..sessions {
@@ -31,7 +35,8 @@ fn state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> (Rows, Appl
 fn rows_of(store: &Store) -> (Rows, AppliedPosition) {
     let mut export = store.export(GROUP).unwrap();
     let mut found = Rows::new();
-    // Exports one row per call, which also tests resuming after each row.
+    // The visitor returns true to pause, so each call exports one row. This also tests resuming.
+    // `visit_rows` returns true when the export is complete.
     while !export
         .visit_rows(&mut |key, value| {
             found.push((key.to_vec(), value.to_vec()));
@@ -69,7 +74,7 @@ fn an_imported_state_completely_replaces_the_old_one() {
     for key in 0..30u32 {
         db.apply_one(Batch::new().put(format!("key-{key:03}").as_bytes(), b"old"));
     }
-    // An executed but unwritten record is discarded too.
+    // A record that is executed but not yet written to RocksDB is discarded too.
     let mut log = db.log;
     let record = log.record(&[Batch::new().put(b"key-900", b"pending")]);
     db.store()
@@ -90,12 +95,13 @@ fn an_imported_state_completely_replaces_the_old_one() {
     );
     assert_eq!(db.get(b"key-005"), None);
     assert_eq!(db.get(b"key-015").unwrap().1, b"new");
-    db.store().write(GROUP, false).unwrap();
+    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     assert_eq!(db.get(b"key-900"), None);
     db.reopen();
     assert_eq!(rows_of(db.store()), new);
-    // The log continues after the new state, and the session that was registered at revision 1 is
-    // usable.
+    // The log continues after the new state, and session 1, which came with that state, is usable.
+    // `in_session` takes the session, the batch's sequence number and the acknowledged one. Status
+    // 0 means success.
     db.log = LogBuilder {
         index: new.1.index,
         term: 1,
@@ -148,7 +154,7 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
     replace(db.store(), &new);
     db.store().collect_garbage().unwrap();
     let mut out = Vec::new();
-    let batch = encode_read_batch(&[b"key-025"], false);
+    let batch = encode_read_batch(&[b"key-025"], /* no_values */ false);
     assert!(
         db.store()
             .read(&snapshot, &batch, ReadTier::All, &mut out)
@@ -224,7 +230,12 @@ fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
                     let snapshot = store.read_snapshot(GROUP).unwrap();
                     out.clear();
                     if !store
-                        .read(&snapshot, &encode_read_batch(keys, false), tier, &mut out)
+                        .read(
+                            &snapshot,
+                            &encode_read_batch(keys, /* no_values */ false),
+                            tier,
+                            &mut out,
+                        )
                         .unwrap()
                     {
                         continue;

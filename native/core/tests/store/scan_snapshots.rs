@@ -1,4 +1,6 @@
-//! The read snapshots that scans pin: their number, lifetime and ids.
+//! The RocksDB snapshots that scans pin to read several pages from one state: their number,
+//! lifetime and ids. In a request, `snapshot: 1` pins a new snapshot, and a larger value is the id
+//! of a pinned one. The response's `snapshot` is that id.
 
 use eraft_core::store::{StoreError, StoreLimits};
 
@@ -24,26 +26,26 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
         snapshot: id,
         ..ScanRequest::default()
     };
-    let a = db.try_scan(&pin, 0).unwrap().snapshot;
-    let b = db.try_scan(&pin, 0).unwrap().snapshot;
+    let a = db.try_scan(&pin, /* now_ms */ 0).unwrap().snapshot;
+    let b = db.try_scan(&pin, /* now_ms */ 0).unwrap().snapshot;
     assert_ne!(a, b);
     assert_eq!(
-        db.try_scan(&pin, 50).err(),
+        db.try_scan(&pin, /* now_ms */ 50).err(),
         Some(StoreError::TooManySnapshots)
     );
-    assert!(db.try_scan(&page(a), 100).is_ok());
+    assert!(db.try_scan(&page(a), /* now_ms */ 100).is_ok());
     assert_eq!(
-        db.try_scan(&page(b), 101).err(),
+        db.try_scan(&page(b), /* now_ms */ 101).err(),
         Some(StoreError::SnapshotLost)
     );
-    assert!(db.try_scan(&page(a), 200).is_ok());
-    assert!(db.try_scan(&pin, 200).is_ok());
+    assert!(db.try_scan(&page(a), /* now_ms */ 200).is_ok());
+    assert!(db.try_scan(&pin, /* now_ms */ 200).is_ok());
     db.store().close_scan_snapshot(a);
     assert_eq!(
-        db.try_scan(&page(a), 200).err(),
+        db.try_scan(&page(a), /* now_ms */ 200).err(),
         Some(StoreError::SnapshotLost)
     );
-    db.store().expire_scan_snapshots(301);
+    db.store().expire_scan_snapshots(/* now_ms */ 301);
     assert_eq!(db.store().status().read_snapshots, 0);
 }
 
@@ -73,8 +75,12 @@ fn scan_snapshot_ids_differ_between_restarts() {
             snapshot_id_seed: seed,
             ..stores::options(&disk, StoreLimits::default())
         };
-        let store =
-            eraft_core::store::Store::open(std::path::Path::new("/s"), b"x", options).unwrap();
+        let store = eraft_core::store::Store::open(
+            std::path::Path::new("/s"),
+            /* identity */ b"x",
+            options,
+        )
+        .unwrap();
         let mut db = TestStore {
             store: Some(store),
             disk,
@@ -88,6 +94,8 @@ fn scan_snapshot_ids_differ_between_restarts() {
         })
         .snapshot
     };
+    // Each start of a node uses a new seed.
     let ids = [0, 1, u64::MAX].map(open);
+    // Ids 0 and 1 are reserved, and an id must be a safe integer in JavaScript.
     assert!(ids[0] != ids[1] && ids[1] != ids[2] && ids.iter().all(|id| (2..1 << 53).contains(id)));
 }

@@ -1,5 +1,18 @@
 //! Exactly-once semantics of sessions: duplicate, out-of-order and acknowledged batches, and
 //! crashes.
+//!
+//! `Batch::in_session(id, sequence, acknowledged)` builds batch number `sequence` of a session. It
+//! lets the store discard its saved results up to `acknowledged`. Each command uses one revision,
+//! the store's command counter, even if its batch is rejected. An *apply batch* is different: it is
+//! the log entries that are written to RocksDB together.
+//!
+//! The status of a reply is one of:
+//!
+//! - 0: applied, now or earlier
+//! - 1: unknown session
+//! - 2: gap in the sequence numbers
+//! - 3: a duplicate whose results were discarded
+//! - 4: wrong secret
 
 use eraft_core::store::StoreLimits;
 
@@ -8,12 +21,15 @@ use crate::support::batches::{
 };
 use crate::support::stores::{TestStore, WITH_RESULTS, WITHOUT_RESULTS};
 
+/// Creates a session and returns its id, which is the revision of the register command.
 fn register(db: &mut TestStore) -> u64 {
     let reply = db.apply_one(Batch::register());
     assert_eq!((reply.status, reply.count, reply.results.len()), (0, 1, 0));
     reply.first_revision
 }
 
+/// Returns the reply to a rejected batch of `count` commands. `last_sequence` is the session's last
+/// applied batch, or 0 if the session is unknown or the secret is wrong.
 fn rejected(status: u8, count: u32, last_sequence: u64) -> Reply {
     Reply {
         status,
@@ -195,6 +211,7 @@ fn results_survive_a_flush_and_a_crash() {
 fn results_too_large_to_store_are_discarded() {
     let mut db = TestStore::new();
     let id = register(&mut db);
+    // `delete_previous` returns this value, which exceeds the size limit for saved results.
     db.apply_one(Batch::new().put(b"k", &vec![b'x'; 70_000]));
     let batch = || Batch::in_session(id, 1, 0).delete_previous(b"k");
     let first = db.apply_one(batch());
@@ -302,6 +319,7 @@ fn results_are_stored_even_if_the_caller_does_not_request_them() {
             .unwrap();
         decode_replies(&results)
     });
+    // The leader's first record, and the first reply in it.
     assert_eq!(duplicate_replies[0][0].1[0].results.len(), 2);
     assert_eq!(duplicate_replies[0], duplicate_replies[1]);
 }
@@ -317,6 +335,7 @@ fn no_row_contains_a_session_secret() {
     export
         .visit_rows(&mut |key, value| {
             rows.extend_from_slice(&[key, value].concat());
+            // Do not pause the export.
             false
         })
         .unwrap();

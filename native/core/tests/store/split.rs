@@ -1,4 +1,8 @@
 //! Splits in the store: key ownership, requests for keys of another shard, and crashes.
+//! `shards.split(parent, child, key)` applies a split and returns the groups that it created.
+//! `GROUP` is the meta group, which initially has all keys. Splitting it at the empty key gives all
+//! client keys to the child, and leaves it with system keys (cluster metadata). An empty `end` of a
+//! key range means no upper bound.
 
 use eraft_core::command::Split;
 use eraft_core::record::CONF_BYTES_MAX;
@@ -7,6 +11,8 @@ use eraft_core::store::{AppliedPosition, CachedRead, KeyRange, StoreError};
 use crate::support::batches::{Batch, GROUP, ScanRequest};
 use crate::support::shards::ShardedStore;
 
+/// The other statuses of a reply are: 0 applied, 1 unknown session, 2 gap in the sequence numbers,
+/// 4 wrong session secret.
 const STATUS_WRONG_SHARD: u8 = 5;
 
 fn put(keys: &[&str]) -> Batch {
@@ -45,6 +51,7 @@ fn a_split_moves_the_keys_from_the_split_key_upwards_to_the_child() {
     let applied = shards.store().applied(GROUP);
     assert_eq!((children[0].group, children[0].parent), (2, GROUP));
     assert_eq!(
+        // `conf` is the child's Raft configuration, for which the test helper uses a placeholder.
         (children[0].applied, &children[0].conf[..]),
         (applied, &b"members"[..])
     );
@@ -62,7 +69,8 @@ fn a_split_moves_the_keys_from_the_split_key_upwards_to_the_child() {
             shards.crash();
         }
     }
-    // Both groups continue from the same revision, each in its own log.
+    // Each command receives the next revision. Both groups continue from revision 4, each in its
+    // own log.
     assert_eq!(shards.apply_one(GROUP, put(&["b"])).first_revision, 4);
     assert_eq!(shards.apply_one(2, put(&["n", "o"])).first_revision, 4);
     assert_eq!(
@@ -79,7 +87,11 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
     let mut shards = ShardedStore::new();
     shards.apply_one(GROUP, put(&["a", "z"]));
     shards.split(GROUP, 2, b"m");
-    let with_range = |first: &[u8], end: &[u8]| Batch::new().delete_range(first, end, -1, false);
+    let with_range = |first: &[u8], end: &[u8]| {
+        Batch::new().delete_range(
+            first, end, /* no limit */ -1, /* from_end */ false,
+        )
+    };
     let transaction = |key: &[u8]| Batch::new().transact(2).exists(b"a").put(key, b"2");
     let rejected = [
         put(&["a", "m"]),
@@ -129,7 +141,9 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
 fn a_duplicate_of_a_batch_applied_before_the_split_gets_its_original_reply() {
     let mut shards = ShardedStore::new();
     let session = shards.apply_one(GROUP, Batch::register()).first_revision;
-    let batch = |sequence, key: &[u8]| Batch::in_session(session, sequence, 0).append(key, b"x");
+    let batch = |sequence, key: &[u8]| {
+        Batch::in_session(session, sequence, /* acknowledged */ 0).append(key, b"x")
+    };
     let first = shards.apply_one(GROUP, batch(1, b"z"));
     shards.split(GROUP, 2, b"m");
     for _ in 0..2 {
@@ -175,6 +189,7 @@ fn reads_are_checked_against_the_key_range_of_their_read_snapshot() {
         snapshot,
         ..ScanRequest::default()
     };
+    // `snapshot` is 0 to read the current state, 1 to pin a new snapshot, or a pinned one's id.
     let pinned = shards.scan(GROUP, &page(1)).unwrap().snapshot;
     shards.split(GROUP, 2, b"m");
     let is_wrong_shard =
@@ -195,6 +210,7 @@ fn reads_are_checked_against_the_key_range_of_their_read_snapshot() {
     );
     let mut out = Vec::new();
     let mut get_cached = |group, key| shards.store().get_cached(group, key, &mut out).unwrap();
+    // A key of another shard is reported as a cache miss.
     assert_eq!(get_cached(GROUP, b"z"), CachedRead::NotInMemory);
     assert_eq!(
         (get_cached(GROUP, b"a"), get_cached(2, b"z")),
@@ -217,7 +233,7 @@ fn a_split_at_the_empty_key_leaves_only_system_keys_in_the_meta_group() {
         STATUS_WRONG_SHARD
     );
     assert_eq!(shards.apply_one(GROUP, system(put(&["a"]))).status, 0);
-    let batch = system(Batch::in_session(session, 1, 0).put(b"s", b"1"));
+    let batch = system(Batch::in_session(session, 1, /* acknowledged */ 0).put(b"s", b"1"));
     assert_eq!(
         shards.apply_one(GROUP, batch).status,
         0,
@@ -264,6 +280,7 @@ fn an_invalid_split_changes_nothing() {
         ..split(3, b"c")
     };
     let mut newer = good.clone();
+    // Byte 0 is the format version.
     newer[0] = 2;
     let bad = [
         split(GROUP, b"c").encode(),
@@ -271,6 +288,7 @@ fn an_invalid_split_changes_nothing() {
         split(3, b"m").encode(),
         split(3, b"x").encode(),
         split(3, b"").encode(),
+        // One byte over the maximum key length.
         split(3, &[b'c'; 4097]).encode(),
         large.encode(),
         newer,
@@ -299,6 +317,7 @@ fn a_late_split_does_not_change_an_existing_child() {
     let mut shards = ShardedStore::new();
     shards.apply_one(GROUP, put(&["a", "m", "z"]));
     let store = shards.store();
+    // Installs group 2 as a Raft snapshot would: stages its rows, and then makes them its state.
     let staged = store.create_staged_state();
     let applied = AppliedPosition {
         index: 90,
@@ -306,11 +325,19 @@ fn a_late_split_does_not_change_an_existing_child() {
         revision: 90,
         ..AppliedPosition::default()
     };
+    // A raw RocksDB row. The value is a format byte (1: no TTL), the revision and the data. The key
+    // is a kind byte (3: data) and the client's key.
     let value = [&[1][..], &90u64.to_le_bytes(), b"newer"].concat();
     let row = (&b"\x03m"[..], &value[..]);
     store.add_rows(&staged, &mut [row].into_iter()).unwrap();
     store
-        .install_state(2, &staged, key_range("m", ""), applied, b"note")
+        .install_state(
+            2,
+            &staged,
+            key_range("m", ""),
+            applied,
+            /* log_base */ b"note",
+        )
         .unwrap();
     assert!(shards.split(GROUP, 2, b"m").is_empty());
     for _ in 0..2 {

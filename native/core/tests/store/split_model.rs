@@ -1,5 +1,6 @@
-//! Checks splits and removals of groups against a reference model. Random records of several groups
-//! are applied in batches of any length, with crashes between apply batches.
+//! Checks splits and removals of Raft groups (shards) against a reference model. A *record* is a
+//! log entry, and here holds one client `Batch` or one split. Records of several groups are applied
+//! any number at a time, with crashes in between.
 
 use std::collections::BTreeMap;
 
@@ -20,17 +21,22 @@ enum Operation {
     DeleteRange(Key, Key),
 }
 
+// `group` and each bare `usize` are selectors, which `Harness::group` maps to a live group.
 #[derive(Clone, Debug)]
 enum Step {
     /// `session` is `None` for a batch without a session. Otherwise it selects a registered session
     /// and an offset from its next sequence number: 0 is the next batch, -1 a duplicate, 1 a gap.
+    /// If `system` is true, the batch gets the opposite of its group's `system` flag, which
+    /// misroutes it.
     Write {
         group: usize,
         session: Option<(usize, i64)>,
         operations: Vec<Operation>,
         system: bool,
     },
+    /// Registers a client session in the selected group.
     Register(usize),
+    /// The parent's selector, the child's group id, and the split key.
     Split(usize, u32, Key),
     /// Applies all pending records of the selected group.
     Apply(usize),
@@ -43,15 +49,20 @@ enum Step {
 /// The expected state of one group.
 #[derive(Clone, Debug, Default)]
 struct Model {
+    /// The group owns the keys in `start..end`. An empty bound means no limit on that side.
     start: Key,
     end: Key,
+    /// True once the group has handed all client keys to a child, and keeps only cluster metadata.
+    /// It then accepts only batches with the `system` flag.
     system: bool,
     /// Maps each key to its revision.
     entries: BTreeMap<Key, u64>,
     /// The first revision of each applied batch, by session id.
     sessions: BTreeMap<u64, Vec<u64>>,
     next_revision: u64,
-    /// Status, first revision and last sequence of each record that is not applied yet.
+    /// The expected reply to each record that is not applied yet: its status, its first revision,
+    /// and the last sequence number that its session has applied. The statuses are 0 applied, 1
+    /// unknown session, 2 sequence gap and 5 wrong shard.
     expected: Vec<(u8, u64, u64)>,
 }
 
@@ -109,7 +120,9 @@ impl Model {
         }
     }
 
-    /// Splits at `key` and returns the child, or `None` if the split is invalid.
+    /// Splits at `key` and returns the child, or `None` if the split is invalid. An empty `key` is
+    /// valid only for the first split, which hands all client keys to the child and sets the
+    /// parent's `system` flag.
     fn split(&mut self, key: &Key) -> Option<Model> {
         let whole = self.start.is_empty() && self.end.is_empty() && !self.system;
         let inside = !key.is_empty() && self.contains(key) && *key > self.start;
@@ -199,7 +212,11 @@ impl Harness {
                 {
                     let id = self.sessions[selector % self.sessions.len()];
                     let last = model.sessions.get(&id).map_or(0, Vec::len) as i64;
-                    batch = Batch::in_session(id, (last + 1 + sequence_offset).max(1) as u64, 0);
+                    batch = Batch::in_session(
+                        id,
+                        (last + 1 + sequence_offset).max(1) as u64,
+                        /* acknowledged */ 0,
+                    );
                 }
                 batch.system = *system ^ model.system;
                 let batch = operations
@@ -208,7 +225,9 @@ impl Harness {
                         Operation::Put(key) => batch.put(key, b"value"),
                         Operation::Delete(key) => batch.delete(key),
                         Operation::DeleteRange(first, end) => {
-                            batch.delete_range(first, end, -1, false)
+                            batch.delete_range(
+                                first, end, /* no limit */ -1, /* from_end */ false,
+                            )
                         }
                     });
                 model.write(&batch, operations);
@@ -217,6 +236,7 @@ impl Harness {
             Step::Register(selector) => {
                 let group = self.group(*selector);
                 let model = self.models.get_mut(&group).unwrap();
+                // A session's id is the revision of its registration.
                 let id = model.next_revision;
                 model.next_revision += 1;
                 model.sessions.insert(id, Vec::new());
@@ -237,7 +257,10 @@ impl Harness {
                 let group = self.group(*selector);
                 if group != GROUP {
                     self.apply(group);
-                    self.shards.store().remove(group, 1).unwrap();
+                    self.shards
+                        .store()
+                        .remove(group, /* replica_id */ 1)
+                        .unwrap();
                     self.shards.store().finish_removal(group).unwrap();
                     self.shards.logs.remove(&group);
                     self.models.remove(&group);
@@ -258,11 +281,13 @@ impl Harness {
     }
 
     /// Splits `group` at `key`. A child id that belongs to another live group is replaced by a
-    /// fresh one, because two splits never create the same group. The id of a removed group is
-    /// kept: it simulates a split that is applied after its child was removed.
+    /// fresh one, because two splits never create the same group. The id of a removed group is not
+    /// replaced. That simulates a split that is applied after its child was removed, which must not
+    /// create the child again.
     fn split(&mut self, group: u32, child_id: u32, key: &Key) {
         let is_taken = child_id != group && self.models.contains_key(&child_id);
         let child_id = match is_taken {
+            // Above all ids that `step` generates.
             true => 10 + self.used_group_ids.len() as u32,
             false => child_id,
         };
@@ -275,7 +300,9 @@ impl Harness {
         let split_off = (child_id != group).then(|| model.split(key)).flatten();
         let child_model = split_off.filter(|_| !self.used_group_ids.contains(&child_id));
         let journal = self.shards.logs.get_mut(&group).unwrap();
-        let record = journal.log.raw_record(KIND_SPLIT, &payload.encode(), 0);
+        let record = journal
+            .log
+            .raw_record(KIND_SPLIT, &payload.encode(), /* count */ 0);
         journal.records.push(record);
         self.apply(group);
         let children = self.shards.adopt_children();
@@ -292,6 +319,7 @@ fn key() -> impl Strategy<Value = Key> {
     prop::collection::vec(prop::sample::select(&b"bdfh"[..]), 1..3)
 }
 
+/// A range bound or split key. It is either empty or a letter that no key uses.
 fn bound() -> impl Strategy<Value = Key> {
     prop::collection::vec(prop::sample::select(&b"acegi"[..]), 0..2)
 }
@@ -325,7 +353,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(seeds::config(250))]
+    #![proptest_config(seeds::config(/* cases */ 250))]
 
     #[test]
     fn random_splits_removals_and_crashes_match_the_model(steps in prop::collection::vec(step(), 1..60)) {

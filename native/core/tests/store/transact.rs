@@ -1,9 +1,18 @@
 //! Transactions: conditions, operations that see each other's writes, and rollback when one
 //! operation fails.
+//!
+//! `transact(n)` makes the next n commands one transaction. Each transaction, and each command
+//! outside one, consumes a revision, even if it fails. Revision 0 means that a key is absent.
+//!
+//! A result's status is 0 (ok, as in `CommandResult::default()`), 1 (a condition failed), 2 (not a
+//! number) or 3 (over a limit). With status 1, `count` is the number of `failed_condition` results
+//! that follow. With 2 or 3, `number` is the index of the operation that failed.
 
 use crate::support::batches::{Batch, CommandResult, Entry};
 use crate::support::stores::TestStore;
 
+/// The result for the failed condition at index `position`. `entry` is the current revision and
+/// value of its key.
 fn failed_condition(position: u16, entry: Option<Entry>) -> CommandResult {
     CommandResult {
         status: 1,
@@ -34,6 +43,7 @@ fn a_failed_compare_and_swap_returns_the_current_entry() {
         ]
     );
     let reply = db.apply_one(swap(0));
+    // The transaction counts as one command, and the failed attempt has consumed revision 1.
     assert_eq!((reply.status, reply.first_revision, reply.count), (0, 2, 1));
     assert_eq!(reply.results, [CommandResult::default()]);
     assert_eq!(
@@ -132,6 +142,7 @@ fn a_failing_operation_undoes_the_whole_transaction() {
     assert_eq!(db.value(b"t"), Some(b"123456".to_vec()));
     assert_eq!(db.get(b"u"), None);
     assert_eq!(db.get(b"s"), Some((1, b"text".to_vec())));
+    // The value is 2^53 - 1, the largest that an increment may produce.
     let overflowing = Batch::new()
         .transact(2)
         .put(b"n", b"9007199254740991")

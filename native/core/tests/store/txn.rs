@@ -1,5 +1,8 @@
-//! The steps of a cross-shard transaction in the store: prepare, import, decide, resolve and
-//! forget.
+//! The steps of a cross-shard transaction in the store. The *participant* shard locks its keys and
+//! returns their values, the read set (prepare). The *coordinator* shard copies them into its own
+//! state (import), executes commands on the copies, and returns the resulting write set (decide).
+//! The participant applies the write set and unlocks the keys (resolve), and the coordinator
+//! deletes its record (forget).
 
 use eraft_core::command::flag::CROSS_SHARD;
 use eraft_core::command::kind::{APPEND, DECIDE, FORGET, IMPORT, INCREMENT, PREPARE, PUT, RESOLVE};
@@ -10,6 +13,7 @@ use crate::support::shards::ShardedStore;
 use crate::support::time_and_watch::Watcher;
 
 const COORDINATOR: u32 = 2;
+/// The status of a batch that must wait for a transaction's lock. Status 0 means success.
 const STATUS_BLOCKED: u8 = 6;
 
 fn two_shards() -> ShardedStore {
@@ -21,6 +25,8 @@ fn two_shards() -> ShardedStore {
 
 impl ShardedStore {
     /// Applies one transaction step and returns its payload, or `None` if the step was rejected.
+    /// `number` is the coordinator's group id for a prepare, the coordinator's term for an import,
+    /// and the index of a chunk of the write set for a decide.
     fn txn_step(
         &mut self,
         group: u32,
@@ -50,6 +56,7 @@ impl ShardedStore {
 
     /// Locks keys on the participant and returns the read set. Each byte of `keys` is one key.
     fn prepare(&mut self, keys: &[u8]) -> Option<Vec<u8>> {
+        // Each request is | needs value u8 | key length u16 | key |.
         let lock_requests: Vec<u8> = keys.iter().flat_map(|key| [1, 1, 0, *key]).collect();
         self.txn_step(
             PARTICIPANT,
@@ -66,9 +73,12 @@ impl ShardedStore {
         self.raise_revision(COORDINATOR);
         self.txn_step(COORDINATOR, IMPORT, b"", &payload, 1)
             .unwrap();
+        // A read set starts with the 16-byte lock id.
         payload[..16].to_vec()
     }
 
+    /// Executes a command on the coordinator's copy of `key`, and returns the batch status.
+    /// `number` is the amount of an increment, or the TTL of a put in ms.
     fn cross_shard_command(&mut self, kind: u8, key: &[u8], value: &[u8], number: i64) -> u8 {
         self.apply_one(
             COORDINATOR,
@@ -77,6 +87,9 @@ impl ShardedStore {
         .status
     }
 
+    /// Fetches chunk `chunk_index` of the write set from the coordinator, and resolves it on
+    /// `group`, to which `key` routes it. Returns the payload of the resolve step, or `None` if a
+    /// step was rejected.
     fn decide_and_resolve(
         &mut self,
         lock_id: &[u8],
@@ -89,8 +102,9 @@ impl ShardedStore {
         self.txn_step(group, RESOLVE, key, &payload, 0)
     }
 
-    /// Checks that every row is valid in a snapshot, then flushes and restarts, so that the state
-    /// is reloaded from the rows.
+    /// Checks that every RocksDB row passes the validation for snapshots, then flushes and
+    /// restarts, so that the state is reloaded from the rows. `visit_rows` stops when its callback
+    /// returns true, and returns whether it reached the end.
     fn reopen(&mut self) {
         for group in self.store().groups() {
             let mut export = self.store().export(group).unwrap();
@@ -134,6 +148,8 @@ fn a_locked_key_is_writable_only_on_the_coordinator_across_restarts_and_splits()
         assert_eq!(shards.cross_shard_command(INCREMENT, key, b"", 1), 0);
         shards.reopen();
     }
+    // The split moves the locked key "c" to group 3. Resolving on the participant then returns "b",
+    // the key at which the rest of the lock continues.
     shards.split(PARTICIPANT, 3, b"b");
     assert_eq!(
         shards
@@ -164,6 +180,8 @@ fn a_locked_key_is_writable_only_on_the_coordinator_across_restarts_and_splits()
 fn an_import_requires_the_current_term_and_a_later_revision() {
     let shards = &mut two_shards();
     let payload = &shards.prepare(b"a").unwrap();
+    // Rejected, because the coordinator's revision is not yet above that of the prepare. This
+    // command itself raises it enough for the next attempts.
     assert_eq!(shards.txn_step(COORDINATOR, IMPORT, b"", payload, 1), None);
     shards.logs.get_mut(&COORDINATOR).unwrap().log.term = 2;
     assert_eq!(
@@ -185,6 +203,8 @@ fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
     shards.cross_shard_command(PUT, b"a", &[b'x'; 600_000], 0);
     shards.cross_shard_command(APPEND, b"a", b"y", 0);
     assert_eq!(
+        // The write set has two chunks. Chunk 1 is rejected before chunk 0, and repeats are
+        // harmless.
         [1, 0, 0, 1, 0].map(|number| shards
             .decide_and_resolve(lock_id, number, PARTICIPANT, b"a")
             .is_some()),
@@ -194,6 +214,7 @@ fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
         .next_page(shards.store(), PARTICIPANT, 3_000_000)
         .unwrap();
     assert_eq!(
+        // Each change is "put a=" followed by the value.
         changes.iter().map(String::len).collect::<Vec<_>>(),
         [600_006, 600_007]
     );
@@ -219,6 +240,7 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
     shards.advance_time(PARTICIPANT, 50);
     shards.expire_due_keys(PARTICIPANT);
     shards.decide_and_resolve(lock_id, 0, PARTICIPANT, b"a");
+    // "b" was due while it was locked, which postponed its expiry by 250 ms. So it is deleted last.
     let changes_after = |ms| {
         shards.advance_time(PARTICIPANT, ms);
         shards.expire_due_keys(PARTICIPANT);
@@ -233,7 +255,8 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
     );
 }
 
-/// Merges groups, each taken from the given store, into one. `groups` must be in key order.
+/// Merges groups into one, as the restore of a backup does. Each element of `groups` is a group id
+/// and the store from which to take that group. They must be in key order.
 fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
     let merged = ShardedStore::new();
     let (store, target) = (merged.store(), merged.store().create_staged_state());

@@ -1,5 +1,5 @@
-//! Builds command batches, records, reads and scans, encoded as a client encodes them. `replies.rs`
-//! decodes the responses.
+//! Builds command batches, reads and scans, encoded as a client encodes them, and the log records
+//! that hold the batches. `replies.rs` decodes the responses.
 
 use eraft_core::command::{flag, kind, push_batch};
 use eraft_core::generated::command::eraft::command as fbs;
@@ -10,19 +10,25 @@ pub use super::replies::*;
 
 /// The log time at index 0. Each record advances it by one millisecond.
 pub const START_TIME: u64 = 1_000;
+/// The Raft group that tests use by default.
 pub const GROUP: u32 = 1;
-/// The default session secret.
+/// The default session secret: a value that a client picks when it registers a session and repeats
+/// in every batch, so that other clients cannot use the session.
 pub const SECRET: u64 = 0x0807_0605_0403_0201;
 
 /// A builder for a `CommandBatch`. It does not validate, so it can build batches that the store
 /// rejects.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
+    /// The session that deduplicates retried batches, or 0 for none.
     pub session: u64,
+    /// The number of this batch within its session, from 1.
     pub sequence: u64,
+    /// The store may discard its saved results up to this sequence number.
     pub acknowledged: u64,
     pub secret: u64,
     pub system: bool,
+    /// One header per command. `data` holds their keys and values in the same order.
     pub headers: Vec<fbs::CommandHeader>,
     pub data: Vec<u8>,
 }
@@ -42,6 +48,7 @@ impl Batch {
         }
     }
 
+    /// Returns a batch that creates a session.
     pub fn register() -> Batch {
         Batch::new()
             .command(kind::REGISTER, 0, 0, b"", b"", 0)
@@ -53,6 +60,8 @@ impl Batch {
         self
     }
 
+    /// Adds a command. `parts` is the number of sub-commands that follow it. The meaning of
+    /// `number` depends on `kind`: for example, an increment's amount or a put's TTL in ms.
     pub fn command(
         mut self,
         kind: u8,
@@ -68,7 +77,7 @@ impl Batch {
             parts,
             key.len() as u32,
             value.len() as u32,
-            0,
+            /* reserved */ 0,
             number,
         );
         self.headers.push(header);
@@ -81,6 +90,7 @@ impl Batch {
         self.command(kind::PUT, 0, 0, key, value, 0)
     }
 
+    /// Adds a put that returns the key's previous entry.
     pub fn put_previous(self, key: &[u8], value: &[u8]) -> Batch {
         self.command(kind::PUT, flag::PREVIOUS, 0, key, value, 0)
     }
@@ -93,6 +103,7 @@ impl Batch {
         self.command(kind::DELETE, 0, 0, key, b"", 0)
     }
 
+    /// Adds a delete that returns the key's previous entry.
     pub fn delete_previous(self, key: &[u8]) -> Batch {
         self.command(kind::DELETE, flag::PREVIOUS, 0, key, b"", 0)
     }
@@ -101,6 +112,7 @@ impl Batch {
         self.command(kind::INCREMENT, 0, 0, key, b"", by)
     }
 
+    /// Adds a command that deletes up to `limit` keys in `[first, end)`, or all if `limit` is -1.
     pub fn delete_range(self, first: &[u8], end: &[u8], limit: i64, from_end: bool) -> Batch {
         let flags = if from_end { flag::FROM_END } else { 0 };
         self.command(kind::DELETE_RANGE, flags, 0, first, end, limit)
@@ -145,7 +157,8 @@ impl Batch {
         builder.finished_data().to_vec()
     }
 
-    /// Returns the number of revisions that the batch uses. A transaction uses one.
+    /// Returns the number of revisions that the batch uses. Each command uses one, and a
+    /// transaction counts as one command.
     pub fn count(&self) -> u32 {
         let mut remaining_parts = 0;
         let mut count = 0;
@@ -165,6 +178,7 @@ impl Batch {
 #[derive(Clone, Copy)]
 pub struct LogBuilder {
     pub group: u32,
+    /// The index of the last record built.
     pub index: u64,
     pub term: u64,
     pub next_revision: u64,
@@ -192,7 +206,7 @@ impl LogBuilder {
         self.raw_record(KIND_COMMANDS, &payload, count)
     }
 
-    /// Builds the next record from an arbitrary kind and payload.
+    /// Builds the next record from an arbitrary kind and payload. It uses `count` revisions.
     pub fn raw_record(&mut self, kind: u8, payload: &[u8], count: u32) -> Vec<u8> {
         self.index += 1;
         let header = Header {
@@ -239,6 +253,8 @@ pub struct ScanRequest {
     pub keys_only: bool,
     pub limit: u32,
     pub page_bytes: u32,
+    /// 0 reads the current state, 1 opens a read snapshot, and any other value is the id of an open
+    /// one.
     pub snapshot: u64,
     pub system: bool,
 }

@@ -11,13 +11,15 @@ use eraft_core::sys::{File, FileSystem, Lock, MemoryFileSystem, OpenMode};
 #[derive(Clone)]
 pub struct DeferredFreeFs {
     inner: MemoryFileSystem,
+    /// The size of the disk in bytes.
     capacity: u64,
     files: Arc<Mutex<OpenFiles>>,
 }
 
 #[derive(Default)]
 struct OpenFiles {
-    /// The open files, by path.
+    /// The most recently opened handle of each path. The reference is dead once that handle is
+    /// closed.
     open: BTreeMap<PathBuf, Weak<dyn File>>,
     /// Files that were still open when they were removed.
     removed: Vec<Weak<dyn File>>,
@@ -39,6 +41,8 @@ impl DeferredFreeFs {
         open.map(|file| file.len().unwrap()).sum()
     }
 
+    /// Lowers the capacity of `inner` by the size of the removed but open files, which `inner` no
+    /// longer counts.
     fn update_capacity(&self) {
         let available = self.capacity.saturating_sub(self.unlinked_bytes());
         self.inner.set_capacity(Some(available));
@@ -94,6 +98,7 @@ impl FileSystem for DeferredFreeFs {
     }
 }
 
+/// An open file that updates the disk's capacity before each operation that can use more space.
 struct Handle {
     file: Arc<dyn File>,
     disk: DeferredFreeFs,

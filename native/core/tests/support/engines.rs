@@ -1,4 +1,5 @@
-//! Helpers that open a storage engine on an in-memory disk and use it as the multi-Raft layer does.
+//! Helpers that open a storage engine (a node's WAL and RocksDB store) on an in-memory disk, and
+//! use it as the TypeScript Raft code does.
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -18,8 +19,9 @@ use super::waiting::HANG_TIMEOUT;
 
 pub const MIB: usize = 1 << 20;
 
-/// Returns options with small sizes for an engine that is stepped manually. `memory` names an
-/// in-memory disk; without it the engine uses `dir` on the real file system.
+/// Returns options with small sizes for a *stepped* engine: it has no background threads, and works
+/// only when the test calls `step`. `memory` names an in-memory disk; without it the engine uses
+/// `dir` on the real file system.
 pub fn options(dir: &Path, memory: Option<&str>) -> Options {
     Options {
         dir: dir.to_path_buf(),
@@ -98,6 +100,7 @@ pub fn run_until_idle(handle: &EngineHandle) {
     while handle.step().expect("an open engine") {}
 }
 
+/// Returns a batch that sets `key-<key>` to `value-<value>`.
 pub fn put(key: u64, value: u64) -> Batch {
     Batch::new().put(
         format!("key-{key:04}").as_bytes(),
@@ -105,7 +108,8 @@ pub fn put(key: u64, value: u64) -> Batch {
     )
 }
 
-/// Takes all queued apply results, as (index, group, replies).
+/// Takes the queued results of all applied entries, as (log index, group, one reply per command
+/// batch).
 pub fn take_results(handle: &EngineHandle) -> Vec<(u64, u32, Vec<Reply>)> {
     let mut buffer = vec![0; 4 * MIB];
     let written = handle.take_results(&mut buffer);
@@ -115,6 +119,9 @@ pub fn take_results(handle: &EngineHandle) -> Vec<(u64, u32, Vec<Reply>)> {
     while !remaining.is_empty() {
         let u64_at = |at: usize| u64::from_le_bytes(remaining[at..at + 8].try_into().unwrap());
         let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
+        // The header has the log index at byte 0, the number of batches at 16, the payload length
+        // at 20 and the group at 24. Each reply has an 8-byte prefix with its length, and is padded
+        // to 8 bytes.
         let bytes = u32_at(20) as usize;
         let mut payload = &remaining[RESULT_HEADER_BYTES..RESULT_HEADER_BYTES + bytes];
         let mut replies = Vec::new();
@@ -130,7 +137,8 @@ pub fn take_results(handle: &EngineHandle) -> Vec<(u64, u32, Vec<Reply>)> {
     found
 }
 
-/// Takes all queued responses, as (tag, status, bytes).
+/// Takes the queued responses to asynchronous requests, as (tag, status, bytes). A tag is the
+/// request id that the caller chose.
 pub fn take_responses(handle: &EngineHandle) -> Vec<(u32, u32, Vec<u8>)> {
     let mut buffer = vec![0; 4 * MIB];
     let written = handle.take_responses(&mut buffer);
@@ -147,7 +155,7 @@ pub fn take_responses(handle: &EngineHandle) -> Vec<(u32, u32, Vec<u8>)> {
     found
 }
 
-/// Frames a request for `read`: length, tag, bytes, padding.
+/// Frames a request for `EngineHandle::read`: length, tag, bytes, and padding to a multiple of 8.
 pub fn frame(tag: u32, bytes: &[u8]) -> Vec<u8> {
     let mut framed = Vec::new();
     framed.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
@@ -157,12 +165,14 @@ pub fn frame(tag: u32, bytes: &[u8]) -> Vec<u8> {
     framed
 }
 
-/// Reads keys from memory. Panics if the read would need the disk.
+/// Reads keys from memory, and returns the revision and the entries. Panics if the read would need
+/// the disk.
 pub fn read(handle: &EngineHandle, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
     let mut buffer = vec![0; MIB];
+    // 9 is an arbitrary tag, which the response must echo.
     let outcome = handle.read(
         GROUP,
-        &frame(9, &encode_read_batch(keys, false)),
+        &frame(9, &encode_read_batch(keys, /* no_values */ false)),
         &mut buffer,
     );
     let Ok(ReadOutcome::Written(bytes)) = outcome else {
@@ -174,6 +184,7 @@ pub fn read(handle: &EngineHandle, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) 
     decode_read_result(&buffer[8..8 + length])
 }
 
+/// Returns the value of the key that `put(key, _)` writes.
 pub fn value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
     let (_, mut entries) = read(handle, &[format!("key-{key:04}").as_bytes()]);
     entries.remove(0).and_then(|entry| entry.value)
@@ -181,7 +192,7 @@ pub fn value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
 
 /// Shuts the engine down cleanly: flushes, marks the shutdown and releases the directory.
 pub fn close(handle: EngineHandle) {
-    handle.engine().close(true);
+    handle.engine().close(/* flush */ true);
 }
 
 pub fn threaded_options(name: &str) -> Options {
@@ -201,8 +212,8 @@ pub fn notify_channel() -> (Notify, Receiver<()>) {
     (Box::new(notify), receiver)
 }
 
-/// Waits until `done` returns true, checking only after a notification, so a missing notification
-/// fails the test.
+/// Waits until `done` returns true. It checks again only after each notification, so a missing
+/// notification fails the test.
 pub fn wait_notified(handle: &EngineHandle, notifications: &Receiver<()>, done: impl Fn() -> bool) {
     loop {
         handle.poll();

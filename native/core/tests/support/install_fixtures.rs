@@ -7,7 +7,7 @@ use super::batches::{self, Batch, GROUP, LogBuilder};
 use super::engines::*;
 use super::snapshots::*;
 
-/// Submits and applies one record, and returns its replies.
+/// Writes `batches` to the WAL as the next log entry, applies it, and returns one reply per batch.
 pub fn submit_and_apply(
     handle: &EngineHandle,
     log: &mut LogBuilder,
@@ -15,24 +15,28 @@ pub fn submit_and_apply(
 ) -> Vec<batches::Reply> {
     let (_, index) = submit(handle, log, batches).unwrap();
     run_until_idle(handle);
-    handle.apply(GROUP, index, true).unwrap();
+    handle.apply(GROUP, index, /* want_results */ true).unwrap();
     run_until_idle(handle);
+    // Each result is (index, group, replies).
     take_results(handle).pop().expect("applied").2
 }
 
-/// Returns a leader with 20 applied entries: puts of keys 0 to 16, and a session that has sent two
-/// batches.
+/// Returns a leader of term 3 with 20 applied entries: puts of keys 0 to 16, the registration of a
+/// client session, and two increments in that session. `name` identifies its in-memory disk.
 pub fn leader(name: &str) -> (EngineHandle, LogBuilder) {
     let handle = open(memory_options(name)).unwrap();
     let mut log = LogBuilder {
         term: 3,
         ..LogBuilder::default()
     };
-    handle.submit(&[], hard_state(3, 1, 0)).unwrap();
+    handle
+        .submit(&[], hard_state(3, /* vote */ 1, /* commit */ 0))
+        .unwrap();
     for n in 0..17 {
         submit_and_apply(&handle, &mut log, &[put(n, n)]);
     }
     let session = submit_and_apply(&handle, &mut log, &[Batch::register()])[0].first_revision;
+    // A session's id is the revision of the command that registered it.
     assert_eq!(session, 18);
     for sequence in 1..=2 {
         submit_and_apply(
@@ -41,6 +45,7 @@ pub fn leader(name: &str) -> (EngineHandle, LogBuilder) {
             &[Batch::in_session(18, sequence, 0).increment(b"counter", 1)],
         );
     }
+    // The Raft configuration as of index 5. The engine treats it as opaque bytes.
     handle.save_conf(GROUP, 5, b"members").unwrap();
     run_until_idle(&handle);
     (handle, log)
@@ -53,15 +58,17 @@ pub fn follower_options(name: &str) -> Options {
     }
 }
 
-/// Returns a follower with `entries` applied entries that differ from the leader's: other keys, and
-/// its own session.
+/// Returns a follower whose current term is 4. It has applied `entries` entries of `term` that
+/// differ from the leader's: puts of other keys and, as the third entry, a session registration.
 pub fn follower(name: &str, entries: u64, term: u64) -> (EngineHandle, LogBuilder) {
     let handle = open(follower_options(name)).unwrap();
     let mut log = LogBuilder {
         term,
         ..LogBuilder::default()
     };
-    handle.submit(&[], hard_state(4, 0, 0)).unwrap();
+    handle
+        .submit(&[], hard_state(4, /* vote */ 0, /* commit */ 0))
+        .unwrap();
     for n in 0..entries {
         let batch = match n {
             2 => Batch::register(),
@@ -72,6 +79,7 @@ pub fn follower(name: &str, entries: u64, term: u64) -> (EngineHandle, LogBuilde
     (handle, log)
 }
 
+/// Creates a snapshot on `from` and sends it to `to`, without installing it.
 pub fn transfer_snapshot(from: &EngineHandle, to: &EngineHandle) -> SnapshotInfo {
     let info = create_snapshot(from);
     send_snapshot(&read_parts(from, &info), &info, to);

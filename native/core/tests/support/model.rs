@@ -1,5 +1,9 @@
-//! A simple, unoptimized implementation of the state machine. The tests use it as the oracle for
-//! the store.
+//! A simple, unoptimized implementation of the key-value state machine. The tests compare the real
+//! store with it. proto/command.fbs specifies the commands and their results.
+//!
+//! Each command gets a revision, a number that increases by one per command. The status of a
+//! command is 0 for success, 1 if a condition failed, 2 if the value is not a number, and 3 if a
+//! limit was exceeded.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,6 +13,7 @@ use eraft_core::store::StoreLimits;
 
 use super::batches::{Batch, CommandResult, Entry, Reply};
 
+/// Maps each key to its (revision, value).
 pub type Entries = BTreeMap<Vec<u8>, (u64, Vec<u8>)>;
 
 #[derive(Default)]
@@ -18,11 +23,16 @@ pub struct Model {
     pub limits: StoreLimits,
 }
 
+/// A client session, which numbers its batches so that a retried batch is applied only once.
 #[derive(Default)]
 pub struct ModelSession {
+    /// The sequence number of the last applied batch.
     pub sequence: u64,
+    /// The client has received the replies up to this sequence number.
     pub acknowledged: u64,
+    /// The revision at which the session was last used. The least recently used one is evicted.
     last_used: u64,
+    /// The reply to each applied batch, by sequence number.
     replies: BTreeMap<u64, Reply>,
 }
 
@@ -30,13 +40,16 @@ pub struct ModelSession {
 struct Command {
     kind: u8,
     flags: u8,
+    /// The number of sub-commands that follow a transaction: its conditions, then its operations.
     parts: u16,
     key: Vec<u8>,
     value: Vec<u8>,
+    /// The numeric argument: an increment, an expected revision, or a limit (-1 for none).
     number: i64,
 }
 
 impl Model {
+    /// Applies a batch whose first command has `revision`.
     pub fn apply_batch(&mut self, batch: &Batch, revision: u64) -> Reply {
         let success = Reply {
             status: 0,
@@ -55,6 +68,7 @@ impl Model {
             self.register(revision);
             return success;
         }
+        // Session 0 means that the batch has no session.
         if batch.session == 0 {
             return Reply {
                 results: self.execute_commands(batch, revision),
@@ -62,12 +76,12 @@ impl Model {
             };
         }
         let Some(session) = self.sessions.get_mut(&batch.session) else {
-            return rejected(1, 0);
+            return rejected(/* unknown session */ 1, 0);
         };
         session.last_used = revision;
         let last_sequence = session.sequence;
         if batch.sequence <= session.acknowledged {
-            return rejected(3, last_sequence);
+            return rejected(/* results discarded */ 3, last_sequence);
         }
         if batch.sequence <= last_sequence {
             return Reply {
@@ -76,7 +90,7 @@ impl Model {
             };
         }
         if batch.sequence > last_sequence + 1 {
-            return rejected(2, last_sequence);
+            return rejected(/* sequence gap */ 2, last_sequence);
         }
         let reply = Reply {
             last_sequence: batch.sequence,
@@ -90,6 +104,7 @@ impl Model {
         reply
     }
 
+    /// Creates a session. Its id is the revision of the register command.
     fn register(&mut self, id: u64) {
         while self.sessions.len() >= self.limits.sessions_max {
             let oldest = *self
@@ -109,8 +124,8 @@ impl Model {
         );
     }
 
-    /// Executes the batch and returns its command results. A batch of only plain puts and deletes
-    /// has none.
+    /// Executes the batch and returns its command results. A batch has no results if it consists
+    /// only of puts and deletes without flags.
     fn execute_commands(&mut self, batch: &Batch, first_revision: u64) -> Vec<CommandResult> {
         let commands = decode(batch);
         let mut results = Vec::new();
@@ -141,9 +156,11 @@ impl Model {
         }
     }
 
+    /// Returns the transaction's result, followed by one result for each failed condition.
     fn transact(&mut self, parts: &[Command], revision: u64) -> Vec<CommandResult> {
         let conditions = parts
             .iter()
+            // Conditions have the kinds from `REVISION_IS` upwards.
             .filter(|part| part.kind >= kind::REVISION_IS)
             .count();
         let (conditions, operations) = parts.split_at(conditions);
@@ -181,6 +198,7 @@ impl Model {
     }
 
     fn delete_range(&mut self, command: &Command) -> CommandResult {
+        // The command's key and value are the start and end of the range.
         let mut keys = keys_in_range(&self.entries, &command.key, &command.value);
         if command.number == -1 && keys.len() > self.limits.delete_range_keys_max {
             return CommandResult::status(3);
@@ -240,6 +258,7 @@ fn execute_operation(entries: &mut Entries, command: &Command, revision: u64) ->
                 return CommandResult::status(2);
             };
             let sum = i128::from(number) + i128::from(command.number);
+            // The sum must be a safe integer in JavaScript.
             if sum.abs() >= 1 << 53 {
                 return CommandResult::status(3);
             }

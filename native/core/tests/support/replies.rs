@@ -2,12 +2,16 @@
 
 use eraft_core::generated::command::eraft::command as fbs;
 
-/// A decoded `ResultBatch`.
+/// The decoded response to one batch of commands. `ResultBatch` and the other `fbs` types are
+/// defined in command.fbs, which also lists the status codes. Status 0 means success.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     pub status: u8,
+    /// The revision of the batch's first command. Each further command has the next revision.
     pub first_revision: u64,
+    /// The number of commands in the batch.
     pub count: u32,
+    /// The sequence number of the last applied batch of the client's session, or 0 without one.
     pub last_sequence: u64,
     pub results: Vec<CommandResult>,
 }
@@ -16,14 +20,19 @@ pub struct Reply {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandResult {
     pub status: u8,
+    /// For a failed transaction, the number of failed conditions that follow as separate results.
+    /// For a failed condition, its index among the conditions.
     pub count: u16,
+    /// The numeric result, such as the new value after an increment.
     pub number: i64,
+    /// True if this is a failed condition of the preceding transaction.
     pub is_condition: bool,
     pub entry: Option<Entry>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
+    /// Empty except in scans.
     pub key: Vec<u8>,
     pub revision: u64,
     /// `None` if the value was omitted from the response.
@@ -31,6 +40,7 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Returns a present entry without a key, as point reads and commands return it.
     pub fn some(revision: u64, value: &[u8]) -> Option<Entry> {
         Some(Entry {
             key: Vec::new(),
@@ -83,6 +93,7 @@ pub fn decode_reply(bytes: &[u8]) -> Reply {
 }
 
 fn decode_command_result(result: &fbs::CommandResult, data: &mut &[u8]) -> CommandResult {
+    // Flag bits: 0 = an entry is present, 1 = failed condition, 2 = the value is omitted.
     let present = result.flags() & 1 != 0;
     let value_omitted = result.flags() & 4 != 0;
     let value = take(
@@ -112,7 +123,13 @@ fn take(data: &mut &[u8], length: u32) -> Vec<u8> {
     taken.to_vec()
 }
 
-/// Decodes the output of `apply` into the log index and the replies of each record.
+/// Decodes the output of `Store::apply` into the index and the replies of each log record. A
+/// record's output is a 24-byte header and then `bytes` bytes, with one reply per batch:
+///
+/// ```text
+/// header | index u64 | term u64 | batches u32 | bytes u32 |
+/// reply  | length u32 | zero u32 | ResultBatch, padded to a multiple of 8 bytes |
+/// ```
 pub fn decode_replies(mut remaining: &[u8]) -> Vec<(u64, Vec<Reply>)> {
     let mut records = Vec::new();
     while !remaining.is_empty() {
@@ -149,6 +166,8 @@ pub fn decode_read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
 }
 
 fn decode_entry(entry: &fbs::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
+    // Bits 0 to 29 are the key length. Bit 30 = the value is omitted, bit 31 = the entry is
+    // present.
     let flags = entry.key_length_and_flags();
     let value_omitted = flags & 1 << 30 != 0;
     let key = take(data, flags & ((1 << 30) - 1));
@@ -170,7 +189,9 @@ fn decode_entry(entry: &fbs::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
 #[derive(Default)]
 pub struct Page {
     pub revision: u64,
+    /// True if the range has further keys after this page.
     pub more: bool,
+    /// The id of the read snapshot from which the scan continues, or 0 if there is none.
     pub snapshot: u64,
     pub entries: Vec<Entry>,
 }

@@ -16,6 +16,7 @@ use super::stores::{IDENTITY, PATH, WITH_RESULTS, options};
 /// The log of one group. `records` holds the entries after index `base`.
 pub struct GroupLog {
     pub base: u64,
+    /// Encodes the next record, and tracks its index, term and revision. It does not store it.
     pub log: LogBuilder,
     pub records: Vec<Vec<u8>>,
 }
@@ -64,11 +65,13 @@ impl ShardedStore {
         self.apply(group, &[batch]).pop().unwrap()
     }
 
-    /// Applies a split, and returns the child groups that it created.
+    /// Applies a split that moves the keys from `key` on to the new group `child_id`. Returns the
+    /// child groups that it created.
     pub fn split(&mut self, group: u32, child_id: u32, key: &[u8]) -> Vec<SplitChild> {
         let split = Split {
             group: child_id,
             key: key.to_vec(),
+            // The child's Raft configuration, which the store treats as opaque bytes.
             conf: b"members".to_vec(),
         };
         self.split_with_payload(group, &split.encode())
@@ -76,7 +79,9 @@ impl ShardedStore {
 
     pub fn split_with_payload(&mut self, group: u32, payload: &[u8]) -> Vec<SplitChild> {
         let group_log = self.logs.get_mut(&group).expect("a group");
-        let record = group_log.log.raw_record(KIND_SPLIT, payload, 0);
+        let record = group_log
+            .log
+            .raw_record(KIND_SPLIT, payload, /* revisions */ 0);
         group_log.records.push(record);
         self.catch_up(group);
         self.adopt_children()
@@ -104,7 +109,7 @@ impl ShardedStore {
         children
     }
 
-    /// Applies all unapplied records of the group, and returns their replies.
+    /// Applies all unapplied records of the group, and returns each one's log index and replies.
     pub fn catch_up(&mut self, group: u32) -> Vec<(u64, Vec<Reply>)> {
         let group_log = &self.logs[&group];
         let mut results = Vec::new();
@@ -131,6 +136,8 @@ impl ShardedStore {
         while !waiting.is_empty() {
             let before = waiting.len();
             waiting.retain(|group| {
+                // Only the initial group has a log that starts at 0. A child exists once the store
+                // has a key range for it.
                 let exists =
                     self.logs[group].base == 0 || self.store().key_range_and_size(*group).is_some();
                 if exists {
@@ -149,7 +156,7 @@ impl ShardedStore {
     pub fn read(&self, group: u32, keys: &[&[u8]]) -> Result<Vec<Option<Entry>>, StoreError> {
         let mut out = Vec::new();
         let view = self.store().read_snapshot(group).unwrap();
-        let batch = encode_read_batch(keys, false);
+        let batch = encode_read_batch(keys, /* no_values */ false);
         self.store().read(&view, &batch, ReadTier::All, &mut out)?;
         Ok(decode_read_result(&out).1)
     }
@@ -161,7 +168,8 @@ impl ShardedStore {
 
     pub fn scan(&self, group: u32, scan: &ScanRequest) -> Result<Page, StoreError> {
         let mut out = Vec::new();
-        self.store().scan(group, &scan.encode(), 0, &mut out)?;
+        self.store()
+            .scan(group, &scan.encode(), /* now_ms */ 0, &mut out)?;
         Ok(decode_scan_page(&out))
     }
 
@@ -173,6 +181,7 @@ impl ShardedStore {
             &ScanRequest {
                 first: scope.start,
                 end: scope.end,
+                // Whether the group holds cluster metadata instead of client keys.
                 system: scope.system,
                 ..ScanRequest::default()
             },

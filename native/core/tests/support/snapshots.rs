@@ -1,4 +1,6 @@
-//! Helpers that create snapshots and move them between engines, as the multi-Raft layer does.
+//! Helpers that create Raft snapshots and move them between storage engines, as the multi-Raft
+//! layer does. An asynchronous request takes a `tag`, an arbitrary id (1000 to 1004 here) that its
+//! response repeats. The engines have no threads, and work only when `step` is called.
 
 use eraft_core::engine::{EngineError, EngineHandle, ErrorCode, SnapshotInfo};
 use eraft_core::snapshot::Announcement;
@@ -7,6 +9,7 @@ use super::batches::{GROUP, LogBuilder};
 use super::engines::*;
 
 /// Steps the engine until it is idle, and returns the status and bytes of the response with `tag`.
+/// The status is 0 or an error code.
 pub fn await_response(handle: &EngineHandle, tag: u32) -> (u32, Vec<u8>) {
     run_until_idle(handle);
     let found = take_responses(handle)
@@ -49,6 +52,7 @@ pub fn create_snapshot_of(handle: &EngineHandle, group: u32) -> SnapshotInfo {
         .expect("a snapshot was created")
 }
 
+/// Returns the description that a sender gives the receiver before the snapshot's parts (chunks).
 pub fn announcement(info: &SnapshotInfo) -> Announcement {
     Announcement {
         index: info.index,
@@ -76,6 +80,7 @@ pub fn read_parts(handle: &EngineHandle, info: &SnapshotInfo) -> Vec<Vec<u8>> {
 pub fn send_snapshot(parts: &[Vec<u8>], info: &SnapshotInfo, to: &EngineHandle) {
     to.receive_snapshot(info.group, announcement(info), 1002)
         .unwrap();
+    // Each response is the number of the part that the receiver needs next.
     let mut next = decode_u32(&expect_ok(to, 1002));
     while next < info.part_count {
         to.receive_part(info.group, next, &parts[next as usize], 1003)
@@ -88,7 +93,9 @@ pub fn send_snapshot(parts: &[Vec<u8>], info: &SnapshotInfo, to: &EngineHandle) 
 
 pub fn install_snapshot(handle: &EngineHandle, info: &SnapshotInfo) {
     handle
-        .install_snapshot(info.group, info.index, info.term, None, 1004)
+        .install_snapshot(
+            info.group, info.index, info.term, /* conf */ None, 1004,
+        )
         .unwrap();
     assert!(expect_ok(handle, 1004).is_empty());
 }
@@ -100,7 +107,7 @@ pub fn digest(handle: &EngineHandle) -> (u64, String) {
 }
 
 /// Submits and applies `entries` entries. Each writes one small value and one value of `bytes`
-/// bytes.
+/// bytes, under keys that are numbered from `first`.
 pub fn fill(handle: &EngineHandle, log: &mut LogBuilder, first: u64, entries: u64, bytes: usize) {
     for n in first..first + entries {
         let noise: Vec<u8> = (0..bytes)
@@ -114,13 +121,16 @@ pub fn fill(handle: &EngineHandle, log: &mut LogBuilder, first: u64, entries: u6
         .unwrap();
         run_until_idle(handle);
     }
-    handle.apply(GROUP, log.index, false).unwrap();
+    handle
+        .apply(GROUP, log.index, /* want_results */ false)
+        .unwrap();
     run_until_idle(handle);
 }
 
 /// Returns the response with `tag`, or the engine failure that prevented it.
 pub fn try_await_response(handle: &EngineHandle, tag: u32) -> Result<Vec<u8>, EngineError> {
-    // A task that hit resource exhaustion pauses, and resumes when the engine is stepped again.
+    // A task that hit resource exhaustion, such as a full disk, pauses and resumes when the engine
+    // is stepped again. So run the engine until it is idle several times.
     let mut found = None;
     for _ in 0..3 {
         while handle.step()? {}

@@ -1,5 +1,5 @@
-//! A scenario in which a store is split twice: the records of three groups, and the digest of each
-//! group after each record.
+//! A scenario with two shard splits, which result in three Raft groups. It holds the log records of
+//! each group, and the digest (a hash of the state) that the group had after each record.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,16 @@ use eraft_core::record::KIND_SPLIT;
 use super::batches::{Batch, LogBuilder};
 use super::engines::*;
 
-/// The last log index of groups 1, 2 and 3.
+/// The last log index of groups 1, 2 and 3. A new group continues from the index of its split
+/// entry.
 pub const LAST_INDEXES: [u64; 3] = [10, 13, 15];
 
 pub struct SplitScenario {
     /// Keyed by group and log index.
     records: BTreeMap<(u32, u64), Vec<u8>>,
+    /// Keyed like `records`. Filled in the first time that an index is reached.
     digests: BTreeMap<(u32, u64), String>,
-    /// If true, the scenario flushes the store and truncates the log after every third entry.
+    /// If true, the scenario flushes the store and compacts the log after every third entry.
     pub flushes: bool,
 }
 
@@ -47,13 +49,15 @@ impl SplitScenario {
                 records.insert((log.group, log.index), record);
             }
         };
+        // Appends a split entry to `log`. Returns a builder for the log of the new `group`, and the
+        // entry's record.
         let split = |log: &mut LogBuilder, group: u32, key: &str| {
             let payload = Split {
                 group,
                 key: key.into(),
                 conf: b"members".to_vec(),
             };
-            let record = log.raw_record(KIND_SPLIT, &payload.encode(), 0);
+            let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* revisions */ 0);
             (LogBuilder { group, ..*log }, record)
         };
         let mut first = LogBuilder::default();
@@ -74,8 +78,8 @@ impl SplitScenario {
         scenario
     }
 
-    /// Runs the scenario from the engine's current state to the end. Records the last acknowledged
-    /// index of each group in `acknowledged`.
+    /// Runs the scenario from the engine's current state to the end. Stores in `acknowledged` the
+    /// last index of each group that the WAL has reported as durable.
     pub fn run(
         &mut self,
         handle: &EngineHandle,
@@ -84,6 +88,7 @@ impl SplitScenario {
         loop {
             let mut is_done = true;
             for group in 1..=3 {
+                // Groups 2 and 3 exist only once their split entry has been applied.
                 if group == 1 || handle.descriptor(group)?.is_some() {
                     is_done &= !self.advance(handle, group, acknowledged)?;
                 }
@@ -105,8 +110,9 @@ impl SplitScenario {
         let Some(record) = self.records.get(&(group, index)) else {
             return Ok(false);
         };
+        // After a restart, the record may already be in the log.
         if handle.durable_log(group)?.last_index < index {
-            handle.submit(record, Vec::new())?;
+            handle.submit(record, /* hard_states */ Vec::new())?;
             handle.start_wal_write()?;
             run_until_idle(handle);
             if let Some(failure) = handle.failure() {
@@ -114,7 +120,7 @@ impl SplitScenario {
             }
             acknowledged.insert(group, index);
         }
-        handle.apply(group, index, false)?;
+        handle.apply(group, index, /* want_results */ false)?;
         run_until_idle(handle);
         if handle.applied(group)? < index {
             return Err(handle

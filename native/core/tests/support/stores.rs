@@ -1,4 +1,7 @@
-//! An in-memory store with a log from which it can be replayed.
+//! A store (the RocksDB state machine) on an in-memory disk, with a log for replay after a crash.
+//!
+//! A `Batch` holds the commands of one client request, and a record is an encoded log entry with
+//! one or more batches. An *apply batch* is a run of records that one `Store::apply` call writes.
 
 use std::path::Path;
 
@@ -12,7 +15,9 @@ use super::batches::{
 };
 
 pub const PATH: &str = "/store";
+/// Identifies the owner of a store. The store treats it as opaque bytes.
 pub const IDENTITY: &[u8] = b"a cluster and a replica";
+/// In both modes, `no_slowdown: false` lets an apply wait for RocksDB instead of failing as busy.
 pub const WITH_RESULTS: ApplyMode = ApplyMode {
     wants_results: true,
     no_slowdown: false,
@@ -38,7 +43,9 @@ pub fn options(disk: &MemoryDisk, limits: StoreLimits) -> StoreOptions {
 pub struct TestStore {
     pub disk: MemoryDisk,
     pub limits: StoreLimits,
+    /// `None` only during `reopen`.
     pub store: Option<Store>,
+    /// Builds the next record, and tracks its index and revision.
     pub log: LogBuilder,
     /// All records of the log.
     pub records: Vec<Vec<u8>>,
@@ -80,7 +87,8 @@ impl TestStore {
         self.apply(&[batch]).pop().unwrap()
     }
 
-    /// Applies the records from `position` to the end as one apply batch.
+    /// Applies `records[position..]` as one apply batch. Returns each record's log index and
+    /// replies.
     pub fn apply_from(&mut self, position: usize) -> Vec<(u64, Vec<Reply>)> {
         let mut results = Vec::new();
         let bytes = self.records[position..].concat();
@@ -116,6 +124,7 @@ impl TestStore {
         }
     }
 
+    /// Returns the key's revision and value.
     pub fn get(&self, key: &[u8]) -> Option<(u64, Vec<u8>)> {
         let (_, mut entries) = self.read(&[key]);
         entries
@@ -128,20 +137,22 @@ impl TestStore {
         self.get(key).map(|(_, value)| value)
     }
 
+    /// Returns the store's revision and each key's entry. Tries RocksDB's caches first, then the
+    /// disk.
     pub fn read(&self, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
         let mut out = Vec::new();
         let view = self.store().read_snapshot(GROUP).unwrap();
-        let batch = encode_read_batch(keys, false);
+        let batch = encode_read_batch(keys, /* no_values */ false);
         let mut read_from = |tier| self.store().read(&view, &batch, tier, &mut out).unwrap();
         assert!(read_from(ReadTier::Memory) || read_from(ReadTier::All));
         decode_read_result(&out)
     }
 
-    /// Returns one page. The page is empty if the store has applied nothing.
+    /// Returns one page of a scan. The page is empty if the store has applied nothing.
     pub fn scan(&self, scan: &ScanRequest) -> Page {
         match self.applied().index {
             0 => Page::default(),
-            _ => self.try_scan(scan, 0).unwrap(),
+            _ => self.try_scan(scan, /* now_ms */ 0).unwrap(),
         }
     }
 

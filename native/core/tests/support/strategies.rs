@@ -6,12 +6,14 @@ use super::batches::{Batch, ScanRequest};
 
 #[derive(Clone, Debug)]
 pub enum BatchSpec {
+    /// Registers a new client session.
     Register,
     /// A batch of commands. `session` selects one of the registered sessions. `sequence_offset` is
     /// 0 for the session's next batch, negative for a duplicate and positive for a gap.
     Commands {
         session: Option<usize>,
         sequence_offset: i64,
+        /// The number of preceding batches whose replies the client has not acknowledged yet.
         unacknowledged: u64,
         commands: Vec<CommandSpec>,
     },
@@ -20,16 +22,22 @@ pub enum BatchSpec {
 /// One command of a batch.
 #[derive(Clone, Debug)]
 pub enum CommandSpec {
+    /// Key, value, and whether to return the previous value.
     Put(Vec<u8>, Vec<u8>, bool),
     Append(Vec<u8>, Vec<u8>),
+    /// Key, and whether to return the previous value.
     Delete(Vec<u8>, bool),
     Increment(Vec<u8>, i64),
+    /// First key, exclusive end, maximum number of keys (-1 for no limit), and whether to delete
+    /// from the end of the range.
     DeleteRange(Vec<u8>, Vec<u8>, i64, bool),
+    /// Runs the commands if all conditions hold.
     Transact(Vec<Condition>, Vec<CommandSpec>),
 }
 
 #[derive(Clone, Debug)]
 pub enum Condition {
+    /// The key was last written by the command with this revision (sequential number).
     RevisionIs(Vec<u8>, u64),
     ValueIs(Vec<u8>, Vec<u8>),
     Exists(Vec<u8>),
@@ -40,6 +48,7 @@ pub fn key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(prop::sample::select(&[b'a', b'b', 0xff][..]), 1..3)
 }
 
+/// One end of a key range. Empty means unbounded.
 pub fn bound() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(prop::sample::select(&[b'a', b'b', 0xff][..]), 0..3)
 }
@@ -48,6 +57,7 @@ pub fn value() -> impl Strategy<Value = Vec<u8>> {
     prop::sample::select(VALUES).prop_map(|text| text.as_bytes().to_vec())
 }
 
+/// A command that may also appear inside a transaction.
 pub fn operation() -> impl Strategy<Value = CommandSpec> {
     prop_oneof![
         4 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, false)),
@@ -66,6 +76,7 @@ pub fn condition() -> impl Strategy<Value = Condition> {
     ]
 }
 
+/// Any command.
 pub fn command_spec() -> impl Strategy<Value = CommandSpec> {
     let parts = (
         prop::collection::vec(condition(), 0..2),
@@ -136,5 +147,6 @@ pub fn add_command(batch: Batch, command_spec: &CommandSpec) -> Batch {
     }
 }
 
-/// Values that are valid integers, and values that are not.
+/// Values that `Increment` accepts as integers (including one close to the limit of 2^53 - 1), and
+/// values that it rejects.
 const VALUES: &[&str] = &["", "0", "7", "-3", "9007199254740990", "01", "text"];

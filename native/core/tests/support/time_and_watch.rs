@@ -1,5 +1,5 @@
-//! Helpers for tests of expiry, locks and watches. Each record advances the log time by one
-//! millisecond.
+//! Helpers for tests of expiry, locks and watches. Expiry uses log time, a clock that is stored in
+//! the Raft log. In these tests, each log record advances it by one millisecond.
 
 use eraft_core::command::{kind, parse_batch};
 use eraft_core::generated::command::eraft::command as fbs;
@@ -10,18 +10,21 @@ use super::batches::Batch;
 use super::shards::ShardedStore;
 
 impl Batch {
+    /// Adds a put whose key expires. The zeros passed to `command` are its flags and its number of
+    /// sub-commands.
     pub fn put_with_ttl(self, key: &[u8], value: &[u8], duration_ms: i64) -> Batch {
         self.command(kind::PUT, 0, 0, key, value, duration_ms)
     }
 
-    /// Adds a command that has a key and a number but no value, such as `TOUCH`, `EXPIRE` or
-    /// `RETAIN_CHANGES`.
+    /// Adds a command that has a key and a numeric argument but no value, such as `TOUCH`, whose
+    /// argument is a TTL in ms. `EXPIRE` and `RETAIN_CHANGES` take 0.
     pub fn key_command(self, kind: u8, key: &[u8], number: i64) -> Batch {
         self.command(kind, 0, 0, key, b"", number)
     }
 }
 
 impl ShardedStore {
+    /// Advances the group's log time by appending and applying one empty record per millisecond.
     pub fn advance_time(&mut self, group: u32, duration_ms: usize) {
         let journal = self.logs.get_mut(&group).unwrap();
         for _ in 0..duration_ms {
@@ -31,8 +34,8 @@ impl ShardedStore {
         self.catch_up(group);
     }
 
-    /// Applies expiry commands, as a leader would, until no timer is due. Returns the number of
-    /// timers that were due.
+    /// Applies expiry commands, as a leader would, until no key is due to expire. Returns the
+    /// number of those commands.
     pub fn expire_due_keys(&mut self, group: u32) -> usize {
         let (time, mut count) = (self.store().applied(group).time, 0);
         while self
@@ -42,6 +45,8 @@ impl ShardedStore {
         {
             let mut out = Vec::new();
             self.store().find_expired_keys(group, &mut out).unwrap();
+            // The output is an encoded batch of expiry commands. It is empty, and so does not
+            // parse, if no key was found.
             if let Ok(parsed) = parse_batch(&out) {
                 assert!(parsed.count < 1_000, "{} keys in one record", parsed.count);
                 count += parsed.count as usize;
@@ -54,12 +59,14 @@ impl ShardedStore {
         count
     }
 
-    /// Starts retaining the change log, and returns its current end position.
+    /// Makes the group record its change log, from which watches are served, and returns the
+    /// position of that log's end. `key` may be any key of the group.
     pub fn retain_changes(&mut self, group: u32, key: &[u8]) -> u64 {
         let reply = self.apply_one(
             group,
             Batch::new().key_command(kind::RETAIN_CHANGES, key, 0),
         );
+        // This command returns the position in the `revision` field.
         reply.results[0].entry.as_ref().unwrap().revision
     }
 }
@@ -67,7 +74,9 @@ impl ShardedStore {
 /// Reads the change log for all keys and all kinds of change.
 #[derive(Clone, Default)]
 pub struct Watcher {
+    /// The position in the change log at which the next page starts.
     pub position: u64,
+    /// Where the initial scan of current values continues. Empty if no scan is in progress.
     pub next_unsent_key: Vec<u8>,
 }
 
@@ -83,6 +92,7 @@ impl Watcher {
         let fields = fbs::ChangeRequestArgs {
             position: self.position,
             next_unsent_key: Some(builder.create_vector(&self.next_unsent_key)),
+            // One bit per kind of change.
             kinds: 0xff,
             page_bytes,
             ..Default::default()
@@ -101,6 +111,7 @@ impl Watcher {
             let header = fbs::ChangeHeader(header);
             let (key, rest) = rest.split_at(header.key_length().into());
             let (value, rest) = rest.split_at(header.value_length() as usize);
+            // Kinds start at 1. "turn" means that a lock request is now first in its queue.
             let kind = ["put", "delete", "split", "touch", "turn"][usize::from(header.kind()) - 1];
             changes.push(format!(
                 "{kind} {}={}",

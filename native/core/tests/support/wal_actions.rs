@@ -1,9 +1,10 @@
 //! The actions that the test driver performs on a WAL, and a seeded generator for them.
 
-/// One step of a WAL test. The driver clamps the numbers to values that are valid when the action
-/// runs.
+/// One action of a WAL test. `group` is a Raft group from 1 to 3, and `back` counts entries from
+/// the end of its log. The driver clamps the numbers to values that are valid when the action runs.
 #[derive(Clone, Debug)]
 pub enum Action {
+    /// Appends `count` entries with a payload of `bytes` bytes each.
     Append {
         group: u32,
         count: u64,
@@ -15,13 +16,16 @@ pub enum Action {
         back: u64,
         count: u64,
     },
+    /// Votes in a new term.
     Vote {
         group: u32,
     },
+    /// Raises the commit index to `back` entries before the last one.
     Commit {
         group: u32,
         back: u64,
     },
+    /// Saves a configuration of `bytes` bytes.
     Conf {
         group: u32,
         bytes: usize,
@@ -30,12 +34,14 @@ pub enum Action {
     Mixed {
         bytes: usize,
     },
+    /// Compacts the log up to `back` entries before the last durable one.
     Truncate {
         group: u32,
         back: u64,
     },
-    /// Sets the log base to the last index plus `offset`. If `keep` is set and an entry exists
-    /// there, the base takes that entry's term, so the later entries are kept.
+    /// Makes the log start after a new base, as a snapshot installation does. The base is at the
+    /// last index plus `offset`. If `keep` is set and an entry exists there, the base takes that
+    /// entry's term, so the later entries are kept.
     Rebase {
         group: u32,
         offset: i64,
@@ -45,6 +51,7 @@ pub enum Action {
     Forget {
         group: u32,
     },
+    /// Performs `count` units of the WAL's background work, such as writing and syncing one frame.
     Step {
         count: u8,
     },
@@ -94,7 +101,7 @@ impl Prng {
         }
     }
 
-    /// Returns a random action that leaves the WAL open.
+    /// Returns a random action that does not restart the WAL.
     pub fn action(&mut self) -> Action {
         let group = 1 + self.below(3) as u32;
         match self.below(16) {

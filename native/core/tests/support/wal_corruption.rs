@@ -14,6 +14,8 @@ use super::wals::*;
 
 pub const GROUPS: [u32; 3] = [1, 2, 3];
 
+/// `salt` tells current frames from stale ones. If `repair` lists any groups, a corrupted WAL opens
+/// in repair mode instead of failing.
 pub fn small_options(salt: u64, repair: &[u32]) -> WalOptions {
     WalOptions {
         segment_bytes: 4096,
@@ -26,10 +28,11 @@ pub fn small_options(salt: u64, repair: &[u32]) -> WalOptions {
 pub struct RecordedWal {
     pub fs: MemoryFileSystem,
     pub history: Vec<Model>,
-    /// The index up to which each group's log was truncated.
+    /// The index up to which each group's log was compacted.
     pub truncated: BTreeMap<u32, u64>,
-    /// True if some records were rewritten to a later segment. If the copies lie after the
-    /// corruption, a group may have lost them, and then it has no entries.
+    /// True if some records were rewritten, that is, copied to a later segment so that their old
+    /// segment could be deleted. If the copies lie after the corruption, the group may be recovered
+    /// with an empty log.
     pub has_rewrites: bool,
 }
 
@@ -51,6 +54,7 @@ impl RecordedWal {
     }
 }
 
+/// Returns the term and the vote, without the commit index.
 pub fn vote(state: HardState) -> (u64, u64) {
     (state.term, state.vote)
 }
@@ -71,9 +75,9 @@ pub fn readable_records(corrupted: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
     found
 }
 
-/// Returns true if the recovered group equals `model`, ignoring the vote. Also accepts an empty log
-/// that starts within the range that was truncated later, provided that any remaining entries were
-/// rewritten and at least one of them is not in `readable`.
+/// Returns true if the recovered group equals `model`, ignoring the vote. An empty recovered log is
+/// also accepted if it ends at or before the group's compacted index. If `model` reaches that far,
+/// this requires a rewrite, and that one of the model's later entries is not in `readable`.
 fn matches_recovered_group(
     recorded: &RecordedWal,
     readable: &BTreeSet<Vec<u8>>,
@@ -90,6 +94,8 @@ fn matches_recovered_group(
     }
     let last = model.position_at(state.last_index).unwrap_or_default();
     let kept = model.entries.get(state.compacted_index as usize..);
+    // Besides its index, the end of a log has a log time (for key expiry) and the next key-value
+    // revision.
     let (from, position) = (state.compacted_index + 1, (last.time, last.next_revision));
     state.last_index == model.entries.len() as u64
         && state.compacted_index >= model.floor
@@ -163,6 +169,8 @@ pub fn check_recovery(
             corruption.highest_index >= state.last_index,
             "{context}: {corruption:?}"
         );
+        // `is_exact` means that the group cannot have acknowledged or voted beyond the reported
+        // values.
         if corruption.is_exact {
             assert_eq!(found, vote(newest), "{context}: {corruption:?}");
             assert!(
@@ -231,7 +239,8 @@ pub fn check_repair(
     );
     assert_segments_preserved(&before, &fs, context);
     drop(wal);
-    // After a power loss, an open without the repair option reports the same state.
+    // After a power loss, an open without the repair option reports the same state. The argument of
+    // `crash` is a seed that decides which unsynced writes are lost.
     let fs = fs.crash(1);
     let (wal, reopened) =
         open_with(&fs, small_options(80, &[])).unwrap_or_else(|e| panic!("{context}: {e}"));
@@ -249,6 +258,7 @@ pub fn check_repair(
     step_until_durable(&wal, seq);
     drop(wal);
     let fs = fs.crash(2);
+    // The file `damage` records the corruption until all groups are repaired.
     assert!(!files(&fs).contains_key("damage"), "{context}");
     let (wal, mut repaired) =
         open_with(&fs, small_options(81, &[])).unwrap_or_else(|e| panic!("{context}: {e}"));
@@ -260,6 +270,7 @@ pub fn check_repair(
         repaired.iter().all(|state| state.damage.is_none()),
         "{context}"
     );
+    // Group 1 has new entries, so only the other groups are compared.
     let drop_group_1 = |states: &mut Vec<GroupState>| states.retain(|state| state.group > 1);
     let mut states = without_corruption(&states);
     drop_group_1(&mut states);

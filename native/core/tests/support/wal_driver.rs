@@ -1,8 +1,12 @@
 //! Runs actions on a WAL, crashes it, and checks the recovered state against a model.
 //!
-//! The recovered state must contain everything that was acknowledged, and must be a
-//! record-by-record prefix of what was submitted. Votes may be newer than that prefix, because they
-//! overtake queued records.
+//! The recovered state must contain everything that was acknowledged (reported as durable), and
+//! must be a record-by-record prefix of what was submitted. A record is one encoded log entry.
+//! Votes may be newer than that prefix, because the WAL writes them before queued records.
+//!
+//! A group's *base* is the last entry that a snapshot covers, and a *rebase* makes the log start
+//! after it. The model's *floor* is the index of the latest base. To *truncate* is to compact a
+//! prefix of the log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,10 +27,14 @@ pub struct WalDriver {
     history: VecDeque<Model>,
     /// The WAL sequence number and the position in `history` of each unacknowledged submission.
     pending_seqs: VecDeque<(u64, usize)>,
+    /// Like `pending_seqs`, for the submissions whose votes are unacknowledged.
     pending_vote_seqs: VecDeque<(u64, usize)>,
     /// The last position in `history` whose votes are acknowledged.
     acked_votes_position: usize,
+    /// For each group, the highest index up to which compaction was requested.
     truncated: BTreeMap<u32, u64>,
+    /// Differs for each `open`, so that the WAL can tell new data from stale bytes in a reused
+    /// file.
     salt: u64,
 }
 
@@ -200,6 +208,7 @@ impl WalDriver {
         }
     }
 
+    /// Returns a batch with a vote in the next term, for one of nodes 1 to 3.
     fn vote(&self, group: u32) -> Batch {
         let HardState { commit, .. } = self.hard_state(group);
         let term = self.term(group) + 1;
@@ -285,7 +294,9 @@ impl WalDriver {
     /// must not lose anything that the one before it reported.
     pub fn crash_while_recovering(&mut self, seed: u64) {
         let fs = self.fs.crash(seed);
+        // The power fails at one of the first 40 disk operations of the recovery.
         fs.fail_at(1 + seed % 40, Fault::PowerLoss);
+        // Bit 40 keeps this salt distinct from the small values of `self.salt`.
         let _ = wals::open(&fs, seed | 1 << 40);
         self.restart(fs.crash(seed + 1))
             .expect("the second recovery succeeds");
@@ -305,6 +316,8 @@ impl WalDriver {
         self.submit(self.records(group, first, count, 40))
     }
 
+    /// Performs `Action::Rebase`. The new base is `offset` entries from the end of the log. With
+    /// `keep`, it matches the entry at that index, if any, so the later entries are kept.
     fn rebase(&mut self, group: u32, offset: i64, keep: bool) -> Result<(), WalError> {
         let truncated = self.truncated.get(&group).copied().unwrap_or(0);
         let floor = truncated.max(self.latest().floor(group)).max(1);
@@ -320,6 +333,7 @@ impl WalDriver {
                 let index = index.max(floor.max(self.hard_state(group).commit) + 1);
                 self.submit(self.vote(group))?;
                 let term = self.term(group);
+                // The same formulas as in `wals::header`, where each entry uses two revisions.
                 let (time, next_revision) = (term * 1000 + index, index * 2 + 2);
                 Base {
                     index,
@@ -357,6 +371,7 @@ impl WalDriver {
         let position = self.history.len() - 1;
         self.pending_seqs.push_back((seq, position));
         self.pending_vote_seqs.push_back((seq, position));
+        // The next of groups 1 to 3.
         let other = group % 3 + 1;
         self.submit(self.records(other, self.latest().last(other) + 1, 2, 50))?;
         let wal = self.wal.as_ref().expect("open");
@@ -369,6 +384,8 @@ impl WalDriver {
         Ok(())
     }
 
+    /// Submits one batch with records of groups 1 and 2, a vote of group 3, a commit index of group
+    /// 1 and a configuration of group 2.
     fn mixed(&mut self, bytes: usize) -> Result<(), WalError> {
         let mut batch = self.records(1, self.latest().last(1) + 1, 2, bytes);
         let second = self.records(2, self.latest().last(2) + 1, 3, bytes);

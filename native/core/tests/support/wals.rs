@@ -12,7 +12,9 @@ use eraft_core::wal::{Base, Batch, GroupState, HardState, Wal, WalError, WalOpti
 pub const DIR: &str = "/log";
 pub const SEGMENT_BYTES: u64 = 8192;
 
-/// Returns options with small segments for a WAL that is stepped manually.
+/// Returns options with small segments for a WAL without threads, whose work the test runs by
+/// calling `step`. `salt` is a value, random in production, that tells current frames from stale
+/// ones in a recycled segment.
 pub fn options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: SEGMENT_BYTES,
@@ -53,6 +55,7 @@ pub fn entry(group: u32, index: u64, term: u64, payload_bytes: usize) -> Vec<u8>
     record::build(&payload, &header(group, index, term))
 }
 
+/// Returns the header of a record with two commands, each of which takes one revision.
 pub fn header(group: u32, index: u64, term: u64) -> Header {
     let (time, first_revision) = (term * 1000 + index, index * 2);
     Header {
@@ -88,8 +91,9 @@ pub fn run_until_idle(wal: &Wal) {
     while wal.step() {}
 }
 
-/// Steps the WAL only until `seq` is durable. Idle work (sync marks, preallocated segments) stays
-/// undone where possible.
+/// Steps the WAL only until the submission with sequence number `seq` is durable. Where possible,
+/// this leaves undone what the WAL does when idle: preallocating segments, and writing a sync mark
+/// (an empty frame that confirms the previous one).
 pub fn step_until_durable(wal: &Wal, seq: u64) {
     while wal.durable_seq() < seq {
         assert!(
@@ -111,16 +115,18 @@ pub fn files(fs: &MemoryFileSystem) -> BTreeMap<String, Vec<u8>> {
         .collect()
 }
 
-/// The expected state of one group.
+/// The expected state of one group. A *base* is the last entry that a snapshot covers, and a
+/// *rebase* makes the log start after a base.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModelGroup {
     /// The entries from index 1. Entries that a rebase discarded are empty.
     pub entries: Vec<Arc<[u8]>>,
-    /// The last base that discarded the log.
+    /// The base of the last rebase that discarded the whole log.
     pub base: Base,
-    /// The index of the last base.
+    /// The base index of the last rebase, whether or not it kept the later entries.
     pub floor: u64,
     pub hard_state: HardState,
+    /// The log index and the encoding of the Raft configuration.
     pub conf: Option<(u64, Vec<u8>)>,
 }
 
@@ -138,6 +144,7 @@ impl Model {
         self.apply_items(batch);
     }
 
+    /// Appends a record, after dropping any entries at or after its index.
     pub fn push(&mut self, record_view: RecordView<'_>) {
         let Header { group, index, .. } = record_view.header();
         let group = self.groups.entry(group).or_default();
@@ -145,6 +152,7 @@ impl Model {
         group.entries.push(record_view.bytes().into());
     }
 
+    /// Applies everything in `batch` except its records.
     pub fn apply_items(&mut self, batch: &Batch) {
         for &(group, hard_state) in &batch.hard_states {
             self.groups.entry(group).or_default().hard_state = hard_state;
@@ -176,6 +184,7 @@ impl Model {
         self.groups.get(&group).map_or(0, |group| group.floor)
     }
 
+    /// Returns the group's last log index.
     pub fn last(&self, group: u32) -> u64 {
         self.groups
             .get(&group)
@@ -198,8 +207,8 @@ impl Model {
                 .all(|state| known(state) || vote(state.hard_state) == (0, 0))
     }
 
-    /// Checks that `wal`, recovered as `states`, holds exactly this model. Votes and truncated
-    /// entries are ignored.
+    /// Checks that `wal`, recovered as `states`, holds exactly this model. Terms and votes in the
+    /// hard state, and compacted entries, are ignored.
     pub fn matches(&self, wal: &Wal, states: &[GroupState]) -> Result<(), String> {
         for state in states {
             let empty = ModelGroup::default();
@@ -219,7 +228,7 @@ impl Model {
 }
 
 impl ModelGroup {
-    /// Returns the log position after the entry at `index`, or `None` if the entry is absent.
+    /// Returns the entry at `index` as a `Base`, or `None` if the entry is absent.
     pub fn position_at(&self, index: u64) -> Option<Base> {
         if index == self.base.index {
             return Some(self.base).filter(|base| base.index > 0);
@@ -275,6 +284,8 @@ impl ModelGroup {
     }
 }
 
+/// Returns the first index and the term of each run of entries with the same term. `first` is the
+/// index of `entries[0]`.
 pub fn term_runs(entries: &[Arc<[u8]>], first: u64) -> Vec<(u64, u64)> {
     let mut runs: Vec<(u64, u64)> = Vec::new();
     for (index, entry) in (first..).zip(entries) {

@@ -1,5 +1,12 @@
 //! The WAL without faults: ordering, reads from memory and disk, segment rotation, truncation,
 //! multiple groups and status.
+//!
+//! Helpers: `open(fs, salt)`, with a salt that differs for each open; `entries(group, indexes,
+//! term)`, whose records have 160 bytes each; `entry(group, index, term, payload_bytes)`; and
+//! `hard_state(group, term, vote, commit)`. `read` takes (group, from, to, bytes_max). `read_tail`
+//! and `tail_chunks` read only from the *tail*, a cache of the latest 2048 bytes. A *frame* is one
+//! synced write of up to 1024 bytes. `term_runs` lists the (first index, term) of each run of
+//! entries with the same term.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -49,6 +56,8 @@ fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
         last_index: 3,
         term_runs: vec![(1, 2)],
         sizes: vec![160; 3],
+        // The helper gives an entry the time `term * 1000 + index`, and two revisions that start at
+        // `index * 2`.
         last_time: 2003,
         next_revision: 8,
         conf: Some((1, b"three members".to_vec())),
@@ -260,6 +269,7 @@ fn an_invalid_batch_is_rejected_entirely() {
         ..first
     };
     let invalid = [
+        // A gap after the log, a new group that skips index 1, index 0, and a decreasing term.
         entries(1, 7..=7, 3),
         entries(2, 2..=2, 1),
         entries(1, 0..=0, 3),
@@ -276,6 +286,7 @@ fn an_invalid_batch_is_rejected_entirely() {
             records: entry(1, 6, 3, 5000),
             ..Batch::default()
         },
+        // A decreasing term, a changed vote, and a commit index beyond the log.
         hard_state(1, 2, 2, 4),
         hard_state(1, 3, 1, 4),
         with_hard_states(entries(1, 6..=6, 3), hard_state(1, 3, 2, 7)),
@@ -370,6 +381,7 @@ fn records_of_the_maximum_size_are_written_and_recovered() {
     assert!(wal.read(1, 1, 5, usize::MAX).unwrap() == records);
 }
 
+/// The sync mark is an empty frame that the WAL appends when it becomes idle.
 #[test]
 fn an_idle_wal_writes_its_sync_mark_only_once() {
     let fs = MemoryFileSystem::new();

@@ -1,5 +1,9 @@
 //! Flips a bit in every byte of a small WAL, and truncates it at every byte. The WAL must either
 //! open with its original contents, or fail with an error that names the location.
+//!
+//! The number passed to `options` and `open` is the *salt*, a random value that tells current
+//! frames from stale ones. `entries` takes a group, indexes and a term. A *sync mark* is an empty
+//! frame that proves that the frame before it was durable.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -179,6 +183,7 @@ fn a_missing_swapped_or_foreign_segment_is_detected() {
         file.write_at(0, &[IoSlice::new(&foreign)]).unwrap();
         assert!(!opens_intact(&corrupted, &model, "a foreign segment"));
     }
+    // A `.spare` file is a preallocated segment that is not in use yet, so its loss is harmless.
     let without_spares = fs.clean_copy();
     for name in files(&fs).keys().filter(|name| name.ends_with(".spare")) {
         without_spares.remove(&Path::new(DIR).join(name)).unwrap();
@@ -208,6 +213,8 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
         .windows(record.len())
         .position(|window| window == record)
         .unwrap();
+    // Entry 7 is the first record of a frame with entries 7 and 8. Corrupts its payload (+60), and
+    // then the 80-byte frame header before it. Both errors name the whole frame.
     for (position, last) in [(record_offset + 60, 8), (record_offset - 80, 8)] {
         let corrupted = fs.clean_copy();
         flip(&corrupted, &path, position, 4);
@@ -269,6 +276,7 @@ fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
             Err(error) => panic!("byte {position}: {error}"),
         }
     }
+    // A frame header, one record and a frame trailer.
     assert_eq!(torn, 80 + 160 + 8, "the size of one frame");
 }
 
@@ -277,6 +285,7 @@ fn a_newer_format_is_rejected_without_changing_any_file() {
     let (fs, _) = small_log();
     let (path, _) = segment_files(&fs).pop().unwrap();
     let mut header = eraft_core::sys::read_file(&fs, &path).unwrap()[..64].to_vec();
+    // A segment header has its checksum at byte 0 and its format version at byte 8.
     header[8] = layout::FORMAT_VERSION as u8 + 1;
     let checksum = crc32c::crc32c(&header[4..]);
     header[..4].copy_from_slice(&checksum.to_le_bytes());
@@ -328,7 +337,8 @@ fn a_frame_header_forged_inside_a_value_is_ignored() {
         .windows(record.len())
         .position(|window| window == record)
         .unwrap();
-    flip(&fs, &path, record_offset - 1, 1); // Simulates a torn write of the frame that holds the value.
+    // Corrupts the enclosing frame's header, as a torn write would.
+    flip(&fs, &path, record_offset - 1, 1);
     flip(&fs, &path, record_offset - 80, 1);
     let (_, groups) = open(&fs, 2).unwrap();
     assert_eq!(groups[0].last_index, 3);

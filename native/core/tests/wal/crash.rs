@@ -1,5 +1,9 @@
 //! Crashes the WAL at every file system operation and at random points. Everything acknowledged
 //! must be recovered.
+//!
+//! An *action* is a step of the test, such as an append. An *operation* is a numbered call to the
+//! file system. `WalDriver` performs actions, and checks the recovered state whenever it opens the
+//! WAL. `fs.crash(seed)` returns the disk as a power loss would leave it.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use proptest::prelude::*;
@@ -17,16 +21,18 @@ fn random_actions(seed: u64, length: usize) -> Vec<Action> {
 
 #[test]
 fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
-    let actions = random_actions(7, 200);
+    let actions = random_actions(/* seed */ 7, 200);
     let fault_free = MemoryFileSystem::new();
     let mut driver = WalDriver::new(fault_free.clone());
     driver.run(&actions);
     let operations = fault_free.operation_count();
+    // Check that the workload is long enough, and has compacted the log of every group.
     let status = driver.wal.as_ref().unwrap().status();
     assert!(
         operations > 500 && status.groups.iter().all(|group| group.first_index > 1),
         "{status:?}"
     );
+    // Two passes, in which different unsynced writes survive each power loss.
     for seed in 0..2 {
         power_loss_at_every_operation(operations, |driver, operation| {
             let seed = operation * 31 + seed;
@@ -42,7 +48,7 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
 
 #[test]
 fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
-    let actions = random_actions(11, 80);
+    let actions = random_actions(/* seed */ 11, 80);
     let fault_free = MemoryFileSystem::new();
     WalDriver::new(fault_free.clone()).run(&actions);
     for operation in 1..=fault_free.operation_count() {
@@ -69,7 +75,7 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
                     "nothing is written after a failure"
                 );
             }
-            // Restarts the process, and then cuts the power.
+            // Restart the process, cut the power, and check that the WAL still accepts writes.
             driver
                 .restart(fs.clean_copy())
                 .unwrap_or_else(|error| panic!("{operation}: {error}"));
@@ -81,11 +87,11 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
     }
 }
 
-/// After a failed sync, the bytes are still readable from the page cache and a later sync succeeds,
-/// but they may not be on disk.
+/// The bytes of a failed sync may never reach the disk, although they are still readable from the
+/// page cache and a later sync succeeds.
 #[test]
 fn data_from_a_failed_sync_is_not_trusted_after_a_restart() {
-    let actions = random_actions(13, 60);
+    let actions = random_actions(/* seed */ 13, 60);
     let fault_free = MemoryFileSystem::new();
     WalDriver::new(fault_free.clone()).run(&actions);
     for operation in 1..=fault_free.operation_count() {
@@ -108,10 +114,12 @@ fn data_from_a_failed_sync_is_not_trusted_after_a_restart() {
         driver
             .restart(fs.crash(operation))
             .unwrap_or_else(fail_test);
+        // To save time, try only every fifth of the restart's first 30 operations.
         for restart_operation in (1 + operation % 5..30).step_by(5) {
             let (mut driver, fs) = run_until_failure();
             driver.wal = None;
             fs.fail_at(fs.operation_count() + restart_operation, Fault::PowerLoss);
+            // The open may fail. Its second argument, the salt for frames, is arbitrary.
             let _ = wals::open(&fs, 1 << 40);
             driver
                 .restart(fs.crash(restart_operation))

@@ -1,5 +1,10 @@
 //! On a full disk the WAL does not fail: writes wait, reads continue, and writing resumes when
 //! space is free.
+//!
+//! The WAL is driven by hand: `step` does one unit of its background work, and returns false if
+//! there is none. The helpers are `open(fs, salt)`, where the salt must differ for each open,
+//! `entry(group, index, term, payload_bytes)`, and `entries(group, indexes, term)`, whose records
+//! have 160 bytes each. `fs.crash(seed)` returns the disk as it is after a power loss.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,6 +30,7 @@ fn writes_wait_until_space_returns() {
         seq = wal.submit(batch).unwrap();
         run_until_idle(&wal);
     }
+    // The segments that were already allocated had room for some of the records, but not for all.
     let status = wal.status();
     assert!(
         status.disk_full && wal.durable_seq() > 30 && wal.durable_seq() < seq,
@@ -61,8 +67,9 @@ fn truncation_frees_space_on_a_full_disk() {
     for _ in 0..20 {
         while !wal.status().disk_full || wal.status().queued_bytes == 0 {
             index += 1;
-            // These frames are smaller than a checkpoint, so they would use up its space if that
-            // was not reserved.
+            // A checkpoint (the state of all groups) must be written before old segments can be
+            // deleted. These records are smaller than a checkpoint, so they would use up its space
+            // if that was not reserved.
             let records = entry(1, index, 1, 8);
             wal.submit(Batch {
                 records,
@@ -71,6 +78,7 @@ fn truncation_frees_space_on_a_full_disk() {
             .unwrap();
             run_until_idle(&wal);
         }
+        // Each submission is one entry, so a WAL sequence number is also a log index here.
         assert!(wal.durable_seq() < index);
         wal.compact(1, wal.durable_seq());
         run_until_idle(&wal);
@@ -118,8 +126,8 @@ fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
         submit(10);
         run_until_idle(&wal);
     }
-    // Releases all but the newest segment. Two are recycled, and the others are deleted but still
-    // open.
+    // Releases all but the newest segment. Two are kept for reuse. The others are unlinked, but
+    // occupy space while the WAL has them open.
     wal.compact(1, wal.durable_seq());
     while fs.unlinked_bytes() < 2 * SEGMENT {
         assert!(wal.step());
@@ -141,7 +149,8 @@ fn a_wal_opens_on_a_full_disk() {
     drop(wal);
     fs.set_capacity(Some(fs.used_bytes()));
     for salt in 2..6 {
-        // The first open uses the preallocated segment. Later ones find none.
+        // The first open (salt 2) starts its segment in a preallocated file. Later opens find no
+        // such file, and so report a full disk.
         let (wal, groups) = open(&fs, salt).unwrap();
         assert_eq!(groups[0].last_index, 30);
         run_until_idle(&wal);
@@ -260,6 +269,8 @@ fn large_segments_are_preallocated_and_freed_in_chunks() {
     };
     let (wal, _) = open_with(&fs, large(1)).unwrap();
     let mut index = 0;
+    // Writes until the WAL creates another file. Returns the last index, and the number of
+    // background steps that followed the last write.
     let mut rotate = |wal: &Wal| {
         let before = fs.paths().len();
         let mut steps = 0;

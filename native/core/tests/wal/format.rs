@@ -1,4 +1,5 @@
-//! A segment built from docs/log-format.md opens, and the WAL writes exactly those bytes.
+//! Builds a WAL segment file by hand from the specification, docs/log-format.md. Checks that the
+//! WAL can open it, and that the WAL itself writes exactly the same bytes.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -9,6 +10,7 @@ use eraft_core::wal::{GroupState, HardState, layout};
 
 use crate::support::wals::*;
 
+/// Stands for the random value that ties each frame to one opening of the WAL.
 const SALT: u64 = 0x5a17;
 
 /// Builds a structure field by field, at the offsets that the specification lists.
@@ -35,7 +37,11 @@ impl BytesBuilder {
     }
 }
 
-/// Returns the frame and its commit checksum.
+/// Returns a frame of segment 1, and its commit checksum: the checksum in its trailer, which the
+/// next frame repeats as `previous_checksum`.
+///
+/// `kind` is 1 for a batch, 2 for a checkpoint and 3 for a sync mark. `items` is the encoded
+/// metadata, such as hard states. The tuple is the group and the first and last index of `records`.
 fn frame(
     kind: u8,
     sequence: u64,
@@ -45,6 +51,7 @@ fn frame(
     (group, first, last): (u32, u64, u64),
 ) -> (Vec<u8>, u32) {
     let body = [items, &records.concat()].concat();
+    // Offset 16 is the segment number, 32 the last synced frame, and 73 the format version.
     let header = BytesBuilder::new(80)
         .put(4, b"eFRM")
         .u64(8, SALT)
@@ -68,9 +75,11 @@ fn frame(
     ([header, body, trailer].concat(), commit)
 }
 
-/// Builds segment 1: an empty checkpoint, a batch with a hard state, a configuration and records,
-/// and a sync mark.
+/// Builds segment 1 from three frames: a checkpoint without groups; a batch with a hard state, a
+/// configuration and two records of group 6; and a sync mark, an empty frame which shows that the
+/// batch was synced.
 fn reference_segment() -> Vec<u8> {
+    // Format version 4, segment number 1, and 1 as the first frame's sequence number.
     let header = BytesBuilder::new(64)
         .put(4, b"eSEG")
         .u32(8, 4)
@@ -79,8 +88,10 @@ fn reference_segment() -> Vec<u8> {
         .u64(32, SEGMENT_BYTES)
         .u64(40, 1)
         .with_checksum();
+    // Each item starts with its kind. Kind 4 names the oldest segment that is still needed.
     let oldest = BytesBuilder::new(16).put(0, [4]).u64(8, 1).0;
     let (checkpoint, commit) = frame(2, 1, 0, &oldest, &[], (0, 0, 0));
+    // Group 6, term 9, commit index 1, vote for node 3.
     let hard_state = BytesBuilder::new(32)
         .put(0, [1])
         .u32(4, 6)
@@ -88,6 +99,7 @@ fn reference_segment() -> Vec<u8> {
         .u64(16, 1)
         .u32(24, 3)
         .0;
+    // Group 6, log index 2, and a configuration of 5 bytes.
     let conf = BytesBuilder::new(32)
         .put(0, [2])
         .u32(4, 6)
@@ -95,6 +107,7 @@ fn reference_segment() -> Vec<u8> {
         .u32(16, 5)
         .put(24, b"conf!")
         .0;
+    // The arguments are the group, index, term and payload size.
     let records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)];
     let items = [hard_state, conf].concat();
     let (batch, commit) = frame(1, 2, commit, &items, &records, (6, 1, 2));
@@ -112,6 +125,7 @@ fn a_segment_built_from_the_specification_opens() {
     let file = fs.open(&path, OpenMode::Create).unwrap();
     file.write_at(0, &[IoSlice::new(&reference_segment())])
         .unwrap();
+    // The second argument is the salt for new frames.
     let (_, groups) = open(&fs, 1).unwrap();
     let expected = GroupState {
         group: 6,
@@ -121,8 +135,10 @@ fn a_segment_built_from_the_specification_opens() {
             commit: 1,
         },
         last_index: 2,
+        // The first index and the term of each run of entries with the same term.
         term_runs: vec![(1, 8), (2, 9)],
         sizes: vec![72, 80],
+        // `entry` sets the time to term * 1000 + index, and uses two revisions from index * 2.
         last_time: 9002,
         next_revision: 6,
         conf: Some((2, b"conf!".to_vec())),
@@ -135,6 +151,8 @@ fn a_segment_built_from_the_specification_opens() {
 fn the_wal_writes_exactly_the_specified_bytes() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, SALT).unwrap();
+    // The same contents as in `reference_segment`. The arguments are group, term, vote and commit
+    // index.
     let mut batch = hard_state(6, 9, 3, 1);
     batch.confs = vec![(6, 2, b"conf!".to_vec())];
     batch.records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)].concat();

@@ -1,6 +1,7 @@
-//! Fault cases from TiKV's raft-engine that the other tests do not cover: read errors, errors
-//! during recovery, stale bytes at the end of the log, and empty batches. Each comment names the
-//! raft-engine test.
+//! Fault cases from TiKV's raft-engine that the other WAL tests do not cover: read errors, errors
+//! during recovery, stale bytes at the end of the log, and empty batches. Each test's comment
+//! starts with the name of the raft-engine test. The helpers are `entries(group, indexes, term)`
+//! and `open(fs, salt)`. The salt is written into each frame, and must differ for each open.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -21,7 +22,7 @@ fn a_failed_read_does_not_fail_the_wal() {
     run_until_idle(&wal);
     let all_records = entries(1, 1..=60, 1).records;
     let before = fs.operation_count();
-    assert_eq!(wal.read(1, 1, 60, usize::MAX).unwrap(), all_records);
+    assert_eq!(wal.read(1, 1, 60, usize::MAX).unwrap(), all_records); // group 1, entries 1 to 60
     let operations = fs.operation_count() - before;
     assert!(operations > 1, "most records are read from disk");
     for operation in 1..=operations {
@@ -35,7 +36,8 @@ fn a_failed_read_does_not_fail_the_wal() {
     step_until_durable(&wal, seq);
 }
 
-/// Runs appends, suffix replacements, votes and truncations, and stops in the middle of a write.
+/// Runs appends, replacements of the last `back` entries, and compactions (`Truncate`), and stops
+/// in the middle of a write.
 fn torn_log() -> WalDriver {
     let mut driver = WalDriver::new(MemoryFileSystem::new());
     driver.open().unwrap();
@@ -69,6 +71,7 @@ fn torn_log() -> WalDriver {
 /// recovers everything.
 #[test]
 fn a_recovery_that_fails_at_any_operation_can_be_retried() {
+    // `crash(seed)` returns the disk as a power loss would leave it.
     let fault_free = torn_log().fs.crash(5);
     let before = fault_free.operation_count();
     drop(open(&fault_free, 1 << 40).unwrap());
@@ -76,6 +79,7 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
     assert!(operations > 20, "{operations}");
     let mut failed_opens = 0;
     for operation in 1..=operations {
+        // An I/O error, a full disk and a short write.
         for fault in [Fault::Error, Fault::Full, Fault::Short] {
             let mut driver = torn_log();
             driver.wal = None;
@@ -104,7 +108,8 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
     assert!(failed_opens > 0);
 }
 
-/// Returns the offsets of the frames in a segment.
+/// Returns the offsets of the frames in a segment. Frames are 8-byte aligned, have the magic `eFRM`
+/// at byte 4, and are at least 88 bytes long.
 fn frame_offsets(bytes: &[u8]) -> Vec<usize> {
     let offsets = (0..bytes.len().saturating_sub(88)).step_by(8);
     offsets
@@ -130,10 +135,11 @@ fn valid_stale_frames_after_the_end_of_the_log_are_ignored() {
     }
     let files = files(&fs);
     let newest = files.keys().rfind(|name| name.ends_with(".log")).unwrap();
-    let record = entry(1, last, 2, 100);
+    let record = entry(1, last, /* term */ 2, /* payload_bytes */ 100);
     let written = files[newest]
         .windows(record.len())
         .position(|window| window == record);
+    // The size of the trailer that ends a frame.
     let trailer = 8;
     let end = written.expect("the last record is in the newest file") + record.len() + trailer;
     let (all_records, expected) = {

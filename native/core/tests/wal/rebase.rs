@@ -1,5 +1,12 @@
 //! Rebasing a group's log onto a snapshot: which entries are kept, also after crashes and
-//! corruption.
+//! corruption. A rebase makes the log start after the *base*, the last entry that the snapshot
+//! covers.
+//!
+//! The calls with positional numbers are `rebase(group, index, term, time, next_revision, conf)`,
+//! `entries(group, indexes, term)`, `hard_state(group, term, vote, commit)`,
+//! `read(group, from, to, bytes_max)` and `open(fs, salt)`, where the salt must differ for each
+//! open. `conf` is a Raft configuration with its index. `fs.crash(seed)` returns the disk as it is
+//! after a power loss.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -12,6 +19,7 @@ use crate::support::seeds;
 use crate::support::wal_driver::{Action, Prng, WalDriver, power_loss_at_every_operation};
 use crate::support::wals::*;
 
+/// Returns actions for a `WalDriver`, which performs them on a WAL and checks it against a model.
 fn random_actions(seed: u64, length: usize) -> Vec<Action> {
     let mut prng = Prng(seed);
     (0..length).map(|_| prng.action_or_rebase()).collect()
@@ -42,11 +50,14 @@ fn rebases_survive_a_power_loss_at_any_operation() {
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
+    // `offset` places the base relative to the last index. With `keep`, the base matches the log's
+    // entry there, if there is one.
     let rebase = (1u32..4, -20i64..20, any::<bool>());
     prop_oneof![
         8 => any::<u64>().prop_map(|seed| Prng(seed).action()),
         3 => rebase.prop_map(|(group, offset, keep)| Action::Rebase { group, offset, keep }),
         1 => any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
+        // `Kill` is a process crash without power loss, and `Reopen` follows a clean close.
         1 => Just(Action::Kill),
         1 => Just(Action::Reopen),
     ]
@@ -70,8 +81,9 @@ proptest! {
     }
 }
 
-/// Returns a WAL with three groups. Group 1 is rebased twice, the first time keeping its suffix.
-/// The WAL was closed cleanly, so a sync mark follows its last frame.
+/// Returns the disk and the expected contents of a WAL with three groups. Group 1 is rebased twice,
+/// the first time keeping the entries after the base. The WAL was closed cleanly, which marks all
+/// its data as synced, so damage at its end is not taken for a torn write.
 fn small_log() -> (MemoryFileSystem, Model) {
     let fs = MemoryFileSystem::new();
     let mut model = Model::default();
@@ -180,6 +192,7 @@ fn a_rebase_keeps_its_order_among_queued_entries() {
         let (wal, states) = open(&fs, 2).unwrap();
         let group = state_of(&states, 1);
         assert_eq!((group.compacted_index, group.compacted_term), (9, 3));
+        // One run of entries with the same term, as (first index, term).
         assert_eq!(group.term_runs, [(10, 4)]);
         assert_eq!(
             group.hard_state,
@@ -259,8 +272,8 @@ fn an_invalid_rebase_is_rejected_without_effect() {
         );
     };
     assert_rejected(0, 0);
-    assert_rejected(4, 2); // Below the truncation point.
-    assert_rejected(5, 1); // At the truncation point, with a different term.
+    assert_rejected(4, 2); // Below the compacted index.
+    assert_rejected(5, 1); // At the compacted index, with a different term.
     assert_rejected(8, 3); // Conflicts with a committed entry.
     assert_eq!(wal.status().groups[0].last_index, 10);
     wal.rebase(1, 9, 2, 0, 0, None).unwrap();
@@ -351,6 +364,7 @@ fn a_segment_of_format_version_1_opens() {
     wal.close().unwrap();
     let path = Path::new(DIR).join("0000000000000001.log");
     let mut header = eraft_core::sys::read_file(&fs, &path).unwrap()[..64].to_vec();
+    // The 64-byte segment header has its checksum at byte 0, and the format version at byte 8.
     header[8] = 1;
     let checksum = crc32c::crc32c(&header[4..]);
     header[..4].copy_from_slice(&checksum.to_le_bytes());

@@ -1,4 +1,6 @@
-//! The encoding of one record: it parses back unchanged, and corrupted bytes are always rejected.
+//! The encoding of a record (one Raft log entry): it parses back unchanged, and corrupted bytes are
+//! always rejected. A record is a 56-byte header and a payload, padded to a multiple of 8 bytes.
+//! Its `count` commands are numbered consecutively from `first_revision`.
 
 use eraft_core::record::*;
 
@@ -44,14 +46,14 @@ fn the_byte_layout_is_unchanged() {
         },
     );
     let mut expected = vec![0; 64];
-    expected[4] = 3;
-    expected[8..10].copy_from_slice(&[1, 2]);
-    expected[12] = 1;
-    expected[16] = 2;
-    expected[24] = 3;
-    expected[32] = 4;
-    expected[40] = 5;
-    expected[48] = 6;
+    expected[4] = 3; // payload length
+    expected[8..10].copy_from_slice(&[1, 2]); // version, kind
+    expected[12] = 1; // group
+    expected[16] = 2; // index
+    expected[24] = 3; // term
+    expected[32] = 4; // time
+    expected[40] = 5; // first revision
+    expected[48] = 6; // count
     expected[56..59].copy_from_slice(b"abc");
     let checksum = crc32c::crc32c(&expected[4..]);
     expected[0..4].copy_from_slice(&checksum.to_le_bytes());
@@ -77,6 +79,7 @@ fn any_flipped_bit_or_truncation_is_rejected() {
 #[test]
 fn a_newer_version_is_distinguished_from_corruption() {
     let mut bytes = build(b"", &header(1));
+    // Byte 8 is the format version.
     bytes[8] = 2;
     assert!(matches!(parse(&bytes), Err(RecordError::Checksum { .. })));
     let checksum = crc32c::crc32c(&bytes[4..]);
@@ -98,8 +101,10 @@ fn iteration_stops_after_the_first_invalid_record() {
     .concat();
     let indexes: Vec<u64> = records(&bytes).map(|r| r.unwrap().header().index).collect();
     assert_eq!(indexes, [1, 2, 3]);
+    // Corrupts the payload of the second record. Each record here has 64 bytes.
     bytes[64 + 56] ^= 1;
     let found: Vec<bool> = records(&bytes).map(|r| r.is_ok()).collect();
     assert_eq!(found, [true, false]);
+    // `records_trusted` skips the checksums.
     assert_eq!(records_trusted(&bytes).count(), 3);
 }

@@ -1,4 +1,9 @@
 //! Removing a group's log and creating it again under the same id, with crashes and corruption.
+//!
+//! `WalDriver` performs actions on a WAL, and checks it against a model after each restart.
+//! `Forget` removes a group, a rebase makes a log start after a snapshot, `Kill` is a process crash
+//! without power loss, and `Reopen` is a clean restart. Batches are built by `entries(group,
+//! indexes, term)` and `hard_state(group, term, vote, commit)`.
 
 use std::path::Path;
 
@@ -24,10 +29,12 @@ fn group_removals_survive_a_power_loss_at_any_operation() {
     let mut driver = WalDriver::new(fault_free.clone());
     driver.run(&actions);
     assert_eq!(driver.wal.as_ref().unwrap().failure(), None);
+    // The number of file system calls. Each one is a point at which the power can fail.
     let operations = fault_free.operation_count();
     assert!(operations > 300, "{operations}");
     power_loss_at_every_operation(operations, |driver, operation| {
         driver.run(&actions);
+        // From here on, `operation` only serves as a random seed.
         driver.restart(driver.fs.crash(operation)).unwrap();
         for action in random_actions(operation, 8) {
             driver.perform(&action).unwrap();
@@ -49,7 +56,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 }
 
 proptest! {
-    #![proptest_config(seeds::config(300))]
+    #![proptest_config(seeds::config(/* cases */ 300))]
 
     /// Proptest prints the smallest failing list of actions.
     #[test]
@@ -64,6 +71,7 @@ proptest! {
     }
 }
 
+/// `salt` is an arbitrary value that tells new frames from stale ones in a reused segment file.
 fn small_options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: 4096,
@@ -110,6 +118,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
             }
         }
     }
+    // The bounds only show that both outcomes are common.
     assert!(rejected > 2000 && intact > 100, "{rejected} and {intact}");
 }
 
@@ -121,6 +130,7 @@ fn removed_groups_use_no_space() {
     for group in 2..3000 {
         wal.submit(entries(group, 1..=3, 1)).unwrap();
         wal.submit(hard_state(group, 4, 1 << 50, 3)).unwrap();
+        // The WAL rejects submissions for a group until its removal is durable.
         let outcomes = [
             wal.remove_group(group),
             wal.submit(entries(group, 4..=4, 5)),

@@ -1,5 +1,10 @@
 //! Opening a corrupted WAL in repair mode. The recovered state must be one that existed, losses
-//! must be reported, and no segment may be destroyed.
+//! must be reported, and no segment may be destroyed. `check_repair` asserts all this. It returns
+//! `None` if nothing was lost, and otherwise whether recovery knows exactly how much was lost.
+//!
+//! The arguments of `small_options` are an arbitrary salt, which tells new frames from stale ones
+//! in a reused file, and the groups to open in repair mode. Batches are built by `entries(group,
+//! indexes, term)` and `hard_state(group, term, vote, commit)`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,8 +15,9 @@ use eraft_core::wal::*;
 use crate::support::wal_corruption::*;
 use crate::support::wals::*;
 
-/// Returns a WAL with three groups in several segments, some of them recycled. One group is
-/// rebased. The WAL was closed cleanly, so a sync mark follows its last frame.
+/// Returns a WAL with three groups in several segments, some of them in reused files. The log of
+/// group 3 is rebased: it starts after a snapshot. The WAL was closed cleanly, so a final empty
+/// frame proves that all earlier frames were durable.
 fn wal_with_history() -> RecordedWal {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open_with(&fs, small_options(77, &[])).unwrap();
@@ -33,6 +39,7 @@ fn wal_with_history() -> RecordedWal {
     recorded.submit(&wal, entries(2, 1..=4, 3));
     recorded.submit(&wal, entries(2, 3..=5, 4));
     recorded.submit(&wal, hard_state(2, 5, 2, 4));
+    // The group, the log index and the encoded configuration.
     let conf = (1, 9, b"configuration".to_vec());
     recorded.submit(
         &wal,
@@ -51,6 +58,7 @@ fn wal_with_history() -> RecordedWal {
     let mut model = recorded.latest().clone();
     model.rebase(3, base, None);
     recorded.history.push(model);
+    // Group 3, the four fields of `base`, and no configuration.
     let seq = wal.rebase(3, 8, 2, 5, 90, None).unwrap();
     step_until_durable(&wal, seq);
     recorded.submit(&wal, entries(1, 31..=33, 9));
@@ -68,6 +76,8 @@ fn a_flipped_bit_in_any_byte_is_repairable() {
     let recorded = wal_with_history();
     let counts = flip_every_byte(&recorded);
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
+    // `counts` is keyed by the result of `check_repair`. The bounds only show that harmless flips
+    // and exactly known losses are both common.
     println!("{counts:?}");
     assert!(count(None) > 100 && count(Some(true)) > 3000, "{counts:?}");
     assert!(count(Some(false)) < count(Some(true)), "{counts:?}");
@@ -102,6 +112,7 @@ fn a_missing_or_swapped_segment_is_repairable() {
         let corrupted = recorded.fs.clean_copy();
         corrupted.remove(&path(missing)).unwrap();
         corrupted.sync_dir(Path::new(DIR)).unwrap();
+        // The loss is known exactly only if a later segment survives.
         let known = check_repair(&recorded, &corrupted, &format!("without segment {missing}"));
         assert_eq!(
             known,
@@ -124,18 +135,20 @@ fn a_missing_or_swapped_segment_is_repairable() {
     }
 }
 
-/// Covers both the open in repair mode and the `set_repaired` calls.
+/// The power fails during the open in repair mode, or during one of the `set_repaired` calls, which
+/// durably clear a group's `damage` mark.
 #[test]
 fn a_repair_survives_a_power_loss_at_any_operation() {
     let recorded = wal_with_history();
     let segments = segment_files(&recorded.fs);
     let locations = segments.iter().flat_map(|(name, length)| {
+        // A sample of the bytes after the 64-byte segment header.
         let positions = (70..*length as u64).step_by(411);
         positions.map(move |position| (Path::new(DIR).join(name), position))
     });
     for (path, position) in locations {
         let corrupted = recorded.fs.clean_copy();
-        corrupted.flip_bits(&path, position, 2);
+        corrupted.flip_bits(&path, position, /* mask */ 2);
         let run = |fs: &MemoryFileSystem, salt| {
             let (wal, states) = open_with(fs, small_options(salt, &GROUPS))?;
             let repaired = GROUPS.map(|group| wal.set_repaired(group));
@@ -155,7 +168,7 @@ fn a_repair_survives_a_power_loss_at_any_operation() {
                 run(&fs, 80).is_err() || operation == fault_free.operation_count(),
                 "{context}"
             );
-            let fs = fs.crash(operation);
+            let fs = fs.crash(/* seed */ operation);
             let (wal, states) = open_with(&fs, small_options(81, &GROUPS))
                 .unwrap_or_else(|e| panic!("{context}: {e}"));
             assert_eq!(
@@ -183,11 +196,11 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     let recorded = wal_with_history();
     let name = &segment_files(&recorded.fs)[1].0;
     let fs = recorded.fs.clean_copy();
-    fs.flip_bits(&Path::new(DIR).join(name), 2000, 1);
+    fs.flip_bits(&Path::new(DIR).join(name), 2000, /* mask */ 1);
     let (wal, first) = open_with(&fs, small_options(79, &GROUPS)).unwrap();
     wal.set_repaired(3).unwrap();
     drop(wal);
-    let (wal, states) = open_with(&fs.crash(4), small_options(82, &[])).unwrap();
+    let (wal, states) = open_with(&fs.crash(/* seed */ 4), small_options(82, &[])).unwrap();
     let corrupted: Vec<bool> = states.iter().map(|state| state.damage.is_some()).collect();
     assert_eq!(
         corrupted,
@@ -205,14 +218,15 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     wal.close().unwrap();
     let newest = segment_files(&fs).pop().unwrap().0;
     let bytes = read_file(&fs, &Path::new(DIR).join(&newest)).unwrap();
-    let record = entry(1, last + 1, 20, 100);
+    // The second corruption hits the entry that was just appended, 70 bytes into its record.
+    let record = entry(1, last + 1, 20, /* payload_bytes */ 100);
     let record_offset = bytes
         .windows(record.len())
         .position(|window| window == record);
     fs.flip_bits(
         &Path::new(DIR).join(newest),
         record_offset.unwrap() as u64 + 70,
-        1,
+        /* mask */ 1,
     );
     assert!(matches!(
         open_with(&fs, small_options(80, &[])),
@@ -228,6 +242,7 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     );
     assert_eq!(after.highest_index, before.highest_index.max(last + 1));
     assert!(after.description.contains(&before.description), "{after:?}");
+    // Repair keeps a corrupted segment by renaming it to `*.damaged`.
     let quarantined = files(&fs)
         .into_keys()
         .filter(|name| name.ends_with(".damaged"));

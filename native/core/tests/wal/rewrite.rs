@@ -1,5 +1,10 @@
-//! Live records in old segments are rewritten, so that those segments can be deleted without losing
-//! any record.
+//! The WAL copies live (not yet truncated) records from old segments to the newest one, so that the
+//! old segments can be deleted. This is called a rewrite.
+//!
+//! The helpers take these arguments: `entries(group, indexes, term)`, `entry(group, index, term,
+//! payload_bytes)`, `hard_state(group, term, vote, commit)`, `open(fs, salt)` and
+//! `small_options(salt, groups_to_repair)`. The salt is an arbitrary number that differs for each
+//! start. `wal.compact(group, index)` truncates a group's log up to `index`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -63,6 +68,7 @@ fn idle_groups_do_not_prevent_segment_deletion() {
     let recorded = wal_with_idle_groups();
     assert!(count_rewrite_frames(&recorded.fs) > 0);
     let (wal, states) = open_with(&recorded.fs, small_options(78, &[])).unwrap();
+    // The recovered `states`, of groups 1 to 3, must equal an in-memory model of what was written.
     recorded.latest().matches(&wal, &states).unwrap();
     let compacted_indexes: Vec<u64> = states.iter().map(|state| state.compacted_index).collect();
     assert!(
@@ -72,14 +78,15 @@ fn idle_groups_do_not_prevent_segment_deletion() {
     assert!(wal.status().segments <= 5, "{:?}", wal.status());
 }
 
-/// A record above the frame size limit gets a frame of its own, as it did when it was first
-/// written.
+/// A record above the size limit of a frame (the WAL's checksummed unit of writing, 1,024 bytes
+/// here) gets a frame of its own, as it did when it was first written.
 #[test]
 fn a_record_larger_than_a_frame_is_rewritten() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     let mut records = entry(2, 1, 1, 100);
     records.extend(entry(2, 2, 1, 1100));
+    // With its 56-byte header, this record is exactly half a segment.
     records.extend(entry(2, 3, 1, SEGMENT_BYTES as usize / 2 - 56));
     records.extend(entry(3, 1, 1, 100));
     let batch = Batch {
@@ -138,6 +145,7 @@ fn corruption_after_a_rewrite_loses_no_rewritten_record() {
     assert!(batches.clone().count() > 2);
     for frame in batches {
         let corrupted = fs.clean_copy();
+        // Flip one bit just after the frame's 80-byte header.
         corrupted.flip_bits(&frame.file, frame.bytes.start + 90, 4);
         let (wal, states) = open_with(&corrupted, small_options(79, &[1, 2, 3])).unwrap();
         assert_eq!((states[1].group, states[1].last_index), (2, 8), "{frame:?}");
@@ -147,6 +155,7 @@ fn corruption_after_a_rewrite_loses_no_rewritten_record() {
             wal.read(2, first_index, 8, usize::MAX) == Ok(entries(2, first_index..=8, 1).records)
         );
         drop(wal);
+        // `crash(seed)` returns the disk as it would be after a power loss.
         let (_, reopened) = open_with(&corrupted.crash(1), small_options(80, &[])).unwrap();
         assert_eq!(reopened, states, "{frame:?}");
     }
@@ -157,10 +166,13 @@ fn a_wal_with_rewrites_is_repairable_after_a_flipped_bit_in_any_byte() {
     let counts = flip_every_byte(&wal_with_idle_groups());
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
     println!("{counts:?}");
+    // `None` counts the flips that lost nothing, and `Some(true)` those after which recovery knew
+    // the exact extent of the loss.
     assert!(count(None) > 100 && count(Some(true)) > 3000, "{counts:?}");
 }
 
-/// Returns a random action. Group 3 is rarely written or truncated, and the other groups often.
+/// Returns a random action. Group 3 is rarely written and rarely truncated, and groups 1 and 2
+/// often. `back` is a distance from the end of the log.
 fn skewed_action(seed: u64) -> Action {
     let mut prng = Prng(seed);
     let group = match prng.below(24) {
@@ -206,6 +218,7 @@ fn rewrites_survive_a_power_loss_at_any_operation() {
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
+    // A rebase moves the start of a log to its last index plus `offset`.
     let rebase = (1u32..4, -20i64..20, any::<bool>());
     prop_oneof![
         40 => any::<u64>().prop_map(skewed_action),
@@ -231,7 +244,8 @@ proptest! {
         driver.perform(&Action::Kill).unwrap();
     }
 
-    /// Occasionally limits the disk to its current usage plus 0 to 3 segments, or lifts the limit.
+    /// Each action comes with a random number. 0 to 3 limit the disk to its current usage plus that
+    /// many segments, 4 lifts the limit, and the others change nothing.
     #[test]
     fn random_actions_on_a_full_disk_match_the_model(
         actions in prop::collection::vec((any_action(), 0u64..60), 50..400),
@@ -245,7 +259,7 @@ proptest! {
                 _ => {}
             }
             if !matches!(action, Action::Reopen) {
-                // `Reopen` is skipped: closing fails while writes are blocked.
+                // `Reopen` is skipped, because closing fails while the disk is full.
                 driver.perform(action).unwrap();
             }
         }

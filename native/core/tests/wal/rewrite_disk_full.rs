@@ -1,4 +1,7 @@
-//! On a full disk, the records of idle groups are rewritten so that old segments can be freed.
+//! On a full disk, the WAL *rewrites* the live records of idle Raft groups: it copies them to the
+//! newest segment, so that old segments can be freed. In these tests, group 1 is busy and group 2
+//! is idle. They submit `entries(group, indexes, term)` and `hard_state(group, term, vote,
+//! commit)`.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
@@ -6,6 +9,7 @@ use eraft_core::wal::*;
 use crate::support::wal_driver::{Action, WalDriver, power_loss_at_every_operation};
 use crate::support::wals::*;
 
+/// Submits one entry of term 1, and returns the WAL sequence number of the write.
 fn submit_entry(wal: &Wal, group: u32, index: u64) -> u64 {
     wal.submit(entries(group, index..=index, 1)).unwrap()
 }
@@ -37,8 +41,8 @@ fn an_idle_group_does_not_keep_the_disk_full() {
     }
 }
 
-/// A queued write replaces some of the records that would be rewritten, so it must be written
-/// first.
+/// A queued write overwrites a suffix of the idle group's log, which is due for a rewrite. The
+/// queued write must therefore reach the disk before the rewrite.
 #[test]
 fn a_queued_suffix_replacement_does_not_keep_the_disk_full() {
     let fs = MemoryFileSystem::new();
@@ -74,6 +78,7 @@ fn space_is_freed_even_if_no_write_is_queued() {
         run_until_idle(&wal);
     }
     assert_eq!(wal.status().queued_bytes, 0);
+    // The WAL has no work left.
     assert!(!wal.step());
     wal.compact(1, index);
     run_until_idle(&wal);
@@ -117,6 +122,7 @@ fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_operation() {
         count: 5,
         bytes: 100,
     };
+    // Fills the disk and compacts the log three times. Returns how often that unblocked the WAL.
     let run = |driver: &mut WalDriver| -> Result<usize, WalError> {
         driver.open()?;
         driver.perform(&append(2))?;
@@ -128,6 +134,7 @@ fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_operation() {
                 driver.perform(&append(1))?;
                 driver.perform(&Action::RunUntilIdle)?;
             }
+            // Compacts group 1's log up to one entry before its last durable one.
             driver.perform(&Action::Truncate { group: 1, back: 1 })?;
             driver.perform(&Action::RunUntilIdle)?;
             freed += usize::from(!is_blocked(driver.wal.as_ref().unwrap()));

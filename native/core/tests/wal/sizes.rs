@@ -1,4 +1,7 @@
-//! Segment sizes: a small WAL uses little space, and a full disk still has space for votes.
+//! Segment sizes: a small WAL uses little space, and a full disk still has space for votes. The
+//! tests submit `entries(group, indexes, term)`, `entry(group, index, term, payload_bytes)` and
+//! `hard_state(group, term, vote, commit)`. `fs.crash(seed)` returns a copy of the disk as it would
+//! be after a power loss.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
@@ -7,6 +10,8 @@ use crate::support::wals::*;
 
 const KIB: u64 = 1024;
 
+/// Returns options with segments that grow from 16 KiB to 2 MiB. `salt` distinguishes the frames of
+/// this run from stale ones in a recycled segment file.
 fn growing_options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: 2048 * KIB,
@@ -34,6 +39,7 @@ fn segments_grow_with_the_log() {
         step_until_durable(&wal, seq.unwrap());
         run_until_idle(&wal);
         let status = wal.status();
+        // The payloads, plus the two initial segments.
         let written = 3000 * index + 32 * KIB;
         assert!(
             fs.used_bytes() < (5 * written).min(written + 5000 * KIB),
@@ -46,7 +52,8 @@ fn segments_grow_with_the_log() {
     assert_eq!(groups[0].last_index, index);
 }
 
-/// Each open starts a new segment. Its size must follow the bytes written, not the bytes allocated.
+/// Opening the WAL starts a new segment. That segment's size must depend on the bytes written so
+/// far, not on the bytes allocated.
 #[test]
 fn a_small_wal_stays_small_across_many_restarts() {
     let mut fs = MemoryFileSystem::new();
@@ -101,6 +108,7 @@ fn votes_can_be_written_on_a_full_disk() {
             break;
         }
     }
+    // The last entry is waiting for space. Votes must become durable ahead of it.
     assert!(wal.durable_seq() < last && wal.failure().is_none());
     for term in 2000..2010 {
         let seq = wal.submit(hard_state(1, term, 3, 0)).unwrap();
@@ -114,6 +122,7 @@ fn votes_can_be_written_on_a_full_disk() {
     assert_eq!(groups[0].hard_state.term, 2009);
 }
 
+// "Short log bytes" is the option `growth_threshold_bytes`.
 #[test]
 fn a_log_below_short_log_bytes_uses_small_segments() {
     let fs = MemoryFileSystem::new();

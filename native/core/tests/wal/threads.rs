@@ -1,4 +1,8 @@
 //! The WAL as it runs in production: with background threads, and on the real file system.
+//!
+//! `entries(group, indexes, term)` builds a batch of records. Submitting it returns a sequence
+//! number, by which the WAL reports durability. A *sync mark* is an empty frame which shows that
+//! the previous frame was synced.
 
 use std::fs;
 use std::io::IoSlice;
@@ -13,7 +17,9 @@ use eraft_core::wal::*;
 use crate::support::waiting::wait_until;
 use crate::support::wals::*;
 
-/// Opens a WAL with threads. The returned channel receives one message per notification.
+/// Opens a WAL with threads, and returns it with the recovered state of its groups. The channel
+/// receives a message whenever the WAL reports progress or a failure. `salt` must differ each time
+/// the same files are opened.
 fn start(
     fs: Arc<dyn FileSystem>,
     dir: &Path,
@@ -26,6 +32,7 @@ fn start(
         segment_bytes: 1 << 16,
         segment_bytes_first: None,
         growth_threshold_bytes: 0,
+        // The size of the in-memory cache of recent records.
         tail_bytes: 1 << 14,
         frame_bytes_max: 1 << 14,
         threads: true,
@@ -52,7 +59,9 @@ fn a_wal_on_real_files_survives_several_restarts() {
     for direct_io in [false, true] {
         let temp_dir = tempfile::tempdir().unwrap();
         let dir = temp_dir.path().join("log");
+        // What the WAL should contain. `last(group)` is the group's last log index.
         let mut model = Model::default();
+        // `run` also serves as the salt and as the term of the entries.
         for run in 1..=4 {
             let (wal, groups, notified) = start(Arc::new(RealFileSystem), &dir, run, direct_io);
             model.matches(&wal, &groups).unwrap();
@@ -75,12 +84,14 @@ fn a_wal_on_real_files_survives_several_restarts() {
             wal.compact(1, last - 200);
             wal.compact(2, model.last(2) - 50);
             match run {
+                // One run ends without a clean close.
                 2 => drop(wal),
                 _ => wal.close().unwrap(),
             }
         }
         let (wal, groups, _) = start(Arc::new(RealFileSystem), &dir, 9, direct_io);
         model.matches(&wal, &groups).unwrap();
+        // Group 1 wrote 6,400 entries. Most must have been compacted, and their segments freed.
         assert!(groups[0].compacted_index > 3000);
         assert!(wal.status().segments < 12, "{:?}", wal.status());
     }
@@ -90,10 +101,16 @@ fn a_wal_on_real_files_survives_several_restarts() {
 #[test]
 fn submissions_during_a_sync_share_the_next_sync() {
     let fs = SlowSync::default();
-    let (wal, _, notified) = start(Arc::new(fs.clone()), Path::new(DIR), 1, false);
+    let (wal, _, notified) = start(
+        Arc::new(fs.clone()),
+        Path::new(DIR),
+        /* salt */ 1,
+        /* direct_io */ false,
+    );
     let before = wal.status().sync_count;
     let gate = fs.gate.lock();
     let mut seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
+    // Waits until the first sync has started, and is blocked by the gate.
     wait_until(|| wal.status().sync_pending_micros > 0);
     for index in 2..=60 {
         seq = wal.submit(entries(1, index..=index, 1)).unwrap();
@@ -119,6 +136,7 @@ fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
     let syncs = wal.status().sync_count;
     let seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
     wait_for(&wal, seq, &notified);
+    // One sync for the entry, and one for the sync mark.
     wait_until(|| wal.status().sync_count >= syncs + 2);
     drop(wal);
     let path = Path::new(DIR).join("0000000000000001.log");
@@ -142,7 +160,8 @@ fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
 fn a_failure_in_a_background_thread_is_reported_to_all_callers() {
     let fs = MemoryFileSystem::new();
     let (wal, _, notified) = start(Arc::new(fs.clone()), Path::new(DIR), 1, false);
-    // Fails all following operations, because either of the two threads may run first.
+    // Fails the next 199 file operations, because either of the WAL's background threads may run
+    // first.
     (1..200).for_each(|next| fs.fail_at(fs.operation_count() + next, Fault::Error));
     let _ = wal.submit(entries(1, 1..=1, 1));
     while wal.failure().is_none() {
@@ -166,6 +185,7 @@ fn the_real_and_in_memory_file_systems_satisfy_the_same_contract() {
     // The real file system also creates owner-only files, and does not follow symlinks.
     use std::os::unix::fs::{PermissionsExt, symlink};
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+    // `file_system_suite` has left this directory behind, with the file `moved`.
     let dir = temp_dir.path().join("a/b");
     assert_eq!((mode(&dir), mode(&dir.join("moved"))), (0o700, 0o600));
     symlink(dir.join("moved"), dir.join("link")).unwrap();
@@ -248,6 +268,7 @@ struct SlowSync {
     gate: Arc<parking_lot::Mutex<()>>,
 }
 
+/// A file of `SlowSync`, and that disk's gate.
 struct SlowFile(Arc<dyn File>, Arc<parking_lot::Mutex<()>>);
 
 impl FileSystem for SlowSync {
@@ -307,6 +328,8 @@ fn queued_records_are_written_without_an_explicit_wakeup() {
     let temp_dir = tempfile::tempdir().unwrap();
     let dir = temp_dir.path().join("log");
     let (wal, _, notified) = start(Arc::new(RealFileSystem), &dir, 1, false);
+    // Unlike `submit`, `enqueue` does not wake the writer thread, which finds the batch after its
+    // idle timeout.
     for index in 1..=5 {
         let seq = wal.enqueue(entries(1, index..=index, 1)).unwrap();
         wait_for(&wal, seq, &notified);

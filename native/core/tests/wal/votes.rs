@@ -1,5 +1,14 @@
-//! A vote never waits for queued records, and never carries a commit index that is ahead of the
-//! durable log.
+//! A vote never waits for queued records (log entries), and never carries a commit index that is
+//! ahead of the durable log.
+//!
+//! Each submission returns a sequence number. `durable_seq` covers whole submissions, and
+//! `durable_votes_seq` only their terms and votes. `wal.step()` writes and syncs one *frame*, the
+//! WAL's unit of writing. `term_runs` lists the (first index, term) of each run of entries with the
+//! same term.
+//!
+//! Helpers: `entries(group, indexes, term)`, `hard_state(group, term, vote, commit)`, `open(fs,
+//! salt)` with a salt that differs for each open, and `fs.crash(seed)`, which returns the disk
+//! after a power loss.
 
 use std::sync::Arc;
 
@@ -41,7 +50,8 @@ fn a_vote_that_overtakes_records_carries_the_old_commit_index() {
     wal.submit(entries(1, 1..=10, 1)).unwrap();
     wal.submit(hard_state(1, 1, 1, 2)).unwrap();
     run_until_idle(&wal);
-    wal.submit(entries(2, 1..=50, 1)).unwrap(); // Fills the next frames.
+    // Another group's records keep group 1's out of the next frame.
+    wal.submit(entries(2, 1..=50, 1)).unwrap();
     wal.submit(entries(1, 3..=10, 2)).unwrap();
     let commit = wal.submit(hard_state(1, 2, 1, 10)).unwrap();
     assert!(wal.step());
@@ -148,6 +158,7 @@ fn an_idle_group_keeps_its_vote() {
         wal.compact(1, index - 1);
         run_until_idle(&wal);
     }
+    // Even the oldest remaining segment file is well past the first one, which had the vote.
     assert!(files(&fs).keys().next().unwrap().as_str() > "0000000000000005.log");
     let (_, groups) = open(&fs.crash(1), 2).unwrap();
     let idle = groups.iter().find(|state| state.group == 5).unwrap();

@@ -47,11 +47,11 @@ use super::core::{Core, Group};
 use super::error::EngineError;
 
 /// Limit on the total size of all groups' unwritten apply batches. At the limit, execution waits
-/// until the largest batch is written. Suspended groups (see `ApplyQueue::suspend`) do not count:
-/// they cannot be written now and must not block the others.
+/// until the largest batch is written. Groups that are suspended for a snapshot install or a
+/// replica removal do not count: they cannot be written now and must not block the others.
 const UNWRITTEN_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Executing is much cheaper than writing, so its inline limit is this many times
-/// `inline_bytes_max`.
+/// `Options::inline_bytes_max` limits inline writes. Executing is much cheaper, so its inline limit
+/// is this many times larger.
 const EXECUTE_INLINE_FACTOR: usize = 8;
 
 /// Executes the group's entries up to index `to`, and queues their results in `completions` for the
@@ -125,7 +125,7 @@ pub(crate) fn apply(
 /// reads see every acknowledged client write. Returns true if reads see them all now, and false if
 /// the RocksDB write was queued for the apply thread.
 ///
-/// This gives read-your-writes consistency to reads that do not wait for a specific index.
+/// Reads that do not wait for a specific index use this to see their client's own writes.
 pub(crate) fn expose_acknowledged_writes(
     core: &Core,
     group: u32,
@@ -173,7 +173,7 @@ fn try_execute_inline(core: &Core, job: &mut ExecuteJob) -> bool {
     }
     fits_inline(core, job)
         && matches!(
-            execute_step(core, job, /* memory_only */ true),
+            execute_step(core, job, /* non_blocking */ true),
             Ok(StepOutcome::Done)
         )
 }
@@ -199,7 +199,7 @@ fn fits_inline(core: &Core, job: &ExecuteJob) -> bool {
 /// `UNWRITTEN_BYTES_MAX`. That batch must be written before execution continues.
 fn group_to_write_first(core: &Core) -> Option<u32> {
     let suspended = core.apply_queue.suspended();
-    // The store calls an apply batch *open* while it still accepts entries.
+    // *Open batch* is the store's name for an unwritten apply batch.
     let is_full = core.store.open_batch_bytes_excluding(&suspended) >= UNWRITTEN_BYTES_MAX;
     is_full
         .then(|| core.store.largest_group_excluding(&suspended))
@@ -225,7 +225,7 @@ fn try_write_inline(core: &Core, group: &Arc<Group>) -> bool {
         && write_all(
             core,
             std::slice::from_ref(group),
-            /* memory_only */ true,
+            /* non_blocking */ true,
         )
         .is_ok()
 }

@@ -1,12 +1,14 @@
 //! The apply thread's work queue, and the permits that serialize execution and writing.
 //!
-//! Applying has two steps: log entries are *executed* in memory, and the resulting *apply batch* is
-//! later *written* to RocksDB. A caller may also run either step *inline*, on its own thread, if it
-//! obtains the permit. The callers are JavaScript threads. Each has its own `CompletionQueues`,
-//! through which it receives results and notifications.
+//! Applying a Raft group's log entries has two steps: they are *executed* in memory, and their
+//! accumulated effects (an *apply batch*) are later *written* to RocksDB. A caller may also run
+//! either step *inline*, on its own thread, if it obtains the permit. The callers are JavaScript
+//! threads. Each has its own `CompletionQueues`, through which it receives results and
+//! notifications.
 //!
-//! While a group's batch is being written, or after that write has failed, RocksDB is stale for the
-//! group. The store then executes only entries that need no read from RocksDB, and refuses others.
+//! While a group's batch is being written, or after that write has failed, RocksDB is *stale*: it
+//! lacks that batch. The store then executes only those entries of the group that need no read from
+//! RocksDB, and refuses others.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,8 +19,8 @@ use parking_lot::{Condvar, Mutex};
 use crate::engine::completions::CompletionQueues;
 use crate::engine::core::Group;
 
-/// Maximum number of execute jobs for which a pending write is postponed, so that one RocksDB write
-/// covers them all.
+/// A pending write is postponed for at most this many execute jobs. Postponing lets one RocksDB
+/// write cover them all.
 const JOBS_PER_WRITE_MAX: usize = 1024;
 
 #[derive(Default)]
@@ -33,15 +35,17 @@ pub(crate) struct ApplyQueue {
 struct State {
     /// Jobs to execute: in order within a group, round-robin across groups.
     jobs: VecDeque<ExecuteJob>,
+    /// The ids of the groups that are being executed.
     executing: Vec<u32>,
     /// Groups whose apply batches are waiting to be written.
     pending_writes: VecDeque<PendingWrite>,
-    /// The number of jobs executed since the last write. Set to `JOBS_PER_WRITE_MAX` to make the
-    /// next write run immediately.
+    /// The number of jobs executed since the last write. Setting it to `JOBS_PER_WRITE_MAX` makes
+    /// the next write run immediately.
     jobs_since_write: usize,
+    /// The ids of the groups in the running write.
     writing: Vec<u32>,
-    /// True from `wake_thread` until the queue is empty. Only during that time does releasing a
-    /// permit wake the apply thread, so that inline work alone causes no wake-ups.
+    /// True from a call of `wake_thread` until the queue is empty. Releasing a permit wakes the
+    /// apply thread only while this is set, so that inline work alone causes no wake-ups.
     is_draining: bool,
     /// Groups whose work is suspended until `resume`, during a snapshot install or a replica
     /// removal.
@@ -55,7 +59,7 @@ pub(super) struct ExecuteJob {
     pub completions: Arc<CompletionQueues>,
     /// Whether to queue the commands' results in `completions`.
     pub want_results: bool,
-    /// Whether to write the entries after executing them.
+    /// Whether to write the entries' effects to RocksDB after executing them.
     pub write_after: bool,
     /// The number of consecutive transient failures so far.
     pub attempts: u32,
@@ -78,6 +82,7 @@ pub(super) enum Work<'a> {
 /// The permission to execute a group or to write. Released on drop, also during a panic.
 pub(super) struct Permit<'a> {
     queue: &'a ApplyQueue,
+    /// Called on drop, with the state and `group`.
     release: fn(&mut State, u32),
     group: u32,
 }
@@ -93,7 +98,7 @@ impl Drop for Permit<'_> {
 }
 
 impl ApplyQueue {
-    /// Wakes the apply thread.
+    /// Wakes the apply thread, which then works until the queue is empty.
     pub fn wake_thread(&self) {
         self.state.lock().is_draining = true;
         self.wake.notify_all();
@@ -126,6 +131,7 @@ impl ApplyQueue {
         jobs.insert(next.unwrap_or(jobs.len()), job);
     }
 
+    /// Queues a write, unless an equal request is already queued. Does not wake the apply thread.
     pub(super) fn push_write(&self, write: PendingWrite) {
         let mut state = self.state.lock();
         if !state

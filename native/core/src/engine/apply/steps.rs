@@ -1,6 +1,6 @@
-//! The two steps of apply, with their bookkeeping and error handling: *executing* log entries in
-//! memory, and *writing* the resulting apply batch to RocksDB. Both run either on the apply thread
-//! or inline on the caller's thread.
+//! The two steps of applying log entries, with their bookkeeping and error handling: *executing*
+//! the entries in memory, and *writing* their accumulated effects (an *apply batch*) to RocksDB.
+//! Both run either on the apply thread or inline on the caller's thread.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,8 +18,8 @@ use crate::wal::WalError;
 /// Maximum log bytes executed in one call. Bounds how long other threads wait for the store's lock
 /// on the group.
 const EXECUTE_BYTES_MAX: usize = 1024 * 1024;
-/// The number of consecutive transient errors after which the engine fails. A full disk does not
-/// count.
+/// The number of consecutive transient errors after which the storage engine stops. A full disk
+/// does not count.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// The outcome of one unit of work.
@@ -44,8 +44,8 @@ pub(super) enum ApplyError {
     Fatal(EngineError),
 }
 
-/// Executes up to `EXECUTE_BYTES_MAX` of the job, queues the results and advances the group's
-/// indexes. With `memory_only` it never waits for the disk.
+/// Executes up to `EXECUTE_BYTES_MAX` of the job, queues the commands' results for the JavaScript
+/// thread and advances `group.executed`. With `non_blocking` it never waits for the disk.
 pub(super) fn execute_step(
     core: &Core,
     job: &mut ExecuteJob,
@@ -63,7 +63,8 @@ pub(super) fn execute_step(
             // Queue the results first, so that a thread that sees the new index also finds them.
             job.completions.push_results(group.id, results);
             group.executed.store(executed.index, Ordering::Release);
-            // Once their results are queued, these entries count as acknowledged to clients.
+            // Clients may see these results from now on. `expose_acknowledged_writes` uses this
+            // index to give them read-your-writes consistency.
             if job.want_results {
                 group
                     .results_queued
@@ -90,7 +91,7 @@ pub(super) fn execute_step(
 }
 
 /// Writes the apply batches of `groups` in one RocksDB write, and advances their applied indexes.
-/// With `memory_only` it fails with `Busy` instead of waiting for the disk.
+/// With `non_blocking` it fails with `Busy` if RocksDB would stall the write.
 pub(super) fn write_all(
     core: &Core,
     groups: &[Arc<Group>],
@@ -105,23 +106,26 @@ pub(super) fn write_all(
         core.maintenance.request_flush();
     }
     core.set_store_full(false);
+    // Requests a flush if the memtables are large, and checks the free disk space.
     core.maintenance.on_store_write(core);
-    // Start the logs of the groups that this write split off, before their parents' indexes
-    // advance.
+    // If this write split a group, create the new (child) group's log in the WAL and notify the
+    // JavaScript threads. This comes first, so that a thread that sees the parent's new applied
+    // index also finds the child.
     split::start_and_report_children(core).map_err(ApplyError::Fatal)?;
     for group in groups {
         let applied = core.store.applied(group.id);
-        // The revision numbers the group's commands, like etcd's.
+        // A revision is the sequence number of a command, as in etcd.
         group.revision.store(applied.revision, Ordering::Release);
         group.applied.store(applied.index, Ordering::Release);
     }
-    // Increment last, so that a thread that sees the new count also sees the new indexes.
+    // Threads poll this count to detect progress. Increment it last, so that a thread that sees the
+    // new count also sees the new indexes.
     core.maintenance.apply_count.fetch_add(1, Ordering::Release);
     Ok(())
 }
 
-/// Returns `RetryLater` if the failure is retryable, and otherwise the error that fails the engine.
-/// Counts transient errors in `attempts`. Once that count reaches `ATTEMPTS_MAX`, calls
+/// Returns `RetryLater` if the failure is retryable, and otherwise the error that stops the storage
+/// engine. Counts transient errors in `attempts`. Once that count reaches `ATTEMPTS_MAX`, calls
 /// `fatal_error` with the last error's text.
 pub(super) fn retry_or_fail(
     core: &Core,
@@ -147,8 +151,8 @@ pub(super) fn retry_or_fail(
 }
 
 /// Executes entries starting at index `from`. Reads them from the WAL's in-memory tail without
-/// copying if possible, and otherwise from disk. Returns the new position and the log bytes
-/// consumed.
+/// copying if possible, and otherwise from disk. Returns the position of the last executed entry
+/// and the log bytes consumed.
 fn read_and_execute(
     core: &Core,
     job: &ExecuteJob,
@@ -159,12 +163,12 @@ fn read_and_execute(
     let group = job.group.id;
     let mode = ApplyMode {
         wants_results: job.want_results,
-        no_slowdown: memory_only, // fail with `Busy` instead of blocking
+        no_slowdown: memory_only,
     };
     if let Some((chunks, _)) = core.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
         let bytes = chunks.iter().map(|chunk| chunk.len()).sum();
-        // A record is one encoded log entry. `records_trusted` skips the already verified
-        // checksums.
+        // A record is one encoded log entry. `records_trusted` does not verify their checksums
+        // again.
         let mut records = chunks
             .iter()
             .flat_map(|chunk| record::records_trusted(chunk))

@@ -1,6 +1,6 @@
 //! The apply thread. It takes work from the apply queue: jobs that *execute* log entries in memory,
-//! and *writes* of their effects to RocksDB. The `completions` of a job or write deliver command
-//! results and wake-ups to the JavaScript thread that requested it.
+//! and *writes* of their effects to RocksDB. Each job or write has `completions`, the queues that
+//! deliver command results and wake-ups to the JavaScript thread that requested it.
 
 use std::time::Duration;
 
@@ -27,26 +27,28 @@ pub(crate) fn run(core: &Core) {
     }
 }
 
-/// Runs one unit of work in stepped mode (the simulator's mode, without threads). Returns false if
-/// there is no work or it cannot make progress.
+/// Runs one unit of work on the caller's thread, for the simulator, which has no apply thread.
+/// Returns false if there is no work or it cannot make progress.
 pub(crate) fn step(core: &Core) -> bool {
     run_once(core, /* may_wait */ false) == Some(true)
 }
 
 /// Runs one unit of queued work and requeues the remainder. Returns `None` if there is no work,
 /// `Some(true)` after progress, and `Some(false)` if the work must be retried later. With
-/// `may_wait`, blocks while the results queue is full.
+/// `may_wait`, blocks while the job's queue of command results is full.
 fn run_once(core: &Core, may_wait: bool) -> Option<bool> {
+    // Until it is dropped, the permit keeps other threads from doing conflicting work.
     match core.apply_queue.take_work()? {
         Work::Write(pending, _permit) => Some(write_pending(core, pending)),
         Work::Execute(job, _permit) => Some(execute_job(core, job, may_wait)),
     }
 }
 
-/// Writes the groups in one RocksDB write. Returns false if the write failed.
+/// Writes the executed entries of all `pending` groups in one RocksDB write. Returns false if that
+/// failed.
 fn write_pending(core: &Core, pending: Vec<PendingWrite>) -> bool {
     let groups: Vec<_> = pending.iter().map(|write| write.group.clone()).collect();
-    let Err(failure) = write_all(core, &groups, /* memory_only */ false) else {
+    let Err(failure) = write_all(core, &groups, /* non_blocking */ false) else {
         pending.iter().for_each(|write| write.completions.wake());
         return true;
     };
@@ -68,6 +70,7 @@ fn write_pending(core: &Core, pending: Vec<PendingWrite>) -> bool {
 /// Executes one step of the job and requeues the remainder. Returns false if it must be retried
 /// later.
 fn execute_job(core: &Core, mut job: ExecuteJob, may_wait: bool) -> bool {
+    // Backpressure: produce no more results until the JavaScript thread has consumed earlier ones.
     if job.want_results && may_wait {
         job.completions
             .wait_for_results_capacity(&|| core.stopped());
@@ -83,7 +86,7 @@ fn execute_job(core: &Core, mut job: ExecuteJob, may_wait: bool) -> bool {
         core.apply_queue.push_remainder(job);
         return true;
     }
-    match execute_step(core, &mut job, /* memory_only */ false) {
+    match execute_step(core, &mut job, /* non_blocking */ false) {
         Ok(StepOutcome::Done) => {
             if job.write_after {
                 core.apply_queue.push_write(job.pending_write());

@@ -1,8 +1,9 @@
 //! The WAL methods of `EngineHandle` (append, read, compact), and access to the incarnations file.
 //!
-//! A *record* is one encoded log entry. A *submission* is one batch of records and hard states; its
-//! *WAL sequence number* tells when it is durable. An *incarnation* is one start of this data
-//! directory; peers remember incarnations to detect that an older copy was put back (a *rollback*).
+//! A *record* is one encoded log entry. A *submission* is one batch of records and hard states; it
+//! is durable once the WAL's `durable_seq` reaches its *WAL sequence number*. An *incarnation* is
+//! one start of this data directory; peers remember incarnations to detect that an older copy was
+//! put back (a *rollback*).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,11 +16,11 @@ use crate::record;
 use crate::wal::{Batch, DurableGroup, HardState, WalError};
 
 impl EngineHandle {
-    /// Queues hard states followed by records as one WAL submission, and returns its WAL sequence
-    /// number. Call `start_wal_write` afterwards.
+    /// Queues hard states (each with its group id) followed by records as one WAL submission, and
+    /// returns its WAL sequence number. Call `start_wal_write` afterwards.
     ///
-    /// @throws ERAFT_OVERLOADED if there are records and more than `queue_bytes_max` bytes are not
-    ///   yet durable; ERAFT_BAD_REQUEST if `records` is malformed
+    /// @throws ERAFT_OVERLOADED if `records` is not empty and more than `queue_bytes_max` bytes
+    ///   already wait for the disk; ERAFT_BAD_REQUEST if `records` is malformed
     pub fn submit(
         &self,
         records: &[u8],
@@ -34,7 +35,7 @@ impl EngineHandle {
                 ));
             }
             let mut last_indexes: Vec<(Arc<Group>, u64)> = Vec::new();
-            // The checksums were computed or verified earlier, so `records_trusted` skips them.
+            // `records_trusted` does not check checksums. They were computed or verified earlier.
             for record_view in record::records_trusted(records) {
                 let header = record_view
                     .map_err(|e| EngineError::bad_request(e.to_string()))?
@@ -52,7 +53,8 @@ impl EngineHandle {
             let wal_seq = core.wal.enqueue(batch).map_err(|e| submit_error(core, &e))?;
             for (group, last) in last_indexes {
                 group.record_submission(wal_seq, last);
-                // Called only for its side effect: it forgets the submissions that are now durable.
+                // The result is unused. This call also drops the group's entries for submissions
+                // that are now durable, so that they do not accumulate.
                 group.durable_index(progress.durable_seq);
             }
             Ok(wal_seq)
@@ -67,7 +69,8 @@ impl EngineHandle {
         })
     }
 
-    /// Queues the group's configuration as of `index`. Returns the WAL sequence number.
+    /// Queues a WAL write of the group's Raft configuration as of `index`, and wakes the WAL
+    /// thread. Returns the WAL sequence number.
     pub fn save_conf(&self, group: u32, index: u64, conf: &[u8]) -> Result<u64, EngineError> {
         self.with_healthy_core(|core| {
             let batch = Batch {
@@ -80,9 +83,9 @@ impl EngineHandle {
         })
     }
 
-    /// Copies records `from..=to` from the WAL's in-memory tail to `out`: whole records up to
-    /// `bytes_max`, but at least one. Returns the bytes written, 0 if `from` is not in memory, or
-    /// -n if `out` needs n bytes.
+    /// Copies the records `from..=to` from the WAL's in-memory tail to `out`. Stops before
+    /// exceeding `bytes_max`, but copies at least one record. Returns the number of bytes copied, 0
+    /// if `from` is not in memory, or -n if `out` is too small and needs n bytes.
     pub fn read_tail(
         &self,
         group: u32,
@@ -109,8 +112,8 @@ impl EngineHandle {
         })
     }
 
-    /// Like `read_tail`, but reads from disk asynchronously. The records arrive as a response with
-    /// `tag`, a request id that the caller chooses.
+    /// Like `read_tail`, but reads from disk asynchronously. The records arrive later in this
+    /// handle's response queue, labelled with the caller's request id `tag`.
     pub fn fetch_records(
         &self,
         group: u32,
@@ -164,7 +167,8 @@ impl EngineHandle {
     /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
     pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
-            // Clear both possible marks: a suspected rollback, and then corruption in the WAL.
+            // A group counts as damaged after a suspected rollback or after WAL corruption.
+            // `mark_repaired` clears the first cause, and `wal.set_repaired` the second.
             core.mark_repaired(group)?;
             core.wal.set_repaired(group).map_err(|error| {
                 let is_resource_exhausted = error.is_resource_exhausted();

@@ -1,4 +1,6 @@
-//! `EngineHandle`, the entry point of every call from JavaScript into the storage engine.
+//! `EngineHandle`, the entry point of every call from JavaScript into the storage engine. The
+//! engine runs the WAL, the snapshots and the *store*, which is the key-value state machine on
+//! RocksDB.
 
 mod log;
 mod snapshots;
@@ -32,21 +34,24 @@ pub struct EngineHandle {
 /// The result of `poll`. Mirrors `StorageProgress` in ts/storage/storage.ts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// All submissions up to this WAL sequence number are durable.
+    /// Each write submitted to the WAL gets a sequence number. All writes up to this number are
+    /// durable.
     pub durable_seq: u64,
-    /// The terms and votes of all submissions up to this WAL sequence number are durable. They are
-    /// written ahead of queued records.
+    /// The terms and votes of all writes up to this sequence number are durable. It can exceed
+    /// `durable_seq`, because they are written ahead of queued log entries.
     pub durable_hard_state_seq: u64,
     /// The numeric code of the error that stopped the engine. Zero while the engine is healthy.
     pub failure_code: u16,
     pub disk_full: bool,
-    /// How long the oldest unfinished sync has been running. Zero if no sync is running.
+    /// How long the fsync in progress has been running. Zero if there is none.
     pub sync_pending_micros: u64,
     /// The bytes waiting for `take_results`.
     pub results_bytes: u64,
     /// The bytes waiting for `take_responses`.
     pub responses_bytes: u64,
+    /// The size of the WAL on disk.
     pub log_bytes: u64,
+    /// The size of the store on disk.
     pub store_bytes: u64,
     /// Bytes submitted to the WAL that are not yet durable.
     pub queued_bytes: u64,
@@ -55,7 +60,7 @@ pub struct Progress {
     pub apply_count: u64,
     /// The number of completed memtable flushes.
     pub flush_count: u64,
-    /// The number of groups that splits have created since the engine was opened.
+    /// The number of Raft groups that shard splits have created since the engine was opened.
     pub split_count: u64,
 }
 
@@ -140,6 +145,7 @@ impl EngineHandle {
         self.engine.recovered()
     }
 
+    /// Returns the record that identifies the data directory and its node.
     pub fn identity(&self) -> Result<Identity, EngineError> {
         self.with_core(|core| Ok(*core.identity.lock()))
     }
@@ -153,7 +159,7 @@ impl EngineHandle {
     /// Durably clears the `uninitialized` flag, which marks a node that has never voted or
     /// acknowledged an entry. Call it before the node first does so.
     ///
-    /// @throws ERAFT_IO, ERAFT_DISK_FULL; the flag then stays set
+    /// Errors: ERAFT_IO, ERAFT_DISK_FULL. The flag then stays set.
     pub fn mark_initialized(&self) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
             let mut identity = core.identity.lock();
@@ -162,6 +168,7 @@ impl EngineHandle {
                     uninitialized: false,
                     ..*identity
                 };
+                // This returns the raw I/O error, so that `write_error` can recognize a full disk.
                 let written = initialized.write_with_io_error(&*core.fs, &core.dir);
                 written.map_err(|error| write_error(&core.dir, &error))?;
                 *identity = initialized;
@@ -180,7 +187,9 @@ impl EngineHandle {
                 durable_seq: wal_progress.durable_seq,
                 durable_hard_state_seq: wal_progress.durable_votes_seq,
                 failure_code: core.failure().map_or(0, |error| error.code.wire_code()),
-                // The reserve is a ballast file that is deleted when the disk is full.
+                // The reserve is a ballast file that is deleted to free space when the disk fills
+                // up. The disk counts as full while there is no room for this file at its target
+                // size.
                 disk_full: wal_progress.disk_full
                     || core.store_full.load(Ordering::Relaxed)
                     || core.is_reserve_below_target.load(Ordering::Relaxed),

@@ -1,7 +1,10 @@
 //! The snapshot methods of `EngineHandle` (create, read, receive, install), and replica removal. A
-//! method that takes a `tag` is asynchronous: its response arrives later with that tag.
+//! method that takes a `tag`, a number chosen by the caller, is asynchronous: its response arrives
+//! later with that tag.
 //!
-//! A snapshot is transferred in *parts*: its header, each chunk of rows, and its trailer.
+//! A snapshot is a file with the state of one Raft group. It is transferred in *parts*: its header,
+//! each chunk of RocksDB rows, and its trailer. `core` is the engine's shared state, and
+//! `with_healthy_core` also returns an error if the engine has failed.
 
 use super::super::core::Core;
 use super::super::error::EngineError;
@@ -17,9 +20,10 @@ impl EngineHandle {
         self.submit_snapshot_request(SnapshotRequest::Create { group }, tag)
     }
 
-    /// Opens a stream of the group's data for a backup. The data comes from a cross-shard snapshot
-    /// (a point-in-time view of several shards), or from the applied state if
-    /// `cross_shard_snapshot_id` is 0. The response is the stream's id as a u32.
+    /// Opens a stream of the group's data for a backup. The data comes from a *cross-shard
+    /// snapshot*, which is not a file but a point-in-time view of several shards. If
+    /// `cross_shard_snapshot_id` is 0, it comes from the group's current state. The response is the
+    /// stream's id as a u32.
     pub fn open_stream(
         &self,
         group: u32,
@@ -40,7 +44,7 @@ impl EngineHandle {
         self.submit_snapshot_request(SnapshotRequest::ReadStream { stream_id }, tag)
     }
 
-    /// Closes the stream and releases its RocksDB snapshot.
+    /// Closes the stream and releases the RocksDB view from which it reads.
     pub fn close_stream(&self, stream_id: u32) -> Result<(), EngineError> {
         self.with_core(|core| {
             core.snapshots.close_stream(stream_id);
@@ -132,10 +136,10 @@ impl EngineHandle {
         self.submit_snapshot_request(request, tag)
     }
 
-    /// Replaces the group's state and log with a received snapshot. `conf`, if given, is a log
-    /// index and an encoded Raft configuration that replace those in the snapshot. The empty
-    /// response arrives when the install is durable; the caller must not append or apply until
-    /// then.
+    /// Replaces the group's state and log with the received snapshot at `index` and `term`. `conf`,
+    /// if given, overrides the snapshot's Raft configuration: it is the configuration's log index
+    /// and its encoding. The empty response arrives when the install is durable; the caller must
+    /// not append or apply entries until then.
     pub fn install_snapshot(
         &self,
         group: u32,
@@ -153,10 +157,10 @@ impl EngineHandle {
         self.submit_snapshot_request(request, tag)
     }
 
-    /// Permanently removes this node's replica of the group. A group's replica ids only grow, so a
-    /// tombstone for all ids up to `replica_id` keeps the replica from being created again. The
-    /// empty response arrives when the removal is durable; the rows are deleted later. The caller
-    /// must not use the group until the response arrives.
+    /// Permanently removes this node's replica of the group. It leaves a *tombstone*, a durable
+    /// mark that keeps replicas with ids up to `replica_id` from being created again. A replica
+    /// that is added later has a higher id. The empty response arrives when the removal is durable;
+    /// the rows are deleted later. The caller must not use the group until the response arrives.
     pub fn remove_group(&self, group: u32, replica_id: u64, tag: u32) -> Result<(), EngineError> {
         self.submit_snapshot_request(SnapshotRequest::RemoveReplica { group, replica_id }, tag)
     }

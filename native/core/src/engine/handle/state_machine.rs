@@ -1,9 +1,14 @@
-//! The state machine methods of `EngineHandle`: apply, command results and reads.
+//! The state machine methods of `EngineHandle`, through which a JavaScript thread applies log
+//! entries and reads the key-value store of a Raft group.
 //!
 //! Entries are first *executed* in memory, which produces their *results*, and later *applied*:
 //! written to RocksDB, where reads see them. A client's write is *acknowledged* after execution, so
-//! possibly before reads see it. An asynchronous request takes a `tag`, which its *response*
-//! repeats. A *read snapshot* is a pinned RocksDB snapshot.
+//! possibly before reads see it. Reads therefore first call `expose_acknowledged_writes`, which
+//! applies such writes or queues that work.
+//!
+//! An asynchronous request takes a `tag`, a caller-chosen id that its *response* repeats. Results
+//! and responses wait in `self.completions` until they are taken. A *read snapshot* is a RocksDB
+//! snapshot that is kept open.
 
 use std::sync::atomic::Ordering;
 
@@ -30,17 +35,19 @@ pub enum ReadOutcome {
 const FRAME_HEADER_BYTES: usize = 8;
 
 /// Maximum value bytes that one `read` call examines on the caller's thread (about 2 ms of work). A
-/// batch that needs more goes to the read threads.
+/// `ReadBatch` that needs more goes to the background read threads.
 const INLINE_READ_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl EngineHandle {
-    /// Executes entries up to index `to` and queues their results. Returns false if the work was
-    /// queued for the apply thread. See `apply::execute`.
+    /// Executes entries up to index `to` and queues their results. Returns true if that is done,
+    /// and false if the work was queued for the apply thread.
     pub fn execute(&self, group: u32, to: u64) -> Result<bool, EngineError> {
         self.with_healthy_core(|core| apply::execute(core, group, to, &self.completions))
     }
 
-    /// Applies urgently, because a caller is waiting. See `apply::apply`.
+    /// Applies entries up to index `to` without delay, because a caller is waiting. With
+    /// `want_results`, also queues their results. Returns true if they are applied, and false if
+    /// the work was queued for the apply thread.
     pub fn apply(&self, group: u32, to: u64, want_results: bool) -> Result<bool, EngineError> {
         self.with_healthy_core(|core| {
             apply::apply(
@@ -62,7 +69,8 @@ impl EngineHandle {
         })
     }
 
-    /// Applies without urgency; `start_deferred_apply` starts the work. See `apply::apply`.
+    /// Like `apply`, but queued work waits until the apply thread is next woken, for example by
+    /// `start_deferred_apply`.
     pub fn apply_deferred(
         &self,
         group: u32,
@@ -91,9 +99,9 @@ impl EngineHandle {
         self.completions.take_responses(out)
     }
 
-    /// Runs the `ReadBatch`es in `frames` in order, on one read snapshot of the group, until `out`
-    /// is full. A batch that fails or cannot be served from memory gets an empty frame in `out`,
-    /// and its response arrives later through `take_responses`.
+    /// Runs the `ReadBatch`es (lists of point reads) in `frames` in order, on one read snapshot of
+    /// the group, until `out` is full. A batch that fails or cannot be served from memory gets an
+    /// empty frame in `out`, and its response arrives later through `take_responses`.
     ///
     /// Both `frames` and `out` are sequences of `{ length u32, tag u32, bytes, padding to 8 }`.
     pub fn read(
@@ -114,8 +122,8 @@ impl EngineHandle {
             for frame in Frames(frames) {
                 let start = scratch.len();
                 // Stop early if the next response probably does not fit, judging by the largest so
-                // far, or if half of the budget is spent. A batch that is started and then does not
-                // fit would have to be read again.
+                // far, or if half of `read_budget` is spent. A batch that is started and then does
+                // not fit would have to be read again.
                 if start > 0
                     && (start + largest_response > out.len()
                         || read_budget < INLINE_READ_BYTES_MAX / 2)
@@ -158,9 +166,10 @@ impl EngineHandle {
             out[..scratch.len()].copy_from_slice(&scratch);
             for (tag, batch) in later_responses {
                 match batch {
-                    Err(error) => self
-                        .completions
-                        .push_response(Response::from_error(tag, &error), /* reserved */ None),
+                    Err(error) => self.completions.push_response(
+                        Response::from_error(tag, &error),
+                        /* reserved bytes */ None,
+                    ),
                     Ok((snapshot, batch)) => core.read_queue.submit(
                         ReadRequest::Read {
                             snapshot,
@@ -198,8 +207,8 @@ impl EngineHandle {
         self.submit_read(ReadRequest::Changes { group, request }, tag)
     }
 
-    /// Searches for expired keys. A `CommandBatch` that deletes some of them arrives as a response
-    /// with `tag`.
+    /// Searches for expired keys, without deleting them. A `CommandBatch` that would delete some of
+    /// them arrives as a response with `tag`.
     pub fn find_expired(&self, group: u32, tag: u32) -> Result<(), EngineError> {
         self.submit_read(ReadRequest::Expired { group }, tag)
     }
@@ -264,6 +273,7 @@ impl EngineHandle {
         })
     }
 
+    /// Releases a read snapshot that a scan has kept open for its later pages.
     pub fn close_read_snapshot(&self, snapshot_id: u64) -> Result<(), EngineError> {
         self.with_core(|core| {
             core.store.close_scan_snapshot(snapshot_id);
@@ -326,7 +336,7 @@ impl EngineHandle {
         self.with_core(|core| Ok(core.store.key_range_and_size(group)))
     }
 
-    /// Returns the groups that splits have created since the previous call.
+    /// Returns the groups that shard splits have created since the previous call.
     pub fn take_split_children(&self) -> Result<Vec<SplitChild>, EngineError> {
         self.with_core(|core| Ok(core.split_children.take()))
     }
@@ -337,12 +347,13 @@ impl EngineHandle {
     }
 
     /// Returns each group whose replica was removed from this node, with the highest removed
-    /// replica id.
+    /// replica id. A node that rejoins a group gets a higher replica id.
     pub fn tombstones(&self) -> Result<Vec<(u32, u64)>, EngineError> {
         self.with_core(|core| Ok(core.store.removed_replicas()))
     }
 
-    /// Returns the last index that the store is known to have flushed to disk.
+    /// Returns the last applied index that RocksDB is known to have flushed to disk, and that
+    /// therefore survives a crash.
     pub fn flushed(&self, group: u32) -> Result<u64, EngineError> {
         self.with_core(|core| Ok(core.store.flushed_index(group)))
     }

@@ -1,6 +1,6 @@
 //! Validates a backup, which is the concatenated snapshots of all shards in key order. They may be
-//! preceded by a snapshot of the meta group, the Raft group that holds *system keys*: cluster
-//! metadata such as users.
+//! preceded by a snapshot of the meta group, the Raft group that holds *system keys* (cluster
+//! metadata such as users). A header's `system` flag marks a snapshot of such keys.
 
 use std::fmt;
 
@@ -8,8 +8,8 @@ use crate::engine::cause::BackupDefect;
 use crate::engine::open::META_GROUP;
 use crate::snapshot::Reader;
 
-/// Returns the first gap or overlap in these snapshots, or `None` if they cover the whole key
-/// space.
+/// Returns the first gap, overlap or misplaced snapshot of system keys, or `None` if the snapshots
+/// cover the whole key space exactly once.
 pub(in crate::engine) fn find_backup_defect(shards: &[Reader]) -> Option<BackupDefect> {
     let mut expected_start = Some(&[][..]); // `None` once the end of the key space is covered
     let is_meta_snapshot =

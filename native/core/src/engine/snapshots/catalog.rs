@@ -1,6 +1,6 @@
-//! The catalog of complete snapshot files in a data directory. It tracks which are in use and which
-//! can be deleted. A *hold* is a counted reference that protects a snapshot from deletion, for
-//! example while it is sent to a follower.
+//! The catalog of complete Raft snapshot files in a data directory. It tracks which are in use and
+//! which can be deleted. A *hold* is a counted reference that protects a snapshot from deletion,
+//! for example while it is sent to a follower.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -35,8 +35,9 @@ pub struct SnapshotInfo {
     pub time: u64,
     /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: u64,
-    /// The log index of `conf`, the group's encoded Raft configuration.
+    /// The log index of the entry that set `conf`.
     pub conf_index: u64,
+    /// The group's encoded Raft configuration.
     pub conf: Vec<u8>,
     pub key_range: KeyRange,
 }
@@ -46,22 +47,24 @@ pub struct SnapshotInfo {
 /// only `load` does disk I/O.
 #[derive(Default)]
 pub(crate) struct Catalog {
-    /// Oldest first. A group's last entry is the snapshot that is sent to followers.
+    /// Oldest first. Of each group's snapshots, the newest is the one that is sent to followers.
     entries: Vec<Entry>,
     pending_deletes: Vec<PathBuf>,
 }
 
 struct Entry {
+    /// The open snapshot file.
     reader: Arc<Reader>,
     hold_count: u32,
-    /// When the snapshot was first seen without holds, in milliseconds on the engine's clock.
+    /// When `drop_idle` first saw the snapshot without holds, in milliseconds.
     idle_since: Option<u64>,
 }
 
 impl Catalog {
     /// Scans the snapshot directory and keeps the newest valid snapshot of each group. Deletes
-    /// older and corrupt snapshots, unfinished local ones, and partly received ones that are not
-    /// ahead of the group's `applied` index.
+    /// older and corrupt snapshots, those whose creation was interrupted, and partly received ones
+    /// that are no longer needed because their index is at most `applied(group)`, the applied
+    /// index.
     pub fn load(
         fs: &dyn FileSystem,
         dir: &Path,
@@ -105,8 +108,8 @@ impl Catalog {
 
     /// Adds a complete snapshot. The group's older snapshots are dropped once they have no holds.
     pub fn add(&mut self, reader: Reader) {
-        // If the new file has replaced one with the same name, forget the old file's entry. A held
-        // entry stays, and remains readable through its open file.
+        // If the new file has replaced one with the same name, forget the old snapshot. If it is
+        // held, it stays in the catalog, and remains readable through its open file.
         self.entries
             .retain(|entry| entry.reader.path() != reader.path() || entry.hold_count > 0);
         let reader = Arc::new(reader);
@@ -159,8 +162,9 @@ impl Catalog {
         }
     }
 
-    /// Drops the unheld snapshots that are older than their group's `compacted` index, because the
-    /// log can no longer continue from them. Returns true if any were dropped.
+    /// Drops the unheld snapshots whose index is below `compacted(group)`, the last index discarded
+    /// from the log, because the entries that follow them are gone. Returns true if any were
+    /// dropped.
     pub fn drop_compacted(&mut self, compacted: &dyn Fn(u32) -> u64) -> bool {
         let count_before = self.entries.len();
         for position in (0..count_before).rev() {
@@ -173,9 +177,10 @@ impl Catalog {
         self.entries.len() < count_before
     }
 
-    /// Drops the snapshots that have been unused for `IDLE_MS` and are not ahead of the store's
-    /// `flushed` index. Without this, an idle group would keep its snapshot forever, because
-    /// `drop_compacted` needs the log to move on. Returns true if any were dropped.
+    /// Drops the snapshots that have been unused for `IDLE_MS` and whose index is at most
+    /// `flushed(group)`, the applied index that is durable in RocksDB. Without this, an idle group
+    /// would keep its snapshot forever, because its log is not compacted any further. Returns true
+    /// if any were dropped.
     pub fn drop_idle(&mut self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) -> bool {
         let count_before = self.entries.len();
         for position in (0..count_before).rev() {
@@ -199,9 +204,9 @@ impl Catalog {
         }
     }
 
-    /// Takes the files to delete, except those whose name a newer snapshot has reused. Only the
-    /// snapshot thread may call this: it also writes all snapshot files, so no name can be reused
-    /// between this call and the deletion.
+    /// Returns and forgets the files to delete, except those whose name a newer snapshot has
+    /// reused. Only the snapshot thread may call this. That thread also writes all snapshot files,
+    /// so no name can be reused between this call and the deletion.
     pub fn take_pending_deletes(&mut self) -> Vec<PathBuf> {
         let mut pending_deletes = std::mem::take(&mut self.pending_deletes);
         pending_deletes.retain(|path| self.entries.iter().all(|entry| entry.reader.path() != path));

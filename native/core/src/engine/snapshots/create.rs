@@ -26,8 +26,8 @@ pub(super) struct CreateTask {
     header: Header,
 }
 
-/// No snapshot is started while the snapshot thread has this many tasks. Each export keeps RocksDB
-/// from discarding overwritten data.
+/// No snapshot is started while the snapshot thread has this many tasks, because each task's export
+/// keeps RocksDB from discarding overwritten data.
 const CONCURRENT_TASKS_MAX: usize = 4;
 
 impl CreateTask {
@@ -49,7 +49,8 @@ enum Plan {
 }
 
 /// Queues a task that creates the group's snapshot, or responds at once if none is needed or none
-/// can be started.
+/// can be started. A successful response has no payload. `core` is the storage engine's shared
+/// state, and `worker` is the state of the snapshot thread.
 pub(super) fn begin(core: &Core, worker: &mut Worker, group: u32, responder: Responder) {
     if worker.task_of(group).is_some() {
         return responder.respond(Err(&busy_error(
@@ -89,6 +90,8 @@ pub(super) fn step(
     StepOutcome::Progress
 }
 
+/// Prepares the task and creates its temporary file, unless the latest snapshot is up to date.
+/// `sequence` is the number of snapshots started earlier.
 fn plan(core: &Core, group: u32, sequence: u64) -> Result<Plan, EngineError> {
     let export = export(core, group)?;
     let header = build_header(core, group, &export, sequence);
@@ -130,8 +133,8 @@ pub(super) fn export(core: &Core, group: u32) -> Result<Export, EngineError> {
 
 /// Builds the header for `export`. `sequence` is the number of snapshots started earlier.
 pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u64) -> Header {
-    // Besides index and term, this has the entry's replicated timestamp and the revision, a
-    // per-group command counter.
+    // The position of the last applied entry: its index and term, its replicated timestamp, and the
+    // revision, a per-group command counter.
     let applied = export.applied();
     let identity = *core.identity.lock();
     let (conf_index, conf) = core.group(group).conf_at(applied.index).unwrap_or_default();
@@ -155,9 +158,9 @@ pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u
     }
 }
 
-/// Generates an id that differs for each start, node and snapshot. `directory_id` is the data
-/// directory's id, and `mix` is a multiplicative hash. `entropy_u64(n)` reads at offset n of the
-/// random bytes that were drawn at this start.
+/// Generates an id that is unique across nodes, restarts and snapshots. `directory_id` is the data
+/// directory's random id, and `mix` is a multiplicative hash. `entropy_u64(n)` reads a u64 at
+/// offset n of the random bytes that were drawn when the engine was opened.
 fn generate_id(core: &Core, directory_id: u64, index: u64, sequence: u64) -> SnapshotId {
     let mix = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
     let first = core.options.entropy_u64(8) ^ mix(directory_id ^ mix(index));
@@ -192,15 +195,15 @@ fn finish(core: &Core, task: CreateTask) -> Result<(), EngineError> {
     let finished = writer.finish(fs).and_then(|_| Reader::open(fs, &path));
     match finished {
         Ok(reader) => {
-            // Adding the snapshot drops the group's older ones from the catalog, unless they are in
-            // use.
+            // The catalog lists the snapshot files. Adding this one drops the group's older ones,
+            // unless they are in use.
             core.snapshots.catalog.lock().add(reader);
             delete_dropped_files(core);
             Ok(())
         }
         Err(error) => {
-            // The file may have either name. If deleting it fails, the next start deletes it or
-            // finds it complete.
+            // The file may have its temporary or its final name. If deleting it fails, the next
+            // startup deletes it or finds it complete.
             let _ = fs
                 .remove(&with_suffix(&path, CREATING_SUFFIX))
                 .or_else(|_| fs.remove(&path));

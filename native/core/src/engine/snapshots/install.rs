@@ -13,8 +13,8 @@
 //!          startup finds a saved base, it repeats the rebase, which is idempotent. Nothing is
 //!          appended or applied in between: apply is suspended, and the caller gets its response
 //!          only after the last step.
-//! Assumes: `store/shard/replace.rs`; `Wal::rebase` keeps the entries after the base if the log has the
-//!          base entry with the same term, and drops all entries otherwise.
+//! Assumes: `store/shard/replace.rs`; `Wal::rebase` keeps the entries after the base if the log has
+//!          the base entry with the same term, and drops all entries otherwise.
 //! Tested:  tests/snapshot/crash.rs, with a power loss at every file operation and between any two
 //!          steps.
 //!
@@ -59,7 +59,8 @@ enum Stage {
         has_pending_part: bool,
         is_last: bool,
     },
-    /// Waits for the group's apply work to finish, then suspends it.
+    /// Waits until the group's committed entries are no longer being applied, and keeps further
+    /// ones from being applied.
     SuspendApply,
     /// Makes the new state current. A failure from here on stops the engine.
     Activate,
@@ -76,6 +77,7 @@ impl InstallTask {
 
 /// Queues the install of the received snapshot `key`, which is (group, index, term). `conf`, if
 /// given, is a log index and an encoded Raft configuration that replace those in the snapshot.
+/// `responder` receives the result. `worker` runs the queued snapshot tasks, one step at a time.
 pub(super) fn begin(
     core: &Core,
     worker: &mut Worker,
@@ -147,8 +149,8 @@ fn prepare(
     })
 }
 
-/// Drops an unreadable snapshot from the catalog, so that a new one is requested, and converts the
-/// error.
+/// If the snapshot file is unreadable, drops it from the catalog of this node's snapshots, so that
+/// a new one is requested. Returns `error` as an `EngineError`.
 fn handle_read_error(core: &Core, key: SnapshotKey, error: &SnapshotError) -> EngineError {
     if is_unreadable(error) {
         core.snapshots
@@ -158,6 +160,8 @@ fn handle_read_error(core: &Core, key: SnapshotKey, error: &SnapshotError) -> En
 }
 
 fn reject_if_stale(core: &Core, group: u32, index: u64) -> Result<(), EngineError> {
+    // Entries are executed in memory before they are applied to RocksDB, so this is the higher
+    // index.
     let executed = core.group(group).executed.load(Ordering::Acquire);
     if index > executed {
         return Ok(());
@@ -216,6 +220,7 @@ pub(super) fn step(
                 Stage::LoadRows { .. } | Stage::SuspendApply => {
                     core.store.discard_staged_state(task.staged)
                 }
+                // The new state may already be current, so stop the engine.
                 _ => core.fail(install_error(&task.base, &error)),
             }
             responder.respond(Err(&error));
@@ -252,6 +257,7 @@ fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, E
             if let Err(error) = added {
                 return retry_if_disk_full(core, &error);
             }
+            // Flushes the memtables if they are large, and checks the free disk space.
             core.maintenance.on_store_write(core);
             let rows = reader.rows().flatten();
             let bytes = rows.map(|(key, value)| key.len() + value.len()).sum();
@@ -281,8 +287,8 @@ fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, E
             if let Err(error) = activated {
                 return retry_if_disk_full(core, &error);
             }
-            // Any store write may also complete a pending shard split. Start the logs of such new
-            // groups.
+            // The write above may also have written another group's pending shard split. If so,
+            // start the Raft log of the new group that the split created.
             split::start_and_report_children(core)?;
             Stage::RebaseLog
         }
@@ -325,10 +331,12 @@ fn complete(core: &Core, group: u32, base: &LogBase, header: &Header) {
         base.conf(),
         log.map_or(0, |log| log.last_index),
     );
+    // The writes have succeeded, so clear any disk-full state.
     core.set_store_full(false);
     core.apply_queue.resume(group);
+    // Compacts the Raft log, and deletes obsolete snapshots.
     core.maintenance.request_compaction(group);
-    // Tells pollers that an applied index has changed.
+    // Tells `poll`, which JavaScript calls to learn of progress, that an applied index has changed.
     core.maintenance.apply_count.fetch_add(1, Ordering::Relaxed);
 }
 

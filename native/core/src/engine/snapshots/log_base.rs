@@ -1,6 +1,6 @@
-//! Restarts a group's log after a snapshot install or a shard split. The *log base* is the entry
-//! after which the log starts. The store (RocksDB) saves the base together with the group's new
-//! state, so that after a crash the log can still be restarted at startup.
+//! Makes a group's log start after a given entry, the *log base*. This *rebasing* follows a
+//! snapshot install or a shard split. The store (RocksDB) saves the base together with the group's
+//! new state, so that a rebase which a crash has interrupted can be completed at startup.
 
 use crate::engine::core::store_error;
 use crate::engine::error::{EngineError, ErrorCode};
@@ -8,14 +8,15 @@ use crate::snapshot::Header;
 use crate::store::{AppliedPosition, KeyRange, LogBase, Store};
 use crate::wal::{Batch, GroupState, HardState, Wal, WalError};
 
-/// Restarts the group's log after `base`. Returns the WAL sequence number, by which the WAL reports
-/// when that is durable.
+/// Submits the rebase to the WAL. Returns the sequence number of that write, which the WAL reports
+/// once the write is durable.
 pub(in crate::engine) fn submit_log_base(
     wal: &Wal,
     group: u32,
     base: &LogBase,
 ) -> Result<u64, WalError> {
     let conf = base.conf();
+    // The log also continues the base's replicated clock (`time`) and its revision counter.
     wal.rebase(
         group,
         base.index,
@@ -26,12 +27,12 @@ pub(in crate::engine) fn submit_log_base(
     )
 }
 
-/// Restarts the logs whose bases a crash left pending in the store. Returns true if the WAL
-/// changed, in which case `logs`, the state that was read from it, is outdated and the caller must
-/// reopen it. `wait_durable` blocks until a WAL write is durable.
+/// Completes the rebases that a crash has interrupted. `logs` is each group's state as read from
+/// the WAL, and `wait_durable` blocks until a WAL write is durable. Returns true if the WAL
+/// changed. `logs` is then outdated, and the caller must reopen the WAL.
 ///
 /// A saved base is skipped if the store has applied entries after it, because the log has then
-/// already been restarted.
+/// already been rebased.
 ///
 /// @throws ERAFT_DATA_DAMAGED, and the errors of `wait_durable`
 pub(in crate::engine) fn apply_pending_log_bases(
@@ -71,7 +72,7 @@ pub(in crate::engine) fn apply_pending_log_bases(
     Ok(changed)
 }
 
-/// Returns the applied position that results from installing the snapshot.
+/// Returns how far a group has applied its log once it has installed the snapshot with this header.
 pub(in crate::engine) fn applied_position_of(header: &Header) -> AppliedPosition {
     AppliedPosition {
         index: header.index,

@@ -59,8 +59,9 @@ const RECEIVING_SUFFIX: &str = ".part";
 pub(crate) enum SnapshotRequest {
     /// Creates a snapshot of the applied state.
     Create { group: u32 },
-    /// Opens a backup stream over a cross-shard snapshot (a point-in-time view of several shards),
-    /// or over the applied state if `cross_shard_snapshot_id` is 0.
+    /// Opens a stream of the group's state for a backup. The state is read from the given
+    /// cross-shard snapshot (a point-in-time view of several shards), or is the current applied
+    /// state if `cross_shard_snapshot_id` is 0.
     OpenStream {
         group: u32,
         cross_shard_snapshot_id: u64,
@@ -78,16 +79,16 @@ pub(crate) enum SnapshotRequest {
         part_number: u32,
         bytes: Vec<u8>,
     },
-    /// Installs a received snapshot. `conf`, if given, is a log index and an encoded Raft
-    /// configuration that replace those in the snapshot.
+    /// Installs the received snapshot with this last `index` and `term`. `conf`, if given, is an
+    /// encoded Raft configuration with its log index, to use instead of the one in the snapshot.
     Install {
         group: u32,
         index: u64,
         term: u64,
         conf: Option<(u64, Vec<u8>)>,
     },
-    /// Permanently removes the group's replica, and records a tombstone for all replica ids up to
-    /// `replica_id`.
+    /// Permanently removes the group's replica. Records a tombstone, which keeps replicas with ids
+    /// up to `replica_id` from being created on this node again.
     RemoveReplica { group: u32, replica_id: u64 },
 }
 
@@ -115,14 +116,15 @@ impl Responder {
     }
 }
 
-/// A short piece of work for the snapshot thread. A request may start a long-running `Task`.
+/// A short piece of work for the snapshot thread. Longer work is a `Task`, which a `Request` job
+/// may start and which the thread then advances in steps.
 enum Job {
     Request(SnapshotRequest, Responder),
     CloseStream(u32),
     /// Closes the backup streams whose JavaScript thread has detached from the engine.
     CloseAbandonedStreams,
-    /// Deletes the files that the catalog has dropped. A file that cannot be deleted is retried at
-    /// the next start.
+    /// Deletes the files of the snapshots that were dropped from the catalog. If a deletion fails,
+    /// it is retried when the node next starts.
     DeleteFiles,
     /// Deletes this group's partly received snapshot, which is obsolete.
     CancelReceive(u32),
@@ -135,7 +137,8 @@ pub(crate) struct SnapshotManager {
     wake: Condvar,
     worker: Mutex<Worker>,
     pub catalog: Mutex<Catalog>,
-    /// The index and the partial file of the snapshot that each group is receiving.
+    /// For each group that is receiving a snapshot: the snapshot's last log index, and the path of
+    /// its partial file.
     receiving: Mutex<BTreeMap<u32, (u64, PathBuf)>>,
 }
 
@@ -146,8 +149,8 @@ impl SnapshotManager {
         self.wake.notify_all();
     }
 
-    /// Drops all jobs and tasks, including their RocksDB snapshots, which keep the store open.
-    /// Partly received files are kept.
+    /// Drops all jobs and tasks, including their RocksDB snapshots, which would otherwise keep the
+    /// store open. Partly received files are kept.
     pub fn clear(&self) {
         self.jobs.lock().clear();
         *self.worker.lock() = Worker::default();
@@ -160,7 +163,8 @@ impl SnapshotManager {
         self.wake.notify_all();
     }
 
-    /// See `Catalog::drop_compacted`.
+    /// Deletes the unused snapshots that are older than the start of their group's log. `compacted`
+    /// returns the last index that was discarded from a group's log.
     pub fn drop_compacted(&self, compacted: &dyn Fn(u32) -> u64) {
         if self.catalog.lock().drop_compacted(compacted) {
             self.jobs.lock().push_back(Job::DeleteFiles);
@@ -168,7 +172,8 @@ impl SnapshotManager {
         }
     }
 
-    /// See `Catalog::drop_idle`.
+    /// Deletes the snapshots that have long been unused and that the store has caught up with.
+    /// `flushed` returns a group's applied index that is durable in RocksDB.
     pub fn drop_idle(&self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) {
         if self.catalog.lock().drop_idle(now_ms, flushed) {
             self.jobs.lock().push_back(Job::DeleteFiles);
@@ -188,7 +193,8 @@ impl SnapshotManager {
         self.wake.notify_all();
     }
 
-    /// Cancels receiving the snapshots that are not ahead of their group's `applied` index.
+    /// Cancels the receipt of each snapshot whose index is at most `applied(group)`, its group's
+    /// applied index.
     pub fn cancel_obsolete_receives(&self, applied: &dyn Fn(u32) -> u64) {
         for (group, (index, _)) in &*self.receiving.lock() {
             if *index <= applied(*group) {
@@ -198,8 +204,8 @@ impl SnapshotManager {
         }
     }
 
-    /// Queues a request, whose response arrives with `tag`. If too many are pending, the response
-    /// is ERAFT_OVERLOADED.
+    /// Queues a request. Its response is pushed to `completions` with the request id `tag`. If too
+    /// many requests are pending, the response is ERAFT_OVERLOADED.
     pub fn submit(&self, request: SnapshotRequest, tag: u32, completions: &Arc<CompletionQueues>) {
         let reserved_bytes = match &request {
             SnapshotRequest::ReceivePart { bytes, .. } => bytes.len(),

@@ -21,8 +21,9 @@ use crate::store::Store;
 /// The number of the next part to send, encoded as the response payload.
 type NextPartNumber = [u8; 4];
 
-/// Starts receiving a snapshot, or resumes if parts of it are on disk. Returns the number of the
-/// next part to send, which equals the part count if the snapshot is complete.
+/// Starts receiving a snapshot, or resumes if parts of it are on disk. Replaces any other transfer
+/// of the group. Returns the number of the next part to send, which equals the part count if the
+/// snapshot is complete.
 pub(super) fn begin(
     core: &Core,
     worker: &mut Worker,
@@ -133,8 +134,8 @@ pub(super) fn receive_part(
     }) {
         Ok(()) => finish_or_keep(core, worker, group, receiver),
         Err(error) => {
-            // A rejected part leaves the receiver usable. After a disk error, the sender must call
-            // `begin` again.
+            // After an unexpected or corrupt part, the transfer can continue. After a disk error,
+            // the sender must call `begin` again.
             if matches!(
                 error,
                 SnapshotError::Rejected { .. } | SnapshotError::Damaged { .. }
@@ -160,8 +161,8 @@ fn finish_or_keep(
         let reader = Reader::open(&*core.fs, &snapshot_path(&core.dir, (group, index, term)))
             .map_err(|e| snapshot_error(&e))?;
         core.snapshots.receiving.lock().remove(&group);
-        // Adding the snapshot drops the group's older ones from the catalog, unless they are in
-        // use.
+        // Adding the snapshot drops the group's older, unused ones from the catalog. Their files
+        // are then deleted.
         core.snapshots.catalog.lock().add(reader);
         delete_dropped_files(core);
     } else {

@@ -16,25 +16,28 @@ use crate::sys::FileSystem;
 
 pub(super) struct RemoveTask {
     pub(super) group: u32,
-    /// The store keeps a tombstone for this id and all lower ones, so that the replica is not
-    /// created again.
+    /// The id of the removed replica. The store keeps a tombstone for this id and all lower ones,
+    /// so that no such replica of the group is created on this node again.
     replica_id: u64,
     stage: Stage,
 }
 
 /// The next step of a removal, in order.
 enum Stage {
-    /// Waits for the group's apply work to finish, then suspends it.
+    /// Waits until no entries of the group are being applied, and stops further ones. Then deletes
+    /// the group's snapshots.
     SuspendApply,
     /// Removes the group from the store. This cannot be undone.
     RemoveState,
     RemoveLog,
-    /// Waits until this WAL sequence number is durable.
+    /// Waits until the log's removal, which has this WAL sequence number, is durable.
     AwaitLogDurable(u64),
     /// Records in the store that the log is gone, and drops the group's in-memory state.
     Finish,
 }
 
+/// Queues the removal. Cancels a snapshot creation of the same group, and fails if the group has
+/// any other task.
 pub(super) fn begin(
     core: &Core,
     worker: &mut Worker,
@@ -111,8 +114,8 @@ fn advance(
             if let Err(error) = core.store.remove(group, task.replica_id) {
                 return retry_if_disk_full(core, &error);
             }
-            // Any store write may also complete a pending shard split. Start the logs of such new
-            // groups.
+            // `remove` first writes the pending entries of all groups, which may complete a shard
+            // split. Start the logs of the groups that such splits have created.
             split::start_and_report_children(core)?;
             Stage::RemoveLog
         }
@@ -127,7 +130,8 @@ fn advance(
             return Ok(Some(StepOutcome::RetryLater));
         }
         Stage::AwaitLogDurable(_) => {
-            // A removed log needs no repair, so clear any marks that it has lost entries.
+            // A removed log needs no repair, so clear both marks that it may have lost entries: WAL
+            // corruption, and the suspicion that the data directory is an older copy.
             core.wal
                 .clear_damage(group)
                 .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
@@ -142,7 +146,7 @@ fn advance(
             }
             core.groups.write().remove(&group);
             core.apply_queue.remove_group(group);
-            // Schedules the cleanup of obsolete snapshots. The removed log needs no compaction.
+            // Requested only because compaction also cleans up obsolete snapshots.
             core.maintenance.request_compaction(group);
             return Ok(None);
         }
@@ -168,8 +172,8 @@ fn retry_if_disk_full(core: &Core, error: &StoreError) -> Result<Option<StepOutc
     Ok(Some(StepOutcome::RetryLater))
 }
 
-/// Durably deletes the group's complete and partial snapshot files. If a crash brought them back
-/// after the removal, nothing would delete them.
+/// Deletes the group's complete and partial snapshot files. The deletion is synced, because files
+/// that reappeared after a crash would never be cleaned up.
 pub(in crate::engine) fn remove_snapshot_files(
     fs: &dyn FileSystem,
     dir: &std::path::Path,

@@ -1,11 +1,11 @@
-//! Streams a snapshot to a backup reader. Nothing is written to disk, so a backup needs no space
-//! and starts immediately, regardless of the store's size. The rows come from an `Export`, an
-//! iterator over a RocksDB snapshot.
+//! Streams a Raft snapshot of one group to a client that takes a backup. Nothing is written to
+//! disk, so a backup needs no space and starts immediately, regardless of the store's size. The
+//! rows come from an `Export`, an iterator over a RocksDB snapshot.
 //!
 //! SAFETY: a backup contains everything that was applied when it was requested.
 //! Claim:   it is the state at one point in time, no earlier than the request.
-//! Why:     each stream has its own RocksDB snapshot, taken by `open` or for the cross-shard
-//!          snapshot (see `open`) of this backup. A stream never reuses an older one.
+//! Why:     each stream reads a RocksDB snapshot that was taken for this backup, either by `open`
+//!          or, if the backup covers several shards, just before it. An older one is never reused.
 //! Assumes: the rows and the applied index come from the same RocksDB snapshot (see `create.rs`).
 //! Tested:  tests/engine/snapshot.rs, `a_stream_contains_the_state_at_the_time_it_was_opened`.
 
@@ -34,8 +34,10 @@ pub(super) struct Stream {
     remaining: Option<(Export, Encoder)>,
 }
 
-/// Opens a stream over a cross-shard snapshot (a point-in-time view of several shards), or over the
-/// applied state if `cross_shard_snapshot_id` is 0. Returns the encoded stream id.
+/// Opens a stream of `group`'s data, and returns the stream id as a little-endian u32. The data
+/// comes from the given cross-shard snapshot (a point-in-time view of several shards), or from the
+/// currently applied state if `cross_shard_snapshot_id` is 0. `worker` is the state of the thread
+/// that handles snapshots.
 pub(super) fn open(
     core: &Core,
     worker: &mut Worker,
@@ -56,6 +58,7 @@ pub(super) fn open(
             .export_cross_shard_snapshot(cross_shard_snapshot_id, group)
             .ok_or_else(backup_aborted)?,
     };
+    // `started_count` numbers the snapshots and streams, which makes their ids unique.
     let header = build_header(core, group, &export, worker.started_count);
     worker.started_count += 1;
     let mut bytes = Vec::new();
@@ -83,7 +86,8 @@ pub(super) fn read_next(worker: &mut Worker, id: u32) -> Result<Vec<u8>, EngineE
         return Ok(Vec::new());
     };
     let mut bytes = Vec::new();
-    // `add_row` returns true when the chunk is full, which pauses `visit_rows` until the next call.
+    // `add_row` returns true when the chunk is full, which pauses `visit_rows` until the next
+    // `read_next`. `visit_rows` returns true once it has visited all rows.
     let is_done = export
         .visit_rows(&mut |key, value| encoder.add_row(key, value))
         .map_err(|e| store_error(&e))?;

@@ -1,5 +1,8 @@
 //! The snapshot thread. It handles short *jobs* from its queue, and advances long-running *tasks*
 //! (snapshot creation, snapshot install and replica removal) round-robin, one step at a time.
+//!
+//! `Core` is the storage engine's shared state, and the *store* is its RocksDB database. A
+//! `Responder` sends the response to the JavaScript thread that made a request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -14,7 +17,8 @@ use super::{
 use crate::engine::core::Core;
 use crate::snapshot::Receiver;
 
-/// The backoff for a task that is waiting for disk space, WAL durability or the group's apply work.
+/// The bounds of the backoff for a task that is waiting for disk space, for a WAL write to become
+/// durable, or for its group's entries to be applied.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -27,8 +31,8 @@ const INSTALL_BYTES_PER_SECOND: f64 = 32.0 * 1024.0 * 1024.0;
 /// The state of the running tasks and transfers. Only the snapshot thread accesses it.
 #[derive(Default)]
 pub(super) struct Worker {
-    /// The number of snapshots and streams started since the engine was opened. Their ids are
-    /// derived from it.
+    /// The number of snapshots and backup streams started since the engine was opened. Their ids
+    /// are derived from it.
     pub(super) started_count: u64,
     /// At most one task per group, in round-robin order.
     pub(super) tasks: VecDeque<(Task, Responder)>,
@@ -80,8 +84,8 @@ pub(super) enum StepOutcome {
 
 /// Body of the snapshot thread. Returns when the engine stops.
 ///
-/// Snapshot work is throttled, because it competes with client requests. After a step that loaded
-/// rows for an install, the thread pauses to stay within `INSTALL_BYTES_PER_SECOND`, because
+/// Snapshot work is throttled, because it competes with client requests. After a step in which an
+/// install wrote to the store, the thread pauses to stay within `INSTALL_BYTES_PER_SECOND`, because
 /// RocksDB's compactions multiply those writes. After any other step, it pauses for as long as the
 /// step took.
 pub(crate) fn run(core: &Core) {
@@ -148,7 +152,8 @@ fn step_once(core: &Core) -> StepOutcome {
     step_next_task(core, worker)
 }
 
-/// Advances the first task, in round-robin order, that can make progress.
+/// Advances the first task, in round-robin order, that can make progress. Each `step` function puts
+/// its task back in the queue unless the task has ended.
 fn step_next_task(core: &Core, worker: &mut Worker) -> StepOutcome {
     let mut outcome = StepOutcome::Idle;
     for _ in 0..worker.tasks.len() {
@@ -181,6 +186,9 @@ fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
             group,
             cross_shard_snapshot_id,
         } => {
+            // A nonzero `cross_shard_snapshot_id` selects a point-in-time view of several shards
+            // instead of the current state. `completions` identifies the JavaScript thread that
+            // reads the stream.
             let opened = stream::open(
                 core,
                 worker,
@@ -198,6 +206,8 @@ fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
             group,
             announcement,
         } => {
+            // `announcement` is the sender's description of the snapshot. The snapshot then arrives
+            // in numbered parts, and each response names the part to send next.
             let next = receive::begin(core, worker, group, announcement);
             responder.respond(next.as_ref().map(|next| &next[..]));
         }

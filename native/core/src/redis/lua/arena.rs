@@ -4,8 +4,9 @@
 use std::ptr::{self, null_mut};
 
 const ARENA_BYTES: usize = 64 * 1024 * 1024;
-/// Makes the lower 32 bits of each address identical in every process. Lua hashes objects by these
-/// bits, so tables then iterate in the same order on every Raft replica that runs the script.
+/// This alignment makes the lower 32 bits of each address identical in every process. Lua hashes
+/// objects by these bits, so tables then iterate in the same order on every Raft replica that runs
+/// the script.
 const ARENA_ALIGN: usize = 1 << 32;
 /// If a script uses more memory than this, the arena's pages are returned to the operating system
 /// afterward.
@@ -54,8 +55,9 @@ unsafe fn map_zero_pages(address: *mut u8, bytes: usize, protection: i32) -> *mu
 
 impl Arena {
     pub(super) fn new() -> Arena {
-        // SAFETY: the two unmapped ranges and the final mapping all lie within the first mapping,
-        // which is oversized so that it contains an aligned range.
+        // The first mapping is oversized so that it contains an aligned range. The parts before and
+        // after that range are unmapped, and the range is then mapped again as writable.
+        // SAFETY: all three ranges lie within the first mapping.
         let base = unsafe {
             let reserved = map_zero_pages(null_mut(), ARENA_ALIGN + ARENA_BYTES, libc::PROT_NONE);
             let padding = reserved.addr().next_multiple_of(ARENA_ALIGN) - reserved.addr();
@@ -102,6 +104,7 @@ impl Arena {
             self.usage.is_exhausted = true;
             return null_mut();
         }
+        // Keep all blocks aligned to 8 bytes.
         self.usage.bytes += new_size.next_multiple_of(8);
         // SAFETY: the new block is within the arena, follows all other blocks, and is larger than
         // the old one.

@@ -5,7 +5,7 @@ use serde_json::Value as Json;
 
 use super::{RedisResult, ScriptHost, Value, array_items, script_error};
 
-/// The cost of encoding or decoding one byte of JSON.
+/// The cost of encoding or decoding one byte of JSON, relative to copying one byte.
 const BYTE_COST: usize = 16;
 
 pub(super) fn decode(host: &mut dyn ScriptHost, text: &[u8]) -> RedisResult<Value<'static>> {
@@ -37,6 +37,7 @@ pub(super) fn encode(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResul
 
 fn lua_to_json(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<Json> {
     Ok(match value {
+        // `Nil` is Lua's `nil`, and `Null` is `cjson.null`.
         Value::Nil | Value::Null => Json::Null,
         Value::Boolean(boolean) => Json::Bool(*boolean),
         // Encode whole numbers without a decimal point.
@@ -53,10 +54,13 @@ fn lua_to_json(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<Json
 /// Encodes a table as an array if it is not empty and all keys are positive integers, and as an
 /// object otherwise.
 fn table_to_json(host: &mut dyn ScriptHost, pairs: &[(Value<'_>, Value<'_>)]) -> RedisResult<Json> {
+    // Match on the highest key: `None` if any key is not a positive integer, and 0 for an empty
+    // table.
     match pairs.iter().try_fold(0, |max_index, (key, _)| {
         Some(key.as_index()?.max(max_index))
     }) {
-        // lua-cjson's default rule: reject more than 10 slots if over half of them are empty.
+        // lua-cjson's default rule: reject an array that has more than 10 slots, of which over half
+        // are empty.
         Some(max_index) if max_index > (2 * pairs.len()).max(10) => {
             script_error("Cannot serialise table: excessively sparse array")
         }
@@ -71,6 +75,8 @@ fn table_to_json(host: &mut dyn ScriptHost, pairs: &[(Value<'_>, Value<'_>)]) ->
     }
 }
 
+/// Converts a Lua string, or a table key (which may also be a number), to the text of a JSON
+/// string.
 fn json_string(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<String> {
     let Some(text) = value.as_bytes() else {
         return script_error("Cannot serialise table: a key must be a number or string");

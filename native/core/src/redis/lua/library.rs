@@ -1,5 +1,5 @@
-//! Library functions for scripts that are implemented in Rust and do not access keys. `prelude.lua`
-//! exposes them.
+//! Rust implementations of the Lua library functions that do not access keys. `prelude.lua`, which
+//! sets up a script's globals, makes them available to scripts.
 
 use super::{RedisResult, ScriptHost, VALUE_COST, Value, json, patterns, script_error};
 
@@ -51,8 +51,9 @@ pub(in crate::redis) fn call_library(
     Ok(vec![result])
 }
 
-/// Converts a number or a numeric string. Passing a value from Lua to Rust was charged
-/// `VALUE_COST`, which pays for parsing that many bytes, so longer strings are rejected.
+/// Converts a number or a numeric string. Each argument has already been charged `VALUE_COST` cost
+/// units, which pays for parsing as many bytes. Longer strings are rejected, because their work
+/// would be unpaid.
 fn to_number(value: &Value<'_>) -> Option<f64> {
     match value {
         Value::Number(number) => Some(*number),
@@ -63,8 +64,8 @@ fn to_number(value: &Value<'_>) -> Option<f64> {
     }
 }
 
-/// Evaluates a `math` function with the `libm` crate. Results of the C library differ in the last
-/// bit between platforms.
+/// Evaluates a `math` function with the `libm` crate, so that all replicas get the same result. The
+/// C library's results differ in the last bit between platforms.
 fn call_math(name: &[u8], args: &[f64]) -> Option<f64> {
     let x = *args.first()?;
     Some(match name {

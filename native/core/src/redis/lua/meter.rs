@@ -4,7 +4,8 @@
 
 use std::ffi::c_void;
 
-/// Called when enough cost has accumulated. Returning false aborts the script.
+/// Charges the accumulated cost to the script's budget. The meter calls it whenever that cost
+/// passes a threshold. Returning false aborts the script.
 type ChargeFn = unsafe extern "C" fn(context: *mut c_void) -> bool;
 type WorkFn = unsafe extern "C-unwind" fn(context: *mut c_void);
 

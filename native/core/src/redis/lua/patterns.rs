@@ -1,11 +1,10 @@
-//! Lua's pattern matching (Lua 5.1 reference manual, §5.4.1), with a cost for each step. Lua's own
-//! matcher cannot be interrupted, and a short pattern can make it run for years or overflow its
-//! stack.
+//! Lua's pattern matching (Lua 5.1 reference manual, §5.4.1), reimplemented so that each step is
+//! charged to the script's cost budget, a deterministic limit on its work. Lua's own matcher cannot
+//! be interrupted, and a short pattern can make it run for years or overflow its stack.
 
 use super::{RedisResult, ScriptHost, Value, script_error};
 
-/// The amount that one matching step charges to the script's cost budget, a deterministic limit on
-/// its work. Comparing or copying a byte costs 1.
+/// The cost of one matching step. Comparing or copying a byte costs 1.
 const STEP_COST: usize = 8;
 /// The limit on the matcher's recursion.
 const DEPTH_MAX: usize = 200;
@@ -32,7 +31,7 @@ pub(super) fn search(
     for start in (from..=text.len()).take(max_attempts) {
         let end = match is_plain {
             true => matcher.match_literal(start, pattern)?,
-            false => matcher.match_pattern(start, pattern, 0)?,
+            false => matcher.match_pattern(start, pattern, /* depth */ 0)?,
         };
         if let Some(end) = end {
             return matcher.into_values(start, end);
@@ -89,6 +88,8 @@ impl Matcher<'_> {
         }
         loop {
             self.host.charge(STEP_COST)?;
+            // `next_position` is the text position after the first part of the pattern, or `None`
+            // if that part does not match.
             let (next, rest) = match pattern {
                 [] => return Ok(Some(position)),
                 [b'$'] => return Ok((position == self.text.len()).then_some(position)),
@@ -123,6 +124,7 @@ impl Matcher<'_> {
                         Some(&Capture::Closed(from, to)) => {
                             (self.match_literal(position, &self.text[from..to])?, rest)
                         }
+                        // A position capture has no text, so it never matches.
                         Some(Capture::Position(_)) => (None, rest),
                         _ => return script_error("invalid capture index"),
                     }
@@ -145,15 +147,15 @@ impl Matcher<'_> {
         }
     }
 
-    /// Splits `pattern` into its first single-byte item (a literal, class or set) and the
-    /// remainder.
+    /// Splits `pattern` into its first *item* and the remainder. An item matches one byte of the
+    /// text: it is a literal, a class such as `%d`, or a set such as `[a-z]`.
     fn split_first_item<'p>(&mut self, pattern: &'p [u8]) -> RedisResult<(&'p [u8], &'p [u8])> {
-        // An element is one byte, or two if it starts with `%`.
+        // An element is one byte of the pattern, or two for a `%` escape.
         let element_len = |position: usize| 1 + usize::from(pattern.get(position) == Some(&b'%'));
         let mut end = element_len(0);
         if pattern[0] == b'[' {
             end += usize::from(pattern.get(1) == Some(&b'^'));
-            end += element_len(end); // the first member of a set may be `]`
+            end += element_len(end); // skip the first member, which may be a literal `]`
             while pattern.get(end).is_some_and(|&byte| byte != b']') {
                 end += element_len(end);
             }
@@ -236,6 +238,7 @@ impl Matcher<'_> {
         });
         self.host
             .charge(inner_len.unwrap_or(self.text.len() - position))?;
+        // The 2 counts the opening and the closing byte.
         Ok(inner_len.map(|inner_len| position + inner_len + 2))
     }
 

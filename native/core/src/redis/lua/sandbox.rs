@@ -34,8 +34,8 @@ thread_local! {
     static SANDBOX: RefCell<Sandbox> = RefCell::new(Sandbox::new());
 }
 
-/// Returns the cost of looking up a script in the cache and resetting the arena. One unit of cost
-/// corresponds to copying one byte.
+/// Returns the cost of looking up a script in the cache (its length) and of resetting the arena (a
+/// constant). One unit of cost corresponds to copying one byte.
 pub(in crate::redis) fn startup_cost(source: &[u8]) -> usize {
     2048 + source.len()
 }
@@ -100,9 +100,10 @@ impl Sandbox {
         // only by running out of memory, and the arena is empty.
         unsafe {
             let lua = lua_newstate(allocate, callback_state.cast());
+            // No garbage collection: restoring an image frees all memory of a script.
             lua_gc(lua, LUA_GCSTOP, 0);
-            // Grow the stack once, not in every script: the two slots per level of table nesting
-            // that `call_host` reserves, and one more per level as headroom.
+            // Grow the stack once, not in every script. Each level of table nesting gets three
+            // slots: two that `call_host` needs, and one as headroom.
             lua_checkstack(lua, 3 * DEPTH_MAX);
             for open_library in [
                 luaopen_base,
@@ -132,7 +133,8 @@ impl Sandbox {
     }
 
     /// Resets the interpreter to the state in which it has compiled only this script. A cache hit
-    /// is charged the same cost as compiling, because cache contents differ between replicas.
+    /// is charged the same cost as compiling, because all replicas must compute the same cost
+    /// although their caches differ.
     fn load(&mut self, code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
         if code.starts_with(b"\x1b") {
             // Reject bytecode, because Lua does not verify it.
@@ -169,6 +171,7 @@ impl Sandbox {
         let (status, _) = unsafe {
             let outcome = self.run_metered(host, |lua| lua_pcall(lua, 1, 0, 0));
             (*self.callback_state).results.clear();
+            // Returns memory to the OS if the script used a lot.
             (*self.callback_state).arena.trim();
             outcome?
         };
@@ -177,7 +180,8 @@ impl Sandbox {
         (status == 0).then_some(()).ok_or(BUDGET_EXCEEDED)
     }
 
-    /// Runs `work` with metering. Returns its status code and the interpreter's cost.
+    /// Runs `work` under the cost meter, which counts the interpreter's work and aborts it when the
+    /// budget is spent. Returns the Lua status code of `work` (0 for success) and the cost.
     ///
     /// # Safety
     /// `work` must be a single protected call. After an error, the arena must be restored before
@@ -280,8 +284,8 @@ unsafe extern "C" fn allocate(
 /// continue, and false to make the meter abort it.
 unsafe extern "C" fn charge_callback(callback_state: *mut c_void) -> bool {
     let callback_state = callback_state.cast::<CallbackState>();
-    // SAFETY: this runs only within `Sandbox::run_metered`. `dispatch_host_call`, the only other
-    // user of `running`, sets the pointer to null while it uses it.
+    // SAFETY: this runs only within `Sandbox::run_metered`. The only other user of `running` is
+    // `dispatch_host_call`, which takes the pointer out and leaves null in the meantime.
     unsafe {
         let running = (*callback_state)
             .running

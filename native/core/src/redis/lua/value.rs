@@ -8,7 +8,8 @@ use super::{RedisResult, ScriptHost, meter};
 
 /// The maximum nesting depth of tables.
 pub(super) const DEPTH_MAX: i32 = 128;
-/// The amount charged to the script's cost budget for passing one value from Lua to Rust.
+/// The cost of passing one value from Lua to Rust. It is charged to the script's cost budget, a
+/// deterministic limit on its work.
 pub(in crate::redis) const VALUE_COST: usize = 64;
 
 pub(in crate::redis) enum Value<'l> {
@@ -21,7 +22,7 @@ pub(in crate::redis) enum Value<'l> {
     /// Key-value pairs, in the order of Lua's `next`.
     Table(Vec<(Value<'l>, Value<'l>)>),
     Function,
-    /// Stands in for a table that is nested deeper than `DEPTH_MAX`.
+    /// Stands in for a table that is nested deeper than the `remaining_depth` given to `read`.
     TooDeep,
 }
 
@@ -30,6 +31,7 @@ impl<'l> Value<'l> {
         Value::Text(Cow::Owned(bytes.into()))
     }
 
+    /// Builds a Lua array: a table with the keys 1, 2, 3 and so on.
     pub fn list(items: impl Iterator<Item = Value<'l>>) -> Value<'l> {
         Value::Table(
             (1..)
@@ -70,9 +72,10 @@ impl<'l> Value<'l> {
         remaining_depth: i32,
         host: &mut dyn ScriptHost,
     ) -> RedisResult<Value<'l>> {
+        // Also charge the cost that the Lua interpreter has accumulated since the last charge.
         host.charge(VALUE_COST + meter::take_cost())?;
-        // SAFETY: each value is read as its own type, which allocates nothing. Strings remain valid
-        // because garbage collection is disabled.
+        // SAFETY: each value is read without a type conversion, so Lua allocates nothing. Strings
+        // remain valid because garbage collection is disabled.
         unsafe {
             Ok(match lua_type(lua, stack_index) {
                 LUA_TNIL => Value::Nil,
@@ -125,6 +128,7 @@ impl<'l> Value<'l> {
                     for (key, value) in pairs {
                         key.push(lua);
                         value.push(lua);
+                        // The table is at stack index -3, below the key and the value.
                         lua_rawset(lua, -3);
                     }
                 }

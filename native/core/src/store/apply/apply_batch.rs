@@ -24,8 +24,8 @@ pub(in crate::store) struct ApplyBatch {
     /// Writes to client keys. An `Overlay` is an in-memory list of writes that take precedence over
     /// RocksDB.
     pub(in crate::store) overlay: Overlay,
-    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). A timer has no
-    /// revision, so that field of each write holds its due time instead.
+    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). In these writes, the
+    /// `revision` field holds the timer's due time.
     pub(in crate::store) timers: Overlay,
     /// Writes to the row that holds the cluster's user accounts.
     pub(in crate::store) users: Overlay,
@@ -38,7 +38,8 @@ pub(in crate::store) struct ApplyBatch {
     pub(in crate::store) staged_sessions: StagedSessions,
     /// Key ranges that are known to be empty, which deleteRange need not scan.
     pub(in crate::store) empty_ranges: EmptyRanges,
-    /// The last executed record, which may belong to an earlier apply batch.
+    /// The index, term, time and revision of the last executed record, which may belong to an
+    /// earlier apply batch.
     pub(in crate::store) applied: AppliedPosition,
     /// The shard split that the last record requested. If set, the apply batch must be written
     /// before another record is executed.
@@ -58,8 +59,8 @@ pub(in crate::store) struct Savepoint {
 }
 
 impl ApplyBatch {
-    /// Creates an empty apply batch that follows `applied`. `overlay` must be empty; its memory is
-    /// reused.
+    /// Creates an empty apply batch that follows `applied`. `session_table` holds the sessions as
+    /// of the previous apply batch. `overlay` must be empty; its memory is reused.
     pub(in crate::store) fn new(
         applied: AppliedPosition,
         session_table: &SessionTable,
@@ -106,9 +107,11 @@ impl ApplyBatch {
     ) {
         self.staged_sessions
             .record_applied(client_batch, first_revision, result_builder);
-        // The results of plain puts and deletes follow from `first_revision`, and are not stored.
+        // `has_implied_results`: the batch has only plain puts and deletes. Their results follow
+        // from `first_revision`, the revision of its first command, and are not stored.
         if !client_batch.has_implied_results {
             self.session_result_bytes +=
+                // `data` holds the values to which the results refer.
                 result_builder.results().len() + result_builder.data().len();
         }
     }
@@ -165,6 +168,7 @@ impl ApplyBatch {
     ) -> (ApplyBatch, Overlay) {
         self.staged_sessions
             .close(session_table, session_keyspace, write_batch);
+        // Shortens the known-empty ranges into which this apply batch has put keys.
         self.empty_ranges.close(&mut self.overlay);
         write_batch.add_overlay(&session_prefix(session_keyspace), &self.users);
         self.change_log

@@ -1,6 +1,7 @@
-//! The in-memory state that each Raft group needs to execute its records (log entries). Executed
-//! records accumulate in the group's *open apply batch*, which is later closed and written to
-//! RocksDB. Every group has its own mutex, so groups do not block each other.
+//! The in-memory state that each Raft group needs to execute its records (log entries), that is, to
+//! compute their results in memory. Executed records accumulate in the group's *open apply batch*.
+//! The batch is later *closed* to further records, and written to RocksDB. Every group has its own
+//! mutex, so groups do not block each other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,8 +21,8 @@ use crate::store::{AppliedPosition, StoreError};
 
 /// A group's client sessions, which deduplicate retries, and its open apply batch.
 pub(in crate::store) struct ApplyState {
-    /// The group's key range and the location of its rows in RocksDB. Like `sessions`, it reflects
-    /// only closed apply batches.
+    /// The group's key range and the location of its rows in RocksDB. This field and `sessions` do
+    /// not include the changes of `open_batch`.
     pub(in crate::store) descriptor: Arc<RangeDescriptor>,
     pub(in crate::store) sessions: SessionTable,
     pub(in crate::store) open_batch: ApplyBatch,
@@ -30,7 +31,8 @@ pub(in crate::store) struct ApplyState {
 }
 
 impl ApplyState {
-    /// Creates the state of a group that has no sessions.
+    /// Creates the state of a group that has no sessions. `change_log` holds its recent changes,
+    /// for watches.
     pub(in crate::store) fn new(
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
@@ -66,6 +68,7 @@ impl ApplyState {
             open_batch: ApplyBatch::new(
                 applied,
                 &sessions,
+                // The batch starts with no buffered writes, and no ranges known to be empty.
                 Overlay::default(),
                 EmptyRanges::default(),
                 change_log,
@@ -81,8 +84,8 @@ impl ApplyState {
 /// The apply state of all groups on this node, by group id.
 #[derive(Default)]
 pub(in crate::store) struct ApplyStates {
-    /// Held briefly. The only lock that may be acquired while holding it is `Store::published`,
-    /// which guards the state that readers see.
+    /// This lock is held only briefly. While holding it, acquire no other lock except
+    /// `Store::published`, which guards the state that readers see.
     groups: Mutex<FxHashMap<u32, Arc<GroupSlot>>>,
     /// The total size of all open apply batches.
     open_bytes: AtomicUsize,
@@ -92,7 +95,7 @@ pub(in crate::store) struct ApplyStates {
 /// the execution of its records (see `ApplyQueue::suspend`).
 pub(in crate::store) struct GroupSlot {
     state: Mutex<ApplyState>,
-    /// Held briefly, and acquired after all other locks.
+    /// Tracks when keys expire. This lock is held only briefly, and acquired after all other locks.
     pub(in crate::store) expiry_index: Mutex<ExpiryIndex>,
     /// Serializes searches for expired keys, because each search temporarily removes parts of
     /// `expiry_index`.

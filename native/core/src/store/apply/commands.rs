@@ -1,7 +1,11 @@
 //! Dispatches each command of a client batch, and implements the basic operations: put, delete,
-//! append and increment. Writes go to the *overlay*, an in-memory layer over RocksDB. Commands that
-//! read are charged to the *cost budget*, a deterministic limit on the work of one record (Raft log
-//! entry; see `cost.rs`), and are rejected once it is used up.
+//! append and increment. Each command has its own *revision*, a number that counts the shard's
+//! commands.
+//!
+//! `self.open_batch` is not a client batch, but the pending write to RocksDB. Commands write to its
+//! *overlay*, an in-memory layer over RocksDB. Commands that read are charged to the *cost budget*,
+//! a deterministic limit on the work of one record (Raft log entry; see `cost.rs`), and are
+//! rejected once it is used up.
 
 use super::executor::Executor;
 use super::lookup::CurrentValue;
@@ -20,7 +24,10 @@ impl Executor<'_> {
         first_revision: u64,
         wants_results: bool,
     ) -> Result<(), StoreError> {
-        // Plain puts and deletes have *implied* results: they follow from `first_revision`.
+        // A batch of plain puts and deletes has *implied* results: each is just the command's
+        // revision, which the client computes from `first_revision`, so none are collected.
+        // `header_count` is the number of commands and sub-commands, which bounds the number of
+        // results.
         self.result_builder.begin_batch(
             wants_results && !batch.has_implied_results,
             /* has_session */ batch.session != 0,
@@ -31,6 +38,7 @@ impl Executor<'_> {
         while let Some(command) = commands.next() {
             self.budget.begin_command();
             let first_write = self.open_batch.overlay.writes().len();
+            // In a cross-shard batch, the keys may belong to other shards.
             match batch.cross_shard {
                 true => self.execute_cross_shard(&command, &mut commands, revision)?,
                 false => self.execute_command(&command, &mut commands, revision)?,
@@ -52,7 +60,8 @@ impl Executor<'_> {
         revision: u64,
     ) -> Result<(), StoreError> {
         match command.kind {
-            // Starts a watch: keeps the change log recording, and returns its end position.
+            // Starts a watch. The shard retains its changes in the change log for the next few
+            // minutes, and the result is the position from which to watch.
             kind::RETAIN_CHANGES => self.push_watch_start_result(),
             kind::LOCK..=kind::UNLOCK => self.execute_lock(command, revision)?,
             // The steps of two-phase commit.
@@ -72,8 +81,8 @@ impl Executor<'_> {
     }
 
     /// Executes a put or delete that returns the key's previous value and revision. The key is read
-    /// even if this replica needs no results, because the cost of the read must be the same on all
-    /// replicas.
+    /// even if this replica needs no results, because every replica must charge the same cost to
+    /// the budget.
     fn write_returning_previous(
         &mut self,
         command: &Command<'_>,
@@ -90,7 +99,7 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Executes one operation, either standalone or inside a transaction.
+    /// Executes a write to a single key, either standalone or inside a transaction.
     #[inline]
     pub(in crate::store) fn execute_operation(
         &mut self,
@@ -103,7 +112,9 @@ impl Executor<'_> {
                 overlay.put(command.key, revision, command.value);
                 self.set_expiry_of_last_write(command.key, self.expiry_time(command.ttl_ms()));
             }
+            // Changes only the key's TTL.
             kind::TOUCH => return self.touch(command.key, self.expiry_time(command.ttl_ms())),
+            // Deletes the key if its TTL has run out.
             kind::EXPIRE => return self.expire(command.key, revision),
             kind::DELETE => overlay.delete(command.key, revision),
             kind::APPEND => return self.append(command, revision),
@@ -123,6 +134,7 @@ impl Executor<'_> {
             return Ok(rejection);
         }
         let current = self.current(command.key)?;
+        // `entry` returns the key's revision and value, or `None` if it is absent.
         let length = current
             .entry(&self.open_batch.overlay)
             .map_or(0, |(_, value)| value.len())

@@ -18,9 +18,10 @@
 use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use crate::store::StoreError;
 
-/// The value of two separate budgets: that of a record, and that of each command in it. A command
-/// is rejected with `RETRY_LATER` if the record's budget is used up when it starts, and with
-/// `OVER_LIMIT` if it exceeds its own. A record can thus cost about twice this value, or 30 ms.
+/// The size of both the budget of a record and the budget of each command in it. A command is
+/// rejected with `RETRY_LATER` if the record's budget is used up when the command starts, and with
+/// `OVER_LIMIT` if the command exceeds its own budget. A record can thus cost about twice this
+/// value, which takes about 30 ms.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The fixed cost of each key that a range scan finds, in addition to its length.
 const RANGE_KEY_COST: usize = 256;
@@ -31,8 +32,8 @@ const RANGE_SCANS_MAX: usize = 64;
 /// (`ApplyMode::no_slowdown`). More expensive work fails with `Busy`, and is retried on the
 /// background apply thread.
 const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The inline budget for Redis requests. Lua instructions are charged as bytes too, but take longer
-/// than copying those bytes, so this budget is lower.
+/// The inline budget for Redis requests. The Lua instructions of scripts are also charged in bytes,
+/// but take longer than copying that many bytes, so this budget is lower.
 const INLINE_REDIS_BYTES_MAX: usize = 512 * 1024;
 /// A `Store::execute` call runs several records. It ends at the next record boundary once it has
 /// cost this much.
@@ -93,8 +94,9 @@ impl CostBudget {
         self.command_cost <= COST_BYTES_MAX
     }
 
-    /// Charges the record for a key that it deleted earlier, and that a range scan now skips. The
-    /// command's own budget covers only the keys that the command finds.
+    /// Charges for a key that an earlier command of this record deleted, and that a range scan now
+    /// skips. The current command is not charged, because its budget covers only the keys that it
+    /// finds.
     pub(in crate::store) fn charge_skipped_key(&mut self, key: &[u8]) {
         self.record_cost += key.len() + RANGE_KEY_COST;
         self.call_cost += key.len() + RANGE_KEY_COST;

@@ -42,6 +42,7 @@ impl Executor<'_> {
         if command.number == 0 || (!end.is_empty() && first >= end) {
             return Ok(Outcome::number(0));
         }
+        // The cost budget (`cost.rs`) limits the work of a log entry, including its range scans.
         if let Some(rejection) = self.budget.begin_range_scan() {
             return Ok(rejection);
         }
@@ -57,8 +58,9 @@ impl Executor<'_> {
         Ok(Outcome::number(keys.len() as i64))
     }
 
-    /// Adds the range to the `EmptyRanges` cache. If the command stopped at its limit, only the
-    /// part up to the last deleted key is added.
+    /// Adds the range to `EmptyRanges`, the cache of ranges that are known to have no keys. If the
+    /// command stopped at its limit, only the part up to the last deleted key is added.
+    /// `open_batch` holds the in-memory state that accumulates until the next RocksDB write.
     fn record_empty_range(&mut self, command: &Command<'_>, keys: &[Vec<u8>]) {
         let (first, end) = (command.key, command.value);
         let empty_ranges = &mut self.open_batch.empty_ranges;
@@ -75,9 +77,9 @@ impl Executor<'_> {
         }
     }
 
-    /// Returns the live keys in `[first, end)`, up to `limit`. Returns `None` if they exceed the
-    /// cost budget (the deterministic limit on work in `cost.rs`), or if there is no `limit` and
-    /// there are more than `delete_range_keys_max` keys.
+    /// Returns up to `limit` live (neither deleted nor expired) keys in `[first, end)`. An empty
+    /// `end` means unbounded. Returns `None` if they exceed the cost budget, or if there is no
+    /// `limit` and there are more than `delete_range_keys_max` keys.
     pub(in crate::store) fn list_keys(
         &mut self,
         first: &[u8],
@@ -139,7 +141,8 @@ struct KeyMerger<'m, 'o> {
     /// `Greater` for a descending one.
     scan_order: Ordering,
     limit: usize,
-    /// The overlay position of the first write of the current record (Raft log entry).
+    /// The overlay numbers its writes in order. This is the position of the first write of the
+    /// current record (Raft log entry).
     record_first_write: usize,
     /// The current log time (the replicated clock). Keys that have expired by then are skipped.
     time: u64,
@@ -168,8 +171,9 @@ impl<'o> KeyMerger<'_, 'o> {
                 let key = overlay_keys.next().expect("peeked");
                 // A write in the overlay takes precedence over the row in RocksDB.
                 let (position, is_live) = self.lookup.last_write(key, self.time);
-                // Only this record's own deletions are charged, because older ones may already have
-                // left the overlay on another replica.
+                // Charge for skipping a deleted key only if this record deleted it. All replicas
+                // must charge the same, and on some of them older deletions have already left the
+                // overlay.
                 if !is_live && position >= self.record_first_write {
                     self.budget.charge_skipped_key(key);
                 }
@@ -192,8 +196,8 @@ impl<'o> KeyMerger<'_, 'o> {
     }
 }
 
-/// Iterates over the client keys of a range in RocksDB, without the prefix of their `keyspace` (the
-/// number that prefixes a group's rows).
+/// Iterates over a range of keys in RocksDB. It strips their prefix, which is the `keyspace` number
+/// under which the group's data is stored.
 struct StoredKeyIterator<'d> {
     /// `None` if the range is empty.
     iterator: Option<DBRawIterator<'d>>,

@@ -59,6 +59,7 @@ impl EmptyRanges {
         if first >= end {
             return;
         }
+        // Absorb all cached ranges that overlap or touch the new one.
         while let Some((from, to)) = self.last_range_before(Bound::Included(&end[..])) {
             if *to < first {
                 break;
@@ -75,7 +76,7 @@ impl EmptyRanges {
     }
 
     /// Removes the parts known to be empty from both ends of `[first, end)`, and returns the
-    /// remaining range.
+    /// remaining range. If nothing remains, the returned `first >= end`.
     pub(in crate::store) fn trim<'r>(
         &'r self,
         first: &'r [u8],
@@ -113,7 +114,7 @@ impl EmptyRanges {
             }
             let (from, key) = (from.clone(), key.to_vec());
             if overlay.find(&key) != Some(position) {
-                continue; // superseded by a later write
+                continue; // superseded by a later write to the same key
             }
             if from == key {
                 self.ranges.remove(&from);
@@ -123,7 +124,8 @@ impl EmptyRanges {
         }
     }
 
-    /// Returns the last range whose first key is within the upper bound `key`.
+    /// Of the ranges whose first key is below `key` (or equal, if it is `Included`), returns the
+    /// last.
     fn last_range_before(&self, key: Bound<&[u8]>) -> Option<(&Vec<u8>, &Vec<u8>)> {
         self.ranges
             .range::<[u8], _>((Bound::Unbounded, key))
@@ -169,6 +171,7 @@ mod tests {
         let mut empty_ranges = EmptyRanges::default();
         empty_ranges.add(b"a", b"z");
         let mut overlay = Overlay::default();
+        // The numbers are revisions.
         overlay.put(b"b", 1, b"");
         overlay.put(b"m", 2, b"");
         overlay.put(b"k", 3, b"");

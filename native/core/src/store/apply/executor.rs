@@ -1,7 +1,9 @@
 //! Executes consecutive records (Raft log entries) of one group, in log order. A record of kind
-//! `KIND_COMMANDS` holds several *client batches*, each with one client's commands. Execution
-//! changes nothing in RocksDB: its effects are collected in memory, in the group's *open apply
-//! batch*, which is later *closed* and written (see `writer.rs`). The commands themselves are
+//! `KIND_COMMANDS` holds several *client batches*, each with one client's commands. A client
+//! *session* numbers its batches, so that a retried batch is executed only once.
+//!
+//! Execution changes nothing in RocksDB: its effects are collected in memory, in the group's *open
+//! apply batch*, which is later *closed* and written (see `writer.rs`). The commands themselves are
 //! implemented in further `impl Executor` blocks; start at `commands.rs`.
 
 use std::ops::Range;
@@ -26,11 +28,12 @@ use crate::store::{AppliedPosition, ApplyMode, StoreError, StoreLimits};
 const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Each command has a revision, a number that normally grows by one. This is the largest accepted
-/// jump in revisions between records. It exceeds the jump of 2^32 that a cluster makes when it is
-/// restored from a backup. ts/multiraft/log/inbound.ts has the same limit.
+/// jump in revisions between records. It must allow the jump of 2^32 that a cluster makes when it
+/// is restored from a backup. ts/multiraft/log/inbound.ts has the same limit.
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 
-/// The `last_sequence` in the response to a batch that has no valid client session.
+/// A response reports the number of the session's last applied batch, `last_sequence`. This is its
+/// value if the batch has no valid session.
 const NO_SEQUENCE: u64 = 0;
 
 /// The inputs that execution reads but does not change.
@@ -43,8 +46,8 @@ pub(in crate::store) struct ExecutionContext<'a> {
     pub(in crate::store) descriptor: &'a RangeDescriptor,
     pub(in crate::store) mode: ApplyMode,
     pub(in crate::store) limits: StoreLimits,
-    /// True while the previous apply batch is closed but not yet written. RocksDB is stale then,
-    /// and must not be read.
+    /// True while the previous apply batch is closed but not yet written. RocksDB then lacks that
+    /// batch's changes, and must not be read.
     pub(in crate::store) has_unwritten_batch: bool,
 }
 
@@ -53,13 +56,14 @@ pub(in crate::store) struct Executor<'a> {
     pub(in crate::store) context: ExecutionContext<'a>,
     pub(in crate::store) open_batch: &'a mut ApplyBatch,
     pub(in crate::store) result_builder: ResultBuilder,
-    /// The deterministic limit on the work that a record may cause.
+    /// The deterministic limit on the work that a record, and the whole call, may cause.
     pub(in crate::store) budget: CostBudget,
     /// The position of the current record's first write in `open_batch.overlay`, the list of writes
     /// to client keys.
     pub(in crate::store) record_first_write: usize,
-    /// During a cross-shard command, the position in `open_batch.overlay` at which the copies of
-    /// other shards' keys begin (see `txn/cross_shard.rs`). `usize::MAX` at other times.
+    /// A cross-shard command temporarily adds copies of other shards' keys to `open_batch.overlay`
+    /// (see `txn/cross_shard.rs`). This is the position of the first copy, or `usize::MAX` outside
+    /// such a command.
     pub(in crate::store) imported_first_write: usize,
     /// The log time of the current record: the replicated clock, in ms, that decides expiry.
     pub(in crate::store) time: u64,
@@ -89,7 +93,8 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Returns true if the apply batch should be written before another record is executed.
+    /// Returns true if the apply batch should be written before another record is executed: because
+    /// it is large, because this call has done too much work, or because it contains a shard split.
     pub(in crate::store) fn is_full(&self, result_bytes: usize) -> bool {
         self.open_batch.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
             || self.budget.is_call_exhausted()
@@ -111,7 +116,8 @@ impl<'a> Executor<'a> {
         let header = record.header();
         self.check_sequence(&header)?;
         self.record_first_write = self.open_batch.overlay.writes().len();
-        // Log time never goes backwards, even if the header does, so expired keys cannot reappear.
+        // Log time never goes backwards, even if `header.time` does, so expired keys cannot
+        // reappear. `NUMBER_MAX` is the largest integer that JavaScript represents exactly.
         self.time = header
             .time
             .min(NUMBER_MAX as u64)
@@ -123,8 +129,8 @@ impl<'a> Executor<'a> {
         self.result_builder.begin_record();
         let start = out.len();
         if self.context.mode.wants_results {
+            // The last 8 bytes of the header, `batches` and `remaining bytes`, are filled in below.
             out.extend_from_slice(&header.index.to_le_bytes());
-            // The two u32 fields after the term are filled in below.
             out.extend_from_slice(&header.term.to_le_bytes());
             out.extend_from_slice(&[0; 8]);
         }
@@ -250,6 +256,7 @@ impl<'a> Executor<'a> {
             &self.open_batch.txn_locks,
             self.term,
         );
+        // `None` unless the batch has a key that is in another shard or is locked by a transaction.
         let rejection_status = || match descriptor.accepts_batch(batch) {
             true => txn_locks
                 .blocks_batch(batch, &descriptor.key_range, term)
@@ -261,7 +268,8 @@ impl<'a> Executor<'a> {
                 self.reject(out, batch, status, NO_SEQUENCE);
                 return Ok(());
             }
-            // The batch creates a new session, whose id is `revision`.
+            // The batch creates a new session, whose id is `revision`. Its later batches must
+            // present the same `secret`. `staged_sessions` holds the apply batch's session changes.
             if batch.register {
                 let sessions_max = self.context.limits.sessions_max;
                 let session_table = self.context.sessions;
@@ -286,6 +294,7 @@ impl<'a> Executor<'a> {
             Admission::WrongSecret => self.reject(out, batch, STATUS_WRONG_SECRET, NO_SEQUENCE),
             Admission::Rejected(status) => self.reject(out, batch, status, last_sequence),
             Admission::SequenceGap => self.reject(out, batch, STATUS_SEQUENCE_GAP, last_sequence),
+            // A duplicate of a batch whose response the client has confirmed. Its results are gone.
             Admission::Acknowledged => {
                 self.reject(out, batch, STATUS_RESULTS_DISCARDED, last_sequence)
             }
@@ -296,6 +305,7 @@ impl<'a> Executor<'a> {
                     .record_session_results(batch, revision, &self.result_builder);
                 self.reply(out, batch, STATUS_APPLIED, revision, last_sequence);
             }
+            // A retry of an applied batch. Repeat the stored results.
             Admission::Duplicate(original) if self.context.mode.wants_results => {
                 let has_results = original.location != ResultLocation::Discarded;
                 let header = ResultBatchHeader {

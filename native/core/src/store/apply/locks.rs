@@ -43,8 +43,10 @@ pub(in crate::store) struct LockState {
 }
 
 impl Executor<'_> {
-    /// Executes a lock, renew or unlock command. The result of lock and renew is the fencing token
-    /// if the request holds the lock. The result of unlock is 1 if the request held it.
+    /// Executes a lock, renew or unlock command. If the request holds the lock afterwards, the
+    /// result of lock and renew is the fencing token. Otherwise renew returns 0, and lock joins the
+    /// queue (see `enqueue_waiter`). The result of unlock is 1 if the request held the lock, and 0
+    /// if not.
     pub(in crate::store) fn execute_lock(
         &mut self,
         command: &Command<'_>,
@@ -69,6 +71,7 @@ impl Executor<'_> {
         match (command.kind, held_by_request) {
             (kind::UNLOCK, _) => {
                 if held_by_request.is_some() {
+                    // `open_batch.overlay` collects the writes that are not in RocksDB yet.
                     self.open_batch.overlay.delete(name, revision);
                     (state.revision_and_expiry, state.holder) = (None, None);
                 }
@@ -101,8 +104,8 @@ impl Executor<'_> {
     }
 
     /// Adds the request to the queue, or extends its expiry time if it is already waiting. The
-    /// command's result is the current position of the change log, the stream that serves watches.
-    /// The client watches from there for a `LOCK_AVAILABLE` event.
+    /// command's result is the current end position of the change log, the stream that serves
+    /// watches. The client watches from there for a `LOCK_AVAILABLE` event, and then retries.
     fn enqueue_waiter(&mut self, state: &mut LockState, request_id: RequestId, expires_at: u64) {
         let count = state.waiters.len();
         match state
@@ -128,6 +131,8 @@ impl Executor<'_> {
         let timer = self.timer(name)?;
         let (_, bytes) = timer.entry(&self.open_batch.timers).unwrap_or_default();
         self.budget.charge(bytes.len());
+        // Each slot is a request id and a u64: the token for the holder, or the expiry time for a
+        // waiter.
         let mut slots = bytes.chunks(LOCK_REQUEST_ID_BYTES + 8).filter_map(|slot| {
             let (&request_id, number) = slot.split_first_chunk()?;
             Some((request_id, split_u64(number)?.0))
@@ -146,8 +151,9 @@ impl Executor<'_> {
     }
 
     /// Stores the lock's state in its timer row, which is due when the key or the first waiter
-    /// expires. (The `timers` methods take the due time in place of a revision.) If the lock is
-    /// free, notifies the first waiter through the change log.
+    /// expires. `open_batch.timers` has the same type as the overlay of keys, so its `revision`
+    /// parameter carries the due time. If the lock is free, notifies the first waiter through the
+    /// change log.
     pub(in crate::store) fn save_lock_state(&mut self, name: &[u8], state: &LockState) {
         let first_waiter = state.waiters.first();
         if let (None, Some((request_id, _))) = (state.revision_and_expiry, first_waiter) {
@@ -167,6 +173,7 @@ impl Executor<'_> {
         }
         let mut bytes = Vec::new();
         if state.holder.is_some() || first_waiter.is_some() {
+            // Without a holder, the first slot is all zeros.
             let holder = state
                 .holder
                 .map(|request_id| (request_id, token))

@@ -1,7 +1,8 @@
-//! Key lookup during command execution. A key's value is its latest write in the *overlay*, the
-//! in-memory writes that are not in RocksDB yet, or else its row in RocksDB. Reads are charged to
-//! the *cost budget*, a deterministic limit on the work of one record (Raft log entry); see
-//! `cost.rs`. A *keyspace* is the number that prefixes a group's RocksDB keys.
+//! Key lookup during command execution. A key's value is its latest write in the *overlay*, or else
+//! its row in RocksDB. The overlay belongs to `open_batch`, the in-memory effects of executed
+//! *records* (Raft log entries) that are not in RocksDB yet. Reads are charged to the *cost
+//! budget*, a deterministic limit on the work of one record; see `cost.rs`. A *keyspace* is the
+//! number that prefixes a Raft group's RocksDB keys.
 
 use rocksdb::DBPinnableSlice;
 
@@ -49,8 +50,8 @@ impl<'a> Executor<'a> {
         let current = self.current_including_expired(key)?;
         match current.stored(&self.open_batch.overlay) {
             Some(stored) if stored.expires_at <= self.time => {
-                // The expired value was read too, but the caller cannot see its length to charge
-                // for it.
+                // Callers charge for the length of the value that they receive. They receive none
+                // here, although one was read, so charge for it now.
                 self.budget.charge(stored.bytes.len());
                 Ok(CurrentValue::Absent)
             }
@@ -70,8 +71,8 @@ impl<'a> Executor<'a> {
         )
     }
 
-    /// Returns the timer row of `key`, which schedules its expiry. To read the returned
-    /// `CurrentValue`, pass `open_batch.timers` as its `overlay` argument.
+    /// Returns the timer row of `key`, which schedules its expiry. Timer rows have their own
+    /// overlay, `open_batch.timers`; pass that one to the methods of the returned value.
     pub(in crate::store) fn timer(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let overlay_position = self.open_batch.timers.find(key);
         self.fetch(
@@ -82,8 +83,8 @@ impl<'a> Executor<'a> {
     }
 
     /// Returns the overlay write at `overlay_position` if there is one, and otherwise reads the row
-    /// from RocksDB. Fails with `Busy`, so that the record is retried, if RocksDB is not up to date
-    /// or the read cannot be done without blocking in `no_slowdown` mode.
+    /// from RocksDB. Fails with `Busy`, so that the record is retried later, if RocksDB is not up
+    /// to date, or if the read would block and `no_slowdown` mode forbids blocking.
     pub(in crate::store) fn fetch(
         &mut self,
         overlay_position: Option<usize>,
@@ -91,13 +92,15 @@ impl<'a> Executor<'a> {
         key: &[u8],
     ) -> Result<CurrentValue<'a>, StoreError> {
         if self.context.mode.no_slowdown {
-            // A thread that must not block may do only a small amount of work.
+            // A thread that must not block may do only a small amount of work. Beyond that, fail
+            // with `Busy`.
             self.budget.check_inline()?;
         }
         if let Some(position) = overlay_position {
             return Ok(CurrentValue::InOverlay(position));
         }
-        // Earlier writes have left the overlay, but have not reached RocksDB yet.
+        // The previous overlay is still being written to RocksDB, so its writes are visible in
+        // neither place.
         if self.context.has_unwritten_batch {
             return Err(StoreError::Busy);
         }
@@ -115,8 +118,8 @@ impl<'a> Executor<'a> {
         Ok(CurrentValue::InDatabase(row))
     }
 
-    /// Like `current`, but charges the value's length to the cost budget, unless this record wrote
-    /// the value.
+    /// Like `current`, but charges the value's length to the cost budget, unless the current record
+    /// wrote the value. That record's writes are at overlay positions from `record_first_write` on.
     pub(in crate::store) fn read_and_charge(
         &mut self,
         key: &[u8],
@@ -131,8 +134,8 @@ impl<'a> Executor<'a> {
         Ok(current)
     }
 
-    /// Returns true if an append in this record produced the value. A further append then extends
-    /// it without copying.
+    /// Returns true if an append in the current record produced the value. Appends produce a
+    /// `Value::Buffer`, which a further append extends without copying.
     pub(in crate::store) fn is_appended_by_this_record(&self, current: &CurrentValue<'a>) -> bool {
         match current {
             CurrentValue::InOverlay(position) => {

@@ -1,9 +1,10 @@
 //! An in-memory layer of writes over the contents of RocksDB. It holds the writes of an *apply
 //! batch*: the log entries that have been executed, but not yet written to RocksDB.
 //!
-//! Writes are appended in log order, and a *position* is an index into that list. The last write of
-//! a key wins, and undo truncates the list. A put that reads nothing costs one push, because the
-//! key index is built lazily on the first lookup.
+//! Writes are kept in a list in log order, and a *position* is an index into that list. The last
+//! write of a key wins, and undo truncates the list. The key index is built lazily on lookup, so a
+//! put without a preceding read costs only a `Vec::push`. An *append* is a command that adds bytes
+//! to the end of a value.
 //!
 //! Keys and values are copied, because the apply batch outlives the log buffers that they come
 //! from. Borrowing would save about 20 ns per command, but would keep whole log buffers alive for a
@@ -47,6 +48,7 @@ pub(in crate::store) enum Value {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Write {
     key: Span,
+    /// The sequence number of the command that made this write.
     pub(in crate::store) revision: u64,
     pub(in crate::store) value: Value,
     /// The log time (replicated clock) at which the key expires, or `NEVER`.
@@ -71,14 +73,16 @@ pub(in crate::store) struct Overlay {
     /// Maps a key hash to the position of its last write among the first `indexed_count` writes.
     index: FxHashMap<u64, u32>,
     indexed_count: usize,
-    /// The keys of the first `sorted_count` writes. All of these writes are also indexed.
+    /// The distinct keys of the first `sorted_count` writes, for range lookups. `sorted_count`
+    /// never exceeds `indexed_count`.
     sorted_keys: BTreeSet<Box<[u8]>>,
     sorted_count: usize,
     /// The total size of the buffers, without bytes left over from undone appends.
     buffer_bytes: usize,
 }
 
-/// A point to which `undo` can revert the overlay.
+/// A point to which `undo` can revert the overlay. It holds the sizes of the overlay's fields at
+/// that point.
 #[derive(Clone, Copy)]
 pub(in crate::store) struct Savepoint {
     writes: usize,
@@ -115,9 +119,9 @@ impl Overlay {
     /// Appends `suffix` to the value of the write at `position`, which must be the last write of
     /// `key`.
     ///
-    /// Repeated appends share one buffer, which grows in place: each write's `length` says how much
-    /// of it is that write's value. Any bytes beyond the last write's length come from an undone
-    /// append, and are dropped here.
+    /// Repeated appends share one buffer, which grows in place. The value of each of these writes
+    /// is the buffer's first `length` bytes. Any bytes beyond the last write's length come from an
+    /// undone append, and are dropped here.
     pub(in crate::store) fn put_appended(
         &mut self,
         key: &[u8],
@@ -335,8 +339,8 @@ fn hash(key: &[u8]) -> u64 {
 pub(in crate::store) struct Lookup<'o>(&'o Overlay);
 
 impl Lookup<'_> {
-    /// Returns the position of the last write of `key`, and whether the key is live at `time`.
-    /// Panics if `key` has no write.
+    /// Returns the position of the last write of `key`, and whether the key exists and is unexpired
+    /// at `time`. Panics if `key` has no write.
     pub(in crate::store) fn last_write(&self, key: &[u8], time: u64) -> (usize, bool) {
         let position = self.0.lookup(key).expect("the key came from this overlay");
         let stored = self.0.stored_value(&self.0.writes[position]);

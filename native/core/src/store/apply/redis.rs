@@ -18,7 +18,7 @@ use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
 use crate::store::watch::change_log::change;
 
-/// The fixed cost of reading or writing a key, expressed in bytes.
+/// The fixed cost of reading or writing a key. The cost budget counts work in bytes.
 const KEY_COST: usize = 256;
 /// The fixed cost of publishing a pub/sub message, expressed in bytes.
 const MESSAGE_COST: usize = 1024;
@@ -49,14 +49,15 @@ impl AclScope<'_> {
     }
 }
 
-/// How the request ended. Its number is returned in place of a revision in the command's result.
+/// How the request ended. The command's result carries this number in its revision field.
 enum RedisStatus {
     Done,
     WatchedKeyChanged,
     RolledBack,
-    /// Rolled back, because the request used an undeclared key that is locked or in another shard.
-    /// (A request *declares* a key by naming it in a sub-command, so that it is made available
-    /// first.) The result's value is that key, so that the retry can declare it.
+    /// Rolled back, because the request used an undeclared key that is in another shard or is
+    /// locked by a cross-shard transaction. (A request *declares* a key by naming it in a
+    /// sub-command, so that it is made available first.) The result's value is that key, so that
+    /// the retry can declare it.
     KeyInaccessible,
 }
 
@@ -79,7 +80,8 @@ impl Executor<'_> {
             return Ok(());
         }
         let savepoint = self.open_batch.key_savepoint();
-        // The list holds the readable and the writable scope, if any, and then the Redis commands.
+        // The list holds the readable and the writable ACL scope, if any, and then the Redis
+        // commands.
         let mut list = list_items(command.value);
         let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
         let mut next_acl_scope =
@@ -97,6 +99,8 @@ impl Executor<'_> {
         let result = run_commands(
             Request {
                 keys: &mut key_access,
+                // For this kind of command, `number` is the Unix time at which a node received the
+                // request.
                 received_at_ms: command.number,
             },
             command,
@@ -114,8 +118,9 @@ impl Executor<'_> {
             Ok(result) => {
                 let key_range = &self.context.descriptor.key_range;
                 // Pub/sub messages reach subscribers as events in the change log, the stream that
-                // serves watches. Each event needs a key in this group's range. If `command.key` is
-                // outside it, use the range's start, or `[0]` if the start is empty.
+                // serves watches. Each event needs a key in this shard's range. If `command.key` is
+                // outside it, use the range's start, or `[0]` (the lowest valid key) if the start
+                // is empty.
                 let key = if key_range.contains(command.key) {
                     command.key
                 } else {
@@ -148,8 +153,8 @@ fn run_commands<'c>(
 ) -> Result<(RedisStatus, Vec<u8>), &'static str> {
     let mut has_changed = false;
     for watched_key in watched {
-        // The token encodes the key's revision and expiry time. A key that cannot be read counts as
-        // changed.
+        // The token encodes the key's revision and expiry time, and `watched_key.value` is the
+        // token from the time of the WATCH. A key that cannot be read counts as changed.
         has_changed |= !request
             .watch_token(watched_key.key)
             .is_ok_and(|token| token == watched_key.value);
@@ -237,10 +242,13 @@ impl<'a> ExecutorKeyAccess<'_, 'a> {
 }
 
 impl KeyAccess for ExecutorKeyAccess<'_, '_> {
+    /// The log time: the replicated clock by which keys expire.
     fn now(&self) -> u64 {
         self.executor.time
     }
 
+    /// Converts `time` to the log time of the shard that owns `key`, which is another shard only in
+    /// a cross-shard transaction.
     fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
         self.executor.to_participant_time(key, time)
     }
@@ -293,7 +301,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
                 "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
             ));
         }
-        // `Some` is a rejection: this log entry has used up its scans or its cost budget.
+        // `Some` is a rejection: this log entry has reached its limit on range scans or its cost
+        // budget.
         if self.executor.budget.begin_range_scan().is_some() {
             return Err(RedisError::Abort(
                 "TRYAGAIN keys were listed too often at once; nothing was changed",
@@ -354,8 +363,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
 
     fn charge(&mut self, bytes: usize) -> RedisResult<()> {
         self.executor.budget.charge(bytes);
-        // On a thread that must not block, expensive work fails with `Busy` and is retried
-        // elsewhere.
+        // `no_slowdown` marks a thread that must not block, such as the JavaScript thread. There,
+        // expensive work fails with `StoreError::Busy`, and is retried on another thread.
         if self.executor.context.mode.no_slowdown {
             self.with_executor(|executor| executor.budget.check_inline_redis())?;
         }

@@ -16,13 +16,14 @@ use crate::store::encode::{ResultBatchHeader, write_result_batch};
 
 pub(in crate::store) const STATUS_APPLIED: u8 = 0;
 pub(in crate::store) const STATUS_UNKNOWN_SESSION: u8 = 1;
+/// An earlier batch of the session has not been applied.
 pub(in crate::store) const STATUS_SEQUENCE_GAP: u8 = 2;
 /// The batch was applied earlier, but its results are no longer stored.
 pub(in crate::store) const STATUS_RESULTS_DISCARDED: u8 = 3;
 /// The batch lacks the secret with which its session was registered.
 pub(in crate::store) const STATUS_WRONG_SECRET: u8 = 4;
-/// Another group serves some of the keys, or the batch addresses cluster metadata (`system`) in a
-/// group of client keys, or the reverse.
+/// Another Raft group serves some of the keys. Also used if a batch for cluster metadata reaches a
+/// group that holds client keys, or the other way round.
 pub(in crate::store) const STATUS_WRONG_SHARD: u8 = 5;
 /// Some keys are locked by a cross-shard transaction, or a cross-shard batch needs keys of other
 /// shards that were not copied to this one first.
@@ -37,7 +38,8 @@ impl<'a> Executor<'a> {
         last_sequence: u64,
     ) {
         if self.context.mode.wants_results {
-            // Mark which commands are blocked, so that the client can resend the others at once.
+            // Mark the commands that are blocked by a lock, so that the client can resend the
+            // others at once.
             let blocked_commands = (status == STATUS_BLOCKED)
                 .then(|| self.open_batch.txn_locks.blocked_command_results(batch));
             write_result_batch(
@@ -54,6 +56,8 @@ impl<'a> Executor<'a> {
         }
     }
 
+    /// Encodes the results in `result_builder`. `first_revision` is the revision (a per-group
+    /// command counter) of the batch's first command.
     pub(in crate::store) fn reply(
         &self,
         out: &mut Vec<u8>,
@@ -69,9 +73,9 @@ impl<'a> Executor<'a> {
                 count: batch.count,
                 last_sequence,
             };
-            // The results of plain puts and deletes follow from `first_revision`, and are not sent.
-            // Otherwise, `results` has a fixed-size header per command, and `data` has their
-            // values.
+            // For a batch of plain puts and deletes, the client derives the results from
+            // `first_revision`, so none are sent. Otherwise, `results` has a fixed-size header per
+            // command, and `data` has the values that the commands returned.
             let (results, data) = if batch.has_implied_results {
                 (&[][..], &[][..])
             } else {
@@ -81,7 +85,8 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Replies to a duplicate batch with the results of the original.
+    /// Replies to a retried batch with the results of the original. Only `Stored` results have to
+    /// be looked up: the others follow from `header`, or were discarded.
     pub(in crate::store) fn reply_to_duplicate(
         &self,
         batch: &BatchView<'_>,
@@ -93,13 +98,15 @@ impl<'a> Executor<'a> {
             write_result_batch(out, header, &[], &[]);
             return Ok(());
         }
-        // The results of a recent batch are still in memory.
+        // The results of a recent batch are still in `open_batch`, the changes that are collected
+        // in memory for the next RocksDB write.
         if let Some(stored) = self.open_batch.staged_sessions.staged_results(batch) {
             let (results, data) = decode_stored_results(stored)?;
             write_result_batch(out, header, results, data);
             return Ok(());
         }
-        // The results may be on their way to RocksDB. The caller retries after `Busy`.
+        // The results may be in an earlier RocksDB write that has not finished. The caller retries
+        // after `Busy`.
         if self.context.has_unwritten_batch {
             return Err(StoreError::Busy);
         }
@@ -114,7 +121,8 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Returns the options for RocksDB reads. In `no_slowdown` mode, they do not allow disk I/O.
+    /// Returns the options for RocksDB reads. If the calling thread must not block (`no_slowdown`),
+    /// they do not allow disk I/O.
     pub(in crate::store) fn read_options(&self) -> &'a ReadOptions {
         let database = self.context.database;
         if self.context.mode.no_slowdown {

@@ -15,16 +15,17 @@ pub(in crate::store) const RETRY_LATER: u8 = 4;
 
 /// Flag: the result has an entry.
 const PRESENT: u8 = 1;
-/// Flag: the result is a failed condition of the preceding transaction.
+/// Flag: this result describes one failed condition. It follows the result of its transaction.
 const IS_CONDITION: u8 = 2;
+/// Flag: the entry's value was left out because of a size limit.
 const VALUE_OMITTED: u8 = 4;
 
-/// The limit on value bytes returned by one record. Values beyond it are omitted.
+/// The limit on the value bytes in the results of one record. Values beyond it are omitted.
 ///
-/// The limit applies separately to batches with and without a client session. Every replica stores
-/// the results of a session's batches to answer retries, so those results must be identical
-/// everywhere. Batches without a session produce results only on some replicas, so a shared count
-/// would differ between replicas.
+/// The limit applies separately to batches with and without a client session, which is what lets a
+/// client retry a batch safely. Every replica stores the results of a session's batches to answer
+/// retries, so those results must be identical everywhere. Batches without a session produce
+/// results only on some replicas, so a count over both kinds would differ between replicas.
 const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The status and numeric result of an operation.
@@ -51,7 +52,8 @@ impl Outcome {
 
 #[derive(Default)]
 pub(in crate::store) struct ResultBuilder {
-    /// False if neither the caller nor a session needs the results of this batch.
+    /// False if the results of this batch are not needed: no client waits for them on this node,
+    /// and no session stores them.
     is_enabled: bool,
     /// The encoded `CommandResult`s.
     results: Vec<u8>,
@@ -69,8 +71,8 @@ impl ResultBuilder {
         self.returned_value_bytes = [0; 2];
     }
 
-    /// Starts a batch. `header_count` counts its commands and sub-commands, each of which produces
-    /// at most one result.
+    /// Starts a batch. `header_count` counts its commands, including the conditions and operations
+    /// within transactions. Each produces at most one result.
     pub(in crate::store) fn begin_batch(
         &mut self,
         is_enabled: bool,
@@ -81,7 +83,7 @@ impl ResultBuilder {
         self.has_session = has_session;
         self.results.clear();
         self.data.clear();
-        // 128 bytes are reserved for the fixed part of the `ResultBatch`.
+        // 128 bytes are reserved for the fixed part of the reply, a `ResultBatch`.
         self.data_bytes_max = REPLY_BYTES_MAX - 128 - header_count * RESULT_BYTES;
     }
 

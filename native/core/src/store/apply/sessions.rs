@@ -23,6 +23,7 @@ use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{PREFIX_BYTES, SESSION_ROW_TAG, session_prefix};
 
+/// The format version and the field sizes of a stored session. See `encode_session` for the layout.
 const SESSION_VERSION: u8 = 1;
 const SESSION_HEADER_BYTES: usize = 37;
 const APPLIED_BATCH_BYTES: usize = 13;
@@ -30,7 +31,7 @@ const APPLIED_BATCH_BYTES: usize = 13;
 /// Where the results of an applied batch can be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) enum ResultLocation {
-    /// The results can be derived from the first revision.
+    /// The results are not stored, because they can be derived from `AppliedBatch::first_revision`.
     Implied = 0,
     /// The results are in RocksDB, keyed by session id and sequence number.
     Stored = 1,
@@ -38,7 +39,7 @@ pub(in crate::store) enum ResultLocation {
     Discarded = 2,
 }
 
-/// An applied batch that the client has not acknowledged.
+/// An applied batch whose response the client has not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct AppliedBatch {
     pub(in crate::store) first_revision: u64,
@@ -50,14 +51,15 @@ pub(in crate::store) struct AppliedBatch {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct Session {
     pub(in crate::store) secret_hash: u64,
-    /// The sequence number of the last applied batch.
+    /// The sequence number of the last applied batch. The client numbers a session's batches
+    /// consecutively.
     pub(in crate::store) sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
     pub(in crate::store) acknowledged: u64,
-    /// The first revision of the last batch that used the session, whether or not it was applied.
-    /// It is unique among sessions.
+    /// The first revision of the last batch that used the session, even if that batch was not
+    /// applied. No two sessions have the same value.
     pub(in crate::store) last_used: u64,
-    /// The batches from `acknowledged + 1` to `sequence`.
+    /// The applied batches with sequence numbers from `acknowledged + 1` to `sequence`.
     pub(in crate::store) window: VecDeque<AppliedBatch>,
 }
 
@@ -73,12 +75,14 @@ pub(in crate::store) fn hash_secret(secret: u64) -> u64 {
 }
 
 impl Session {
-    /// Returns the entry for an applied, unacknowledged batch.
+    /// Returns the applied, unacknowledged batch with this sequence number. Panics if there is
+    /// none.
     pub(in crate::store) fn applied_batch(&self, sequence: u64) -> AppliedBatch {
         self.window[(sequence - self.acknowledged - 1) as usize]
     }
 
-    /// Returns the sequence numbers up to `last` whose results are in RocksDB.
+    /// Returns the sequence numbers, up to `last`, of the unacknowledged batches whose results are
+    /// in RocksDB.
     pub(in crate::store) fn stored_sequences_up_to(
         &self,
         last: u64,
@@ -111,6 +115,7 @@ impl SessionTable {
         let mut table = SessionTable::default();
         rows.seek_to_first();
         while let Some((key, value)) = rows.item() {
+            // The key consists of the prefix, one tag byte and the 8-byte session id.
             let Some((&id, [])) = key[PREFIX_BYTES + 1..].split_first_chunk::<8>() else {
                 return Err(StoreError::corrupted("a session row has a malformed key"));
             };
@@ -142,6 +147,8 @@ impl SessionTable {
                 continue;
             }
             let session = self.sessions.entry(staged.id).or_default();
+            // Append the newly applied batches, and drop those that the client has acknowledged
+            // since.
             session.window.extend(&staged.added);
             let dropped = staged.acknowledged - session.acknowledged;
             session.window.drain(..dropped as usize);

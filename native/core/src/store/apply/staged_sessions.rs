@@ -1,8 +1,8 @@
-//! Changes to client sessions (see `sessions.rs`) since the last write to RocksDB began. These
-//! *staged* changes belong to the group's *open apply batch*, the in-memory effects of its executed
-//! log entries. They are layered over the `SessionTable`, and merged into it (*committed*, not in
-//! the Raft sense) when the apply batch closes in order to be written. An unqualified *batch* is
-//! the commands that one client sent together.
+//! Changes to client sessions that are not in RocksDB yet. A session numbers one client's *batches*
+//! (commands sent together), so that a retried batch is applied once; see `sessions.rs`. The
+//! *staged* changes here are layered over the `SessionTable`. They are part of the *apply batch*,
+//! the in-memory effects of a Raft group's log entries since its last write to RocksDB began. When
+//! the next write begins, `close` merges them into the table.
 
 use rustc_hash::FxHashMap;
 
@@ -27,7 +27,8 @@ pub(in crate::store) struct StagedSession {
     pub(in crate::store) sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
     pub(in crate::store) acknowledged: u64,
-    /// The first revision of the last batch that used the session.
+    /// The revision (a per-group command counter) of the first command in the last batch that used
+    /// the session.
     pub(in crate::store) last_used: u64,
     /// The batches applied after those that the `SessionTable` has for this session.
     pub(in crate::store) added: Vec<AppliedBatch>,
@@ -46,7 +47,7 @@ pub(in crate::store) enum Admission {
     /// An earlier batch is missing.
     SequenceGap,
     /// The batch is next in sequence, but its keys are locked or in another shard. It is rejected
-    /// with this status, and does not consume its sequence number.
+    /// with this status code, and does not consume its sequence number.
     Rejected(u8),
     /// The batch is next in sequence. Execute it, then call `record_applied`.
     Apply,
@@ -56,15 +57,15 @@ pub(in crate::store) enum Admission {
     Acknowledged,
 }
 
-/// All sessions that the open apply batch has used.
+/// All sessions that the current apply batch has used.
 #[derive(Default)]
 pub(in crate::store) struct StagedSessions {
     staged: Vec<StagedSession>,
     /// Maps a session id to its index in `staged`.
     by_id: FxHashMap<u64, u32>,
     live_count: usize,
-    /// The search of the table for a session to evict resumes at this `last_used` value. All older
-    /// sessions of the table are already in `staged`.
+    /// Where `evict` resumes its search of `SessionTable::by_last_used`. The table's sessions with
+    /// a lower `last_used` are already in `staged`.
     eviction_cursor: u64,
     undo_log: UndoLog,
 }
@@ -77,8 +78,8 @@ struct UndoLog {
     staged_count: usize,
     live_count: usize,
     eviction_cursor: u64,
-    /// The state at the start of this call of each session that was already staged and that this
-    /// call changed, with its index in `staged`.
+    /// For each previously staged session that this call changed: its index in `staged`, and its
+    /// state at the start of the call.
     saved: Vec<(u32, SavedSession)>,
 }
 
@@ -99,7 +100,8 @@ impl StagedSessions {
         }
     }
 
-    /// Returns the number of sessions, including those that are only in the table.
+    /// Returns the number of sessions that are not evicted, including those that are only in the
+    /// table.
     pub(in crate::store) fn live_count(&self) -> usize {
         self.live_count
     }
@@ -150,12 +152,12 @@ impl StagedSessions {
         session
     }
 
-    /// Creates a session whose id is the revision of its registration. If the table is full, evicts
-    /// the least recently used session.
+    /// Creates a session. `id` is the revision of the command that registers it. If there are
+    /// already `sessions_max` sessions, evicts the least recently used one.
     ///
-    /// All replicas evict the same session, although they stage different ones. Every staged
-    /// session was used later than every unstaged one, so trying the unstaged ones first still
-    /// finds the lowest `last_used`, which depends only on the log.
+    /// All replicas evict the same session, although their apply batches begin at different log
+    /// entries. Every staged session was used later than every unstaged one, so trying the unstaged
+    /// ones first still finds the lowest `last_used`, which depends only on the log.
     pub(in crate::store) fn register(
         &mut self,
         table: &SessionTable,
@@ -196,6 +198,7 @@ impl StagedSessions {
         self.live_count -= 1;
     }
 
+    /// Stages a copy of the table's session, or a new session if `in_table` is `None`.
     fn insert(&mut self, id: u64, committed: Option<&Session>) -> &mut StagedSession {
         self.by_id.insert(id, self.staged.len() as u32);
         self.staged.push(StagedSession {
@@ -278,7 +281,8 @@ impl StagedSessions {
         } else if let Some(status) = rejection_status() {
             Admission::Rejected(status)
         } else {
-            // `parse_batch` guarantees that at most `SESSION_WINDOW` batches stay unacknowledged.
+            // `parse_batch` has checked that `batch.sequence` is at most `SESSION_WINDOW` ahead of
+            // `batch.acknowledged`, which bounds the results that a session keeps.
             session.sequence = batch.sequence;
             session.acknowledged = session.acknowledged.max(batch.acknowledged);
             Admission::Apply
@@ -295,6 +299,7 @@ impl StagedSessions {
     ) {
         let index = self.by_id[&batch.session];
         let session = self.save_and_get_mut(index);
+        // Implied results can be derived from `first_revision`, so they need not be stored.
         let location = if batch.has_implied_results {
             ResultLocation::Implied
         } else if result_builder.results().len() + result_builder.data().len()
@@ -326,7 +331,7 @@ impl StagedSessions {
     }
 
     /// Adds the writes for all staged sessions and their stored results to `write_batch`, under the
-    /// RocksDB key prefix `keyspace`. Then commits the sessions to `table`.
+    /// RocksDB key prefix `keyspace`. Then merges the sessions into `table`.
     pub(in crate::store) fn close(
         mut self,
         table: &mut SessionTable,
@@ -374,8 +379,8 @@ impl StagedSessions {
     }
 }
 
-/// Encodes `| length of results u32 LE | results … | data … |`. Results and data have the same
-/// format as in a `ResultBatch`.
+/// Encodes `| length of results u32 LE | results … | data … |`. As in a `ResultBatch`, the results
+/// have a fixed size, and `data` holds the variable-length bytes, such as values, that they return.
 fn encode_stored_results(result_builder: &ResultBuilder) -> Vec<u8> {
     let length = result_builder.results().len() as u32;
     [

@@ -8,27 +8,33 @@ use crate::command::{Command, Commands, kind};
 use crate::store::StoreError;
 
 impl Executor<'_> {
-    /// Executes a transaction, and consumes its conditions and operations from `sub_commands`. If
-    /// an operation fails, the `number` field of the result is that operation's index.
+    /// Executes a transaction, and consumes its conditions and operations from `sub_commands`. Its
+    /// writes get the revision (version number) `revision`. If an operation fails, the `number`
+    /// field of the result is that operation's index.
     pub(in crate::store) fn transact(
         &mut self,
         command: &Command<'_>,
         sub_commands: &mut Commands<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
+        // Reserve the transaction's result, which `finish_transaction` fills in.
         let result_offset = self.result_builder.begin_transaction();
+        // Remember where to roll back to: in the writes that are not in RocksDB yet (`open_batch`),
+        // and in the buffer of values that the results return (`data`).
         let (savepoint, data_length) = (
             self.open_batch.key_savepoint(),
             self.result_builder.data().len(),
         );
         let (mut condition_count, mut failed_count, mut operation_count) = (0, 0, 0);
+        // `DONE` has the status `OK` and the number 0.
         let mut outcome = Outcome::DONE;
         for sub_command in sub_commands
             .by_ref()
             .take(command.sub_command_count as usize)
         {
             if sub_command.is_condition() {
-                // Stop reading once the cost budget, the limit on a log entry's work, is used up.
+                // Stop checking conditions once the cost budget, the limit on a log entry's work,
+                // is used up. `rejection` then returns an outcome with an error status.
                 outcome = self.budget.rejection().unwrap_or(outcome);
                 if outcome.status == OK {
                     failed_count +=
@@ -68,7 +74,10 @@ impl Executor<'_> {
         condition: &Command<'_>,
         condition_index: u16,
     ) -> Result<bool, StoreError> {
+        // Reads the key, and charges the size of its value to the cost budget.
         let current = self.read_and_charge(condition.key)?;
+        // (revision, value), or `None` if the key is absent. The overlay holds the unwritten
+        // changes.
         let entry = current.entry(&self.open_batch.overlay);
         let condition_holds = match condition.kind {
             kind::REVISION_IS => {

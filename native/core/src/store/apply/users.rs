@@ -1,11 +1,11 @@
 //! The RocksDB row that holds the cluster's user accounts. `ts/kv` defines its contents; the store
-//! treats it as bytes with a revision.
+//! treats it as bytes with a revision (version number).
 //!
-//! A cluster starts as one shard, group 1. Its first split moves all client keys to a new group,
-//! and only then can group 1 hold cluster metadata as ordinary keys. User accounts are needed
-//! earlier, so this row is stored under the RocksDB key prefix of group 1's client sessions
-//! (`session_keyspace`). It therefore stays in group 1 in every split, and is invisible to ordinary
-//! range scans and watches.
+//! A cluster starts as one shard, group 1, whose ordinary keys all belong to clients. Only after
+//! its first split has moved them to a new group can it use ordinary keys for cluster metadata.
+//! User accounts are needed before that, so this row is stored under another RocksDB key prefix:
+//! that of group 1's client sessions (`session_keyspace`). A split never moves that prefix to the
+//! new group, and ordinary range scans and watches do not see it.
 
 use super::executor::Executor;
 use super::results::Outcome;
@@ -16,8 +16,9 @@ use crate::store::encode::ScanPageWriter;
 use crate::store::read::read_snapshot::ReadSnapshot;
 
 impl Executor<'_> {
-    /// Replaces the row if its revision (0 if it is absent) equals `command.number`. The result is
-    /// 1 if the row was replaced, and 0 otherwise.
+    /// Replaces the row with `command.value` if its revision (0 if it is absent) equals
+    /// `command.number`. The new row gets `revision`. The result is 1 if the row was replaced, and
+    /// 0 otherwise.
     pub(in crate::store) fn replace_users(
         &mut self,
         command: &Command<'_>,
@@ -27,7 +28,9 @@ impl Executor<'_> {
         if let Some(rejection) = self.budget.rejection() {
             return Ok(rejection);
         }
-        // A write that is still in memory takes precedence over the row in RocksDB.
+        // `open_batch` holds the changes that are not written to RocksDB yet, and its `users` those
+        // to this row. `fetch` returns the change at `overlay_position` if there is one, and
+        // otherwise reads RocksDB.
         let overlay_position = self.open_batch.users.find(USERS_KEY);
         let prefix = session_prefix(self.context.descriptor.session_keyspace.id());
         let current = self.fetch(overlay_position, prefix, USERS_KEY)?;

@@ -22,6 +22,7 @@ use crate::store::{AppliedPosition, Store, StoreError};
 /// The state that the `Store::writer` lock protects.
 #[derive(Default)]
 pub(in crate::store) struct Writer {
+    /// The next RocksDB write batch.
     write_batch: WriteBatchBuilder,
     /// The closed, unwritten apply batches whose writes are in `write_batch`. There is at most one
     /// per group.
@@ -41,8 +42,8 @@ pub(in crate::store) struct ClosedBatch {
     /// The initial change log (the stream that serves watches) of the group that the split creates,
     /// if any.
     child_change_log: ChangeLog,
-    /// The writes to the timer rows that schedule key expiry. They are added to the `ExpiryIndex`
-    /// after the write.
+    /// The writes to the timer rows, which schedule key expiry. Once they are in RocksDB, they are
+    /// added to the group's in-memory `ExpiryIndex`.
     timers: Overlay,
 }
 
@@ -53,7 +54,8 @@ impl ClosedBatch {
 }
 
 impl Store {
-    /// Calls `write_all` for one group, and returns its new applied position.
+    /// Calls `write_all` for one group, and returns its new applied position (the index, term and
+    /// revision of its last applied entry).
     pub fn write(&self, group: u32, no_slowdown: bool) -> Result<AppliedPosition, StoreError> {
         self.write_all(&[group], no_slowdown)?;
         Ok(self.applied(group))
@@ -80,16 +82,20 @@ impl Store {
     /// batch. Later log entries go into a new apply batch.
     fn close_apply_batch(&self, group: u32, writer: &mut Writer) {
         let (old_descriptor, mut closed, overlay) = {
+            // A slot holds a group's in-memory apply state and its expiry index, each under its own
+            // mutex.
             let Some(slot) = self.apply_states.find(group) else {
                 return;
             };
             let state = &mut *slot.lock();
+            // No entry was executed since the previous apply batch was closed.
             if state.open_batch.applied.index == state.closed_index {
                 return;
             }
             let mut open_batch = std::mem::take(&mut state.open_batch);
             let (old_descriptor, applied) = (state.descriptor.clone(), open_batch.applied);
-            // The lock table is copy-on-write, so a different pointer means that it has changed.
+            // `txn_locks` is copy-on-write, so a different pointer means that the locks have
+            // changed.
             if !Arc::ptr_eq(&open_batch.txn_locks, &old_descriptor.txn_locks) {
                 state.descriptor = RangeDescriptor::clone(&old_descriptor)
                     .with_txn_locks(open_batch.txn_locks.clone());
@@ -104,6 +110,7 @@ impl Store {
                     (descriptor.txn_locks.clone(), descriptor);
                 split_off
             });
+            // Adds the row that stores the group's descriptor and applied position.
             put_group_state(&mut writer.write_batch, group, &state.descriptor, applied);
             let (timers, child_change_log) = (
                 std::mem::take(&mut open_batch.timers),
@@ -111,6 +118,8 @@ impl Store {
             );
             slot.expiry_index.lock().on_apply_batch_closed();
             let spare_overlay = std::mem::take(&mut writer.spare_overlay);
+            // Adds the writes of client sessions to the write batch. `overlay` has the writes to
+            // the group's data, which are added below.
             let (next, overlay) = open_batch.close(
                 &mut state.sessions,
                 old_descriptor.session_keyspace.id(),
@@ -137,6 +146,8 @@ impl Store {
                 .child_change_log
                 .add_to_write_batch(descriptor.session_keyspace.id(), &mut writer.write_batch);
         }
+        // Stores the transaction locks that were added or changed, and deletes those that were
+        // released.
         closed.descriptor.txn_locks.write_diff(
             &old_descriptor.txn_locks,
             old_descriptor.session_keyspace.id(),
@@ -219,8 +230,9 @@ impl Store {
                     .lock()
                     .on_apply_batch_written(&closed.timers)
             });
-            // `earliest_due` is `NEVER` if the group has no timers. Otherwise, a split may have
-            // moved some of them to the child.
+            // `earliest_due` is the group's next expiry time, or `NEVER` if it has no timers. If it
+            // has some, a split may have moved them to the child, so the parent's expiry index must
+            // recheck the keys past its new end.
             if let Some(slot) = slot.filter(|_| closed.split_off.is_some() && earliest_due != NEVER)
             {
                 slot.expiry_index
@@ -230,6 +242,7 @@ impl Store {
             if let Some(SplitOff::NewGroup(descriptor, child)) = &closed.split_off {
                 let child_change_log = std::mem::take(&mut closed.child_change_log);
                 let state = ApplyState::new(descriptor.clone(), child.applied, child_change_log);
+                // The child may have timers only if the parent had some.
                 self.apply_states.insert(
                     child.group,
                     (state, ExpiryIndex::new(earliest_due != NEVER)),

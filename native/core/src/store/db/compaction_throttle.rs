@@ -31,20 +31,20 @@ const L0_UNTHROTTLE_TRIGGER: i32 = 14;
 
 /// The bytes of keys and values in one step, about half a millisecond of work.
 const STEP_BYTES: usize = 512 * 1024;
-/// The fixed cost of a row, expressed in bytes.
+/// The fixed CPU cost of a row, as the number of bytes that would take equally long to process.
 const ROW_OVERHEAD_BYTES: usize = 256;
 /// The ratio of sleep time to work time.
 const SLEEP_FACTOR: u32 = 3;
-/// Bounds one sleep, because closing the store waits for it.
+/// Limits one sleep, because closing the database waits for running compactions.
 const SLEEP_MAX: Duration = Duration::from_millis(10);
 
-/// A flag that lets compactions run at full speed. The store shares it with all running
-/// compactions.
+/// A flag that is true while compactions must run at full speed. Its clones share the value.
 #[derive(Clone, Default)]
 pub(in crate::store) struct CompactionUrgency(Arc<AtomicBool>);
 
 impl CompactionUrgency {
-    /// Recomputes the flag from the number of level-0 files. Takes a few microseconds.
+    /// Recomputes the flag from the number of level-0 files, and sets it if that number is
+    /// unavailable. Takes a few microseconds.
     pub(in crate::store) fn update(&self, database: &Database) {
         let files = database.db.property_value(num_files_at_level(0));
         let files = files.ok().flatten().and_then(|text| text.parse().ok());

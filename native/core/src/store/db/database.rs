@@ -34,6 +34,7 @@ const MEMORY_L0_FILES_MAX: usize = 4;
 
 pub(in crate::store) struct Database {
     pub(in crate::store) db: DB,
+    /// A shared flag that, while set, lifts the rate limit on compactions.
     pub(in crate::store) compaction_urgency: CompactionUrgency,
     write_options: WriteOptions,
     no_slowdown_write_options: WriteOptions,
@@ -43,6 +44,7 @@ pub(in crate::store) struct Database {
     pub(in crate::store) cache_only_options: ReadOptions,
     /// Options for reads that skip the memtables, and so see what would survive a crash.
     flushed_only_options: ReadOptions,
+    /// The in-memory file system of tests and the simulator. `None` on a real disk.
     memory_disk: Option<MemoryDisk>,
 }
 
@@ -54,7 +56,7 @@ impl Database {
     ) -> Result<Database, StoreError> {
         let compaction_urgency = CompactionUrgency::default();
         let database_options = options.rocksdb_options(&compaction_urgency)?;
-        // Opening the column family by name provides the handle that batched reads need.
+        // Opening the column family by name provides the handle that RocksDB's MultiGet needs.
         let family =
             ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, database_options.clone());
         let memory_path = options
@@ -63,7 +65,8 @@ impl Database {
             .map(|memory_disk| memory_disk.resolve_path(path));
         let path = memory_path.as_deref().unwrap_or(path);
         if memory_path.is_none() {
-            let _ = RealFileSystem.create_dir(path); // RocksDB reports any failure below
+            // if this fails, opening RocksDB below reports the error
+            let _ = RealFileSystem.create_dir(path);
         }
         let database = Database {
             db: DB::open_cf_descriptors(&database_options, path, [family])?,
@@ -125,7 +128,7 @@ impl Database {
     }
 
     /// Writes a batch. With `no_slowdown`, fails with `Busy` and writes nothing if RocksDB would
-    /// stall.
+    /// delay the write (a write stall).
     pub(in crate::store) fn write(
         &self,
         batch: WriteBatch,
@@ -177,8 +180,9 @@ impl Database {
         Ok(rows.valid())
     }
 
-    /// Reads the results that client session `id` stored for its batch number `sequence`, in order
-    /// to answer a retry. `keyspace` is the numeric key prefix of the group's sessions.
+    /// Reads the stored results of a client's command batch, in order to answer a retry of that
+    /// batch. `session_id` and `sequence` identify the batch. `keyspace` is the numeric key prefix
+    /// under which the Raft group stores its sessions.
     pub(in crate::store) fn session_result(
         &self,
         keyspace: u32,
@@ -203,6 +207,8 @@ impl Database {
             if memory_disk.should_fail_flush() {
                 return Err(injected_io_error());
             }
+            // Returns true if this size exceeds the disk's capacity, and remembers the answer for
+            // `is_full`.
             if memory_disk.update_is_full(self.estimated_bytes_after_flush()) {
                 return Err(memory_disk_full_error());
             }
@@ -267,9 +273,9 @@ impl Database {
         }
     }
 
-    /// Deletes all rows of a keyspace (a numeric key prefix), and removes its table files
-    /// immediately. The keyspace must have no readers. Returns true if the caller should flush, as
-    /// `delete_rows` does.
+    /// Deletes all rows of a keyspace (a numeric key prefix), and removes its SST files
+    /// immediately. The keyspace must have no readers. Returns true if the caller should flush to
+    /// reclaim disk space (see `delete_rows`).
     pub(in crate::store) fn delete_keyspace(&self, keyspace: u32) -> Result<bool, StoreError> {
         let (begin, end) = (keyspace_begin(keyspace), keyspace_end(keyspace));
         self.db.delete_file_in_range(&begin[..], &end[..])?;
@@ -292,6 +298,8 @@ impl Database {
         batch.delete_range(begin, end);
         let prefix = begin.first_chunk().expect("every row key has a prefix");
         let dummy_keys = (0..DELETIONS_WINDOW as u32).map(|n| [begin, &n.to_be_bytes()].concat());
+        // The largest dummy key must be below `end`, or deleting it could remove a row outside the
+        // range.
         let dummy_keys_fit = dummy_keys
             .clone()
             .next_back()

@@ -1,7 +1,7 @@
 //! Memtable flushes. RocksDB's own WAL is disabled, so applied entries survive a crash only once
-//! they are flushed. A group's *flushed index* is the highest such log index, and its Raft log must
-//! not be compacted past it. RocksDB flushes when a memtable is full, and the storage engine
-//! (`crate::engine`) flushes before it compacts the log.
+//! they are flushed. A Raft group's *flushed index* is the log index of its last flushed entry, and
+//! its Raft log must not be compacted past it. RocksDB flushes when a memtable is full, and the
+//! storage engine (`crate::engine`) flushes before it compacts the log.
 
 use std::sync::atomic::Ordering;
 
@@ -52,7 +52,8 @@ impl Store {
     /// Writes the memtables to disk and waits. Afterwards each group's flushed index is at least
     /// its applied index before the call.
     pub fn flush(&self) -> Result<(), StoreError> {
-        // Make the next `Store::digest` (a hash for comparing replicas) read the flushed rows.
+        // Drop the cached hash of the data (`Store::digest`, for comparing replicas), so that the
+        // next one is computed from the flushed rows.
         *self.cached_digest.lock() = None;
         self.deletions_since_flush.store(0, Ordering::Relaxed);
         self.flush_memtables()?;
@@ -71,8 +72,10 @@ impl Store {
         self.written_bytes().min(self.database.unflushed_bytes())
     }
 
+    /// Flushes and resets `written_bytes`, but does not update the flushed indexes.
     pub(in crate::store) fn flush_memtables(&self) -> Result<(), StoreError> {
         let written = self.bytes_since_flush.swap(0, Ordering::Relaxed);
+        // `written` is used to check for free disk space first. A failure restores the count.
         self.database.flush(written).inspect_err(|_| {
             self.bytes_since_flush.fetch_add(written, Ordering::Relaxed);
         })

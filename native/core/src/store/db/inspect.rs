@@ -15,6 +15,7 @@ use crate::store::{AppliedPosition, KeyRange, StoreError};
 pub struct StoredGroup {
     pub group: u32,
     pub key_range: KeyRange,
+    /// The index, term, time and revision of the last applied log entry.
     pub applied: AppliedPosition,
     pub keys: u64,
     /// The number of client sessions, which deduplicate retried writes.
@@ -25,6 +26,7 @@ pub struct StoredGroup {
 
 /// Opens the store read-only and scans every group. Writes no file, not even RocksDB's info log.
 pub fn inspect_store(path: &Path) -> Result<Vec<StoredGroup>, StoreError> {
+    // The argument controls compaction throttling, which a read-only database does not use.
     let mut options = StoreOptions::default().rocksdb_options(&CompactionUrgency::default())?;
     options.create_if_missing(false);
     options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| ()));
@@ -41,8 +43,8 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
         applied: state.applied,
         ..StoredGroup::default()
     };
-    // A keyspace is a numeric prefix of RocksDB keys. The session keyspace also holds other
-    // per-group rows, so sessions are recognized by their tag byte.
+    // A keyspace is a numeric prefix of RocksDB keys. The session keyspace also holds other rows.
+    // Each session has exactly one row with `SESSION_ROW_TAG` after the key prefix.
     let sessions = session_row_range(state.session_keyspace);
     let data = data_row_range(state.data_keyspace, &state.key_range);
     for (is_data, (from, end)) in [(false, sessions), (true, data)] {

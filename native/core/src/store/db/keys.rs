@@ -50,8 +50,10 @@ pub(in crate::store) const SESSION_RESULT_TAG: u8 = b'r';
 pub(in crate::store) const USERS_KEY: &[u8] = b"users";
 pub(in crate::store) const CHANGE_LOG_HEAD_TAG: u8 = b'w';
 const CHANGE_LOG_PAGE_TAG: u8 = b'x';
+/// The size of the head row's value: five u64 fields (see `ChangeLogHead`).
 pub(in crate::store) const CHANGE_LOG_HEAD_BYTES: usize = 40;
-/// Pages are small because every write of new changes rewrites the last page.
+/// The change log is stored in pages. They are small because every write of new changes rewrites
+/// the last page.
 pub(in crate::store) const CHANGE_LOG_PAGE_BYTES: usize = 4 * 1024;
 
 pub(in crate::store) type Prefix = [u8; PREFIX_BYTES];
@@ -70,8 +72,9 @@ pub(in crate::store) const fn timer_prefix(keyspace: u32) -> Prefix {
     prefix(keyspace, KIND_TIMER)
 }
 
-/// Maps the key of a row from a Raft snapshot, which has no keyspace id, to its prefix on this node
-/// and its suffix.
+/// Splits the key of a row from a Raft snapshot, which has no keyspace id, into the prefix under
+/// which this node stores the row, and the suffix. A group has two keyspaces: one for rows of the
+/// session kind, and one for data and timers.
 pub(in crate::store) fn locate_exported_row(
     exported_key: &[u8],
     data_keyspace: u32,
@@ -99,6 +102,7 @@ pub(in crate::store) type RowRange = (Vec<u8>, Vec<u8>);
 pub(in crate::store) fn session_row_range(session_keyspace: u32) -> RowRange {
     (
         session_prefix(session_keyspace).to_vec(),
+        // The data kind directly follows the session kind, so its prefix is the exclusive end.
         data_prefix(session_keyspace).to_vec(),
     )
 }
@@ -234,6 +238,7 @@ pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
 pub(in crate::store) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     match key {
         [KIND_SESSION, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
+        // A session id and a sequence number.
         [KIND_SESSION, SESSION_RESULT_TAG, id @ ..] => id.len() == 16,
         [
             KIND_SESSION,
@@ -273,7 +278,7 @@ impl<'v> StoredValue<'v> {
             .ok_or_else(|| StoreError::corrupted("a value has a missing or invalid header"))
     }
 
-    /// Parses a row. Returns `None` if it has expired by the log time `time`.
+    /// Parses a row's value. Returns `None` if the key has expired at the log time `time`.
     #[inline]
     pub(in crate::store) fn parse_if_live(
         row: &'v [u8],

@@ -1,6 +1,6 @@
 //! Keyspaces: the numeric prefixes of RocksDB keys. When a Raft snapshot replaces the state of a
-//! group, it is written into a new keyspace, next to the old one. Rows (RocksDB entries) that no
-//! group owns any more are deleted in the background.
+//! Raft group, the new state is written into a new keyspace, next to the old one. Rows (RocksDB
+//! key-value pairs) that no group owns any more are deleted in the background.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ pub(in crate::store) struct Garbage {
     pub(in crate::store) keyspace: Keyspace,
     /// The range to delete, or `None` for the whole keyspace.
     pub(in crate::store) rows: Option<RowRange>,
-    /// True if the write that made these rows garbage is flushed. Until then, a crash may undo that
-    /// write, and the group would need the rows again.
+    /// True if the write by which the group gave up these rows has been flushed to disk. Until
+    /// then, a crash may undo that write, and the group would need the rows again.
     pub(in crate::store) is_disowning_flushed: bool,
 }
 
@@ -58,9 +58,9 @@ impl Keyspaces {
         self.garbage.push(garbage);
     }
 
-    /// Removes and returns garbage that can be deleted now. A whole keyspace must have no readers,
-    /// because its table files are deleted. A range of rows can be deleted at any time, because
-    /// deleted rows stay visible to existing RocksDB snapshots.
+    /// Removes and returns garbage that can be deleted now. A whole keyspace must wait until it has
+    /// no readers, because it is deleted by removing its SST files. A range of rows can be deleted
+    /// at any time, because deleted rows stay visible to existing RocksDB snapshots.
     pub(in crate::store) fn take_deletable_garbage(&mut self) -> Option<Garbage> {
         let is_deletable = |garbage: &Garbage| {
             garbage.rows.is_some() || Arc::strong_count(&garbage.keyspace.0) == 1

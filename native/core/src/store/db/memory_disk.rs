@@ -15,6 +15,7 @@ use crate::store::StoreError;
 /// crash.
 #[derive(Clone)]
 pub struct MemoryDisk {
+    /// RocksDB's in-memory file system.
     pub(in crate::store) env: Env,
     /// The directory of this disk's files in `env`. Disks made by `copy` share `env`, and each has
     /// its own directory.
@@ -30,7 +31,7 @@ pub struct MemoryDisk {
     sessions_max: Arc<AtomicUsize>,
 }
 
-/// The capacity for table files in bytes, and whether the last flush exceeded it.
+/// The capacity for RocksDB's table (SST) files in bytes, and whether the last flush exceeded it.
 struct DiskQuota {
     capacity: AtomicU64,
     full: AtomicBool,
@@ -74,8 +75,8 @@ impl MemoryDisk {
             self.resolve_path(path),
             /* error_if_log_file_exists */ false,
         )?;
-        // The maximum log size keeps the checkpoint from flushing, which a read-only database
-        // cannot do.
+        // A checkpoint flushes first if RocksDB's WAL is larger than `log_size_for_flush`. A
+        // read-only database cannot flush, so pass the maximum.
         Checkpoint::new(&db)?.create_checkpoint_with_log_size(
             copied.resolve_path(path),
             /* log_size_for_flush */ u64::MAX,
@@ -98,16 +99,17 @@ impl MemoryDisk {
         self.sessions_max.load(Ordering::Relaxed)
     }
 
-    /// Limits the total size of table files. A flush that would exceed the limit fails, and then
-    /// all writes fail until the limit is set again, like RocksDB on a full disk. Flushes that
-    /// RocksDB starts itself are not limited.
+    /// Limits the total size of table files; `None` removes the limit. A flush that would exceed
+    /// the limit fails, and then all writes fail until this is called again, like RocksDB on a full
+    /// disk. Flushes that RocksDB starts itself are not limited.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         let bytes = bytes.unwrap_or(u64::MAX);
         self.quota.capacity.store(bytes, Ordering::Relaxed);
         self.quota.full.store(false, Ordering::Relaxed);
     }
 
-    /// Records and returns whether table files of `bytes` would exceed the capacity.
+    /// Marks the disk as full if table files totalling `bytes` would exceed the capacity, and as
+    /// not full otherwise. Returns true if it is full.
     pub(in crate::store) fn update_is_full(&self, bytes: u64) -> bool {
         let full = bytes > self.quota.capacity.load(Ordering::Relaxed);
         self.quota.full.store(full, Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! The options of a store, and the RocksDB configuration derived from them.
+//! The options of a store (the key-value state machine on RocksDB), and the RocksDB configuration
+//! derived from them.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, LogLevel,
@@ -31,7 +32,8 @@ pub enum Compression {
 }
 
 /// Limits for executing commands and for the snapshots of paged scans. `sessions_max` and
-/// `delete_range_keys_max` affect replicated results, so only tests may change them.
+/// `delete_range_keys_max` affect the results of commands and must be equal on all replicas, so
+/// only tests may change them.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreLimits {
     /// The most client sessions per Raft group.
@@ -99,7 +101,8 @@ impl StoreOptions {
         // The `rocksdb` crate has no setters for these two options. A flush at shutdown is
         // unnecessary because the Raft log has the data. `uncache_aggressiveness` evicts the blocks
         // of deleted files at once; they would otherwise fill the cache of a node that serves no
-        // reads.
+        // reads. On RocksDB's scale, 230 means: continue while at least 10% of a file's blocks are
+        // found in the cache.
         let mut options = Options::default().get_options_from_string(
             "avoid_flush_during_shutdown=true;uncache_aggressiveness=230",
         )?;
@@ -112,6 +115,7 @@ impl StoreOptions {
             // synchronously instead.
             options.set_disable_auto_compactions(true);
         } else {
+            // This filter drops nothing. It throttles compactions by sleeping.
             options.set_compaction_filter_factory(urgency.filter_factory());
             options.add_compact_on_deletion_collector_factory(
                 DELETIONS_WINDOW,
@@ -130,7 +134,8 @@ impl StoreOptions {
         options.set_allow_concurrent_memtable_write(false);
         self.configure_memtables_and_levels(&mut options);
         options.set_block_based_table_factory(&self.table_options());
-        // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic statistics.
+        // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic
+        // statistics.
         options.set_log_level(LogLevel::Warn);
         options.set_keep_log_file_num(2);
         options.set_max_log_file_size(4 * MIB as usize);
@@ -145,7 +150,8 @@ impl StoreOptions {
         // check the space, and rejects writes for seconds after a flush finds the disk full.
         let (write_buffer_bytes, write_buffer_count) = match self.memory_disk {
             None => (2 * self.memtable_bytes, 2),
-            // An in-memory disk (tests and the simulator) has no real free space to check.
+            // An in-memory disk (tests and the simulator) has no real free space to check, so
+            // RocksDB's own limit is `memtable_bytes`.
             Some(_) => (self.memtable_bytes, 3),
         };
         options.set_write_buffer_size(write_buffer_bytes);
@@ -178,8 +184,8 @@ impl StoreOptions {
     fn block_cache(&self) -> Cache {
         let bytes = self.cache_bytes - self.row_cache_bytes();
         match self.memory_disk {
-            // Lookups in this cache are lock-free and update no LRU list. An entry size of 0 lets
-            // its table grow automatically.
+            // Lookups in this cache are lock-free and update no LRU list. The 0 is the estimated
+            // entry size, and lets the cache's hash table grow automatically.
             None => Cache::new_hyper_clock_cache(bytes, 0),
             // The clock cache evicts nondeterministically, and the simulator must be deterministic.
             Some(_) => Cache::new_lru_cache(bytes),
@@ -192,8 +198,9 @@ impl StoreOptions {
         table_options.set_format_version(5);
         table_options.set_bloom_filter(/* bits_per_key */ 10.0, /* block_based */ false);
         table_options.set_whole_key_filtering(true);
-        // Partition indexes and filters. The whole filter of a table with millions of small rows
-        // would not fit into one cache shard, and would be read again for each key.
+        // Partition indexes and filters. The whole filter of a table file with millions of small
+        // rows would not fit into one of the block cache's internal shards, and would be read again
+        // for each key.
         table_options.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         table_options.set_partition_filters(true);
         table_options.set_metadata_block_size(METADATA_BLOCK_BYTES);

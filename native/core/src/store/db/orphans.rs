@@ -1,6 +1,7 @@
 //! Finds rows (RocksDB entries) that no Raft group owns, when the store is opened. They remain if
-//! the node crashes before it has deleted a replaced, discarded or removed state. Rows are grouped
-//! by *keyspace*, the numeric prefix of their keys; keyspace 0 holds only metadata, and is skipped.
+//! the node crashes before it has deleted obsolete data, such as that of a removed replica or the
+//! data that a snapshot has replaced. Rows are grouped by *keyspace*, the numeric prefix of their
+//! keys; keyspace 0 holds only metadata, and is skipped.
 
 use rocksdb::DB;
 use rustc_hash::FxHashSet;
@@ -11,8 +12,9 @@ use super::keys::{
 use crate::store::StoreError;
 use crate::store::shard::group_state::GroupState;
 
-/// Returns the keyspaces that contain orphaned rows. Each comes with the orphaned range, or with
-/// `None` if no group uses the keyspace. Costs one seek per range, and does not scan the rows.
+/// Returns a (keyspace id, range) pair for each range of orphaned rows. The range is `None` if the
+/// whole keyspace is orphaned. `groups` has the id and state of each group. Costs one seek per
+/// range, and does not scan the rows.
 pub(in crate::store) fn find_orphans(
     db: &DB,
     groups: &[(u32, GroupState)],

@@ -9,9 +9,10 @@ use crate::store::{KeyRange, Store};
 /// Sizes are in bytes. Estimates come from RocksDB.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStatus {
-    /// The size of the live table files.
+    /// The size of RocksDB's live SST files.
     pub bytes: u64,
     pub memtable_bytes: u64,
+    /// The memory that the block cache uses.
     pub cache_bytes: u64,
     pub keys_estimate: u64,
     pub flushes_running: u64,
@@ -21,18 +22,19 @@ pub struct StoreStatus {
     pub background_errors: u64,
     /// True if RocksDB has slowed down or stopped writes.
     pub stalled: bool,
-    /// The number of snapshots held open for paged scans and for reads across shards.
+    /// The number of RocksDB snapshots held open for paged scans and for reads across shards.
     pub read_snapshots: u64,
-    /// The number of client sessions, or `None` if they could not be counted because a Raft group
-    /// was executing log entries.
+    /// The number of client sessions, which deduplicate retried writes. `None` if they could not be
+    /// counted because a Raft group was executing log entries.
     pub sessions: Option<u64>,
 }
 
 impl Store {
-    /// Returns a group's key range and the approximate size of its data on disk, or `None` if the
-    /// group has no state on this node. Takes a few microseconds.
+    /// Returns a Raft group's key range and the approximate size of its data on disk. Returns
+    /// `None` if the group has not applied an entry or installed a snapshot on this node. Takes a
+    /// few microseconds.
     pub fn key_range_and_size(&self, group: u32) -> Option<(KeyRange, u64)> {
-        // `published` is the in-memory state of all groups, as readers see it.
+        // `published` holds each group's state as of the last write to RocksDB.
         let descriptor = self
             .published
             .lock()
@@ -40,8 +42,8 @@ impl Store {
             .descriptor
             .clone();
         let key_range = descriptor.key_range.clone();
-        // The group's keys are stored in RocksDB under a numeric prefix, the id of its data
-        // keyspace.
+        // In RocksDB, each of the group's keys has a numeric prefix, `data_keyspace.id()`. `from`
+        // and `end` are the bounds of the key range with that prefix.
         let (from, end) = data_row_range(descriptor.data_keyspace.id(), &key_range);
         Some((key_range, self.database.table_bytes(&from, &end)))
     }

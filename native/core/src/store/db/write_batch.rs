@@ -20,7 +20,7 @@ const HEADER_BYTES: usize = 12;
 const TAG_DELETE: u8 = 0;
 const TAG_PUT: u8 = 1;
 const TAG_DELETE_RANGE: u8 = 15;
-/// The buffer capacity that `start` retains for the next batch.
+/// The most buffer capacity that `start` keeps for the next batch.
 const RETAINED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Default)]
@@ -28,16 +28,18 @@ pub(in crate::store) struct WriteBatchBuilder {
     bytes: Vec<u8>,
     count: u32,
     deletions: u32,
+    /// A buffer that `add_overlay` reuses.
     sort_order: Vec<SortEntry>,
     /// The hashes of the full RocksDB keys that `add_overlay` added.
     key_hashes: Vec<u64>,
 }
 
-/// A reference to one write of an `Overlay` (a list of in-memory writes), for sorting by key.
+/// A reference to one write of an `Overlay`, for sorting by key. An overlay lists the writes that
+/// were executed in memory but are not in RocksDB yet.
 #[derive(Clone, Copy)]
 struct SortEntry {
-    /// Eight bytes of the key as a number, taken after the leading bytes that all keys of the
-    /// overlay have in common. It decides most comparisons.
+    /// Eight bytes of the key as a number, which decides most comparisons. The leading bytes that
+    /// all keys of the overlay share are skipped.
     sort_prefix: u64,
     write_index: u32,
 }
@@ -66,7 +68,8 @@ impl WriteBatchBuilder {
         self.deletions
     }
 
-    /// Returns the hashes of the keys that `add_overlay` added, for invalidating the `RowCache`.
+    /// Returns the hashes of the keys that `add_overlay` added, so that the caller can evict those
+    /// keys from its read cache.
     pub(in crate::store) fn key_hashes(&self) -> &[u64] {
         &self.key_hashes
     }
@@ -103,7 +106,7 @@ impl WriteBatchBuilder {
         self.begin_record(TAG_DELETE, prefix, key);
     }
 
-    /// Deletes all keys in `[from, end)`. Both bounds include their prefix.
+    /// Deletes all keys in `[from, end)`. Unlike in `put`, the bounds are full RocksDB keys.
     pub(in crate::store) fn delete_range(&mut self, from: &[u8], end: &[u8]) {
         self.count += 1;
         self.bytes.push(TAG_DELETE_RANGE);
@@ -122,8 +125,8 @@ impl WriteBatchBuilder {
         self.bytes.extend_from_slice(key);
     }
 
-    /// Adds the last write of each key in `overlay`, a list of in-memory writes, in key order.
-    /// RocksDB inserts a sorted batch into the memtable faster.
+    /// Adds the last write of each key in `overlay`, in key order. RocksDB inserts a sorted batch
+    /// into the memtable faster.
     pub(in crate::store) fn add_overlay(&mut self, prefix: &Prefix, overlay: &Overlay) {
         let writes = overlay.writes();
         self.sort(overlay);

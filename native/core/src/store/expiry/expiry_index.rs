@@ -1,16 +1,16 @@
-//! An in-memory index of which parts of a group's key range have keys that expire soon.
+//! An in-memory index of which parts of a Raft group's key range have keys that expire soon.
 //!
 //! Each key with a TTL has a *timer row* in RocksDB, with the time at which it is due. Timer rows
 //! are stored in key order rather than time order, so a shard split divides them without copying.
 //! This index partitions the key range into *spans*, and holds a lower bound on the due times in
-//! each span. A search (`expiry_search.rs`) *checks out* a span that is due, scans it, and checks
-//! it in with exact times.
+//! each span. A search for expired keys (`expiry_search.rs`) *checks out* a span that is due, scans
+//! it, and *checks it in* again with the exact due times that it found.
 //!
 //! New timers collect in memory, in the *open apply batch*, which is then *closed* and written to
 //! RocksDB.
 //!
-//! The index only guides the search and affects no result, so it may differ between replicas. After
-//! a restart, all timers form one span that is due immediately.
+//! The index only guides the search and is not replicated state, so it may differ between replicas.
+//! After a restart, all timers form one span that is due immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -68,8 +68,9 @@ impl ExpiryIndex {
             .min(self.checked_out_due)
     }
 
-    /// Accounts for timers that were just set in the open apply batch. A timer's `revision` field
-    /// holds its due time, or `NEVER` if the timer was deleted.
+    /// Accounts for timers that were just set in the open apply batch. A timer is stored like the
+    /// write of a key, but its `revision` field holds the due time, or `NEVER` if the timer was
+    /// deleted.
     pub(in crate::store) fn on_executed(&mut self, timers: &[Write]) {
         self.open_batch_due = timers
             .iter()
@@ -100,8 +101,8 @@ impl ExpiryIndex {
         }
     }
 
-    /// Called at the start of a search. Returns the sustained number of new timers per search: the
-    /// smaller count of the last two intervals.
+    /// Called at the start of a search. Returns the number of timers set between two searches. Uses
+    /// the smaller of the last two counts, to ignore a single burst.
     pub(in crate::store) fn take_arrival_rate(&mut self) -> usize {
         let [last, previous] = self.recent_timer_counts;
         self.recent_timer_counts = [0, last];
@@ -129,9 +130,9 @@ impl ExpiryIndex {
     }
 
     /// Replaces the checked-out span that starts at `first` with the result of scanning it.
-    /// Normally `new_spans` subdivide the span, and `merged_due` is `NEVER`. If the span has few
-    /// timers, `new_spans` is empty, and the span is merged into its predecessor; `merged_due` is
-    /// then the earliest due time of those timers.
+    /// Normally `new_spans` (first key and due time) subdivide the span, and `merged_due` is
+    /// `NEVER`. If the span has few timers, `new_spans` is empty, and the span is merged into its
+    /// predecessor; `merged_due` is then the earliest due time of those timers.
     pub(in crate::store) fn check_in(
         &mut self,
         first: &Key,
@@ -145,6 +146,7 @@ impl ExpiryIndex {
             self.set_span(key, due.min(due_added_during_scan));
         }
         self.lower_due_time(first, merged_due.min(due_added_during_scan));
+        // A search checks in all of its spans under one lock, so the first check-in can reset this.
         self.checked_out_due = NEVER;
     }
 

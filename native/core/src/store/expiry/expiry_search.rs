@@ -57,14 +57,15 @@ impl Store {
             let Some(span) = slot.expiry_index.lock().check_out(search.time) else {
                 break;
             };
-            // `check_out` reserves a due span, and from then on tracks the timers that are written
-            // to it. Taking the snapshot afterwards ensures that each timer is either in the
-            // snapshot or tracked.
+            // `check_out` has reserved a due span, and the index now tracks the timers that are
+            // written to that span. Taking the snapshot afterwards ensures that each timer is
+            // either in the snapshot or tracked.
             let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard);
             let scan_result = snapshot.and_then(|snapshot| search.scan_span(&snapshot, &span));
             let scan_result = scan_result.unwrap_or_else(|error| {
                 outcome = Err(error);
-                // The span's timers stay due, as part of the preceding span.
+                // The scan failed. Merge the span into its predecessor with its old due time, so
+                // that a later search scans it again.
                 (span.due, Vec::new())
             });
             scanned_spans.push((span.first, scan_result));
@@ -97,22 +98,25 @@ impl ExpirySearch {
             || self.keys.len() >= BYTES_MAX
     }
 
-    /// Collects the due keys of a span. Returns `(NEVER, spans)`, where `spans` replace this span,
-    /// each as its first key and due time. If the span should instead be merged into its
-    /// predecessor, returns its due time and no spans. A span with a collected key stays due,
-    /// because the proposal that deletes the key may be lost.
+    /// Collects the due keys of a span, and returns `(merged_due, new_spans)` for
+    /// `ExpiryIndex::check_in`. Normally `new_spans`, each a first key and a due time, replace the
+    /// span, and `merged_due` is `NEVER`. If the span should instead be merged into its
+    /// predecessor, `merged_due` is its due time and `new_spans` is empty. A span with a collected
+    /// key stays due, because the proposal that deletes the key may be lost.
     fn scan_span(
         &mut self,
         snapshot: &ReadSnapshot,
         span: &TimerSpan,
     ) -> Result<(u64, Vec<(Key, u64)>), StoreError> {
         let key_range = &snapshot.descriptor().key_range;
+        // The numeric prefix of the group's rows in RocksDB.
         let keyspace = snapshot.descriptor().data_keyspace.id();
         let (group_rows, span_rows) = (
             timer_row_range_between(keyspace, &key_range.start, &key_range.end),
             timer_row_range_between(keyspace, &span.first, &span.end),
         );
-        // Scan the intersection of the two `(start, end)` ranges, which may be empty after a split.
+        // Scan the intersection of the group's and the span's `(start, end)` ranges, which may be
+        // empty after a split. The last `min` keeps the start from exceeding the end in that case.
         let end = group_rows.1.min(span_rows.1);
         let mut timers = snapshot.iterator((group_rows.0.max(span_rows.0).min(end.clone()), end));
         timers.seek_to_first();
@@ -139,7 +143,7 @@ impl ExpirySearch {
                     key.len() as u32,
                     0, // value length
                     0, // reserved
-                    0, // number
+                    0, // numeric argument
                 ));
                 self.keys.extend_from_slice(key);
             }
@@ -147,7 +151,8 @@ impl ExpirySearch {
             timers.next();
         }
         timers.status()?;
-        // A span with few timers, none of them due, is merged into its predecessor.
+        // A span with few timers, none of them due, is merged into its predecessor. Such a span was
+        // not subdivided, so `new_spans[0].1` is its due time.
         let is_small = count < TIMERS_PER_SPAN / 4 && new_spans[0].1 > self.time;
         Ok(if is_small {
             (new_spans[0].1, Vec::new())

@@ -30,7 +30,8 @@ use crate::store::watch::change_log::cause;
 const LOCKED_KEY_RETRY_MS: u64 = 250;
 
 impl Executor<'_> {
-    /// Returns the log time `ttl_ms` after the current record. A TTL of zero yields `NEVER`.
+    /// Returns the log time that is `ttl_ms` after that of the current record. A TTL of zero yields
+    /// `NEVER`.
     #[inline]
     pub(in crate::store) fn expiry_time(&self, ttl_ms: u64) -> u64 {
         match ttl_ms {
@@ -48,8 +49,8 @@ impl Executor<'_> {
         }
     }
 
-    /// Changes a key's expiry time, and keeps its value and revision. The result is 1 if the key
-    /// exists, and 0 otherwise.
+    /// Changes a key's expiry time, and keeps its value and revision. The command's result is 1 if
+    /// the key exists, and 0 otherwise.
     pub(in crate::store) fn touch(
         &mut self,
         key: &[u8],
@@ -74,8 +75,10 @@ impl Executor<'_> {
         let value = value.to_vec();
         self.budget.charge(value.len());
         self.open_batch.overlay.put(key, revision, &value);
+        // Mark the write as changing only the TTL.
         self.open_batch.overlay.last_write().is_touch = true;
         match expires_at {
+            // Without a TTL, the key needs no timer. The second argument is the timer's due time.
             NEVER => self.open_batch.timers.delete(key, NEVER),
             _ => self.set_expiry_of_last_write(key, expires_at),
         }
@@ -96,8 +99,8 @@ impl Executor<'_> {
             return Ok(rejection);
         }
         if self.open_batch.txn_locks.is_locked(key) {
-            // A cross-shard transaction has locked the key. Postpone the timer, and keep its
-            // contents.
+            // A cross-shard transaction has locked the key. Postpone the timer, and keep the row's
+            // value (`.1` below), which is the state of a distributed lock, if the key is one.
             let timer = self.timer(key)?;
             let lock_state = timer
                 .entry(&self.open_batch.timers)
@@ -117,7 +120,8 @@ impl Executor<'_> {
         Ok(Outcome::DONE)
     }
 
-    /// Deletes the key if it has expired. Returns its revision and expiry time if it is still live.
+    /// Deletes the key if it has expired, as a write with `revision`. If the key is still live,
+    /// returns its own revision and its expiry time.
     pub(in crate::store) fn delete_if_expired(
         &mut self,
         key: &[u8],

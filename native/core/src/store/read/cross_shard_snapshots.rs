@@ -1,7 +1,7 @@
 //! A cross-shard snapshot is a point-in-time view of several shards. This module holds its parts on
-//! this node: one read snapshot per group, under a common id. The caller
-//! (`ts/kv/cross-shard-snapshot`) ensures that the parts show the same point in time, limits their
-//! number, and closes them.
+//! this node, under a common id. Each part is a `ReadSnapshot`, a RocksDB snapshot of one shard
+//! (Raft group). The caller (`ts/kv/cross-shard-snapshot`) ensures that the parts show the same
+//! point in time, limits their number, and closes them.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use crate::store::{ReadSnapshot, Store, StoreError};
 pub(in crate::store) type CrossShardSnapshots = FxHashMap<u64, BTreeMap<Vec<u8>, ReadSnapshot>>;
 
 impl Store {
-    /// Adds the current state of `group` to a cross-shard snapshot. It stays readable even if the
-    /// group is split or removed.
+    /// Adds the current state of `group` to a cross-shard snapshot, which is created if the id is
+    /// new. That state stays readable even if the group is split or removed.
     pub fn pin_cross_shard_snapshot(&self, snapshot_id: u64, group: u32) -> Result<(), StoreError> {
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
         let start = snapshot.descriptor().key_range.start.clone();
@@ -31,8 +31,8 @@ impl Store {
         self.cross_shard_snapshots.lock().remove(&snapshot_id);
     }
 
-    /// Returns the only part of the snapshot that can contain `key`. The caller must still check
-    /// the end of its range.
+    /// Returns the only part of the snapshot that can contain `key`: the last one that starts at or
+    /// before it. The caller must still check that `key` is before the end of that part's range.
     pub(in crate::store) fn cross_shard_snapshot_for_key(
         &self,
         snapshot_id: u64,

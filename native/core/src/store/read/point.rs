@@ -1,8 +1,9 @@
 //! Point reads (gets) from one read snapshot, which is a RocksDB snapshot of one Raft group. A
 //! caller on a latency-sensitive thread can restrict a read to memory, and repeat it on another
 //! thread if it misses. A *stored key* is a client's key with its RocksDB prefix, and a *row* is
-//! the stored value with its header. Rows expire by `applied.time`, the replicated clock of the
-//! last applied log entry.
+//! the stored value with its header. A row has expired once `applied.time`, the replicated clock of
+//! the last applied log entry, reaches its expiry time. The *row cache* keeps recently read rows in
+//! front of RocksDB.
 
 use std::borrow::Cow;
 
@@ -22,7 +23,8 @@ const BATCH_KEYS: usize = 32;
 /// A value of at least this size is fetched only once per request, even if its key is repeated.
 const LARGE_VALUE_BYTES: usize = 4 * 1024;
 /// Values that no longer fit into a response are still fetched, so that the response can report
-/// their lengths. That stops once the request has fetched this many bytes.
+/// their lengths. Once the request has fetched this many bytes, the remaining keys are not read,
+/// and the client requests them again.
 const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The storage tiers that a read may access.
@@ -58,6 +60,7 @@ impl Store {
     ) -> Result<bool, StoreError> {
         match tier {
             ReadTier::Memory => {
+                // An unlimited budget.
                 self.read_cached_within(snapshot, batch, &mut usize::MAX.clone(), out)
             }
             ReadTier::All => {
@@ -253,6 +256,7 @@ fn read_from_memory(
     Ok(true)
 }
 
+/// Keeps the RocksDB prefix of `stored_key`, and replaces the rest with `key`.
 fn replace_key_suffix<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
     stored_key.truncate(PREFIX_BYTES);
     stored_key.extend_from_slice(key);
@@ -284,6 +288,7 @@ fn read_from_disk(
         .ok_or_else(|| StoreError::corrupted("the default column family is missing"))?;
     let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
     let mut response = ReadResponse::new(snapshot, row_cache, request, out);
+    // Where each large value was written in the response, so that a repeated key can copy it.
     let mut large_values: FxHashMap<&[u8], WrittenEntry> = FxHashMap::default();
     let mut fetched_bytes = 0;
     let mut keys = request.keys().peekable();
@@ -360,8 +365,8 @@ impl<'o> ReadResponse<'o> {
 
     /// Returns the absence token of `key`, with which a client can tell whether an absent key was
     /// written between two reads (see `RowCache::absence_token`). Zero means no token. A key that a
-    /// cross-shard transaction has locked gets no token: the key may have expired here while its
-    /// copy is still live on the shard that coordinates the transaction.
+    /// cross-shard transaction has locked gets no token. The shard that coordinates the transaction
+    /// holds a copy of such a key, and that copy may be live although the key has expired here.
     fn absence_token(&self, key: &[u8]) -> u64 {
         let descriptor = self.snapshot.descriptor();
         let Some(row_cache) = self
@@ -376,7 +381,8 @@ impl<'o> ReadResponse<'o> {
         )
     }
 
-    /// Adds the entry for the next key, given its row in RocksDB.
+    /// Adds the entry for the next key, given its row in RocksDB. Returns the written entry, or
+    /// `None` if the key is absent or has expired.
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<WrittenEntry>, StoreError> {
         let stored = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, self.time))?;
         let Some(stored) = stored else {
@@ -389,6 +395,7 @@ impl<'o> ReadResponse<'o> {
 }
 
 /// Converts RocksDB's `Incomplete` error, which means that the key is not cached, to `None`.
+/// `Some(None)` means that the key does not exist.
 fn incomplete_to_none(
     found: GetResult<'_>,
 ) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {

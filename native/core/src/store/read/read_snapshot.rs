@@ -24,8 +24,8 @@ struct ReadSnapshotInner {
     sequence_number: u64,
 }
 
-/// A RocksDB snapshot that keeps its database alive. The field order matters, because fields are
-/// dropped in this order.
+/// A RocksDB snapshot that keeps its database alive. Fields are dropped in declaration order, so
+/// each must come before the fields that it refers to.
 pub(in crate::store) struct OwnedSnapshot {
     cache_only_options: ReadOptions,
     disk_options: ReadOptions,
@@ -76,8 +76,8 @@ impl ReadSnapshot {
         }))
     }
 
-    /// Returns the revision of the snapshot. It contains all commands up to this revision, and no
-    /// later ones.
+    /// Returns the snapshot's revision, a per-group command counter. The snapshot contains all
+    /// commands up to this revision, and no later ones.
     pub fn revision(&self) -> u64 {
         self.0.applied.revision
     }
@@ -91,6 +91,8 @@ impl ReadSnapshot {
         self.0.group
     }
 
+    /// Returns the group's key range, the location of its rows in RocksDB, and its transaction
+    /// locks.
     pub(in crate::store) fn descriptor(&self) -> &RangeDescriptor {
         &self.0.descriptor
     }
@@ -99,7 +101,9 @@ impl ReadSnapshot {
     /// if a cross-shard transaction has locked one of them.
     pub(in crate::store) fn check_read(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
         let txn_locks = &self.descriptor().txn_locks;
-        // A lock blocks the read only if it may hide a write at or below `required_revision`.
+        // A locked key may still receive its transaction's write. That blocks the read only if the
+        // write's revision could be at or below `required_revision`, the revision up to which the
+        // read must see all writes.
         let is_blocked = |key| txn_locks.blocks_key(key, request.required_revision);
         // `system` is true for a read of cluster metadata instead of client keys.
         match self
@@ -129,6 +133,7 @@ impl ReadSnapshot {
         &self.0.snapshot.disk_options
     }
 
+    /// Reads the row whose RocksDB key is `prefix` followed by `key`. May access the disk.
     pub(in crate::store) fn get(
         &self,
         prefix: &Prefix,
@@ -166,8 +171,9 @@ impl Store {
         let published = self.published.lock();
         let snapshot = ReadSnapshot::pin(&self.database);
         let sequence_number = snapshot.sequence_number();
-        // `published` describes each group as of the last finished write. A write in progress may
-        // already be visible to the RocksDB snapshot; in that case, use the state after that write.
+        // `published` describes each group as of the last finished RocksDB write. A write in
+        // progress may already be visible to the RocksDB snapshot; in that case, use the group's
+        // state after that write.
         let pending = published.pending_write.as_ref();
         let visible_write = pending.filter(|pending| sequence_number >= pending.visible_from);
         let (descriptor, applied) = match visible_write.and_then(|pending| pending.state_of(group))

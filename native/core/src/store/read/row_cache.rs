@@ -1,12 +1,15 @@
 //! A cache of recently read rows (RocksDB keys and values). A hit costs one hash table lookup
-//! instead of a search through RocksDB's memtables and files. Snapshots and sequence numbers are
-//! RocksDB's.
+//! instead of a search through RocksDB's memtables and files. In this file, "snapshot" and
+//! "sequence number" refer to those of RocksDB.
+//!
+//! Writes do not remove cache entries. Instead, each key hashes to a *write stamp*, which holds the
+//! sequence number of the last write to any key with that stamp.
 //!
 //! SAFETY: a cached value is the one that the reader's snapshot holds.
 //! Claim:   `find` returns a value for sequence number `n` only if a snapshot at `n` has that value
 //!          under the key.
 //! Why:     an entry was read from a snapshot at some sequence number `m`. Before a write goes to
-//!          RocksDB, each of its keys is stamped with the sequence number at which the write
+//!          RocksDB, the stamp of each of its keys is set to the sequence number at which the write
 //!          becomes visible. An entry is used only if its key's stamp is at most `min(n, m)`, so no
 //!          write to the key lies between the two snapshots.
 //! Assumes: there is one writer, and its sequence numbers increase. Stamping precedes the write, so
@@ -22,8 +25,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxBuildHasher;
 
-/// The number of write stamps. A stamp holds the RocksDB sequence number of the last write to any
-/// key that hashes to it.
 const WRITE_STAMP_COUNT: usize = 1 << 16;
 /// One bucket fills a CPU cache line.
 const SLOTS_PER_BUCKET: usize = 4;
@@ -32,10 +33,10 @@ const BYTES_PER_SLOT: usize = 128;
 /// An entry larger than the capacity divided by this number is not cached, because it would evict
 /// too many others.
 const ENTRY_SIZE_DIVISOR: usize = 64;
-/// The size of a CPU cache line. Only the first `PREFETCH_LINES` of an entry are prefetched; the
-/// hardware prefetches the others.
 const CACHE_LINE_BYTES: usize = 64;
+/// Only this many CPU cache lines of an entry are prefetched. The hardware prefetches the others.
 const PREFETCH_LINES: usize = 6;
+/// The sequence number and the key length; see `EntryRing`.
 const ENTRY_HEADER_BYTES: usize = 12;
 
 pub(in crate::store) struct RowCache {
@@ -61,6 +62,7 @@ pub(in crate::store) struct EntryRing {
 
 #[derive(Clone, Copy, Default)]
 struct Slot {
+    /// The value of `EntryRing::end` at which the entry starts.
     position: u64,
     /// Zero if the slot is empty.
     length: u32,
@@ -131,6 +133,7 @@ impl RowCache {
     }
 }
 
+/// Uses the top 16 bits of the hash. The tag uses the 32 bits below them.
 fn stamp_index(hash: u64) -> usize {
     (hash >> 48) as usize % WRITE_STAMP_COUNT
 }
@@ -150,6 +153,7 @@ impl RowCacheGuard<'_> {
         }
         let bucket = |hash: u64| &ring.buckets[hash as usize % ring.buckets.len()];
         for &hash in hashes {
+            // `black_box` keeps the compiler from removing these otherwise unused loads.
             let [first, .., last] = bucket(hash);
             black_box((
                 first.position,
@@ -184,6 +188,7 @@ impl RowCacheGuard<'_> {
 }
 
 impl EntryRing {
+    /// Returns the sequence number at which the key was cached, and its value.
     fn find(&self, key: &[u8], hash: u64) -> Option<(u64, &[u8])> {
         if self.buckets.is_empty() {
             return None;
@@ -208,6 +213,7 @@ impl EntryRing {
         Some(&self.memory[offset..offset + slot.length as usize])
     }
 
+    /// Returns true if the ring has not yet wrapped around and overwritten the slot's entry.
     fn is_intact(&self, slot: &Slot) -> bool {
         slot.position + self.capacity as u64 >= self.end
     }
@@ -306,7 +312,9 @@ mod tests {
             found += u32::from(cached.is_some());
             assert!(cached.is_none_or(|cached| cached == value(other, other as usize % 900)));
         }
+        // The key inserted half as many steps ago has nearly always been evicted.
         assert!(found < 20_000 / 10, "{found}");
+        // Larger than the capacity divided by `ENTRY_SIZE_DIVISOR`.
         insert(&cache, b"large", 1, &[0; 2048]);
         assert_eq!(find(&cache, b"large", 1), None);
     }

@@ -1,5 +1,7 @@
-//! Paged range scans, in ascending or descending order. A scan either reads the current state for
-//! each page, or *pins* a RocksDB snapshot, so that all its pages show the same point in time.
+//! Paged range scans of one shard (one Raft `group`), in ascending or descending order. A scan
+//! either reads the current state for each page, or *pins* (keeps open) a `ReadSnapshot`, so that
+//! all its pages show the same point in time. A `ReadSnapshot` is a RocksDB snapshot together with
+//! the shard's metadata at that time.
 
 use super::read_snapshot::ReadSnapshot;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
@@ -31,6 +33,7 @@ impl Store {
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let scan_request = parse_scan(request)?;
+        // `id` is 0 if the snapshot is not pinned.
         let (snapshot, id) = match scan_request.snapshot {
             UNPINNED => (self.read_snapshot(group).ok_or(StoreError::WrongShard)?, 0),
             PIN => {
@@ -38,8 +41,9 @@ impl Store {
                 let id = self.scan_snapshots().lock().pin(snapshot.clone(), now_ms)?;
                 (snapshot, id)
             }
-            // Any other value is an id: of a snapshot that spans several shards, or of the snapshot
-            // that this scan's first page pinned.
+            // Any other value is the id of a snapshot that is already pinned: either one that spans
+            // several shards, of which the part with the key `first` is read, or the one that this
+            // scan's first page pinned.
             id => match self.cross_shard_snapshot_for_key(id, scan_request.first) {
                 Some(snapshot) => (snapshot, id),
                 None => (self.scan_snapshots().lock().get(id, group, now_ms)?, id),
@@ -48,7 +52,8 @@ impl Store {
         let page = read_page(&snapshot, &scan_request);
         let has_more = matches!(page, Ok((_, true)));
         // Release the snapshot after its last page. Also release it if its first page failed,
-        // because the client never learns the id.
+        // because the client never learns the id. `release` ignores the id of a snapshot that spans
+        // several shards.
         if id != 0 && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
             self.scan_snapshots().lock().release(id);
         }
@@ -75,16 +80,18 @@ impl Store {
     }
 }
 
-/// Reads one page. Also returns whether more entries follow.
+/// Reads one page of the keys in `[first, end)`, where an empty `end` means unbounded. Also returns
+/// whether more keys follow.
 fn read_page(
     snapshot: &ReadSnapshot,
     scan_request: &ParsedScan<'_>,
 ) -> Result<(ScanPageWriter, bool), StoreError> {
-    // A `system` scan reads cluster metadata instead of client keys. The user accounts are one
-    // special row, stored apart from the other metadata.
+    // A `system` scan reads cluster metadata instead of client keys. All user accounts are stored
+    // under one RocksDB key, outside the key range of the other metadata.
     if scan_request.system && scan_request.first == USERS_KEY {
         return Ok((users_page(snapshot, scan_request.keys_only)?, false));
     }
+    // The descriptor holds the shard's key range, transaction locks and RocksDB key prefix.
     let descriptor = snapshot.descriptor();
     if scan_request.system != descriptor.key_range.system
         || !descriptor
@@ -97,11 +104,13 @@ fn read_page(
     if !scan_request.end.is_empty() && scan_request.first >= scan_request.end {
         return Ok((page, false));
     }
-    // A key that a cross-shard transaction has locked may be about to receive an already committed
-    // write. An unpinned scan checks for locks only among the keys of this page. A scan that pins a
-    // new snapshot checks the whole range, because all its pages must show one point in time. It
-    // passes the revision `u64::MAX`, at which every lock blocks, even if the request allows stale
-    // reads.
+    // A cross-shard transaction may have committed without having written its locked keys yet, so a
+    // scan that meets a lock fails with `KeyLocked`. A lock counts if it was taken before the
+    // revision (write sequence number) that is passed to `blocks_range`.
+    // - An unpinned scan checks only the keys of this page, and only for writes that it must see:
+    //   those up to `required_revision`.
+    // - A scan that pins a new snapshot checks its whole range for any lock (`u64::MAX`), because
+    //   all its pages must show one point in time. Its later pages need no check.
     let check_unlocked = |first: &[u8], end: &[u8]| match scan_request.snapshot {
         UNPINNED
             if descriptor
@@ -135,6 +144,7 @@ fn read_page(
         entries.seek_to_first()
     }
     while let Some((key, row)) = entries.item() {
+        // Skip the keys that have expired by the time of the last applied log entry.
         if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().time)? {
             let key = &key[PREFIX_BYTES..];
             let value = if scan_request.keys_only {
@@ -142,8 +152,10 @@ fn read_page(
             } else {
                 stored.bytes
             };
+            // The first entry is always accepted, so that the scan makes progress.
             let fits = page.bytes_with(key.len() + value.len()) <= page_bytes || page.count() == 0;
             if page.count() == scan_request.limit || !fits {
+                // This page covers the part of the range that was scanned before `key`.
                 match scan_request.reverse {
                     true => check_unlocked(key, scan_request.end)?,
                     false => check_unlocked(scan_request.first, key)?,

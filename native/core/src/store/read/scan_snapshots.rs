@@ -9,15 +9,15 @@ use super::read_snapshot::ReadSnapshot;
 use crate::store::StoreError;
 use crate::store::db::options::StoreLimits;
 
-/// Ids fit exactly into a JavaScript number.
+/// The width of a snapshot id. With 53 bits, a JavaScript number represents it exactly.
 const ID_BITS: u32 = 53;
 /// The lowest id. In a scan request, 0 means "no snapshot" and 1 means "pin a new one".
 const ID_FIRST: u64 = 2;
 
 pub(in crate::store) struct ScanSnapshots {
     pinned: FxHashMap<u64, PinnedSnapshot>,
-    /// Must stay secret: a client that could guess an id could read or close another client's
-    /// snapshot.
+    /// The random seed from which ids are derived. It must stay secret: a client that could guess
+    /// an id could read or close another client's snapshot.
     seed: u64,
     id_counter: u64,
     limits: StoreLimits,
@@ -79,7 +79,8 @@ impl ScanSnapshots {
         }
     }
 
-    /// Returns the snapshot with this id, and resets its idle time.
+    /// Returns the snapshot with this id, and resets its idle time. Fails if it has expired, or
+    /// belongs to a Raft group other than `group`.
     pub(in crate::store) fn get(
         &mut self,
         id: u64,

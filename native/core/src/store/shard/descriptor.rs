@@ -53,8 +53,9 @@ impl KeyRange {
         match command.kind {
             // a transaction header or a session registration has no key
             kind::TRANSACT | kind::REGISTER => true,
+            // Without a key, this command only advances the group's replicated clock.
             kind::EXPIRE if command.key.is_empty() => true,
-            // `value` holds the end of the range to delete.
+            // The command deletes the range from `key` to `value`.
             kind::DELETE_RANGE => self.covers(command.key, command.value),
             _ => self.contains(command.key),
         }
@@ -77,8 +78,8 @@ impl KeyRange {
     }
 }
 
-/// A group's key range and storage location. Readers hold the descriptor, or a clone of its
-/// keyspaces, to keep those keyspaces from being deleted.
+/// A group's key range and storage location. A `Keyspace` is reference-counted, so a reader that
+/// holds this descriptor keeps the rows from being deleted.
 #[derive(Clone, Default)]
 pub(in crate::store) struct RangeDescriptor {
     pub(in crate::store) data_keyspace: Keyspace,
@@ -89,6 +90,7 @@ pub(in crate::store) struct RangeDescriptor {
     /// The locks of cross-shard transactions: those on this group's keys, and those that it holds
     /// on other groups' keys as a coordinator.
     pub(in crate::store) txn_locks: Arc<TxnLocks>,
+    /// Caches `key_range.has_all_keys()`.
     has_all_keys: bool,
 }
 
@@ -127,7 +129,7 @@ impl RangeDescriptor {
                 kind::USERS | kind::IMPORT | kind::DECIDE | kind::FORGET
             )
         };
-        // `TxnLocks::blocks_batch` checks the keys of a cross-shard batch.
+        // A cross-shard batch may use other groups' keys. `TxnLocks::blocks_batch` checks them.
         if batch.cross_shard || batch.commands().all(is_range_independent) {
             return true;
         }
@@ -138,7 +140,8 @@ impl RangeDescriptor {
                     .all(|command| self.key_range.contains_keys_of(&command)))
     }
 
-    /// Returns true if a read of `keys` was routed to the right group.
+    /// Returns true if a read of `keys` was routed to the right group. `system` is true if they are
+    /// system keys.
     pub(in crate::store) fn accepts_read<'k>(
         &self,
         system: bool,
@@ -152,8 +155,8 @@ impl RangeDescriptor {
         [&self.data_keyspace, &self.session_keyspace].contains(&keyspace)
     }
 
-    /// Returns the ranges of RocksDB keys that hold the group's rows: the session keyspace, the
-    /// data and the expiry timers.
+    /// Returns the three ranges of RocksDB keys that hold the group's rows: its session keyspace,
+    /// its key-value pairs, and the timer rows that schedule the expiry of keys.
     pub(in crate::store) fn row_ranges(&self) -> [RowRange; 3] {
         let [data_rows, timers] =
             data_and_timer_row_ranges(self.data_keyspace.id(), &self.key_range);

@@ -18,7 +18,7 @@ use super::group_state::encode_applied;
 use crate::store::db::keys::KEYSPACE_ID_BYTES;
 use crate::store::{AppliedPosition, KeyRange, Store, StoreError};
 
-/// FNV-1a, 64 bits.
+/// The offset basis and the prime of 64-bit FNV-1a.
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
@@ -91,7 +91,9 @@ impl Store {
         let KeyRange { start, end, system } = &snapshot.descriptor().key_range;
         digest.add_field(start);
         digest.add_field(end);
+        // `system` is true if the group holds cluster metadata instead of client keys.
         digest.add(&[u8::from(*system)]);
+        // The ranges hold the group's client sessions, its key-value pairs and its expiry timers.
         for (from, end) in snapshot.descriptor().row_ranges() {
             let mut options = ReadOptions::default();
             options.set_snapshot(snapshot.rocksdb_snapshot());

@@ -11,7 +11,8 @@ use crate::store::{AppliedPosition, KeyRange, Store, StoreError};
 /// the database open and prevents overwritten rows from being reclaimed.
 pub struct Export {
     snapshot: ReadSnapshot,
-    /// The row ranges that are not exported yet, in reverse order.
+    /// The row ranges that are not exported yet, in reverse order so that `pop` yields the next
+    /// one.
     remaining_ranges: Vec<RowRange>,
 }
 
@@ -22,8 +23,9 @@ impl Store {
         self.read_snapshot(group).map(Export::new)
     }
 
-    /// Starts an export of the group's part of a cross-shard snapshot, which is a point-in-time
-    /// view of several shards. Returns `None` if there is no such part.
+    /// Like `export`, but reads the group's state from a cross-shard snapshot: a point-in-time view
+    /// of several shards (groups). Returns `None` if this node does not hold that view of the
+    /// group.
     pub fn export_cross_shard_snapshot(&self, snapshot_id: u64, group: u32) -> Option<Export> {
         self.cross_shard_snapshot_for_group(snapshot_id, group)
             .map(Export::new)
@@ -44,7 +46,7 @@ impl Export {
         }
     }
 
-    /// Returns the applied position of the exported state.
+    /// Returns how far the exported state has applied the Raft log.
     pub fn applied(&self) -> AppliedPosition {
         self.snapshot.applied()
     }
@@ -54,8 +56,9 @@ impl Export {
     }
 
     /// Passes rows to `visit` in key order, and pauses when `visit` returns true. Keys are passed
-    /// without their keyspace id, a prefix that is local to this node. The rows cover client
-    /// sessions, the change log for watches, data and expiry timers, but not the applied position.
+    /// without their keyspace id, a prefix that is local to this node. The rows hold the clients'
+    /// keys and values, their expiry times, client sessions, and the recent changes that watches
+    /// read. They do not include the applied position.
     ///
     /// Returns true if the export is complete. Otherwise the next call continues with the next row.
     pub fn visit_rows(

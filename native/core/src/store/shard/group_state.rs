@@ -15,10 +15,13 @@ const FIXED_BYTES: usize = 62;
 /// prefix of RocksDB keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct GroupState {
-    /// The keyspace of the data and expiry timers. Other groups may share it.
+    /// The keyspace of the key-value data, and of the timers that expire keys. Other groups may
+    /// share it.
     pub(in crate::store) data_keyspace: u32,
     /// The keyspace of client sessions and the other rows that belong to this group alone.
     pub(in crate::store) session_keyspace: u32,
+    /// The keys that the group serves. Its `system` flag marks a range of cluster metadata instead
+    /// of client keys.
     pub(in crate::store) key_range: KeyRange,
     pub(in crate::store) applied: AppliedPosition,
 }
@@ -75,7 +78,8 @@ impl GroupState {
 }
 
 /// Encodes `| index u64 | term u64 | log time u64 | revision u64 | cluster id, 16 bytes |`. Numbers
-/// are little-endian. Log time is the replicated clock that each Raft entry carries.
+/// are little-endian. Log time is the replicated clock that each Raft entry carries, and the
+/// revision counts the group's commands, as in etcd.
 pub(in crate::store) fn encode_applied(applied: AppliedPosition) -> [u8; 48] {
     let mut value = [0; 48];
     let numbers = [applied.index, applied.term, applied.time, applied.revision];
@@ -111,8 +115,8 @@ pub(in crate::store) fn read_group_states(db: &DB) -> Result<Vec<(u32, GroupStat
     groups.map(|(group, state)| Ok((group, state?))).collect()
 }
 
-/// Records that a group's replicas with ids up to `replica_id` were removed from this node. A
-/// replica that is later added to the node has a higher id.
+/// Records that a group's replicas with ids up to `replica_id` were removed from this node, so that
+/// they are not created again. A replica that is later added to the node has a higher id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Tombstone {
     pub(in crate::store) replica_id: u64,
@@ -121,7 +125,7 @@ pub(in crate::store) struct Tombstone {
 }
 
 impl Tombstone {
-    /// Encodes `| replica id u64 LE | 1 if in progress, u8 |`.
+    /// Encodes `| replica id u64 LE | 1 if the removal is in progress, u8 |`.
     pub(in crate::store) fn encode(&self) -> [u8; 9] {
         let mut value = [u8::from(self.is_in_progress); 9];
         value[..8].copy_from_slice(&self.replica_id.to_le_bytes());

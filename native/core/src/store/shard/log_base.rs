@@ -1,20 +1,21 @@
 //! A *log base* is the point at which a group's Raft log must begin, when the group's state came
 //! from a snapshot or a shard split rather than from that log. The store (the RocksDB state
-//! machine) saves the log base atomically with the state. It keeps the log base until the WAL,
-//! which holds the Raft logs, has durably recorded the new beginning.
+//! machine) saves the log base atomically with the state. The Raft logs are in a separate WAL, so
+//! the store keeps the log base until the WAL has durably recorded it too.
 //!
 //! ```text
 //! 0             1       9      17     25              33           41
 //! | version = 1 | index | term | time | next revision | conf index | conf … |
 //! ```
-//! Numbers are little-endian. `index`, `term` and `time` (the replicated clock, in ms) are those of
-//! the last entry that the state includes. `next_revision` is the revision of the first command
-//! after that entry. `conf` is the group's encoded membership configuration, and `conf_index` is
-//! the log index at which it took effect.
+//! Numbers are little-endian. `index`, `term` and `time` (the leader's clock, in ms) are those of
+//! the last entry that the state includes. Revisions number a group's commands, and `next_revision`
+//! is that of the first command after that entry. `conf` is the group's encoded membership
+//! configuration, and `conf_index` is the log index at which it took effect.
 
 use crate::store::AppliedPosition;
 
 const FORMAT_VERSION: u8 = 1;
+/// The size of all fields before `conf`.
 const FIXED_BYTES: usize = 41;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

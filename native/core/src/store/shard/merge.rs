@@ -19,8 +19,8 @@ use crate::store::{AppliedPosition, KeyRange, StagedState, Store, StoreError};
 const BATCH_BYTES: usize = 1024 * 1024;
 
 impl AppliedPosition {
-    /// Returns the field-wise maximum of two positions, so that no index, term or revision of
-    /// either is reused after it.
+    /// Returns the field-wise maximum of two positions. A log that continues from it reuses no
+    /// index, term or revision of either.
     pub fn max_with(self, other: AppliedPosition) -> AppliedPosition {
         AppliedPosition {
             index: self.index.max(other.index),
@@ -33,12 +33,12 @@ impl AppliedPosition {
 }
 
 impl Store {
-    /// Returns the keyspaces into which one shard is loaded. `merged` names the keyspaces of the
-    /// merged state. The shard's client keys go there, and so do its sessions and user accounts if
-    /// `keeps_sessions` is set.
+    /// Returns the keyspaces into which to load one shard. The shard's client keys go into the
+    /// keyspaces of the merged state, `merged`. So do its sessions and user accounts if
+    /// `keeps_sessions` is set; otherwise they go into a new keyspace, which the merge abandons.
     ///
-    /// If an earlier loaded shard has written rows in `key_range`, they are deleted. Such a shard
-    /// is stale: it has not applied the split that moved these keys away from it.
+    /// If a shard that was loaded earlier has written rows in `key_range`, they are deleted. Such a
+    /// shard is stale: it has not applied the split that moved these keys away from it.
     pub fn stage_shard_for_merge(
         &self,
         merged: &StagedState,
@@ -51,8 +51,8 @@ impl Store {
             false => self.published.lock().keyspaces.allocate(),
         };
         let data_keyspace = match key_range.system {
-            // System keys (cluster metadata) describe the placement of the old shards. They are
-            // loaded into a separate keyspace, which the merge abandons.
+            // This group has only system keys (cluster metadata), which describe the placement of
+            // the old shards. They are loaded into a separate keyspace, which the merge abandons.
             true => self.published.lock().keyspaces.allocate(),
             false => merged.data_keyspace.clone(),
         };
@@ -79,6 +79,7 @@ impl Store {
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
         let shift_ms = time - snapshot.applied().time;
         let keyspace = snapshot.descriptor().data_keyspace.id();
+        // Find the keys with a TTL through their timer rows, which schedule their expiry.
         let [.., timers] = snapshot.descriptor().row_ranges();
         let mut timers = snapshot.iterator(timers);
         timers.seek_to_first();
@@ -87,8 +88,8 @@ impl Store {
             batch.start();
             while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
                 let key = &key[PREFIX_BYTES..];
-                // Each key with a TTL has a timer row that schedules its expiry. That row is left
-                // unchanged, because a timer that fires early is rescheduled.
+                // Only the value's expiry time is shifted. The timer row is left unchanged, because
+                // a timer that fires early is rescheduled.
                 if let Some(row) = snapshot
                     .get(&data_prefix(keyspace), key)?
                     .filter(|_| owns_key(key))
@@ -131,9 +132,9 @@ impl Store {
             .unwrap_or_default();
         let shards = self.shards_in_order();
         for (index, (shard, key_range)) in shards.iter().enumerate() {
-            // A shard that missed a split is stale. It still has transaction locks and expiry
-            // timers for keys that now belong to a *descendant*, a shard that was split off from
-            // it.
+            // A shard that missed a split is stale. It still has locks of cross-shard transactions,
+            // and expiry timers, for keys that now belong to a *descendant*, a shard that was split
+            // off from it.
             let descendants = shards[index + 1..].iter().map(|(_, descendant)| descendant);
             let descendants: Vec<_> = descendants
                 .filter(|descendant| key_range.contains(&descendant.start))
@@ -143,6 +144,7 @@ impl Store {
                     .iter()
                     .any(|descendant| descendant.contains_client_key(key))
             };
+            // Finish the cross-shard transactions that have locked this shard's keys.
             self.resolve_txn_locks_offline(*shard, owns_key)?;
             self.rebase_expiry_times(*shard, applied.time, owns_key)?;
         }
@@ -150,6 +152,7 @@ impl Store {
         batch.start();
         for other in groups.into_iter().filter(|other| *other != group) {
             batch.delete(&METADATA_PREFIX, &state_key(other));
+            // A log base is the position after which a group's Raft log starts.
             batch.delete(&METADATA_PREFIX, &log_base_key(other));
         }
         self.database
@@ -157,6 +160,7 @@ impl Store {
         self.install_state(
             group,
             merged,
+            // The default range covers all keys.
             KeyRange::default(),
             applied,
             /* log_base */ &[],

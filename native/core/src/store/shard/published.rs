@@ -1,7 +1,7 @@
 //! The *published* state of all Raft groups, which is the state that readers see: each group's key
 //! range and how far it has applied its log. It is updated after each write to RocksDB (see
-//! `writer.rs`), and its mutex is held only briefly. A group *has state* on this node once it has
-//! applied an entry or installed a snapshot.
+//! `apply/writer.rs`). Its mutex, `Store::published`, is held only briefly. A group *has state* on
+//! this node once it has applied an entry or installed a snapshot.
 
 use std::sync::Arc;
 
@@ -26,17 +26,17 @@ pub(in crate::store) struct PublishedState {
     /// The groups whose applied index may be ahead of their flushed index, which is the index that
     /// would survive a crash.
     pub(in crate::store) unflushed: FxHashSet<u32>,
-    /// Allocates keyspaces (numeric prefixes of RocksDB keys), and queues unowned rows for
-    /// deletion.
+    /// Allocates keyspaces (numeric prefixes of RocksDB keys). Also queues the deletion of rows
+    /// (RocksDB keys with their values) that no group owns any more.
     pub(in crate::store) keyspaces: Keyspaces,
     pub(in crate::store) pending_write: Option<PendingWrite>,
 }
 
-/// The RocksDB write in progress. It is visible to snapshots with a sequence number of at least
-/// `visible_from`.
+/// The RocksDB write in progress. It is visible to RocksDB snapshots with a sequence number of at
+/// least `visible_from`.
 pub(in crate::store) struct PendingWrite {
     pub(in crate::store) visible_from: u64,
-    /// The state of each affected group after the write.
+    /// The id of each affected group, with its state after the write.
     pub(in crate::store) groups: Vec<(u32, Arc<RangeDescriptor>, AppliedPosition)>,
 }
 
@@ -53,16 +53,19 @@ impl PendingWrite {
 
 #[derive(Clone, Default)]
 pub(in crate::store) struct PublishedGroup {
+    /// The group's key range, keyspaces and transaction locks.
     pub(in crate::store) descriptor: Arc<RangeDescriptor>,
     pub(in crate::store) applied: AppliedPosition,
     pub(in crate::store) flushed_index: u64,
 }
 
 impl PublishedState {
-    /// Registers a group without state, before its first log entry is executed.
+    /// Registers a group that has no state yet, before its first log entry is executed. Returns its
+    /// new descriptor.
     pub(in crate::store) fn create_group(&mut self, group: u32) -> Arc<RangeDescriptor> {
         let keyspace = self.keyspaces.allocate();
-        // One keyspace serves for both the data and the client sessions.
+        // A descriptor names one keyspace for data and one for client sessions. A new group uses
+        // the same one for both.
         let descriptor = Arc::new(RangeDescriptor::new(
             keyspace.clone(),
             keyspace,
@@ -90,7 +93,8 @@ impl PublishedState {
     }
 
     /// Publishes the effects of a group's log entries after they have been written to RocksDB.
-    /// `closed` describes those entries, and its `split_off` is set if they end with a shard split.
+    /// `written_batch` describes those entries, and its `split_off` is set if they end with a shard
+    /// split.
     pub(in crate::store) fn on_batch_written(&mut self, closed: ClosedBatch) {
         let ClosedBatch {
             group,
@@ -104,8 +108,8 @@ impl PublishedState {
         self.unflushed.insert(group);
         match split_off {
             None => {}
-            // This node already has or once had the split's child, so the parent's copy of the
-            // child's rows is not needed.
+            // The entries split the group, but this node already has or once had a replica of the
+            // new group. So the rows that were split off are not needed.
             Some(SplitOff::Discarded(keyspace, ranges)) => {
                 for rows in ranges {
                     self.discard_rows(&keyspace, rows, /* is_disowning_flushed */ false);
@@ -125,8 +129,9 @@ impl PublishedState {
     }
 
     /// Schedules the deletion of rows that a group no longer owns. If no other group uses their
-    /// keyspace, the whole keyspace is deleted. `is_disowning_flushed` is true if the write that
-    /// made the rows obsolete is flushed.
+    /// keyspace, the whole keyspace is deleted. `is_disowning_flushed` is true if the write by
+    /// which the group gave up the rows is flushed to disk. Until then, a crash could undo that
+    /// write.
     pub(in crate::store) fn discard_rows(
         &mut self,
         keyspace: &Keyspace,
@@ -143,9 +148,10 @@ impl PublishedState {
         });
     }
 
-    /// Schedules the deletion of all rows of a removed or replaced group. The removal or
-    /// replacement must be flushed.
+    /// Schedules the deletion of all rows of a group that was removed, or replaced by a snapshot.
+    /// The removal or replacement must already be flushed to disk.
     pub(in crate::store) fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
+        // Timer rows schedule the expiry of keys.
         let [sessions, data, timers] = descriptor.row_ranges();
         self.discard_rows(
             &descriptor.session_keyspace,

@@ -1,13 +1,14 @@
-//! Permanently removes a replica from this node. Its metadata row (`GroupState`) is deleted at
-//! once, and its data in the background. A *tombstone* remains, so that the replica is not created
-//! again. `published` is the in-memory copy of the group states and tombstones that readers see.
+//! Permanently removes a Raft group's replica from this node. Its metadata row (`GroupState`, one
+//! RocksDB key) is deleted at once, and its data in the background. A *tombstone* remains, so that
+//! the replica is not created again. `published` is the in-memory copy of the group states and
+//! tombstones that readers see.
 //!
 //! SAFETY: a removed replica does not come back.
 //! Claim:   after a crash, the group is either unchanged, or deleted and covered by a tombstone.
 //! Why:     one flushed write deletes the metadata row and stores the tombstone. The group's Raft
 //!          log is deleted only afterwards; until then the tombstone is marked as in progress. The
-//!          same flush persists every split that the group applied, so the children of those splits
-//!          do not need the deleted log to recover.
+//!          same flush persists every shard split that the group applied, so the groups that those
+//!          splits created can recover without the deleted log.
 //! Assumes: the group's log is not applied concurrently (`ApplyQueue::suspend`).
 //! Tested:  tests/store/removal.rs; tests/engine/remove.rs, which simulates a power failure at
 //!          every file operation.
@@ -18,12 +19,13 @@ use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{Store, StoreError};
 
 impl Store {
-    /// Deletes the group's state, and writes a tombstone for `replica_id` and all lower ids. Both
-    /// are durable on return. Call `finish_removal` after deleting the log. After an error, call
-    /// this again.
+    /// Deletes the group's state, and writes a tombstone for `replica_id` and all lower ids. (A
+    /// node that rejoins the group gets a higher replica id.) Both changes are durable on return.
+    /// Call `finish_removal` after deleting the log. After an error, call `remove` again.
     pub fn remove(&self, group: u32, replica_id: u64) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        // First finish any pending write of executed log entries, which could recreate the group.
+        // `write_closed` writes executed log entries that are still waiting to go to RocksDB. If
+        // they were written after the removal, they could recreate the group.
         self.write_closed(writer, /* no_slowdown */ false)?;
         let previous = self.published.lock().tombstones.get(&group).copied();
         let tombstone = Tombstone {
@@ -33,16 +35,18 @@ impl Store {
         let mut batch = WriteBatchBuilder::default();
         batch.start();
         batch.delete(&METADATA_PREFIX, &state_key(group));
+        // This row, if any, records where the log must begin after a Raft snapshot was installed.
         batch.delete(&METADATA_PREFIX, &log_base_key(group));
         batch.put(
             &METADATA_PREFIX,
             &tombstone_key(group),
-            /* header */ &[],
+            /* value_header */ &[],
             &tombstone.encode(),
         );
         self.database
             .write(batch.finish(), /* no_slowdown */ false)?;
         self.flush_memtables()?;
+        // Forget the group in memory too, and schedule the deletion of its data.
         self.apply_states.remove(group);
         let mut published = self.published.lock();
         published.tombstones.insert(group, tombstone);
@@ -73,7 +77,7 @@ impl Store {
         batch.put(
             &METADATA_PREFIX,
             &tombstone_key(group),
-            /* header */ &[],
+            /* value_header */ &[],
             &finished.encode(),
         );
         self.database

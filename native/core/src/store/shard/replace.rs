@@ -1,14 +1,16 @@
-//! Replaces the whole state of a group, which is how a Raft snapshot is installed. A *row* is one
-//! RocksDB key with its value, and a *keyspace* is a numeric prefix of RocksDB keys. `published` is
-//! the in-memory group state that readers see.
+//! Replaces the whole state of a Raft group, which is how a Raft snapshot is installed. A *row* is
+//! one RocksDB key with its value, and a *keyspace* is a numeric prefix of RocksDB keys.
+//! `published` is the in-memory group state that readers see, and the `writer` lock serializes
+//! writes to RocksDB. RocksDB's own WAL is off, so a write is durable only after a memtable flush.
 //!
 //! SAFETY: a mixture of the two states is never visible.
-//! Claim:   reads, execution and a reopened store see either the old state or the new one.
+//! Claim:   reads, the execution of log entries and a reopened store see either the old state or
+//!          the new one.
 //! Why:     the new state is written into a fresh keyspace that has no readers. Then a single
-//!          metadata row switches the group's keyspace and applied position. RocksDB flushes
-//!          memtables in order, so a crash leaves either the old row, or the new row with all of
-//!          the new state. Existing readers continue in the old keyspace, which is kept until they
-//!          finish.
+//!          metadata row switches the group's keyspace and applied position (its last applied log
+//!          entry). RocksDB flushes memtables in order, so a crash leaves either the old row, or
+//!          the new row with all of the new state. Existing readers continue in the old keyspace,
+//!          which is kept until they finish.
 //! Assumes: the group's log entries are not applied during the switch (`ApplyQueue::suspend`).
 //! Tested:  `tests/store/replace.rs`; `tests/snapshot/crash.rs`, which crashes between any two
 //!          steps.
@@ -30,7 +32,8 @@ use crate::store::txn::TxnLocks;
 use crate::store::{AppliedPosition, KeyRange, Store, StoreError};
 
 /// A replacement state that is still being written, identified by its keyspaces: one for the client
-/// keys, and one for client sessions and other per-group rows.
+/// keys, and one for client sessions and other per-group rows. `create_staged_state` uses the same
+/// keyspace for both.
 #[derive(Clone)]
 pub struct StagedState {
     pub(in crate::store) data_keyspace: Keyspace,
@@ -61,8 +64,9 @@ impl Store {
         let (data_keyspace, session_keyspace) =
             (staged.data_keyspace.id(), staged.session_keyspace.id());
         for (key, value) in rows {
+            // `key` has no keyspace id yet. Choose the keyspace to which this kind of row belongs.
             let (prefix, suffix) = locate_exported_row(key, data_keyspace, session_keyspace);
-            batch.put(&prefix, suffix, /* header */ &[], value);
+            batch.put(&prefix, suffix, /* value_header */ &[], value);
         }
         self.bytes_since_flush
             .fetch_add(batch.bytes() as u64, Ordering::Relaxed);
@@ -73,7 +77,9 @@ impl Store {
     pub fn discard_staged_state(&self, staged: StagedState) {
         self.published.lock().keyspaces.add_garbage(Garbage {
             keyspace: staged.data_keyspace,
+            // `None` means the whole keyspace.
             rows: None,
+            // No group ever owned these rows, so no flush has to precede their deletion.
             is_disowning_flushed: true,
         });
     }
@@ -93,9 +99,9 @@ impl Store {
         log_base: &[u8],
     ) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        // `closed_batches` holds executed log entries whose write to RocksDB is pending. They can
-        // be discarded only if they affect this group alone. If they belong to another group, or
-        // contain a split, write them first.
+        // `closed_batches` holds the effects of executed log entries whose write to RocksDB is
+        // pending. They can be discarded only if they affect this group alone. If they belong to
+        // another group, or contain a shard split, write them first.
         let must_write_first =
             |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
         if writer.closed_batches.iter().any(must_write_first) {
@@ -105,6 +111,7 @@ impl Store {
             data_keyspace,
             session_keyspace,
         } = staged.clone();
+        // The new state may contain locks of cross-shard transactions.
         let txn_locks = TxnLocks::load(&self.database, session_keyspace.id())?;
         let descriptor = RangeDescriptor::new(data_keyspace, session_keyspace, key_range)
             .with_txn_locks(txn_locks);
@@ -115,6 +122,7 @@ impl Store {
         let mut published = self.published.lock();
         published
             .split_children
+            // If a split has created this group, no longer report it as new.
             .retain(|child| child.group != group);
         let published_group = PublishedGroup {
             descriptor,
@@ -128,7 +136,8 @@ impl Store {
     }
 
     /// Durably overwrites the group's stored applied position, and stores `log_base` as
-    /// `install_state` does. The state in memory is not updated, so close the store afterwards.
+    /// `install_state` does. Used when a backup is restored. The state in memory is not updated, so
+    /// close the store afterwards.
     pub fn override_applied_position(
         &self,
         group: u32,
@@ -154,13 +163,14 @@ impl Store {
         batch.put(
             &METADATA_PREFIX,
             &log_base_key(group),
-            /* header */ &[],
+            /* value_header */ &[],
             log_base,
         );
         self.database
             .write(batch.finish(), /* no_slowdown */ false)?;
         self.flush_memtables()?;
-        self.reload_flushed_indexes() // the flush also persisted all other groups
+        // The flush also persisted all other groups, so update the last durable index of each.
+        self.reload_flushed_indexes()
     }
 
     /// Returns each stored `LogBase`, encoded, with its group. After a crash, the group's Raft log
@@ -209,8 +219,9 @@ impl Store {
         if let Some((from, end)) = &garbage.rows {
             return self.database.delete_rows(from, end);
         }
-        // Deleting files takes effect immediately. Flush first, so that a crash cannot restore a
-        // group state that refers to them.
+        // `delete_keyspace` deletes table files, which a crash does not undo. So the write by which
+        // the group gave up ("disowned") the keyspace must be flushed first, or a crash could
+        // restore a group state that refers to those files.
         if !garbage.is_disowning_flushed {
             self.flush_memtables()?;
         }

@@ -11,8 +11,9 @@ const ROWS_MAX: usize = 16 * 1024;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl Store {
-    /// Scans the group's keys from `first` until it has seen `target_bytes` of unexpired keys and
-    /// values, or reaches `ROWS_MAX` or `BYTES_MAX`. May read from disk.
+    /// Scans the keys of the shard with id `group`, starting at the key `first`. Stops once it has
+    /// seen `target_bytes` of live (unexpired) keys and values, or reaches `ROWS_MAX` or
+    /// `BYTES_MAX`. May read from disk.
     ///
     /// Appends to `out` the number of live bytes, as a little-endian u32, and then the last key
     /// scanned. Appends nothing if there are no keys.
@@ -24,6 +25,8 @@ impl Store {
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+        // The descriptor has the shard's key range, and the keyspace (RocksDB key prefix) of its
+        // data.
         let descriptor = snapshot.descriptor();
         if !descriptor.key_range.contains(first) {
             return Ok(());
@@ -42,7 +45,9 @@ impl Store {
         let (mut scanned_bytes, mut live_bytes, mut last_key) = (0, 0, Vec::new());
         for _ in 0..ROWS_MAX {
             let Some((key, row)) = rows.item() else { break };
+            // Without its prefix, the RocksDB key is the client's key.
             key[PREFIX_BYTES..].clone_into(&mut last_key);
+            // Expiry is judged by the timestamp of the last applied log entry.
             if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().time)? {
                 live_bytes += last_key.len() + stored.bytes.len();
             }

@@ -44,15 +44,16 @@ use crate::store::{AppliedPosition, KeyRange};
 pub struct SplitChild {
     pub group: u32,
     pub parent: u32,
-    /// The position of the split record. The child's log begins after it.
+    /// The index, term, time and revision of the split record. The child's log begins after that
+    /// record.
     pub applied: AppliedPosition,
-    /// The child's initial `ConfState`, encoded.
+    /// The child's initial Raft configuration, encoded.
     pub conf: Vec<u8>,
 }
 
 /// The effects of a split.
 pub(in crate::store) struct SplitResult {
-    /// The parent's descriptor after the split.
+    /// The parent's key range, keyspaces and transaction locks after the split.
     pub(in crate::store) parent: Arc<RangeDescriptor>,
     pub(in crate::store) split_off: SplitOff,
 }
@@ -61,8 +62,9 @@ pub(in crate::store) struct SplitResult {
 pub(in crate::store) enum SplitOff {
     /// The keys form a new group on this node.
     NewGroup(Arc<RangeDescriptor>, SplitChild),
-    /// This node already has, or once had, a replica of the child. The parent's copy of the rows is
-    /// deleted.
+    /// This node already has, or once had, a replica of the child. The parent's copy of the child's
+    /// rows is deleted: a range of data rows and a range of expiry timer rows, both in this
+    /// keyspace.
     Discarded(Keyspace, [RowRange; 2]),
 }
 
@@ -87,7 +89,8 @@ impl Executor<'_> {
 }
 
 impl PublishedState {
-    /// Computes the descriptors that result from a validated split of `parent`.
+    /// Computes the descriptors that result from a validated split of `parent`. `descriptor` is the
+    /// parent's descriptor before the split.
     pub(in crate::store) fn plan_split(
         &mut self,
         parent: u32,
@@ -101,17 +104,20 @@ impl PublishedState {
             .expect("the split was validated during execution");
         let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
         let data_keyspace = match parent_range.has_all_keys() {
-            // The cluster's first split: the child takes over all client keys with their keyspace.
-            // The parent's range stays unbounded, but now holds system keys (cluster metadata).
+            // The cluster's first split: the child takes over all client keys with their keyspace,
+            // so the parent gets a new one. The parent's range stays unbounded, but now holds
+            // system keys (cluster metadata).
             true => self.keyspaces.allocate(),
             false => descriptor.data_keyspace.clone(),
         };
+        // A tombstone marks a replica that was removed from this node.
         let child_exists_or_existed =
             self.applied(split.group).index > 0 || self.tombstones.contains_key(&split.group);
         let child_side = if child_exists_or_existed {
             let rows = data_and_timer_row_ranges(descriptor.data_keyspace.id(), &child_side);
             SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
         } else {
+            // Client sessions, locks and other per-group rows have a keyspace of their own.
             let session_keyspace = self.keyspaces.allocate();
             let child = SplitChild {
                 group: split.group,

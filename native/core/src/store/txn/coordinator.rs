@@ -1,10 +1,14 @@
 //! The coordinator's steps of a cross-shard transaction (see `mod.rs` for the protocol). The
-//! coordinator is the shard that executes the transaction in its own log. *Import* copies the keys
-//! and values that a participant shard has locked, the read set, into this group. *Decide* stops
-//! commands from using the imported keys, and returns the writes to them, the write set; an empty
-//! write set is an abort. *Forget* deletes the coordinator's copy of the lock.
+//! coordinator is the shard that executes the transaction in its own log.
 //!
-//! Each step returns a revision and bytes as its result, or `None` if it is rejected.
+//! - *Import* copies a participant shard's lock into this group, with the locked keys and their
+//!   values (the read set).
+//! - *Decide* ends the use of the imported keys, and returns the writes made to them (the write
+//!   set). An empty write set means that the transaction is aborted.
+//! - *Forget* deletes the coordinator's copy of the lock.
+//!
+//! Each step returns the revision and value fields of its command's result, or `None` if it is
+//! rejected.
 
 use std::sync::Arc;
 
@@ -15,10 +19,12 @@ use crate::command::Command;
 use crate::store::apply::executor::Executor;
 
 impl Executor<'_> {
-    /// Imports a participant's read set. `command.number` is the term of this group's leader when
-    /// it requested the lock, and must still be the current term. This command's `revision` must
-    /// exceed the lock's, so that later writes give the locked keys higher revisions than they had.
+    /// Imports a participant's read set. `command.number` is the term in which this group's leader
+    /// requested the lock, and must still be the current term. `revision` is this command's
+    /// revision. It must exceed the revision at which the participant created the lock, so that
+    /// later writes give the locked keys higher revisions than they had.
     pub(super) fn import(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
+        // `participant_time` is the participant's replicated clock, to which expiry times refer.
         let TxnPayload {
             lock_id,
             number: participant_time,
@@ -32,7 +38,8 @@ impl Executor<'_> {
         if !is_new || !is_current || imported.len() >= TXN_LOCKS_MAX {
             return None;
         }
-        // The lock's `stage` is the term in which commands may use it.
+        // The second argument becomes `lock.stage`. For an imported lock, that is the only term in
+        // which commands may use its keys, or zero once it is decided.
         let lock = TxnLock::new(participant_time, self.term, items.to_vec())?;
         Arc::make_mut(&mut self.open_batch.txn_locks)
             .imported
@@ -40,9 +47,10 @@ impl Executor<'_> {
         Some(Default::default())
     }
 
-    /// Sets the lock's `stage` to zero, after which commands can no longer use its keys. The write
-    /// set is returned in chunks, one per decide command: the result is the highest revision in
-    /// chunk `command.number`, and that chunk. An unknown lock has an empty write set.
+    /// Marks the lock as decided, after which commands can no longer use its keys. The write set is
+    /// fetched in chunks, one per decide command, and `command.number` is the chunk's index.
+    /// Returns the highest revision in that chunk, and the chunk. An unknown lock has an empty
+    /// write set.
     pub(super) fn decide(&mut self, command: &Command<'_>) -> StepResult {
         let (lock_id, chunk_index) = (
             LockId(command.value.try_into().ok()?),

@@ -1,8 +1,9 @@
 //! Executes cross-shard batches of client commands on the coordinator, the shard that runs a
-//! transaction in its own log, and decides which batches are blocked by transaction locks. A key is
-//! *imported* if another shard has locked it for this coordinator and sent its value (see
-//! `mod.rs`). The imported values are the *read set*, and the writes to them are the *write set*.
-//! An *item* is one key of either set, with its value.
+//! transaction in its own log. Also decides which batches are blocked by transaction locks.
+//!
+//! A key is *imported* if another shard, a *participant*, has locked it for this coordinator and
+//! sent its value (see `mod.rs`). The imported values are the *read set*, and the writes to them
+//! are the *write set*. An *item* is one key of either set, with its value.
 //!
 //! A cross-shard command runs through the same code as any other command. First its imported values
 //! are *staged*: put into the overlay, the in-memory layer of writes over RocksDB. After the
@@ -19,8 +20,8 @@ use crate::store::apply::executor::Executor;
 use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER, ResultBuilder};
 use crate::store::{KeyRange, StoreError};
 
-/// If a command's writes exceed this size, only the last write of each key is kept. Small commands
-/// can reach it, because every append counts as a write of the whole value.
+/// If a command's writes exceed this size, only the last write of each key is kept. A small script
+/// can reach it, because each Redis APPEND counts as a write of the whole value.
 const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The most bytes that a coordinator imports for one attempt at a transaction
@@ -29,8 +30,8 @@ const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 const READ_SET_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 impl TxnLocks {
-    /// Returns true if the batch uses a locked key, or is cross-shard and uses a remote key that is
-    /// not imported.
+    /// Returns true if the batch uses a locked key, or is cross-shard and uses a key outside this
+    /// shard's `key_range` that is not imported. An import is valid only in one Raft `term`.
     pub(in crate::store) fn blocks_batch(
         &self,
         batch: &BatchView<'_>,
@@ -58,22 +59,26 @@ impl TxnLocks {
         }: &Command<'_>,
     ) -> bool {
         match kind {
-            // A deleteRange's key and value are its bounds. With `u64::MAX`, locks of any revision
-            // block.
+            // A deleteRange's key and value are its bounds. The last argument ignores locks taken
+            // at or after a given revision, so `u64::MAX` ignores none.
             kind::DELETE_RANGE => self.blocks_range(key, value, u64::MAX),
-            // A journal command writes to `key`, and to `key` followed by a big-endian number.
+            // A journal command appends to a numbered sequence. It writes to `key`, and to `key`
+            // followed by a big-endian number.
             kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), u64::MAX),
-            // Expiry postpones locked keys by itself, a watch start reads no key, and the steps of
-            // two-phase commit manage the locks.
+            // Never blocked: `EXPIRE` itself postpones the expiry of a locked key, `RETAIN_CHANGES`
+            // (sent for a watch) uses no key, and `PREPARE..=FORGET` are the two-phase commit steps
+            // that manage the locks.
             kind::EXPIRE | kind::RETAIN_CHANGES | kind::PREPARE..=kind::FORGET => false,
             _ => self.is_locked(key),
         }
     }
 
-    /// Returns results that mark the commands which use a locked key, so that the client can resend
-    /// the others without waiting.
+    /// Builds the results for a blocked batch, none of which is executed. Commands that use a
+    /// locked key get `RETRY_LATER`. The others get `DONE`, which here only tells the client that
+    /// it can resend them without waiting.
     pub(in crate::store) fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
         let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
+        // Build the results for the caller, but do not store them in a client session.
         let (is_enabled, has_session) = (true, false);
         results.begin_batch(is_enabled, has_session, batch.header_count());
         while let Some(command) = commands.next() {
@@ -102,6 +107,7 @@ impl Executor<'_> {
         revision: u64,
     ) -> Result<(), StoreError> {
         let savepoint = self.open_batch.key_savepoint();
+        // The staged values begin at this position in the overlay (see `can_access`).
         self.imported_first_write = self.open_batch.overlay.writes().len();
         let with_sub_commands = std::iter::once(*command)
             .chain(sub_commands.clone().take(command.sub_command_count.into()));
@@ -134,8 +140,8 @@ impl Executor<'_> {
         self.imported_first_write = usize::MAX;
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
-        // On a thread that must not block, expensive work fails with `Busy` and is retried
-        // elsewhere.
+        // `no_slowdown` is set on a thread that must not block. There, `check_inline` fails with
+        // `Busy` if the work was too expensive, and the entry is retried on another thread.
         match self.context.mode.no_slowdown {
             true => self.budget.check_inline(),
             false => Ok(()),
@@ -155,8 +161,8 @@ impl Executor<'_> {
         }
     }
 
-    /// Converts a time on this group's replicated clock (log time) to the clock of the group that
-    /// serves `key`.
+    /// Converts `time` from this group's log time (its replicated clock, now `self.time`) to the
+    /// log time of the participant that owns `key`. Returns it unchanged for a local key.
     pub(in crate::store) fn to_participant_time(&self, key: &[u8], time: u64) -> u64 {
         let imported = self.open_batch.txn_locks.find_imported(key, self.term);
         imported.map_or(time, |(_, lock, _)| {
@@ -169,6 +175,7 @@ impl Executor<'_> {
     /// rejection if the value is missing, or if the log entry has used up its limit on work
     /// (`budget`).
     fn stage_imported_entry(&mut self, command: &Command<'_>) -> Option<Outcome> {
+        // A put or delete does not read the key, unless it must return the previous value.
         let is_blind_write =
             matches!(command.kind, kind::PUT | kind::DELETE) && command.flags & flag::PREVIOUS == 0;
         if is_blind_write || command.key.is_empty() || self.can_access(command.key) {
@@ -185,6 +192,7 @@ impl Executor<'_> {
             return Some(rejected);
         }
         self.budget.charge(item.entry.bytes.len());
+        // Convert the expiry time from the participant's clock to this group's.
         self.write_item(item.rebase_expiry(lock.participant_time, self.time));
         None
     }
@@ -222,6 +230,7 @@ impl Executor<'_> {
         bytes
     }
 
+    /// Writes `item` to the overlay if its key is local, and otherwise to its lock's write set.
     fn route_write(&mut self, item: TxnItem<'_>) {
         if self
             .context

@@ -1,13 +1,20 @@
-//! The cross-shard transaction locks of a group (see `mod.rs` for the protocol). A *prepared* lock
-//! is one that the group granted on its own keys, as a participant. An *imported* lock is one that
-//! it holds on another group's keys, as a coordinator, with their values and its writes to them
-//! (the *write set*). The *decide* step makes the write set final. An *item* is one encoded key
-//! with its value (see `payload.rs`).
+//! The cross-shard transaction locks of a group (see `mod.rs` for the protocol). One group, the
+//! *coordinator*, executes a transaction. The other groups that have some of its keys are
+//! *participants*.
 //!
-//! The locks are held in memory, and stored in RocksDB under the key prefix of the group's client
-//! sessions (`session_keyspace`). The table and each lock in it are copy-on-write. Undoing a failed
-//! execution therefore just restores the old table, and every read snapshot has its own version. A
-//! lock that begins and ends between two RocksDB writes is never stored.
+//! - A *prepared* lock is held by a participant, on its own keys.
+//! - An *imported* lock is the coordinator's copy of a prepared lock. It also has the keys' values,
+//!   and the transaction's writes to them (the *write set*). The *decide* step makes the write set
+//!   final.
+//! - An *item* is one encoded key with its value (see `payload.rs`).
+//!
+//! The locks are held in memory. They are also stored in RocksDB, where they share a key prefix
+//! with the group's client sessions; `session_keyspace` is the id of that prefix. The table and
+//! each lock in it are copy-on-write. Undoing a failed execution therefore just restores the old
+//! table, and every read snapshot has its own version. A lock that begins and ends between two
+//! RocksDB writes is never stored.
+//!
+//! Each chunk of a lock is one RocksDB row:
 //!
 //! ```text
 //! key             | `l` (prepared) or `b` (imported) | lock id | chunk u32 BE |
@@ -30,27 +37,28 @@ use crate::store::{KeyRange, Store, StoreError};
 
 pub(in crate::store) const IMPORTED_LOCK_TAG: u8 = b'b';
 pub(in crate::store) const PREPARED_LOCK_TAG: u8 = b'l';
-/// The limit for prepared locks in one group, and also for imported locks. A key lookup searches
-/// every lock.
+/// The maximum number of prepared locks in one group, and separately of imported locks. It is
+/// needed because a key lookup searches every lock.
 pub(super) const TXN_LOCKS_MAX: usize = 4_096;
 
 #[derive(Clone)]
 pub(super) struct TxnLock {
-    /// The participant's replicated clock (log time) when it locked the keys. Their TTLs do not
-    /// count down while the coordinator uses them. Zero in a lock that holds no values.
+    /// The participant's replicated clock (log time) when it locked the keys. The keys' TTLs are
+    /// frozen at that time while the coordinator uses them. Zero in a lock that holds no values.
     pub(super) participant_time: u64,
     /// For a prepared lock, the number of write set chunks that the participant has applied so far.
     /// For an imported lock, the Raft term in which it may be used, or zero after the decide step.
     pub(super) stage: u64,
-    /// The first chunk holds the locked keys. The others hold the write set in order, one
-    /// `TxnPayload` each.
+    /// The first chunk holds the locked keys. The others hold the write set in order, each as much
+    /// as fits in one message (`TxnPayload`).
     chunks: Vec<Arc<Vec<u8>>>,
     /// The chunk and offset of each key's latest item, in key order. Never empty.
     latest_items: Vec<(usize, usize)>,
 }
 
 impl TxnLock {
-    /// Returns `None` if `keys` is empty or not in strictly ascending order.
+    /// `keys` holds the encoded items of the locked keys. Returns `None` if there are none, or if
+    /// they are not in strictly ascending key order.
     pub(super) fn new(participant_time: u64, stage: u64, keys: Vec<u8>) -> Option<TxnLock> {
         let latest_items: Vec<_> = items_with_offsets(&keys)
             .map(|(offset, _)| (0, offset))
@@ -157,10 +165,10 @@ impl TxnLocks {
         self.blocks_key(key, u64::MAX)
     }
 
-    /// Returns true if a read of `key` that must see all writes up to `revision` has to wait for a
-    /// lock. A transaction's writes have revisions above that of its lock id, so a lock blocks if
-    /// its revision is below `revision`. It also blocks while its write set is partly applied. With
-    /// `u64::MAX`, every lock blocks.
+    /// Returns true if a lock blocks a read of `key` that must see all writes up to `revision` (a
+    /// command's sequence number). A lock's id contains the revision at which it was taken, and its
+    /// transaction's writes have higher ones. So a lock blocks if it was taken before `revision`,
+    /// and also while its write set is partly applied. With `u64::MAX`, every lock blocks.
     pub(in crate::store) fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
         self.locks_blocking(revision)
             .any(|lock| lock.search(key).is_ok())
@@ -191,8 +199,9 @@ impl TxnLocks {
         usable.find_map(|(lock_id, lock)| Some((*lock_id, &**lock, lock.find(key)?)))
     }
 
-    /// Returns the locks of the parent and of the child after a split. Prepared locks follow their
-    /// keys, and imported locks stay with the parent.
+    /// Returns the locks of this group (the parent) and of the new group (the child), after a split
+    /// that moves `child_range` to the child. Prepared locks follow their keys, and imported locks
+    /// stay with the parent.
     pub(in crate::store) fn split(&self, child_range: &KeyRange) -> (TxnLocks, TxnLocks) {
         let locks_for = |is_child: bool| -> LockMap {
             let entries = self.prepared.iter().filter_map(|(lock_id, lock)| {
@@ -254,6 +263,7 @@ impl TxnLocks {
                     .map(u64::to_le_bytes)
                     .concat();
                 for (chunk, bytes) in lock.chunks.iter().enumerate() {
+                    // The row's value is the concatenation of the last two arguments.
                     batch.put(
                         &prefix,
                         &key(lock_id, chunk),
@@ -293,6 +303,8 @@ impl TxnLocks {
     }
 }
 
+/// Adds a stored row to `locks`. `key` is the part after the tag. Returns `None` if the row is
+/// malformed.
 fn decode_row(locks: &mut LockMap, key: &[u8], value: &[u8]) -> Option<()> {
     let (&lock_id, chunk) = key.split_first_chunk()?;
     if chunk == [0; 4] {
@@ -342,6 +354,8 @@ impl Store {
         .collect()
     }
 
+    /// Reads the locks from `published`, which has each group's state as of the last write to
+    /// RocksDB.
     fn applied_txn_locks(&self, group: u32) -> Arc<TxnLocks> {
         let published = self.published.lock();
         published
@@ -365,7 +379,7 @@ impl Store {
             snapshot.descriptor().data_keyspace.id(),
         );
         let mut batch = WriteBatchBuilder::default();
-        // Reserves the batch's header, which a new builder lacks.
+        // Reserves space for the RocksDB `WriteBatch` header.
         batch.start();
         for (lock_id, prepared_lock) in &descriptor.txn_locks.prepared {
             let coordinator_locks = self.applied_txn_locks(lock_id.coordinator());
@@ -384,7 +398,8 @@ impl Store {
                     _ => batch.put_value(&data_prefix(keyspace), key, entry),
                 }
                 if entry.expires_at != NEVER {
-                    // A timer row schedules the key's expiry, and holds the due time in `revision`.
+                    // A timer row schedules the key's expiry. It reuses the `revision` field for
+                    // the expiry time.
                     let timer = StoredValue {
                         revision: entry.expires_at,
                         expires_at: NEVER,

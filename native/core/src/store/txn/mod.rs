@@ -46,26 +46,28 @@ use super::apply::executor::Executor;
 use super::apply::results::{Outcome, RETRY_LATER};
 use crate::command::{Command, kind};
 
-/// The `revision` and value fields of a step's command result, whose meaning each step documents.
-/// `None` if the step was rejected and changed nothing.
+/// What a step returns to its sender: a revision (write sequence number) and a byte string. Each
+/// step's function documents their meaning. `None` if the step was rejected and changed nothing.
 type StepResult = Option<(u64, Vec<u8>)>;
 
 impl Executor<'_> {
-    /// Executes a prepare, import, decide, resolve or forget command.
+    /// Executes a prepare, import, decide, resolve or forget command. `revision` is the command's
+    /// own sequence number in this group.
     pub(super) fn execute_txn_step(
         &mut self,
         command: &Command<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        // `budget` measures the bytes that commands have processed. On a thread that must not
-        // block, a small limit applies: beyond it the call fails with `Busy`, and is retried on
-        // another thread.
+        // `no_slowdown` is set on a thread that must not block. There, `check_inline` fails with
+        // `Busy` once this call has processed too many bytes, and the work is retried on another
+        // thread.
         if self.context.mode.no_slowdown {
             self.budget.check_inline()?;
         }
         let result = match command.kind {
-            // Once the log entry has used up its budget, take no new locks. The other steps still
-            // run, because they lead to the release of existing locks.
+            // `budget` also limits the work of one log entry, and `rejection` is set once that
+            // limit is reached. Then take no new locks. The other steps still run, because they
+            // lead to the release of existing locks.
             _ if self.budget.rejection().is_some() && command.kind == kind::PREPARE => None,
             kind::PREPARE => self.prepare(command, revision)?,
             kind::IMPORT => self.import(command, revision),

@@ -1,10 +1,10 @@
-//! The steps of a cross-shard transaction on a participant, a shard that has some of its keys (see
-//! `mod.rs` for the protocol). *Prepare* locks keys and returns their values, the read set, for the
-//! coordinator shard that executes the transaction. *Resolve* applies the coordinator's writes to
-//! them, the write set, and unlocks them.
-//!
-//! Each step returns a revision and bytes as its result, or `None` if it is rejected and may be
-//! retried.
+//! The steps of a cross-shard transaction on a participant, a shard that has some of the
+//! transaction's keys (see `mod.rs` for the protocol). *Prepare* locks keys and returns their
+//! values (the *read set*) to the coordinator, the shard that executes the transaction. *Resolve*
+//! applies the coordinator's writes (the *write set*) to those keys, and unlocks them. Each step
+//! returns a revision and bytes as its result, or `None` if it is rejected and may be retried.
+//! Steps change `open_batch`, which collects the changes that are not yet in RocksDB; its `overlay`
+//! holds the written keys.
 
 use std::sync::Arc;
 
@@ -37,6 +37,7 @@ impl Executor<'_> {
             if self.open_batch.txn_locks.is_locked(key) {
                 return Ok(None);
             }
+            // The read is charged to `budget`.
             let current = wants_value.then(|| self.read_and_charge(key)).transpose()?;
             let item = match &current {
                 Some(current) => TxnItem::from_entry(key, current.stored(&self.open_batch.overlay)),
@@ -50,6 +51,7 @@ impl Executor<'_> {
             item.encode_into(&mut read_set);
             count += 1;
         }
+        // `stage` counts the chunks of the write set that have been applied.
         let lock = TxnLock::from_keys(
             /* stage */ 0,
             decode_items(&read_set).map(|item| item.key),
@@ -65,6 +67,7 @@ impl Executor<'_> {
             revision,
             TxnPayload {
                 lock_id,
+                // In a read set, `number` is this shard's replicated clock.
                 number: self.time,
                 count,
                 items: &read_set,
@@ -114,8 +117,8 @@ impl Executor<'_> {
     }
 
     /// Writes one key of a read set or write set to this group, and updates the timer that
-    /// schedules the key's expiry. `Unread` is a key without a value, `Touched` is a change of only
-    /// the TTL, and `cause` is the reason for the write that watchers see.
+    /// schedules the key's expiry. `Unread` is a key whose value was not requested, and `Touched`
+    /// is a change of only the TTL. `cause` is reported to watchers as the reason for the write.
     pub(super) fn write_item(
         &mut self,
         TxnItem {

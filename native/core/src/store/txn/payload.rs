@@ -35,8 +35,8 @@ impl LockId {
         (u128::from_le_bytes(self.0) >> 32) as u32
     }
 
-    /// Returns the revision of the prepare command. It is above all earlier revisions of the locked
-    /// keys, and below the revisions of the transaction's writes.
+    /// Returns the revision (sequence number) of the prepare command. It is above all earlier
+    /// revisions of the locked keys, and below the revisions of the transaction's writes.
     pub(super) fn revision(self) -> u64 {
         (u128::from_le_bytes(self.0) >> 64) as u64
     }
@@ -55,8 +55,8 @@ pub(super) enum ItemState {
 #[derive(Clone, Copy)]
 pub(super) struct TxnItem<'p> {
     pub(super) state: ItemState,
-    /// Why the key changed, as reported to watchers: zero for an ordinary write, or else expiry or
-    /// a Redis command (see `change_log::cause`).
+    /// Why the key changed, as reported to watchers. Zero is an ordinary write. Other values
+    /// identify an expiry or a Redis command (see `change_log::cause`).
     pub(super) cause: u8,
     pub(super) key: &'p [u8],
     pub(super) entry: StoredValue<'p>,
@@ -162,10 +162,12 @@ pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
             == bytes.len()
 }
 
-/// A read set, or one chunk of a write set. The module comment explains `number` and `count`.
+/// A read set, or one chunk of a write set.
 pub(super) struct TxnPayload<'p> {
     pub(super) lock_id: LockId,
+    /// In a read set, the participant's log time. In a write set, the index of this chunk.
     pub(super) number: u64,
+    /// In a read set, the number of items. In a write set, the number of chunks after this one.
     pub(super) count: u32,
     pub(super) items: &'p [u8],
 }
@@ -194,8 +196,9 @@ impl<'p> TxnPayload<'p> {
     }
 }
 
-/// Decodes the keys that a prepare command requests. Each is `| 1 if the value is wanted, u8 | key
-/// length u16 | key |`. Stops at the first key that is malformed or out of order.
+/// Decodes the keys that a prepare command requests, as (key, whether its value is wanted). Each is
+/// encoded as `| wants value u8 | key length u16 | key |`. Stops at the first key that is malformed
+/// or out of order.
 pub(super) fn decode_lock_requests(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], bool)> {
     let mut previous_key: &[u8] = &[];
     std::iter::from_fn(move || {

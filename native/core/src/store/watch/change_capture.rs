@@ -6,9 +6,9 @@ use crate::command::limits::CHANGE_LOG_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::apply::executor::Executor;
 
-/// If the changes of one record (Raft log entry) exceed this size, the change log stops recording.
-/// Even a small record can reach it, because a command that appends to a value logs the whole new
-/// value.
+/// If the changes of one record (Raft log entry) exceed this size, the change log stops recording,
+/// which invalidates the positions of all watches. Even a small record can reach this size, because
+/// a command that appends to a value logs the whole new value.
 const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
 /// The most bytes per record that are copied into the change log while executing on a thread that
 /// must not block (`ApplyMode::no_slowdown`). Beyond that, execution fails with `Busy` and is
@@ -16,9 +16,10 @@ const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
 const NON_BLOCKING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl Executor<'_> {
-    /// Logs the writes of a finished command. `open_batch` holds the effects that are not yet in
-    /// RocksDB, and its `overlay` lists the writes; this command's writes begin at index
-    /// `first_write`. Writes to system keys (cluster metadata) are not logged.
+    /// Logs the writes of a finished command, which begin at index `first_write` in
+    /// `open_batch.overlay`, the list of writes that are not yet in RocksDB. Does nothing while
+    /// recording is off (a watch turns it on), or if the group holds system keys (cluster
+    /// metadata).
     #[inline]
     pub(in crate::store) fn capture_writes(
         &mut self,
@@ -42,6 +43,7 @@ impl Executor<'_> {
                 key: overlay.key(write),
                 value,
             };
+            // `change_log_bytes` counts the changes of the current record only.
             self.change_log_bytes += change.encoded_len();
             if self.context.mode.no_slowdown && self.change_log_bytes > NON_BLOCKING_BYTES_MAX {
                 return Err(StoreError::Busy);
@@ -54,8 +56,8 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Logs an event that is not a write. Rolling back a command does not remove the event, so call
-    /// this only once the command is certain to succeed.
+    /// Logs an event that is not a write, such as a shard split. Rolling back a command does not
+    /// remove the event, so call this only once the command is certain to succeed.
     pub(in crate::store) fn emit_event(
         &mut self,
         kind: u8,
@@ -65,7 +67,7 @@ impl Executor<'_> {
     ) {
         let change = Change {
             kind,
-            cause: 0, // no special cause, such as expiry
+            cause: 0, // an ordinary change, not one caused by expiry or the like
             revision,
             key,
             value,
@@ -73,10 +75,10 @@ impl Executor<'_> {
         self.open_batch.change_log.push(change, self.time);
     }
 
-    /// Keeps the change log recording for another `CHANGE_LOG_RETENTION_MS`, and adds a command
-    /// result that tells the client where to start watching. The result reuses the encoding of a
-    /// stored value: its revision field holds the end position of the change log, and its value
-    /// holds the group id, the cluster id and the end of the key range.
+    /// Starts a watch: keeps the change log recording for another `CHANGE_LOG_RETENTION_MS`, and
+    /// adds a command result that tells the client where to start. The result is encoded like the
+    /// (revision, value) of a key: the revision is the end position of the change log, and the
+    /// value holds the group id, the cluster id and the end of the key range.
     pub(in crate::store) fn push_watch_start_result(&mut self) {
         let position = self.open_batch.change_log.extend_recording(self.time);
         let (group, end) = (

@@ -32,10 +32,11 @@ pub(in crate::store) const CHANGE_HEADER_BYTES: usize = size_of::<ChangeHeader>(
 pub(in crate::store) mod change {
     pub const PUT: u8 = 1;
     pub const DELETE: u8 = 2;
+    /// The group's key range was split.
     pub const SPLIT: u8 = 3;
     /// Only the key's TTL changed.
     pub const TOUCH: u8 = 4;
-    /// A client's request for a lock is now first in the queue of a free lock.
+    /// A client lock is free, and the first request in its wait queue may now take it.
     pub const LOCK_AVAILABLE: u8 = 5;
     /// A Redis pub/sub message.
     pub const MESSAGE: u8 = 6;
@@ -62,6 +63,7 @@ impl Change<'_> {
     }
 
     pub(in crate::store) fn encode(&self, position: u64, out: &mut Vec<u8>) {
+        // The header holds the lengths of the key and the value.
         let (key, value) = (self.key.len() as u16, self.value.len() as u32);
         let header = ChangeHeader::new(self.kind, self.cause, key, value, self.revision, position);
         out.extend_from_slice(&header.0);
@@ -79,8 +81,8 @@ pub(in crate::store) struct ChangeLogHead {
     pub(in crate::store) end: u64,
     /// The log time until which changes are recorded. Zero if recording is off.
     record_until: u64,
-    /// The value of `end` at the log time `next_floor_time`. It becomes `floor` one retention
-    /// period later.
+    /// A recent value of `end`, noted at the log time `next_floor_time`. It becomes `floor` one
+    /// retention period after that.
     next_floor: u64,
     next_floor_time: u64,
 }
@@ -149,13 +151,16 @@ pub(in crate::store) struct ChangeLog {
     head: ChangeLogHead,
     /// The head as of the last `add_to_write_batch`.
     last_batched_head: ChangeLogHead,
-    /// The bytes from the start of the page that contains `last_batched_head.end`.
+    /// The stream's bytes, from the start of the page that contains `last_batched_head.end` up to
+    /// `head.end`.
     tail: Vec<u8>,
     /// For each page of `tail` in which a change begins, the position of the first such change.
     first_change_positions: Vec<u64>,
 }
 
 impl ChangeLog {
+    /// Reads the head and the last page. `session_keyspace` identifies the RocksDB key prefix under
+    /// which the group stores its change log and its client sessions.
     pub(in crate::store) fn load(
         database: &Database,
         session_keyspace: u32,
@@ -203,7 +208,7 @@ impl ChangeLog {
         self.head.record_until != 0
     }
 
-    /// Records changes for one retention period after `time`. Returns the position of the next
+    /// Keeps recording on for one retention period after `time`. Returns the position of the next
     /// change.
     pub(in crate::store) fn extend_recording(&mut self, time: u64) -> u64 {
         self.head.record_until = time + CHANGE_LOG_RETENTION_MS as u64;
@@ -222,6 +227,8 @@ impl ChangeLog {
         }
     }
 
+    /// Appends a change that was made at `time`. If the recording deadline has passed, stops
+    /// recording instead.
     pub(in crate::store) fn push(&mut self, change: Change<'_>, time: u64) {
         if time >= self.head.record_until {
             return self.stop_recording();
@@ -253,6 +260,8 @@ impl ChangeLog {
         }
     }
 
+    /// Discards the changes since `head()` returned `old_head`. They must not be in a write batch
+    /// yet.
     pub(in crate::store) fn undo(&mut self, old_head: ChangeLogHead) {
         self.tail
             .truncate(self.tail.len() - (self.head.end - old_head.end) as usize);
@@ -262,8 +271,8 @@ impl ChangeLog {
     }
 
     /// Adds the changed head and pages to `write_batch`, and deletes obsolete pages. Afterwards
-    /// exactly the pages from `floor` to `end` are stored, however often this method was called.
-    /// `session_keyspace` is the RocksDB key prefix of the group's own rows.
+    /// exactly the pages from `floor` to `end` are stored, so the rows do not depend on how a
+    /// replica batches its writes. `session_keyspace` is as for `load`.
     pub(in crate::store) fn add_to_write_batch(
         &mut self,
         session_keyspace: u32,

@@ -43,8 +43,10 @@ impl Store {
     pub fn changes(&self, group: u32, request: &[u8], out: &mut Vec<u8>) -> Result<(), StoreError> {
         let parsed = parse_changes(request)?;
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+        // The change log is stored under the same key prefix as the group's client sessions.
         let prefix = session_prefix(snapshot.descriptor().session_keyspace.id());
-        // The head row holds the bounds of the change log: `floor` is its oldest readable position.
+        // The head row holds the bounds of the change log: `floor` is its oldest readable position,
+        // and `end` follows its newest change.
         let head =
             ChangeLogHead::decode(snapshot.get(&prefix, &[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
         if parsed.position < head.floor {
@@ -57,7 +59,8 @@ impl Store {
             changes: Vec::new(),
         };
         let mut reader = ChangeLogReader::open(&snapshot, parsed.position, head.end)?;
-        // A request that selects no kinds of change only learns the end of the change log.
+        // `kinds` is a bit set of the wanted kinds of change, such as put and delete. If it is
+        // empty, the caller only wants to learn where the change log ends.
         let is_caught_up = parsed.kinds != 0 && page.add_changes(&mut reader)?;
         if is_caught_up && !parsed.next_unsent_key.is_empty() {
             page.add_initial_keys(&snapshot)?;
@@ -83,6 +86,8 @@ impl ChangePageBuilder<'_> {
             let next_change = reader.change_at(self.position)?;
             let scanned_bytes = (self.position - self.request.position) as usize;
             let is_over_limit = scanned_bytes >= SCAN_BYTES_MAX || self.is_full();
+            // All changes of a command have the same revision. They stay in one page, unless the
+            // watcher asked for keys only.
             let is_same_command =
                 last_added_revision == Some(next_change.revision) && !self.request.keys_only;
             if (is_over_limit && !is_same_command)
@@ -129,6 +134,7 @@ impl ChangePageBuilder<'_> {
                 ..
             },
         ) = (snapshot.descriptor(), self.request);
+        // Fail if the group no longer serves these keys. A `system` range has no client keys.
         if descriptor.key_range.system || !descriptor.key_range.covers(next_unsent_key, end) {
             return Err(StoreError::HistoryLost);
         }
@@ -155,7 +161,7 @@ impl ChangePageBuilder<'_> {
                 self.add(
                     Change {
                         kind: change::PUT,
-                        cause: 0, // no special cause, such as expiry
+                        cause: 0, // an ordinary write, as opposed to expiry
                         revision,
                         key,
                         value,
@@ -184,6 +190,7 @@ impl ChangePageBuilder<'_> {
 
     fn finish(&self, log_end: u64, out: &mut Vec<u8>) {
         let mut builder =
+            // 128 bytes cover the fixed fields.
             FlatBufferBuilder::with_capacity(self.changes.len() + self.next_unsent_key.len() + 128);
         let fields = fbs::ChangePageArgs {
             position: self.position,
@@ -208,9 +215,9 @@ struct ChangeLogReader<'v> {
 }
 
 impl<'v> ChangeLogReader<'v> {
-    /// Fails with `HistoryLost` unless a change begins at `position`. A value can contain bytes
-    /// that resemble a change header, so this walks forward from the first change of the stored
-    /// page.
+    /// Fails with `HistoryLost` unless a change begins at `position`. To check that, it walks
+    /// forward from the first change of the stored page. Looking only at `position` is not enough,
+    /// because a value can contain bytes that resemble a change header.
     fn open(
         snapshot: &'v ReadSnapshot,
         position: u64,
