@@ -63,7 +63,9 @@ async function buildAddon() {
   renameSync(copy, addon);
 }
 
-/** Returns those of native/index.js and native/index.d.ts that differ from what the binding generates, with their text. */
+/**
+ * Returns those of native/index.js and native/index.d.ts that differ from what the binding generates, with their text.
+ */
 export async function outdatedLoaderFiles() {
   const { generateTypeDef, writeJsBinding } = await import('@napi-rs/cli');
   const { name, version, napi } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));

@@ -13,8 +13,8 @@ export const TEST_FILES = readdirSync(new URL('.', import.meta.url), { recursive
   .sort();
 
 /**
- * Directories and files of test/, in groups that the tiers below run. A file belongs to the group with the most specific entry for it. A group
- * starts its files in the order of its entries, so the slowest come first.
+ * Directories and files of test/, in groups that the tiers below run. A file belongs to the group with the most
+ * specific entry for it. A group starts its files in the order of its entries, so the slowest come first.
  */
 const GROUPS = {
   // Virtual time or no time at all: these cannot fail because the machine is busy.
@@ -50,7 +50,10 @@ const GROUPS = {
   e2e: ['docs', 'cluster', 'package', 'bench', 'console', 'examples', 'doctor', 'monitoring', 'checks/workflows'],
 };
 
-/** What a directory, a file or an npm script needs besides the build. Names that are not in PROBES are looked up on the PATH. */
+/**
+ * What a directory, a file or an npm script needs besides the build. Names that are not in PROBES are looked up on the
+ * PATH.
+ */
 const REQUIREMENTS = {
   bench: ['Linux'],
   'checks/workflows': ['actionlint'],

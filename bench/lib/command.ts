@@ -71,7 +71,7 @@ export function baseCommand(name: string, description: string, caseNames: readon
       selectNames(caseNames, splitList(text)),
     )
     .option('--json <file>', 'also write the results to this file as JSON')
-    .option('--dir <folder>', 'parent directory for temporary data (default: the user cache directory)')
+    .option('--dir <dir>', 'parent directory for temporary data (default: the user cache directory)')
     .helpOption('-h, --help', 'print this help')
     .allowExcessArguments(false);
 }

@@ -53,7 +53,7 @@ function soakCommand(): Command {
     .option('--read-percent <number>', 'percentage of operations that are reads', integerParser(0, 100), 50)
     .option('--connections <number>', 'number of clients, each with its own connection', integerParser(1, 1_024), 16)
     .option('--json <file>', 'also write the results to this file as JSON')
-    .option('--dir <folder>', 'parent directory for temporary data (default: the user cache directory)')
+    .option('--dir <dir>', 'parent directory for temporary data (default: the user cache directory)')
     .helpOption('-h, --help', 'print this help')
     .allowExcessArguments(false);
 }

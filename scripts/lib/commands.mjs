@@ -14,7 +14,9 @@ process.env.PATH = [process.env.PATH, CARGO_BIN, join(CACHE, 'programs'), '/usr/
 process.env.CARGO_TARGET_DIR = TARGET;
 delete process.env.CARGO_BUILD_TARGET;
 
-/** A failure that is reported without a stack trace. `output` is what the failed program printed, if it was captured. */
+/**
+ * A failure that is reported without a stack trace. `output` is what the failed program printed, if it was captured.
+ */
 export class Failure extends Error {
   constructor(message, output = '') {
     super(message);
@@ -23,8 +25,8 @@ export class Failure extends Error {
 }
 
 /**
- * Spawns a program in its own process group. The group receives `signal` when the program or this process exits, so that
- * a failed test leaves no server running.
+ * Spawns a program in its own process group. The group receives `signal` when the program or this process exits, so
+ * that a failed test leaves no server running.
  */
 export function spawnGroup(program, args, { cwd = ROOT, env, signal = 'SIGKILL', ...options }) {
   const child = spawn(program, args, { cwd, env: { ...process.env, ...env }, detached: true, ...options });

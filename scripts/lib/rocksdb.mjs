@@ -1,7 +1,8 @@
 // Compiles RocksDB once per user, in a third of the time that its crate takes.
 //
-// The crate compiles 343 files one by one, and spends most of that time parsing the same headers. This unity build joins
-// neighbouring files and compiles them with the flags of the crate's build script. The crate then links the result.
+// The crate compiles 343 files one by one, and spends most of that time parsing the same headers. This unity build
+// joins neighbouring files and compiles them with the flags of the crate's build script. The crate then links the
+// result.
 import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { availableParallelism, freemem } from 'node:os';
@@ -84,7 +85,9 @@ async function sourceDirectories() {
   };
 }
 
-/** Joins neighbouring files of the same kind up to `UNIT_BYTES`. The largest units come first, to keep all cores busy. */
+/**
+ * Joins neighbouring files of the same kind up to `UNIT_BYTES`. The largest units come first, to keep all cores busy.
+ */
 function planUnits(crate) {
   const listed = readFileSync(join(crate, 'rocksdb_lib_sources.txt'), 'utf8').trim().split('\n');
   const files = listed.map((name) => name.trim()).filter((name) => name !== 'util/build_version.cc');

@@ -1,5 +1,9 @@
 // Tests the adapters for abstract-level, Keyv and unstorage in areas that those libraries' own test suites do not
 // cover: shards, large calls, expiry in the store, remote clients, and ownership of the store.
+//
+// An adapter that is given a function opens the store itself and owns it. By default, an adapter prefixes its keys with
+// its name, such as `level:`. A *multi-step call* is one that an adapter divides into several requests. `open()` opens
+// a store on the test's data directory, which only one store can use at a time.
 import assert from 'node:assert/strict';
 import { EventEmitter, on } from 'node:events';
 import Keyv from 'keyv';
@@ -54,6 +58,7 @@ storeTest('an adapter closes only a store that it opened, and can retry a failed
   await new KeyvEraft(store).disconnect();
   await store.put('k', 'v');
   const db = new EraftLevel(() => open(), { prefix: '' });
+  // The open fails, because `store` still holds the directory.
   await assert.rejects(db.open(), { code: 'LEVEL_DATABASE_NOT_OPEN' });
   await store.close();
   await db.open();
@@ -70,6 +75,7 @@ storeTest(
     const keyvOf = (namespace: string) => new Keyv({ store: new KeyvEraft(store), namespace, useKeyPrefix: false });
     const [outer, inner] = [keyvOf('a'), keyvOf('a:b')];
     const changes = store.watch();
+    // The TTL is in milliseconds, and need not be an integer.
     await outer.set('brief', 1, 20.5);
     for await (const { type } of changes) if (type === 'delete') break;
     assert.deepEqual(await inner.setMany([{ key: 'k', value: 1 }]), [true]);
@@ -85,6 +91,7 @@ storeTest('unstorage: items, expiry and change events work across two shards and
   await store.cluster.split('unstorage:a:m');
   const { address } = await store.serve({ listen: '127.0.0.1:0' });
   const local = createStorage({ driver: eraftDriver({ store }) });
+  // unstorage's `ttl` is in seconds.
   const remote = createStorage().mount('far', eraftDriver({ store: () => Client.connect(address), ttl: 0.02 }));
   await local.setItems<object | string>([
     { key: 'a/b', value: { n: 1 } },

@@ -37,6 +37,7 @@ test(
           '--segment-bytes',
           '16MiB',
         );
+      // Runs a CLI command with `token`. Nothing listens on port 1, the second endpoint.
       const runAs = (token: string, line: string) =>
         eraft(line.split(' '), {
           env: { ERAFT_TOKEN: token, ERAFT_ENDPOINTS: `127.0.0.1:${port},127.0.0.1:1`, ERAFT_TIMEOUT_MS: '30000' },
@@ -44,6 +45,7 @@ test(
       writeFileSync(tokenFile, `${ROOT_TOKEN}\n`);
       let server = await start();
       try {
+        // The command prints the new user's token. `--watches` limits the user's number of concurrent watches.
         const token = (
           await runAs(ROOT_TOKEN, 'user add app --write a/ --read b/ --expires 1d --watches 5')
         ).stdout.trim();
@@ -55,7 +57,9 @@ test(
         assert.deepEqual([token, ROOT_TOKEN, hashToken(token)].map(isStored), [false, false, true]);
         writeFileSync(tokenFile, `another-${ROOT_TOKEN}`);
         server = await start();
+        // Authenticate with the new root token, from the file instead of the environment.
         const { stdout } = await runAs('', `user list --token-file ${tokenFile}`);
+        // The cells of the output table's row for the user `app`.
         const row = cellsOf(stdout, /^app /).join(' | ');
         assertMentions(row, '"a/"', '"b/"', 'watches=5');
         const tokenId = hashToken(token).slice(0, 12);
@@ -73,6 +77,7 @@ test('neither --print-config nor an error message reveals a token', { timeout: T
     const token = `SECRET${ROOT_TOKEN}`;
     writeFileSync(join(cwd, 'broken.json'), `{"rootToken": ${token}}`);
     writeFileSync(join(cwd, 'list.toml'), `rootToken = ["${token}"]`);
+    // Each command line contains or refers to a secret. Exit code 2 means invalid usage.
     const exitCodes = {
       [`serve --print-config --auth --root-token ${token}`]: 0,
       [`serve --print-config --json --join-token ${token}`]: 0,

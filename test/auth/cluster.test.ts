@@ -46,7 +46,8 @@ storeTest(
       await store.serve({ listen: endpoints[i] ?? '' });
       return store;
     };
-    const stores = await Promise.all([start(0, false), start(1, false), start(2, false)]);
+    const stores = await Promise.all([start(0, /* auth */ false), start(1, false), start(2, false)]);
+    // The user `app` may write the keys with the prefix 'n'.
     const token = await createUserWithToken(stores[0], 'app', { write: ['n'] });
     await using client = await Client.connect(endpoints, { token, timeoutMs: 30_000 });
     let isWriting = true;
@@ -56,14 +57,16 @@ storeTest(
     for (const i of [0, 1, 2] as const) {
       assert.equal(await whoamiStatus(endpoints[i]), 200);
       await stores[i].close();
-      stores[i] = await start(i, true);
+      stores[i] = await start(i, /* auth */ true);
       assert.equal(await whoamiStatus(endpoints[i]), 401);
+      // A linearizable read waits until the node has rejoined the cluster.
       await stores[i].get('n');
       assert.equal((await stores[i].status()).nodes[i]?.auth, true);
     }
     isWriting = false;
     await writer;
 
+    // Adds nine users, which makes ten with `app`.
     await Promise.all(stores.flatMap(({ users, id }) => ['a', 'b', 'c'].map((name) => users.add(name + id, {}))));
     assert.equal((await stores[0].users.list()).length, 10, 'concurrent user changes must not overwrite each other');
     const temporary = await stores[0].users.issue('app');
@@ -71,10 +74,11 @@ storeTest(
     await stores[1].users.revoke('app', temporary.id);
     for (const address of endpoints) while ((await whoamiStatus(address, temporary.token)) !== 401);
 
+    // Wait until the first node has applied everything, then restart it alone, without a quorum.
     const { revision } = await stores[0].put('n', 'last');
     await stores[0].get('n', { consistency: 'stale', minRevision: revision });
     await Promise.all(stores.map((store) => store.close()));
-    await start(0, true);
+    await start(0, /* auth */ true);
     assert.deepEqual(
       [await whoamiStatus(endpoints[0], token), await whoamiStatus(endpoints[0], temporary.token)],
       [200, 401],
@@ -90,12 +94,14 @@ authNodeTest('a replayed issue request does not restore a revoked token', async 
   await socket.next();
   const hash = hashToken('token');
   const issue = async (): Promise<number> => {
-    // `change` is the id by which the node recognizes a retry. The frame's group id and request id are both 1.
+    // Asks to issue the token with this hash. `change` is the id by which the node recognizes a retry. The frame's
+    // group id and request id are both 1.
     socket.send(encodeJson({ type: 'issue', name: 'ada', hash, change: '1'.repeat(16) }, FRAME.users, 1, 1));
     while ((await socket.next())[0] !== FRAME.usersReply);
     return await whoamiStatus(address, 'token');
   };
   assert.equal(await issue(), 200);
+  // A token's id is the first 12 characters of its hash.
   await store.users.revoke('ada', hash.slice(0, 12));
   assert.equal(await issue(), 401);
 });
@@ -126,7 +132,7 @@ for (const isSplit of [false, true]) {
       };
       await writeFile(join(dir, 'backup'), first.backup());
       const { stdout } = await eraft(['restore', join(dir, 'backup'), '--dir', join(dir, 'restored')]);
-      assertMentions(stdout, 2); // The key count, which excludes the internal key that stores the users.
+      assertMentions(stdout, 2); // The output reports 2 keys: the internal key that stores the users is not counted.
       const restored = await open({ ...optionsFor('restored'), listen: await freeAddress() });
       const address = await assertKeysAndUsers(restored);
       if (isSplit) await restored.cluster.split('k');
@@ -138,6 +144,7 @@ for (const isSplit of [false, true]) {
       await assertKeysAndUsers(joiningNode);
       await joiningNode.ready();
       await Promise.all([joiningNode.close(), restored.close(), first.close()]);
+      // Reopen the joined node alone, so that it has no leader.
       assert.equal(await whoamiStatus((await (await open(joinerOptions)).serve(ANY_PORT)).address, adminToken), 200);
       await Store.recover({ dir: join(dir, 'first'), confirm: () => true, force: true });
       await assertKeysAndUsers(await open(optionsFor('first')));
@@ -152,6 +159,7 @@ storeTest(
     const start = (id: number) => open({ ...SMALL_STORE_OPTIONS, dir: join(dir, `${id}`), id, peers, auth: true });
     const [node1, node2, node3] = await Promise.all([start(1), start(2), start(3)]);
     const token = await createUserWithToken(node1, 'eve', { admin: true });
+    // Wait until node 3 has applied everything so far, including the new user.
     await node3.get('k', { consistency: 'stale', minRevision: (await node1.put('k', 'v')).revision });
     await node3.close();
     await node1.users.remove('eve');
@@ -163,6 +171,7 @@ storeTest(
     for (const method of ['GET', 'PUT']) {
       const { code, message } = JSON.parse(await request(method, 'timeout=100'));
       assert.equal(code, 'ERAFT_UNAVAILABLE');
+      // Compares the message with this section of cluster.golden.
       assertGolden('users not confirmed by a leader', message);
     }
     assert.equal(await request('GET', 'consistency=stale'), 'v');

@@ -17,7 +17,8 @@ test('a quota refills at its rate, and accumulates at most one second of it whil
   const admittedAfter = (ms: number): number => {
     now += ms;
     let admitted = 0;
-    for (; quota.checkRates() === undefined; admitted++) quota.charge(1, 0);
+    // `checkRates` returns an error once the quota is used up.
+    for (; quota.checkRates() === undefined; admitted++) quota.charge(/* requests */ 1, /* bytes */ 0);
     return admitted;
   };
   assert.deepEqual([0, 0, 500, HOUR_MS].map(admittedAfter), [10, 0, 5, 10]);
@@ -39,6 +40,7 @@ authNodeTest(
       await exhaustQuota(token); // Uses up several minutes of quota.
       assert.equal((await node.httpRequest(token, 'GET /v1/kv/a')).status, 429);
       assert.match(
+        // The replies are joined with spaces. WATCH is rejected, so EXEC must abort with a null reply (`*-1`).
         await sendInlineCommands(node.redisPort, `auth ${token}`, 'watch a', 'multi', 'exec'),
         /-TRYAGAIN .*PerSecond.* \+OK \*-1$/,
       );
@@ -74,6 +76,8 @@ authNodeTest(
     assert.equal((await node.httpRequest(watcherToken, 'GET /v1/watch')).status, 429);
     await redis.unsubscribe('a');
     const kv = await node.client(watcherToken);
+    // This watch takes the only slot, so that SUBSCRIBE starts to fail. The slot is free again once the watch has
+    // received a change.
     const change = kv.watch({ key: 'a' })[Symbol.asyncIterator]().next();
     while (await redis.subscribe('a').catch(() => false)) await redis.unsubscribe('a');
     await Promise.all([node.store.put('a', 'x'), change]);
@@ -86,6 +90,7 @@ authNodeTest(
   async (node) => {
     const authenticated = node.redis(ROOT_TOKEN);
     await authenticated.ping();
+    // A tenth of `redisConnectionsMax`, here one connection, may be unauthenticated.
     const first = waitForClose(await connectRaw(node.redisPort));
     const second = await connectRaw(node.redisPort);
     await first;
@@ -106,6 +111,7 @@ authNodeTest(
 
 authNodeTest('a user cannot take all HTTP request slots, so an admin can still remove that user', async (node) => {
   const token = await createUserWithToken(node.store, 'eve', { read: [''] });
+  // This read blocks, because it waits for a revision that the store never reaches.
   const blockingRequest = 'GET /v1/kv/a?consistency=stale&timeout=60000&minRevision=1000000000';
   // One more than the default limit of 256 concurrent HTTP requests.
   const requests = Array.from({ length: 257 }, () => node.httpRequest(token, blockingRequest));

@@ -1,6 +1,6 @@
 // Tests authentication and permissions on every protocol (HTTP, WebSocket, Redis and the peer port), with valid and
 // invalid tokens. `createTokens` creates one user per role. Lists such as `READERS` name the users that may perform an
-// operation.
+// operation. The user `other` has access only to the prefix b/, which the requests do not use.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -32,6 +32,7 @@ const READERS = ['reader', 'writer', 'admin'];
 const WRITERS = ['writer', 'admin'];
 const MONITORS = ['monitor', 'admin'];
 const ADMINS = ['admin'];
+/** Maps each request, written as `METHOD path body`, to the users that may send it. */
 const HTTP_PERMISSIONS = {
   'PUT /v1/kv/a/1 x': WRITERS,
   'POST /v1/transact {"ops":[{"delete":"a/2"}]}': WRITERS,
@@ -115,6 +116,7 @@ for (const backend of HTTP_BACKENDS) {
       );
       for (const { user, outcome, remote } of auditLines)
         assert.deepEqual([user, outcome, remote], ['admin', 'ok', '127.0.0.1']);
+      // No token may appear in the log, the user list or a response, even if it is sent by mistake as a token id.
       const tokenAsId = await node.httpRequest(valid.admin, `POST /v1/users?op=revoke&name=admin&id=${valid.admin}`);
       const output = JSON.stringify([node.logLines, await node.store.users.list(), String(tokenAsId.body)]);
       for (const token of [...Object.values(valid), ...invalid.slice(1)]) assert.ok(!output.includes(String(token)));
@@ -154,6 +156,7 @@ authNodeTest(
 
 authNodeTest('the Redis port enforces each role and rejects invalid tokens', async (node) => {
   const { valid, invalid } = await createTokens(node);
+  // Also try an empty token, and a valid token with another user's name.
   for (const token of [...invalid, '""', `reader ${valid.admin}`])
     assert.match(
       await sendInlineCommands(node.redisPort, 'get a/1', `auth ${token}`, `hello 3 auth default ${token}`, 'get a/1'),
@@ -193,6 +196,7 @@ authNodeTest('the Redis port enforces each role and rejects invalid tokens', asy
   const events = collectMessages(subscriber, 1);
   for (const key of ['b/1', 'a/1']) await node.store.put(key, 'y');
   assert.deepEqual(await events, ['__keyspace@0__:a/1 set']);
+  // Switching to another user must end the previous user's subscriptions.
   const switchUser = [`hello 3 auth admin ${valid.admin}`, 'subscribe secret', `auth ${valid.other}`, 'client info'];
   assert.match(await sendInlineCommands(node.redisPort, ...switchUser), / sub=0 /);
 });
@@ -226,6 +230,7 @@ authNodeTest(
   "range deletes, read snapshots, the change log and system keys are not accessible beyond a user's prefixes",
   async (node) => {
     for (const key of ['a', 'a/1', 'a/2', 'a0']) await node.store.put(key, 'x');
+    // The second prefix is the byte 0xff. 'a0' is the first key after all keys with the prefix 'a/'.
     const token = await createUserWithToken(node.store, 'ada', { write: ['a/', { base64: '/w==' }] });
     const kv = await node.client(token);
     for (const range of [{ prefix: 'a' }, { gte: 'a/' }, { lt: 'a0' }, { gte: 'a/', lte: 'a0' }])
@@ -238,7 +243,7 @@ authNodeTest(
     socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
     assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
     const roundTrip = async (frame: Uint8Array): Promise<Uint8Array> => {
-      writeFrameHeader(frame, 0, frame[0] ?? 0, 1, 1, 30_000);
+      writeFrameHeader(frame, 0, /* kind */ frame[0] ?? 0, /* group */ 1, /* requestId */ 1, /* deadlineMs */ 30_000);
       socket.send(frame);
       return frameBody(await socket.next());
     };
@@ -261,7 +266,8 @@ authNodeTest(
     };
     const { snapshot } = decodeScanPage(await roundTrip(encodeScanRequest(scan)));
     // Requests that the client library would not send: a scan that reuses the read snapshot (a pinned view of the
-    // store) for a wider range, watches for other kinds of change, and direct access to the internal key of the users.
+    // store) for a wider range, watches for pub/sub messages and lock events, and a read and a write of the system key
+    // that stores all users.
     const forged = [
       encodeScanRequest({ ...scan, snapshot, end: Buffer.from('z') }),
       encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.message }),
@@ -270,6 +276,7 @@ authNodeTest(
       encodeUsersWrite(0, '{}'),
     ];
     for (const frame of forged) assert.equal(decodeError(await roundTrip(frame)).code, FORBIDDEN.code);
+    // Deleting all client keys leaves the users intact.
     await node.store.deleteRange({ gte: '' });
     assert.equal((await node.store.users.list()).length, 1);
   },

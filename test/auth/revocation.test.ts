@@ -1,4 +1,5 @@
-// Tests that revoking a token or a permission affects clients that are already connected.
+// Tests that revoking a token or a permission affects clients that are already connected. A user's `read` and `write`
+// permissions are lists of key prefixes, where '' matches all keys.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import {
@@ -12,7 +13,7 @@ import {
 } from '../support/access-control.js';
 import { connectRaw } from '../support/http.js';
 
-/** The ways in which a user can lose access. Each key is also the name of the user to which it is applied. */
+/** The ways in which a user can lose access. Each property name is also the name of the user who loses it. */
 const REVOCATIONS: Record<string, (node: AuthNode, tokenId: string) => unknown> = {
   revoked: ({ store }, id) => store.users.revoke('revoked', id),
   removed: ({ store }) => store.users.remove('removed'),
@@ -27,6 +28,7 @@ authNodeTest('watches and subscriptions end when their token or permission is re
     const token = await createUserWithToken(node.store, name, { read: ['a/'] }, HOUR_MS);
     const [client, subscriber] = [await node.client(token), node.redis(token)];
     const changes = client.watch({ prefix: 'a/', initial: true })[Symbol.asyncIterator]();
+    // Skips the current values, which the watch delivers before its 'ready' event.
     while ((await changes.next()).value?.type !== 'ready');
     await subscriber.subscribe('a/news');
     const events = await fetch(`http://${node.address}/v1/watch?prefix=a/`, { headers: bearerHeader(token) });
@@ -34,7 +36,7 @@ authNodeTest('watches and subscriptions end when their token or permission is re
     const expectedError = name === 'narrowed' ? FORBIDDEN : UNAUTHENTICATED;
     const change = async (): Promise<void> => {
       await revoke(node, id);
-      // Expiry is detected only on the next tick, so a write could still be delivered.
+      // Expiry is detected only by a periodic check, so a write before that check could still be delivered.
       if (name !== 'expired') await node.store.put('a/1', 'secret');
     };
     await Promise.all([
@@ -52,6 +54,7 @@ authNodeTest('when a token is rotated under load, no write fails or is applied t
   let token = await createUserWithToken(node.store, 'ada', { write: [''] });
   const oldToken = token;
   const client = await node.client(() => token);
+  // `retireMs` makes the user's other tokens expire within that time.
   const next = await node.store.users.issue('ada', { retireMs: HOUR_MS });
   token = next.token;
   assert.equal((await node.httpRequest(oldToken, 'GET /v1/whoami')).status, 200);
@@ -70,6 +73,7 @@ authNodeTest('a client that loses a permission while writing can still use its o
       while (!isNarrowed) await client.put('a/1', 'x');
       await client.put('a/1', 'x');
     },
+    // The client reports an expired session if an earlier attempt of the forbidden write may have been applied.
     { code: /FORBIDDEN|SESSION_EXPIRED/ },
   );
   await node.store.users.update('ada', { write: ['b/'] });
@@ -89,6 +93,7 @@ authNodeTest(
     const client = await node.client(token);
     await client.users.remove('ada');
     await assert.rejects(client.users.list(), UNAUTHENTICATED);
+    // Completes the two-byte body.
     slowSocket.write('y');
     assert.match(String(await once(slowSocket, 'data')), /^HTTP\/1.1 401/);
     slowSocket.destroy();

@@ -43,6 +43,7 @@ test('a value that is not a string or Uint8Array throws a TypeError that names i
     });
   }
   assertBytes(Buffer.from('x'), 'value');
+  // An array from another realm is accepted too, although it fails `instanceof Uint8Array`.
   assertBytes(runInNewContext('new Uint8Array(1)'), 'value');
 });
 
@@ -68,6 +69,7 @@ test('compareBytes orders by unsigned bytes, with a prefix before its extensions
 test('a key is in the range from a prefix to its prefixEnd exactly if it has that prefix', () => {
   fc.assert(
     fc.property(shortKey, shortKey, (prefix, other) => {
+      // Undefined means that the range has no upper bound.
       const end = prefixEnd(prefix);
       const hasPrefix = compareBytes(other.subarray(0, prefix.length), prefix) === 0;
       const isInRange = compareBytes(other, prefix) >= 0 && (end === undefined || compareBytes(other, end) < 0);
@@ -80,7 +82,8 @@ test('a key is in the range from a prefix to its prefixEnd exactly if it has tha
 test('no key within the length limit sorts between a key and its successor', () => {
   fc.assert(
     fc.property(shortKey, shortKey, (key, other) => {
-      const next = nextKey(key, 4);
+      // Undefined means that `key` is the greatest possible key.
+      const next = nextKey(key, /* keyBytesMax */ 4);
       if (next === undefined) assert.ok(compareBytes(other, key) <= 0);
       else {
         assert.ok(next.length <= 4 && compareBytes(next, key) > 0);

@@ -1,5 +1,5 @@
-// Tests the parts of bench:embedded that do not need the compared stores. That benchmark compares eraft with embedded
-// stores such as LMDB and RocksDB. `eraft-3` is a three-node cluster, and a turn is one iteration of the event loop.
+// Tests the parts of the `bench:embedded` benchmark that run without the stores it compares eraft with, such as LMDB
+// and RocksDB. `eraft-3` is a three-node cluster, and a turn is one iteration of the event loop.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -32,6 +32,7 @@ test('a latency percentile is NaN without samples, 0 for a sample of 0, and clam
   assert.equal(latencies.percentileMs(0.5), 0);
   latencies.clear();
   latencies.record(60_000);
+  // Samples are clamped to about 4.3 s.
   assert.ok(latencies.percentileMs(0.5) > 4_200);
   assert.equal(latencies.total, 1);
 });
@@ -91,10 +92,12 @@ test('the load generator fills every key, keeps the given number of calls in fli
   await gets.run(1, 0.001);
   assert.ok(gets.latencies.total > 0);
   stored.clear();
+  // The error names what was read (undefined) and the expected size (7 bytes).
   await assert.rejects(gets.run(1, 0.001), /\bundefined\b.*\b7\b/);
 });
 
 test('there is one row per workload, value size and concurrency, except that hot-get has only one caller', () => {
+  // The `hot-get` workload reads a single key repeatedly.
   const rows = buildScenarios(['hot-get', 'put'], [16, 128], [1, 1000]);
   assert.deepEqual(
     rows.map(({ workload, valueBytes, inFlight }) => `${workload} ${valueBytes} ${inFlight}`),
@@ -120,6 +123,7 @@ test('a row compares eraft with the fastest other store, and the three-node clus
   );
   assert.equal(row.best, 'rocksdb');
   assert.equal(row.ratioToBest, 1.5);
+  // eraft's throughput divided by that of each other system.
   assert.deepEqual(row.ratios, { 'eraft-3': 1.2, lmdb: 3, rocksdb: 1.5 });
   assert.match(renderRows([row]), /^put +16 B +1 +rocksdb \(best\) +200 .* 1\.50×$/m);
 });

@@ -1,5 +1,6 @@
-// Tests the parts of bench:etcd, which compares eraft with etcd, that need neither etcd nor a cluster. `uws`
-// (uWebSockets.js) and `ws` (node:http with the ws package) are eraft's two HTTP backends.
+// Tests the parts of the bench:etcd benchmark that need neither etcd nor a cluster. The benchmark compares eraft with
+// etcd. `uws` (uWebSockets.js) and `ws` (node:http with the ws package) are eraft's two HTTP backends. The workload
+// `put-steady` writes at a fixed low rate, and `get-linearizable-1m` reads from a store with a million keys.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseToolOutput, toolArguments } from '../../bench/etcd/etcd-tool.js';
@@ -62,6 +63,7 @@ test('there is one row per workload and concurrency, and the workload with the l
     'get-linearizable-1m 1000/100',
   ]);
   assert.deepEqual(
+    // The second argument keeps only the scenarios with that many requests in flight.
     buildScenarios(['put'], [50]).map(({ inFlight }) => inFlight),
     [50],
   );
@@ -113,8 +115,10 @@ test('a gRPC message has a header and numbered fields, with a multi-byte length 
     ],
     [7],
   );
+  // The 5-byte header is a compression flag and the body's length.
   assert.equal(message.readUInt8(0), 0);
   assert.equal(message.readUInt32BE(1), message.length - 5);
+  // 0xac 0x02 is the length 300 as a varint, and the 7 after it is the first byte of field 2.
   assert.deepEqual([...message.subarray(5, 14)], [0x0a, 3, ...Buffer.from('key'), 0x12, 0xac, 0x02, 7]);
   assert.deepEqual([...message.subarray(-2)], [0x38, 1]);
 });

@@ -1,4 +1,4 @@
-// Tests the parts of bench/lib, the code that the benchmarks share, that need no server.
+// Tests the benchmarks' shared code (bench/lib), as far as that is possible without a server.
 import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
@@ -38,10 +38,11 @@ test('systems are measured alternately, and each round starts with a different s
       return { perSecond: figures.shift() ?? 0 };
     },
   });
+  // Each element is `<system><round>:<perSecond>`.
   const reported: string[] = [];
   const measured = await measureInterleaved(
     [system('a', [1, 5, 3]), system('b', [2, 2, 8])],
-    3,
+    /* rounds */ 3,
     (name, round, figures) => reported.push(`${name}${round}:${figures.perSecond}`),
   );
   assert.deepEqual(order, ['a', 'b', 'b', 'a', 'a', 'b']);
@@ -51,6 +52,7 @@ test('systems are measured alternately, and each round starts with a different s
 });
 
 test('the file system of a directory is that of the longest matching mount point, and the later mount wins a tie', () => {
+  // Lines of /proc/self/mountinfo. The fifth field is the mount point, and the file system type follows the dash.
   const mounts = [
     '22 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw',
     '30 22 0:28 / /tmp rw,nosuid - tmpfs tmpfs rw',
@@ -71,6 +73,7 @@ test('the CPU meter reports the CPU time of any interval within the measurement'
   micros = 10_000;
   meter.stop();
   assert.equal(meter.microsBetween(999_000, 1_001_000), 10_000);
+  // The meter interpolates between samples, so half of the 20 ms gets half of the CPU time.
   assert.equal(meter.microsBetween(1_000_000, 1_000_010), 5_000);
 });
 
@@ -122,9 +125,9 @@ test('--only keeps the default order and rejects unknown names', () => {
 });
 
 test('invalid options exit with code 2 without running the benchmark', async () => {
-  const invalid = [['--rounds', '0'], ['--seconds', 'x'], ['--nope'], ['stray'], ['--json', '/no/such/folder/x.json']];
+  const invalid = [['--rounds', '0'], ['--seconds', 'x'], ['--nope'], ['stray'], ['--json', '/no/such/dir/x.json']];
   for (const argv of invalid) {
-    const command = benchCommand('test', 'a test', ['put'], { rounds: 3, seconds: 5 });
+    const command = benchCommand('test', 'a test', /* caseNames */ ['put'], { rounds: 3, seconds: 5 });
     command.configureOutput({ writeErr: () => undefined });
     assert.equal(
       await runBench(command, argv, () => assert.fail('the benchmark ran despite invalid options')),
@@ -139,7 +142,7 @@ test('a cached artifact is built only once, and a failed build leaves no partial
   const originalCache = process.env.ERAFT_CACHE;
   process.env.ERAFT_CACHE = cacheDir;
   try {
-    const failing = cachedBuild('thing', '1', async (targetDir) => {
+    const failing = cachedBuild('thing', /* fingerprint */ '1', async (targetDir) => {
       writeFileSync(join(targetDir, 'half'), '');
       throw new Error('no network');
     });

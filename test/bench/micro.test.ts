@@ -1,5 +1,6 @@
 // Tests the calculations and workloads of the microbenchmarks: percentiles, sampling and parsing of the WAL benchmark's
-// output.
+// output. Samples are in nanoseconds. The last argument of `sampleCalls`, `sampleAwaited` and `measureCase` is the
+// duration in seconds.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BenchError } from '../../bench/lib/errors.js';
@@ -12,6 +13,7 @@ import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 
+// Checks an error's class, and compares its message with a named section of micro.golden.
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('percentiles use the nearest-rank method', () => {
@@ -72,6 +74,7 @@ test('benchmark.js runs the given function, and an exception from it fails the m
 });
 
 test('each Raft core workload returns a nonzero result and can be repeated', async () => {
+  // This suite writes no files, so it needs no directory.
   const { cases } = await raftSuite.open('');
   for (const benchCase of cases) {
     assert.ok('call' in benchCase);
@@ -82,8 +85,8 @@ test('each Raft core workload returns a nonzero result and can be repeated', asy
 });
 
 /**
- * Returns one line of the WAL benchmark's output. The system `log` is eraft's WAL, and `bare` is the baseline: a plain
- * loop that writes and syncs.
+ * Returns one line of the WAL benchmark's output. The system `log` is eraft's WAL, `log-sequential` is the WAL with one
+ * record in flight at a time, and `bare` is the baseline: a plain loop that writes and syncs.
  */
 const line = (system: string, operations: number, p50: number): string =>
   JSON.stringify({ round: 1, system, operations, seconds: 0.5, p50Micros: p50, p99Micros: 2 * p50 });
@@ -92,6 +95,7 @@ test('the WAL and the baseline write loop are compared by their medians', () => 
   const round1 = [line('bare', 100, 10), line('log', 90, 11), line('log-sequential', 50, 20)];
   const round2 = [line('bare', 300, 30), line('log', 10, 99), line('log-sequential', 50, 20)];
   const round3 = [line('bare', 200, 20), line('log', 180, 12), line('log-sequential', 50, 20)];
+  // `cached` means that writes go through the page cache. `ratio` is the throughput of `log` divided by that of `bare`.
   const row = buildLogRow('cached', 4_096, `${[...round1, ...round2, ...round3].join('\n')}\n`);
   assert.deepEqual(row, {
     suite: 'log',

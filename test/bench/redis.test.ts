@@ -1,5 +1,6 @@
-// Tests the parts of bench:redis, which compares eraft with Redis, that do not need Redis. In the name of a system,
-// `-3` means three nodes, and `-resp` means that eraft is used through the Redis protocol.
+// Tests `npm run bench:redis`, which compares eraft with Redis, as far as that is possible without a Redis server. In
+// the name of a measured system, `-3` means three nodes, and `-resp` means that eraft is used through the Redis
+// protocol.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BenchError } from '../../bench/lib/errors.js';
@@ -34,16 +35,18 @@ test('a row has the ratios of one-node and three-node eraft to Redis', () => {
     'eraft-3-resp': measuredAt(50),
     redis: measuredAt(200),
   };
-  const row = buildRedisRow({ workload: 'put', pipeline: 16, keys: 10 }, 50, measured);
+  const row = buildRedisRow({ workload: 'put', pipeline: 16, keys: 10 }, /* connections */ 50, measured);
   assert.equal(row.ratios.eraft.opsPerSecond, 1.5);
   assert.equal(row.ratios['eraft-3'].opsPerSecond, 0.75);
   assert.equal(row.ratios['eraft-3-resp'].opsPerSecond, 0.25);
+  // `50 × 16` is the number of connections times the pipeline depth.
   assert.match(renderRows([row]), /^put +50 × 16 +redis +200 /m);
   assert.match(renderRows([row]), /eraft-3 \/ redis +0\.750×/);
 });
 
 test('invalid options exit with code 2', async (t) => {
   t.mock.method(process.stderr, 'write', () => true);
+  // An unknown workload, a value out of range and an unknown flag.
   for (const argv of [
     ['--only', 'incr'],
     ['--keys', '0'],

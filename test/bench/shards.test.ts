@@ -1,5 +1,5 @@
-// Runs bench:shards end to end with few shards and little data. That benchmark rates each measurement against a goal,
-// which has a target and a minimum acceptable value.
+// Runs the `bench:shards` benchmark end to end with few shards and little data. It rates each measurement against a
+// goal, which has two thresholds: the target, and the worst value that is still acceptable (the "minimum").
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -12,6 +12,7 @@ test('a short run reports a finite value for every goal', async () => {
   const tempDir = mkdtempSync(join(tmpdir(), 'eraft-shards-'));
   const file = join(tempDir, 'figures.json');
   try {
+    // `--shards` is the shard count of the load benchmark, and `--groups` that of the idle, failover and restart ones.
     const sizeArgs = ['--shards', '4', '--groups', '6', '--megabytes', '2'];
     const loadArgs = ['--rate', '200', '--seconds', '1', '--rounds', '1', '--settle-seconds', '0'];
     assert.equal(await main([...sizeArgs, ...loadArgs, '--json', file]), 0);
@@ -27,9 +28,11 @@ test('a short run reports a finite value for every goal', async () => {
 });
 
 test('a value is rated by whether it reaches the target, only the minimum, or neither', () => {
+  // Throughput relative to a single shard: the target is 0.95, and 0.7 is acceptable.
   const rows = [1, 0.8, 0.5].map((value) => goalResult('loadThroughput', value, ''));
   assert.deepEqual(rows.map(verdictOf), ['target', 'acceptable', 'missed']);
   assert.deepEqual(
+    // The longest pause in writes during a split: the target is 10 ms, and 50 ms is acceptable.
     [10, 30, 60].map((ms) => verdictOf(goalResult('splitGap', ms, ''))),
     ['target', 'acceptable', 'missed'],
   );

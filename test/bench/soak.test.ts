@@ -58,6 +58,7 @@ test('steadily growing memory is drift; noisy, falling or briefly spiking memory
 
 test('consistent growth below the tolerance is not drift', () => {
   const values = series(15, (i) => (400 + 0.5 * i) * MIB);
+  // `slopeLow` is the lower end of the slope's confidence interval. The tolerance is 5% of the median.
   const { verdict, slope, slopeLow, growth, tolerance } = detectDrift({ name: 'x', kind: 'rss', values });
   assert.equal(verdict, 'steady');
   assert.deepEqual([slope, slopeLow, growth], [0.5 * MIB, 0.5 * MIB, 7 * MIB]);
@@ -97,6 +98,7 @@ test('in the overall verdict drift takes precedence, and a run that did not sust
 });
 
 test('warm-up periods are excluded from the series', () => {
+  // Yields four series: the memory of the replica and of the load generator, disk usage, and p99 latency.
   const period = (n: number, isAfterWarmup: boolean): Period => ({
     ...{ period: n, warm: isAfterWarmup, perSecond: 1, p50Ms: 1, p99Ms: n, errors: 0 },
     ...{ rssBytes: { 'replica 1': n, load: 10 * n }, diskBytes: 100 * n },
@@ -140,6 +142,7 @@ test('when a monitored process has exited, the error names it', () => {
   assert.throws(() => sampler.takeMedians(), /replica 2\b.*\b4194305\b/);
 });
 
+/** Command-line options. `period` is in seconds, `load` in percent of capacity, and `warmup` (if set) in periods. */
 const OPTIONS = {
   ...{ minutes: 20, period: 60, load: 70, calibrateSeconds: 20, rate: 0, keys: 100_000, valueBytes: 256 },
   ...{ readPercent: 50, connections: 16 },

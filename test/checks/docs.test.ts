@@ -1,6 +1,8 @@
-// Checks that facts which are written in two places agree: error codes, advice and limits. The columns of
-// docs/errors.md are: code, wire number (the code in the binary protocol), retryable, outcome (whether a failed write
-// may have been applied), meaning and remedy.
+// Checks facts that are written in two places, such as in the code and in the documentation: error codes, the CLI's
+// advice for each error, and limits.
+//
+// The columns of docs/errors.md are, from index 0: code, wire number (the error's number in the binary protocol),
+// retryable, outcome (whether a failed write may have been applied), meaning and remedy.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ERRORS } from '../../ts/base/errors.js';
@@ -8,13 +10,16 @@ import { LIMITS } from '../../ts/base/limits.js';
 import { ADVICE } from '../../ts/cli/error-advice.js';
 import { readText } from '../support/sources.js';
 
-/** Returns the cells, without backticks, of each table row in a Markdown file whose first cell is code. */
+/**
+ * Returns the table rows of a Markdown file that start with a code span. Each row is a list of cells without backticks.
+ */
 function tableRows(path: string): string[][] {
   return readText(path)
     .split('\n')
     .filter((line) => line.startsWith('| `'))
     .map((line) =>
       line
+        // Split at each pipe that is not escaped.
         .split(/(?<!\\)\|/)
         .slice(1, -1)
         .map((cell) => cell.trim().replaceAll('`', '')),
@@ -38,6 +43,7 @@ test('docs/errors.md lists every error code with its wire number, retryability a
 });
 
 test('docs/errors.md gives a meaning and a remedy for every error', () => {
+  // The minimum lengths are arbitrary. They only catch empty cells and placeholders.
   for (const row of tableRows('docs/errors.md'))
     assert.ok((row[4] ?? '').length > 10 && (row[5] ?? '').length > 5, row[0]);
 });

@@ -9,7 +9,10 @@ import { promisify } from 'node:util';
 import { listFiles, ROOT, readText } from '../support/sources.js';
 import { codeBlocks, docstringExamples } from './code-blocks.js';
 
-/** Declarations that are added to an example unless it declares the name itself. */
+/**
+ * Pairs of a name and its declaration. Each declaration is added to an example unless the example declares that name
+ * itself.
+ */
 type Prelude = readonly (readonly [name: string, declaration: string])[];
 
 /** Declarations for examples that use `kv` or `store` without creating them. */
@@ -18,7 +21,10 @@ const PRELUDE: Prelude = [
   ['store', `declare const store: import('eraft').Store;`],
 ];
 
-/** Docstrings may also use `client`, the example state machine and eraft's own exports without declaring them. */
+/**
+ * Docstring examples may also use these without declaring them: `client`, a sample state machine (`Counter`, and
+ * `counter` when replicated), and eraft's own exports.
+ */
 const DOCSTRING_PRELUDE: Prelude = [
   ...PRELUDE,
   ['client', `declare const client: import('eraft/client').Client;`],
@@ -52,6 +58,7 @@ test('every TypeScript example in the documentation and the docstrings compiles'
     const texts = codeBlocks(path).map(({ text }) => text);
     addExamples(path, texts, PRELUDE);
   }
+  // These lower bounds guard against the extraction silently finding too few examples.
   assert.ok(files.length > 15, `${files.length} examples`);
   for (const path of listFiles('ts', ['.ts'])) addExamples(path, docstringExamples(path), DOCSTRING_PRELUDE);
   assert.ok(files.length > 100, `${files.length} examples, including docstrings`);
@@ -77,11 +84,13 @@ function publicMembers(path: string, name: string): string[] {
   const text = readText(`build/ts/${path}.d.ts`);
   const declared = new RegExp(`^export (?:declare )?(?:interface|class|type) ${name}\\b.*?^}`, 'ms').exec(text)?.[0];
   assert.ok(declared !== undefined, `${name} is not declared in ${path}`);
+  // A member is a name at the first level of indentation.
   return [...declared.matchAll(/^ {4}(?:static |get |readonly )*(\w+)\??[:(<]/gm)].map((match) => match[1] ?? '');
 }
 
 test('docs/api.md mentions every public method, option and event', () => {
   const text = readText('docs/api.md');
+  // Maps a module under ts/ to the types in it that are checked.
   const publicTypes = {
     'client/key-value': ['KeyValue', 'Entry', 'CallOptions', 'ReadOptions', 'ScanOptions', 'WriteOptions'],
     'client/client': ['Client', 'ClientOptions', 'ClientEvents'],

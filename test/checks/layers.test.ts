@@ -83,6 +83,7 @@ function layerOf(file: string): string {
   return file.startsWith('ts/server/redis/') ? 'server/redis' : (file.split('/')[1] ?? '');
 }
 
+/** Returns whether an import specifier names the native addon. `#native` is its alias in package.json. */
 function loadsAddon(specifier: string): boolean {
   return specifier === '#native' || specifier.endsWith('.node') || /(^|\/)native\/index\.js$/.test(specifier);
 }
@@ -212,10 +213,11 @@ test('the client and the adapters do not load the addon, even indirectly', () =>
 });
 
 test('importing eraft statically loads no package except flatbuffers, and does not load node:tls', () => {
+  // The loop also visits what it adds to the set. Packages and built-in modules are added, but not followed.
   const reached = new Set(['ts/index.ts']);
   for (const file of reached) {
     if (!imports.has(file)) continue;
-    // Dynamic imports are removed from the text, because they load nothing at startup.
+    // Turns `import(` into `(` to hide dynamic imports, because they load nothing at startup.
     for (const { specifier, typeOnly } of importsOf(readText(file).replaceAll(/\bimport\(/g, '('))) {
       if (!typeOnly) reached.add(resolveImport(file, specifier) ?? specifier);
     }
@@ -229,6 +231,8 @@ test('importing eraft statically loads no package except flatbuffers, and does n
 
 test('native/core does not refer to napi', () => {
   const offenders = listFiles('native/core', ['.rs', 'Cargo.toml']).filter((file) => {
+    // Ignores lines that start with `//` or `#`. The core crate must stay independent of Node.js, whose bindings use
+    // napi.
     const code = readText(file).replaceAll(/^\s*(\/\/|#).*$/gm, '');
     return /\bnapi(_derive)?\b/.test(code);
   });

@@ -32,6 +32,7 @@ function allowsOldestSupportedNode(range: string): boolean {
   return range.split('||').some((alternative) => {
     const text = alternative.trim().replaceAll(/\s+/g, '');
     const [, operator = '', major = '0', minor = '0'] = /^(>=|\^|~|>)?v?(\d+)(?:\.(\d+|x))?/.exec(text) ?? [];
+    // Whether the version in this alternative is 20.19 or older.
     const isAtMostOldest = Number(major) < 20 || (Number(major) === 20 && (minor === 'x' || Number(minor) <= 19));
     if (operator === '>=' || operator === '>') return isAtMostOldest;
     return Number(major) === 20 && isAtMostOldest;
@@ -57,6 +58,7 @@ test('every dependency runs on the oldest Node.js version that eraft supports', 
 test('every dependency is pinned to an exact version', () => {
   const dependencies = Object.entries({ ...manifest.dependencies, ...manifest.devDependencies });
   assert.deepEqual(
+    // An exact version may follow an alias prefix, as in `npm:name@1.2.3`.
     dependencies.filter(([, version]) => !/^(npm:[^@]+@)?\d+\.\d+\.\d+$/.test(version)),
     [],
   );

@@ -11,7 +11,10 @@ import { assertMentions } from '../support/messages.js';
 const assertGolden = goldenFile(import.meta.url);
 const program = buildProgram(PROCESS_IO, () => undefined);
 
-/** Returns `argv` as the parser receives it: the command, its options, `--`, and then the operands. */
+/**
+ * Returns `argv` as it is passed to commander, the argument parsing library: the command, its options, `--`, and then
+ * the operands (the key and the value).
+ */
 function separated(...argv: string[]): string {
   return separateOptionsFromOperands(program, argv).join(' ');
 }
@@ -37,10 +40,12 @@ test('options are recognized before the key and after the value', () => {
   assert.equal(separated('get', '--json', 'a', '-e', 'h:1'), 'get --json -e h:1 -- a');
   assert.equal(separated('put', 'a', '--file', 'path', '--json'), 'put --file path --json -- a');
   assert.equal(separated('put', 'ff00', '--hex-key', '--file', 'path'), 'put --hex-key --file path -- ff00');
+  // Without a path after it, `--file` is the value.
   assert.equal(separated('put', 'a', '--file'), 'put -- a --file');
   assert.equal(separated('put', 'a', '--file', '--timeout', '9'), 'put --timeout 9 -- a --file');
+  // The second operand of `increment` is an amount, not arbitrary text, so `--json` stays an option.
   assert.equal(separated('increment', 'n', '--json'), 'increment --json -- n');
-  // Left for commander, which rejects it and suggests the closest option.
+  // An unknown option is passed on to commander, which rejects it and suggests the closest one.
   assert.equal(separated('get', 'a', '--jsn'), 'get --jsn -- a');
   assert.throws(
     () => separated('cas', 'a', '--if-absent', 'v'),

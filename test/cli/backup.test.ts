@@ -1,5 +1,9 @@
 // Tests the backup, inspect, restore and snapshot commands against real processes and files. The tests share one
-// cluster with 501 keys, and later tests read the backup file that an earlier one writes.
+// cluster with 501 keys (500 numbered keys and a counter), and later tests read the backup file that an earlier one
+// writes.
+//
+// `assertGolden(label, text)` compares a text with its stored copy in a golden file. `EXIT.environment` is the exit
+// code for problems outside the request, such as a missing or corrupt file.
 import assert from 'node:assert/strict';
 import {
   cpSync,
@@ -49,6 +53,7 @@ after(async () => {
   rmSync(tempDir, { recursive: true, force: true });
 });
 
+/** Returns the CLI flags that select the shared cluster. */
 const endpoints = (): string[] => ['--endpoints', cluster.endpoints.join(',')];
 
 async function clusterIdAt([endpoint]: readonly string[]): Promise<string> {
@@ -63,6 +68,7 @@ async function inspect(path: string): Promise<Record<string, unknown>> {
 test('backup: an existing file in /dev/shm is not replaced', {
   skip: process.platform !== 'linux' && 'needs Linux',
 }, async (t) => {
+  // Although it is under /dev, this is a regular file, and must not be treated as a device.
   const path = `/dev/shm/eraft-backup-${process.pid}`;
   writeFileSync(path, 'an older backup');
   t.after(() => rmSync(path));
@@ -94,6 +100,7 @@ test('inspect: describes a backup as text and as JSON, and recognizes a data dir
 
 test('restore: a corrupt or truncated backup is rejected, and no data directory is created', async () => {
   const bytes = readFileSync(backupFile);
+  // Flip a bit near the start, in the middle and near the end.
   for (const offset of [20, Math.floor(bytes.length / 2), bytes.length - 9]) {
     const damaged = join(tempDir, 'damaged.snap');
     const copy = Buffer.from(bytes);
@@ -122,6 +129,7 @@ test('restore: reads the same environment variables as serve, and rejects a pipe
   assert.equal(piped.code, EXIT.usage);
   assertGolden('restore from a pipe', piped.stderr);
   const { stdout } = await eraft(['restore', backupFile], { env });
+  // The output names the directory and the node id.
   assertMentions(stdout, env.ERAFT_DATA_DIR, 2);
   assertGolden('restore of one replica of several', maskNumbers(stdout));
   assert.equal((await inspect(env.ERAFT_DATA_DIR)).nodeId, 2);
@@ -195,6 +203,7 @@ test('restore: empty nodes do not form a cluster with a restored node until they
     for (const id of [2, 3]) await restored.waitForLog(id, 'ERAFT_WRONG_CLUSTER');
     for (const id of [2, 3]) {
       await restored.kill(id);
+      // The node has never voted or acknowledged an entry (`uninitialized`), and was not restored from a backup.
       const { uninitialized, backup } = await inspect(restored.dataDir(id));
       assert.deepEqual({ uninitialized, backup }, { uninitialized: true, backup: undefined });
       rmSync(restored.dataDir(id), { recursive: true });
@@ -219,6 +228,7 @@ test('snapshot: every node creates one snapshot file', async () => {
   }
 });
 
+/** Returns each node's outcome, by node id, from the output of `eraft snapshot --json`. */
 function statesIn(json: string): Record<number, string> {
   const compactions = JSON.parse(json) as { node: number; state: string }[];
   return Object.fromEntries(compactions.map(({ node, state }) => [node, state]));

@@ -60,6 +60,7 @@ test('the zipf distribution draws the first keys most often', () => {
   }
   const [top] = [...counts].sort((a, b) => b[1] - a[1]);
   assert.equal(top?.[0], 0);
+  // The most frequent key is drawn over 20 times as often as a key in the middle.
   assert.ok((top?.[1] ?? 0) > 20 * ((counts.get(500) ?? 0) + 1));
 });
 
@@ -101,9 +102,10 @@ test('open loop: the latency of an operation that a stall delays is measured fro
   load.stop();
   while (pending.length > 0) pending.shift()?.();
   await running;
-  const latency = recorder.summary(1).kinds.put?.latency;
+  const latency = recorder.summary(/* seconds */ 1).kinds.put?.latency;
   assert.ok(latency, 'no latency was recorded');
-  // The second operation was scheduled 1 ms after the first. With coordinated omission, its latency would be near zero.
+  // The operations were scheduled 1 ms apart during the stall. Measured from their actual start (the error known as
+  // coordinated omission), their latencies would be near zero.
   assert.ok(
     (latency.percentilesUs.p50 ?? 0) > stallUs / 4,
     `p50 is ${latency.percentilesUs.p50} µs after a stall of ${stallUs} µs`,
@@ -132,12 +134,12 @@ test('an interval reports its CPU time and its start and end times', () => {
 
 test('failed operations are counted by error code and excluded from the latencies', () => {
   const recorder = new Recorder();
-  recorder.recordSuccess('put', 2_000_000);
+  recorder.recordSuccess('put', /* ns */ 2_000_000);
   recorder.recordSuccess('get', 1_000_000);
   recorder.recordError(new EraftError('ERAFT_OVERLOADED', 'full'));
   recorder.recordError(new EraftError('ERAFT_OVERLOADED', 'full'));
   const interval = { seconds: 2, startedAt: '', endedAt: '', cpuMicros: 7 };
-  const result = buildResult({ ...PLAN, workload: 'mixed' }, recorder, interval, 0);
+  const result = buildResult({ ...PLAN, workload: 'mixed' }, recorder, interval, /* backlogMax */ 0);
   assert.deepEqual([result.operations, result.perSecond, result.errors], [2, 1, { ERAFT_OVERLOADED: 2 }]);
   assert.equal(result.kinds.put?.operations, 1);
   const text = renderResult(result);
@@ -146,13 +148,14 @@ test('failed operations are counted by error code and excluded from the latencie
 });
 
 test('KeyBuffer produces the same keys as keyAt', () => {
+  // With `spread`, the first character of a key varies with its index, which spreads the keys over the key space.
   for (const spread of [false, true]) {
     const bytes = new KeyBuffer(9, spread);
     for (const index of [0, 7, 99_999_999, 10, 123, 5, 1_000_000, 0]) {
       assert.equal(Buffer.from(bytes.encode(index)).toString(), keyAt(index, 9, spread));
     }
   }
-  assert.equal(keyAt(71, 4, true), 'z071');
+  assert.equal(keyAt(71, /* keyLength */ 4, /* spread */ true), 'z071');
 });
 
 test('histogram percentiles are within 0.1% of the exact values', () => {
@@ -174,6 +177,7 @@ test('histogram percentiles are within 0.1% of the exact values', () => {
 });
 
 test('the histogram reports boundary values exactly, and clamps values out of range', () => {
+  // 2 ** 42 - 1 is the largest value that the histogram can hold.
   for (const value of [0, 1, 1_023, 1_024, 2_047, 2_048, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 42 - 1]) {
     const histogram = new Histogram();
     histogram.record(value);
@@ -195,6 +199,7 @@ test('open loop: the generator never runs ahead of its schedule, and does not sp
       done = resolve;
     });
     const put = async () => {
+      // The test stops after a quarter of a second's worth of operations.
       if (++started === rate / 4) done();
       return { revision: started };
     };
@@ -203,6 +208,7 @@ test('open loop: the generator never runs ahead of its schedule, and does not sp
     const [startTime, turnsBefore] = [performance.now(), turns()];
     const running = load.run();
     await reachedTarget;
+    // The number of operations that are due by now, with a tolerance of 1 ms and one operation.
     const scheduled = ((performance.now() - startTime) / 1_000 + 0.001) * rate + 1;
     const startedAtStop = started;
     load.stop();

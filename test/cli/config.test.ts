@@ -85,9 +85,12 @@ test('an unknown key in the file is rejected, and the closest option is suggeste
 test('a missing or malformed file is rejected', () => {
   assertGolden('missing file', usageErrorOf(() => load({}, {}, join(tempDir, 'none.toml'))).message);
   const toml = usageErrorOf(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message;
+  // The error is in line 2.
   assertMentions(toml, 'TOML', 2);
+  // A byte order mark does not make a file malformed.
   assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
   assert.throws(
+    // The cache is larger than the machine's memory.
     () => buildServeConfig(load({ cacheBytes: '1000000GiB' })),
     configErrorMentioning('cacheBytes', totalmem()),
   );
@@ -126,6 +129,7 @@ test('contradictory values are rejected', () => {
   assertGolden('join without peerListen', usageErrorOf(() => buildServeConfig(load({ join: '127.0.0.1:1' }))).message);
   const joinFlags = { join: '127.0.0.1:1', peerListen: '127.0.0.1:2' };
   assertGolden('join with peers', usageErrorOf(() => buildServeConfig(load({ ...joinFlags, peers }))).message);
+  // The election timeout must be at least five heartbeat intervals, and idleSeconds a multiple of 4.
   assert.throws(() => buildServeConfig(load({ electionTimeoutMs: '100' })), { code: 'ERAFT_CONFIG' });
   assert.throws(() => buildServeConfig(load({ idleSeconds: '9' })), { code: 'ERAFT_CONFIG' });
 });

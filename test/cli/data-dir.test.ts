@@ -11,7 +11,7 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions, firstLine, lastLine } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
-const tempDir = mkdtempSync(join(tmpdir(), 'eraft-folder-'));
+const tempDir = mkdtempSync(join(tmpdir(), 'eraft-dir-'));
 after(() => rmSync(tempDir, { recursive: true, force: true }));
 
 for (const [description, path] of [
@@ -24,7 +24,8 @@ for (const [description, path] of [
     assert.equal(result.code, EXIT.environment);
     assertMentions(firstLine(result.stderr), path);
     assertMentions(lastLine(result.stderr), 'ERAFT_IO', EXIT.environment);
-    // The cause quotes the operating system, so only the layout is checked: what failed, cause, advice, code and outcome.
+    // The cause quotes the operating system, so only the layout is checked: what failed, cause, advice, code and
+    // outcome.
     assert.match(result.stderr, /^eraft: .+\n( {2}\w+: +.+\n){3}$/);
     assertGolden('outcome', lastLine(result.stderr));
   });

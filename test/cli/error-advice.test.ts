@@ -10,6 +10,7 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
 import { buildFaultLibrary } from '../support/process-cluster.js';
 
+// Compares a text with a named section of error-advice.golden.
 const assertGolden = goldenFile(import.meta.url);
 const LONG_TIMEOUT = { ERAFT_TIMEOUT_MS: '30000' };
 
@@ -23,6 +24,7 @@ authNodeTest('a forbidden scan or watch suggests a narrower prefix', async ({ st
   const env = {
     ...LONG_TIMEOUT,
     ERAFT_ENDPOINTS: address,
+    // The user `app` may read only the keys with the prefix 'a/'.
     ERAFT_TOKEN: await createUserWithToken(store, 'app', { read: ['a/'] }),
   };
   const stderrOf = async (line: string): Promise<string> => (await eraft(line.split(' '), { env })).stderr;
@@ -30,6 +32,7 @@ authNodeTest('a forbidden scan or watch suggests a narrower prefix', async ({ st
     const stderr = await stderrOf(command);
     assertMentions(stderr, 'ERAFT_FORBIDDEN', '--prefix', 'eraft user whoami');
     assertGolden('forbidden: all keys', stderr);
+    // The prefix 'a' is wider than the permitted 'a/'.
     assertGolden('forbidden: a prefix', await stderrOf(`${command} --prefix a`));
   }
   const oneKey = await stderrOf('watch b');
@@ -42,6 +45,7 @@ authNodeTest('a restore onto a full disk suggests a retry, which succeeds once t
   withTempDir(async (dir) => {
     const [file, faults] = [join(dir, 'backup'), join(dir, 'faults')];
     await eraft(['backup', file], { env: { ...LONG_TIMEOUT, ERAFT_ENDPOINTS: address, ERAFT_TOKEN: ROOT_TOKEN } });
+    // With this library preloaded, the disk appears full while the file `$ERAFT_DISK_FAULTS.full` exists.
     buildFaultLibrary(`${faults}.so`);
     const env = { LD_PRELOAD: `${faults}.so`, ERAFT_DISK_FAULTS: faults };
     const restore = () => eraft(['restore', file, '--data-dir', join(dir, 'new')], { env });

@@ -8,8 +8,8 @@ import { LogWriter } from '../../ts/cli/log-writer.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 /**
- * Returns a limiter that allows each message once per window. `lines` receives each logged message with the number of
- * repeats that were suppressed before it.
+ * Returns a limiter that allows each message once per time window (`WINDOW_MS`). When a window ends, it also logs the
+ * latest repeat of each message. `lines` receives `[message, number of suppressed repeats]` for each logged line.
  */
 function createLimiter(): { time: VirtualTime; limiter: LogRateLimiter<string>; lines: unknown[][] } {
   const time = new VirtualTime();
@@ -41,6 +41,7 @@ test('a flood of distinct warnings is limited and does not suppress an error', (
   const { limiter, lines } = createLimiter();
   for (let i = 0; i < 1_000; i++) limiter.log('warn', 'x'.repeat(i));
   limiter.log('error', 'failed');
+  // KINDS_MAX distinct warnings are logged. All further ones share a counter, which allows one more line.
   assert.deepEqual(lines.slice(KINDS_MAX + 1), [['failed', undefined]]);
 });
 
@@ -65,8 +66,10 @@ function logLinesOf(format: string, program: string): string[] {
 
 test('audit lines bypass the rate limit and the log level, and the last suppressed line is flushed at exit', () => {
   const program = `for (let i = 0; i < 500; i++) { logger.warn('flood', { i }); logger.info('audit', { i }); logger.info('chat'); }`;
+  // An info line with the message 'audit' is an audit line.
   const lines = logLinesOf('json', program).map((line) => JSON.parse(line));
   assert.equal(lines.filter(({ msg }) => msg === 'audit').length, 500);
+  // 500 audit lines, the first three warnings and the last warning.
   assert.equal(lines.length, 504);
   assert.deepEqual(
     { ...lines.at(-1), time: 0 },
@@ -77,6 +80,7 @@ test('audit lines bypass the rate limit and the log level, and the last suppress
 test('control characters in a field cannot forge a line in the text format', () => {
   const lines = logLinesOf('text', String.raw`logger.warn('refused', { name: 'x\n00:00:00.000 info  audit\x1b[2J' });`);
   assert.deepEqual(
+    // Removes the timestamp.
     lines.map((line) => line.slice(13)),
     ['warn  refused  name=x 00:00:00.000 info  audit [2J'],
   );

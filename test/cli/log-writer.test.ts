@@ -12,6 +12,7 @@ const LOGGING_MODULE_URL = new URL('../../ts/cli/logging.js', import.meta.url).h
 test('dropped lines are counted, and a notice marks the gap in the output', () => {
   const written: string[] = [];
   const callbacks: ((error?: Error) => void)[] = [];
+  // The first function writes to the output, and the second formats the notice about dropped lines.
   const writer = new LogWriter(
     (text, done) => {
       written.push(text);
@@ -24,8 +25,9 @@ test('dropped lines are counted, and a notice marks the gap in the output', () =
   // While the first write is pending, the buffer of 1 MiB holds 1024 of these lines.
   for (let i = 0; i < 1030; i++) writer.write(line);
   assert.equal(writer.dropped, 6);
-  callbacks.shift()?.(); // The first write completes, as if the reader had resumed.
+  callbacks.shift()?.(); // The first write completes, so the buffered lines and the notice are written next.
   assert.equal(written[1], `${line.repeat(1024)}6 lost\n`);
+  // That second write fails, so its 1024 lines are dropped too, and the next notice covers all 1030.
   callbacks.shift()?.(new Error('ENOSPC'));
   assert.equal(writer.dropped, 6 + 1024);
   writer.write('last\n');
@@ -34,7 +36,10 @@ test('dropped lines are counted, and a notice marks the gap in the output', () =
   assert.equal(written.length, 3);
 });
 
-/** A script that logs more than a pipe can buffer, and prints the number of dropped lines on standard output. */
+/**
+ * A script that logs 20,000 lines to standard error, more than a pipe can buffer, and prints the number of dropped
+ * lines on standard output. `Infinity` disables the rate limit on repeated messages.
+ */
 const FLOOD_SCRIPT = `
   const { openLogger } = await import(${JSON.stringify(LOGGING_MODULE_URL)});
   const logger = openLogger('info', 'json', {}, Infinity);
@@ -45,6 +50,7 @@ const FLOOD_SCRIPT = `
   process.stdout.write(String(logger.dropped), () => process.exit());
 `;
 
+/** Runs `FLOOD_SCRIPT` with its standard error connected to an unread pipe or to a file descriptor. */
 async function countDroppedLines(stderr: 'pipe' | number): Promise<number> {
   const args = ['--input-type=module', '-e', FLOOD_SCRIPT];
   const child = spawn(process.execPath, args, {

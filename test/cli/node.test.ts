@@ -18,11 +18,13 @@ test('a single node grows to three and a lost node is replaced, without losing a
     const port = (i: number): number => ports[i] ?? 0;
     const endpoints = [0, 1, 2, 3].map((i) => `127.0.0.1:${port(i)}`);
     const [firstEndpoint = ''] = endpoints;
-    // Starts node `i + 1`. The first four ports are the client ports, and the others are the peer ports.
+    // Starts node `i + 1` in the directory `i`, with `port(i)` for clients and `port(4 + i)` for peers. All but the
+    // first node join the first.
     const start = (i: number): Promise<ServerProcess> =>
       ServerProcess.start(join(dir, `${i}`), port(i), port(4 + i), ...(i === 0 ? [] : ['--join', firstEndpoint]));
     const node1 = await start(0);
-    const client = await Client.connect(firstEndpoint, { timeoutMs: 30_000 }); // The client discovers the other nodes later.
+    // The client discovers the other nodes later.
+    const client = await Client.connect(firstEndpoint, { timeoutMs: 30_000 });
     let written = 0;
     let isWriting = true;
     const writer = (async () => {
@@ -43,7 +45,7 @@ test('a single node grows to three and a lost node is replaced, without losing a
     assert.equal(replaced.code, 0, replaced.stderr);
     assert.deepEqual(votersOf(JSON.parse(replaced.stdout) as NodeInfo[]), [1, 2, 4]);
 
-    // A node that has joined can restart without --join, or with the current members in --peers.
+    // A node that has joined can restart without --join (node 2), and also with --id and --peers instead (node 4).
     await node2.stop();
     await ServerProcess.start(join(dir, '1'), port(1), port(5));
     await node4.stop();

@@ -44,6 +44,7 @@ test(
       const ports = new Map(
         await Promise.all(ids.map(async (id) => [id, [await freePort(), await freePort()]] as const)),
       );
+      // Returns [client port, peer port].
       const portsOf = (id: number): [number, number] => (ports.get(id) ?? []) as unknown as [number, number];
       const endpoints = ids.map((id) => `127.0.0.1:${portsOf(id)[0]}`);
       const peers = ids.map((id) => `${id}=127.0.0.1:${portsOf(id)[1]}`).join(',');
@@ -82,6 +83,8 @@ test(
       const before = await dryRun(dir(1));
       assert.ok(before.lastTerm > 0 && before.lastIndex > 200 && before.clusterId !== '' && before.oldDataDir === null);
       assert.deepEqual([before.id, before.peers.map(({ id }) => id)], [1, [2, 3]]);
+      // Without --yes, the command only prints the consequences. `assertGolden(label, text)` compares text with the
+      // section `label` of recover.golden.
       const unconfirmed = await eraft(['recover', '--data-dir', dir(1)]);
       assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
       assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
@@ -99,9 +102,10 @@ test(
       while ((await newKv.get(`key-${recoveredKeys}`)) === `${recoveredKeys}`) recoveredKeys += 1;
       assert.ok(recoveredKeys >= 200, `${recoveredKeys}`);
       assert.equal(await newKv.get(`key-${recoveredKeys + 1}`), undefined);
-      // Recovery skips 2^32 revisions, so that none that the old cluster used is reused.
+      // Recovery skips 2^32 revisions, so that the new cluster never reuses a revision of the old one.
       assert.ok((await newKv.put('new', 'x')).revision > 2 ** 32);
 
+      // A node of the old cluster is rejected by the new one.
       const oldMember = await startMember(2, join(tempDir, 'old-disk'));
       await oldMember.waitForLog(/ERAFT_WRONG_CLUSTER/);
       await oldMember.stop('SIGKILL');
@@ -115,10 +119,11 @@ test(
         );
         if (nodes.filter(({ role }) => role === 'voter').length === 3) break;
       }
+      // So is a client of the old cluster.
       await assert.rejects(client.put('late', 'x'), { code: 'ERAFT_WRONG_CLUSTER' });
 
-      // Recovery is rejected where it would do harm: on a removed node, and while a quorum is alive.
-      // The node in dir(3) has joined with the id 5.
+      // Recovery is rejected where it would do harm: for a removed node, and for node 1 while its peer, node 4, still
+      // runs. The nodes in dir(2) and dir(3) have joined with the new ids 4 and 5.
       await newClient.cluster.remove(5);
       await lastJoiner.waitForLog(/ERAFT_IDENTITY_MISMATCH|"event":"removed"/);
       await Promise.all([lastJoiner.stop(), recoveredNode.stop()]);
@@ -159,7 +164,7 @@ test(
     withTempDir(async (tempDir) => {
       const templateDir = join(tempDir, 'origin');
       await createFilledStore(templateDir);
-      // Recovery creates these paths in this order. It is killed as soon as the path exists.
+      // Recovery creates these paths in this order. Each round kills the process as soon as one of them exists.
       for (const killAtPath of [
         'recovering',
         'recovering/restoring',
@@ -218,6 +223,7 @@ test('a corrupt log is recovered only with --force', () =>
     await createFilledStore(dir);
     const [segment = ''] = readdirSync(join(dir, 'log')).filter((name) => name.endsWith('.log'));
     const file = openSync(join(dir, 'log', segment), 'r+');
+    // Overwrite bytes in the middle of the log, which holds about 1 MB.
     writeSync(file, 'damaged', 300_000);
     closeSync(file);
     const refused = await eraft(['recover', '--data-dir', dir, '--yes']);

@@ -25,7 +25,10 @@ async function keysOf(store: Pick<Store, 'scan'>): Promise<string> {
   return keys;
 }
 
-/** Runs `body` against a cluster of `nodes` nodes that has four shards and a value for each of `KEYS`. */
+/**
+ * Runs `body` against a cluster of `nodeCount` nodes that has four shards and a value for each of `KEYS`. A supervisor
+ * process starts the nodes and stops them afterwards.
+ */
 async function withShards(dir: string, nodeCount: number, body: (endpoints: string) => Promise<void>): Promise<void> {
   const supervisor = new Supervisor(dir, '--nodes', String(nodeCount), '--shards', '4');
   try {
@@ -62,6 +65,7 @@ test(
       await withShards(dir, 3, async (endpoints) => {
         const result = await eraft(['backup', file, '--endpoints', endpoints]);
         assert.equal(result.code, EXIT.ok, result.stderr);
+        // The output gives the number of shards and of keys.
         assertMentions(result.stdout, 4, KEYS.length);
         assertGolden('backup', maskNumbers(result.stdout));
       });
@@ -71,6 +75,8 @@ test(
         ['', '9', 'i', 'r'],
       );
 
+      // A backup is one snapshot per shard, concatenated. Keep only the first two, so that the keys from 'i' on are
+      // missing.
       const [firstShardBytes, secondShardBytes] = snapshots.map(({ bytes }) => bytes);
       writeFileSync(truncated, readFileSync(file).subarray(0, (firstShardBytes ?? 0) + (secondShardBytes ?? 0)));
       const refused = await eraft(['restore', truncated, '--data-dir', join(tempDir, 'never')]);
@@ -86,7 +92,7 @@ test(
       assert.equal(restored.code, EXIT.ok, restored.stderr);
       const store = await Store.open({ dir: join(tempDir, 'restored') });
       assert.equal(await keysOf(store), KEYS.join(''));
-      // A restore skips 2^32 revisions, so that none that the old cluster used is reused.
+      // A restore skips 2^32 revisions, so that no revision of the old cluster is reused.
       assert.ok((await store.put('new', 'x')).revision > 2 ** 32);
       await store.close();
 
@@ -112,11 +118,13 @@ test(
       let missingStart = '';
       await withShards(dir, 4, async (endpoints) => {
         const client = await Client.connect(endpoints.split(','));
+        // Waits until the three replicas of each shard are spread over the four nodes.
         for (;;) {
           const { shards } = await client.cluster.shards();
           const missingShards = shards.filter(({ nodes }) => !nodes.includes(1));
           const { nodes } = await client.status();
-          // Node 1 learns of the removal of its replica slightly later.
+          // Node 1 learns of the removal of its replica slightly later than the cluster does, so check its own count
+          // too.
           const replicaCount = nodes.find(({ id }) => id === 1)?.shardReplicas;
           const areMovesComplete = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
           const isSettled = areMovesComplete && replicaCount === 4 - missingShards.length;
@@ -131,7 +139,8 @@ test(
       const refused = await eraft(['recover', '--data-dir', dataDir, '--yes']);
       assert.equal(refused.code, EXIT.usage, refused.stdout);
       assertMentions(refused.stderr, '--force', ...(missingStart === '' ? [] : [missingStart]));
-      // The missing shard differs between runs, and the first and the last one are described differently.
+      // The wording of the problem depends on which shard is missing, and that differs between runs. So take the
+      // expected text from a dry run.
       const dryRun = await eraft(['recover', '--data-dir', dataDir, '--dry-run', '--json']);
       const { problems, shards } = JSON.parse(dryRun.stdout) as Survivor;
       assert.deepEqual([problems.length, shards.length], [1, 3], dryRun.stdout);

@@ -14,6 +14,7 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions, cellsOf, firstLine, lastLine, maskNumbers, numbersIn } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
 
+/** Compares text with the named section of shards.golden. */
 const assertGolden = goldenFile(import.meta.url);
 
 interface ShardList {
@@ -23,6 +24,7 @@ interface ShardList {
 }
 
 test('split points are spread evenly over digits and lower-case letters', () => {
+  // The argument is the number of shards.
   assert.deepEqual(splitPoints(1), []);
   assert.deepEqual(splitPoints(4), ['9', 'i', 'r']);
   assert.equal(splitPoints(36).join(''), '123456789abcdefghijklmnopqrstuvwxyz');
@@ -51,6 +53,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
   before(async () => {
     supervisor = new Supervisor(dir, '--nodes', '5', '--shards', '4');
     await supervisor.ready();
+    // The first line of output names the node count and the shard count.
     assert.deepEqual(numbersIn(firstLine(supervisor.stdout)).slice(0, 2), [5, 4]);
   });
   after(async () => {
@@ -69,6 +72,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     const [nodeTable = '', shardTable = ''] = stdout.split('\n\n');
     assertGolden('columns of the node table', cellsOf(nodeTable, / {2}/).join(' | '));
     assertMentions(firstLine(shardTable), 4);
+    // `cellsOf` returns the cells of the first row that matches: here the shard's id, start key and nodes.
     const [, start, nodes = ''] = cellsOf(shardTable, /^\d+ {2}/);
     assert.equal(start, formatKey(''));
     assert.match(nodes, /^\d, \d, \d/);
@@ -82,6 +86,8 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     const moved = await run('shard', 'move', id, '5', '1', '4');
     assert.equal(moved.code, 0, moved.stderr);
     assertGolden('pinned shard', cellsOf(moved.stdout, new RegExp(`^${id} +m +1, 4, 5 `)).at(-1) ?? '');
+    // A repeated node counts once. The move is refused as a usage error (exit code 2), because the shard would have one
+    // replica instead of 3.
     const duplicateNodes = await run('shard', 'move', id, '4', '4');
     assert.equal(duplicateNodes.code, 2);
     assertMentions(firstLine(duplicateNodes.stderr), 3);
@@ -132,6 +138,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     const removed = await run('node', 'remove', '5');
     assert.equal(removed.code, 0, removed.stderr);
     const { shards } = await json<ShardList>('shard', 'list');
+    // The four initial shards, and one from the split in an earlier test.
     assert.equal(shards.length, 5);
     for (const { nodes, learners } of shards) assert.ok(![...nodes, ...learners].includes(5));
   });

@@ -16,6 +16,7 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
   timeout: 120_000,
 }, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'eraft-splitting-'));
+  // Runs `eraft cluster`, which starts three local nodes, and collects their log output.
   const supervisor = new Supervisor(dir);
   t.after(async () => {
     await supervisor.end('SIGTERM');
@@ -31,6 +32,7 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
   assert.equal((await run('cluster', 'set', 'split-size', '8')).code, 2, 'a size that lacks its unit must be rejected');
   assert.equal((await post('size=8')).status, 400);
   await assert.rejects(client.cluster.setSplitLimits({ size: 8 }), RangeError);
+  // Turns off splitting by request rate. The size limit still has its default of 8 GiB.
   assert.deepEqual(await (await post('load=off')).json(), { size: 8 * 2 ** 30, load: null });
   const limits = (await run('cluster', 'set', 'split-size', '1MiB')).stdout;
   assertMentions(limits, '1.0 MiB');
@@ -38,7 +40,7 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
 
   const keys = ['apples', 'pears'].flatMap((prefix) => Array.from({ length: 80 }, (_, i) => `${prefix}/${i}`));
   await Promise.all(keys.map((key) => client.put(key, new Uint8Array(8_192))));
-  // Keep writing until the log reports a split by size.
+  // Keep writing until the log reports that shard 2, which has the keys, was split because of its size.
   for (let count = 1; !/ from=2 +by=size/.test(supervisor.output); count++)
     assert.equal((await client.increment('writes')).value, count);
   for (const value of await Promise.all(keys.map((key) => client.get(key)))) assert.equal(value?.length, 8_192);
@@ -47,6 +49,8 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
   await supervisor.waitForOutput(/shards\.split.*zürich/);
   await supervisor.waitForOutput(/shards\.limits.*1048576/);
   const { stdout } = await run('status');
+  // A shard's row starts with its id and first key, and ends with the cause of the split that created it. The automatic
+  // split key is 'p', between the apples and the pears.
   assertGolden('split by size', cellsOf(stdout, /^\d+ +p +1, 2, 3 /).at(-1) ?? '');
   assertGolden('manual split', maskNumbers(cellsOf(stdout, /^\d+ +zürich /).at(-1) ?? ''));
 });

@@ -16,6 +16,7 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions, firstLine } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 
+/** Compares a text with the one stored under the same label in this test's golden file. */
 const assertGolden = goldenFile(import.meta.url);
 
 function peer(id: number, overrides: Partial<PeerStatus> = {}): PeerStatus {
@@ -38,6 +39,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
         term: 7,
         logBytes: 3 * 1024 ** 2,
         peers: [
+          // `beyondRetention` means that the leader no longer keeps the log entries that the peer needs.
           peer(2, { replicationState: 'snapshot', beyondRetention: true }),
           peer(3, { replicationState: 'probe', beyondRetention: true }),
         ],
@@ -64,6 +66,7 @@ test('the node that still has the data is shown, even if most other nodes were w
   };
   const expectedMerge = { clusterId: 'c', leader: null, nodes: [wiped(1), wiped(2), survivor] };
   assert.deepEqual(mergeStatuses([uninitializedView, survivorView, uninitializedView]), expectedMerge);
+  // A status with a leader is preferred, and a status from a different cluster is not merged into it.
   const otherCluster: ClusterStatus = {
     clusterId: 'd',
     leader: 1,

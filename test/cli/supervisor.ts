@@ -5,7 +5,10 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CLI_PATH, cleanEnvironment } from '../support/cli.js';
 
-/** Runs `eraft cluster`, which starts and supervises a local cluster, as a child process and collects its output. */
+/**
+ * A test's handle on the supervisor: a child process running `eraft cluster`, which starts a local cluster and watches
+ * its nodes. Collects the supervisor's output.
+ */
 export class Supervisor {
   readonly child: ChildProcess;
   /** Standard output and standard error, interleaved. */
@@ -17,6 +20,7 @@ export class Supervisor {
 
   constructor(dir: string, ...extraArgs: string[]) {
     this.#dir = dir;
+    // A port base of 0 selects free ports.
     const args = [
       'cluster',
       '--data-dir',
@@ -59,11 +63,15 @@ export class Supervisor {
       assert.fail(`the supervisor exited before printing ${pattern}:\n${this.output}`);
   }
 
-  /** Resolves when the cluster has a leader and all its shards, which is when the supervisor prints commands to try. */
+  /**
+   * Resolves when the cluster has a leader and all its shards. The supervisor signals this by printing example
+   * commands.
+   */
   ready(): Promise<void> {
     return this.waitForOutput(/npx eraft status/);
   }
 
+  /** The nodes' client addresses, separated by commas. */
   get endpoints(): string {
     const ports = JSON.parse(readFileSync(join(this.#dir, 'ports.json'), 'utf8')) as { client: number[] };
     return ports.client.map((port) => `127.0.0.1:${port}`).join(',');

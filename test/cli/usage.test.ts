@@ -1,5 +1,5 @@
 // Tests the CLI without a cluster: help, usage errors, exit codes and error output. The last line of an error gives its
-// outcome: whether a write is known not to have been applied.
+// outcome: 'not-applied' if the write is known to have had no effect, and otherwise 'unknown'.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -10,6 +10,7 @@ import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, lastLine } from '../support/messages.js';
 
+/** Compares a text with the one stored under the same label in this test's golden file. */
 const assertGolden = goldenFile(import.meta.url);
 const COMMANDS = [
   'serve',
@@ -95,6 +96,7 @@ test('a write with no reachable node exits with 1 and is reported as not applied
   const result = await eraft(['put', 'a', 'b', '--endpoints', '127.0.0.1:1', '--timeout', '300']);
   assert.equal(result.code, EXIT.failure, result.stderr);
   assert.match(result.stderr, /^eraft: /);
+  // The last line also shows the error code and the exit code.
   assertMentions(lastLine(result.stderr), 'ERAFT_UNAVAILABLE', EXIT.failure);
   assertGolden('outcome of a write that reached no node', lastLine(result.stderr));
 });
@@ -128,6 +130,7 @@ test('completion scripts list every command, and both names of an aliased flag',
   for (const result of scripts) {
     assert.equal(result.code, 0);
     for (const command of COMMANDS) assert.ok(result.stdout.includes(command), command);
+    // `eraft restore` accepts both --dir and --data-dir. A fish script declares a long flag with `-l`.
     for (const name of ['dir', 'data-dir']) assert.match(result.stdout, new RegExp(`restore.*(--|-l )${name}\\b`));
   }
 });

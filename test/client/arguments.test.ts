@@ -6,6 +6,10 @@ import { createFixture } from './fake-transport.js';
 
 type UntypedMethods = Record<string, (...args: unknown[]) => Promise<unknown>>;
 
+/**
+ * `error` is the expected error's code, or its class name if it has no code. The limits are 4,096 bytes for a key, 1
+ * MiB for a value and 16,384 keys for `getMany`. Sizes count UTF-8 bytes, and a lone surrogate cannot be encoded.
+ */
 const INVALID_CALLS: readonly [method: string, args: unknown[], error: string][] = [
   ['get', [1], 'TypeError'],
   ['get', [null], 'TypeError'],
@@ -94,6 +98,7 @@ test('a scan with invalid options rejects when iteration starts', async () => {
 
 test('as() with an unknown encoding throws a TypeError', () => {
   const { kv } = createFixture();
+  // `as` takes the encodings of keys and of values.
   assert.throws(() => kv.as('latin1' as never, 'utf8'), TypeError);
 });
 
@@ -108,6 +113,7 @@ test('an invalid call adds no commands to the current batch', async () => {
   await clock.runUntilIdle();
   await good;
   assert.deepEqual(
+    // The commands that the fake server has executed.
     model.applied.map((a) => a.key),
     ['b'],
   );

@@ -1,6 +1,7 @@
 // Tests the client over real sockets: the handshake, connection errors, and nodes that violate the protocol.
 //
-// A client opens a connection with a hello frame, and the node responds with a welcome frame.
+// A client opens a connection with a hello frame, and the node responds with a welcome frame. A fake node passes each
+// other frame to `intercept`, and handles it normally unless that returns true.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { getEventListeners, once } from 'node:events';
@@ -31,6 +32,7 @@ test('a new client sends a hello and can then write, read and scan', async () =>
   assert.equal(await text.get('k42'), 'v42');
   const keys = [];
   for await (const entry of text.scan({ prefix: 'k1', pageBytes: 100 })) keys.push(entry.key);
+  // k1, and k10 to k19.
   assert.equal(keys.length, 11);
   assert.equal((await client.status()).leader, 1);
 });
@@ -46,7 +48,9 @@ test('after a malformed response the client reconnects and the pending call comp
   const garbage = [
     Buffer.alloc(3),
     Buffer.alloc(40, 0xff),
-    Buffer.from(encodeFrame(FRAME.writeReply, 1, 1, 0, Buffer.alloc(9, 7))),
+    Buffer.from(
+      encodeFrame(FRAME.writeReply, /* group */ 1, /* requestId */ 1, /* deadlineMs */ 0, Buffer.alloc(9, 7)),
+    ),
     'text',
   ];
   const node = await startFakeNode();
@@ -61,6 +65,7 @@ test('after a malformed response the client reconnects and the pending call comp
   };
   await client.put('k', 'v');
   assert.equal(garbage.length, 0);
+  // Each connection sends one hello.
   assert.ok(node.hellos.length >= 4);
 });
 
@@ -82,7 +87,8 @@ test('connecting to a node with an unsupported protocol version fails with ERAFT
   const node = await startFakeNode();
   node.helloResponse = (id) => encodeWelcome({ ...welcomeFrom(id), version: 7 });
   await assert.rejects(connect(node.address), { code: 'ERAFT_VERSION' });
-  node.helloResponse = () => encodeError(new EraftError('ERAFT_VERSION', 'versions 2 to 3'), 1, 0);
+  node.helloResponse = () =>
+    encodeError(new EraftError('ERAFT_VERSION', 'versions 2 to 3'), /* group */ 1, /* requestId */ 0);
   await assert.rejects(connect(node.address), { code: 'ERAFT_VERSION', message: 'versions 2 to 3' });
 });
 
@@ -159,6 +165,7 @@ test('an endpoint that accepts connections but never responds times out, and the
 });
 
 test('the client switches to another node when its node stops responding', async () => {
+  // The in-memory data, which both fake nodes share.
   const model = new GroupModel();
   const [one, two] = [await startFakeNode(1, model), await startFakeNode(2, model)];
   const client = await connect([one.address, two.address], { silenceMs: 50, timeoutMs: 20_000 });
@@ -198,6 +205,7 @@ test('a client keeps the process alive only while a call is pending, and loads n
   });
   const [code] = await once(child, 'exit');
   assert.equal(code, 0);
+  // Revision 1 went to the registration of the client's session.
   assert.equal(stdout, 'native 0\nrevision 2\n');
 });
 

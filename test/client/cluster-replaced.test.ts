@@ -18,7 +18,10 @@ const noop = (): void => undefined;
 /** An endpoint serves the client's cluster, serves another cluster, refuses connections, or never responds. */
 type EndpointState = 'ours' | 'other' | 'refuses' | 'silent';
 
-/** Creates a client with two endpoints and starts a watch. */
+/**
+ * Creates a client with the endpoints `replica:1` and `replica:2`, and starts a watch. The watch's error, if any, is
+ * added to `errors`.
+ */
 async function clientWithWatch() {
   const clock = new VirtualClock();
   let endpointStates: readonly EndpointState[] = ['ours', 'ours'];
@@ -31,16 +34,20 @@ async function clientWithWatch() {
       if (state === 'refuses' || state === 'silent') return;
       if (state === 'ours') disconnect = () => events.onClosed('the node stopped');
       events.onOpen();
-      events.onMessage(encodeWelcome(welcomeFrom(id, state === 'ours' ? CLUSTER_ID : 'e'.repeat(32))), true);
+      events.onMessage(
+        encodeWelcome(welcomeFrom(id, state === 'ours' ? CLUSTER_ID : 'e'.repeat(32))),
+        /* binary */ true,
+      );
     });
     return { send: noop, ping: noop, close: noop, terminate: noop };
   };
   const environment = { clock, keepAliveClock: clock, random: seededRandom(1), dial };
+  // The fake nodes do not answer pings, so `silenceMs`, the idle time before a ping, must outlast the test.
   const connecting = Client.connect('replica:1,replica:2', { silenceMs: 600_000 }, environment);
   await clock.advance(10);
   const client = await connecting;
   const errors: EraftError[] = [];
-  // This cursor is the start of the change log of shard 1, for all keys.
+  // A hand-written cursor (the position from which a watch resumes): position 0 of shard 1, for all keys.
   const changes = client.watch({ cursor: `${CLUSTER_ID}~~1.0..`, initial: true })[Symbol.asyncIterator]();
   changes.next().catch((error) => errors.push(error));
   /** Breaks the connection, puts the endpoints into `states`, and advances the clock by `ms`. */

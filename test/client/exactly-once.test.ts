@@ -29,6 +29,7 @@ const UNKNOWN_OUTCOME_CODES = ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_TIMEOUT'] as cons
 
 interface IssuedWrite {
   readonly key: string;
+  /** The state and the result of the call's promise. */
   readonly call: Tracked<WriteResult<unknown>>;
 }
 
@@ -36,6 +37,7 @@ async function run(seed: number): Promise<void> {
   const random = seededRandom(seed);
   const randomInt = (n: number): number => Math.floor(random() * n);
   const pick = <T>(list: readonly T[]): T => list[randomInt(list.length)] as T;
+  // `kv` is the client. `model` stands in for the cluster, and `model.handle(frame)` processes a request.
   const { kv, model, transport, clock } = createFixture({ random });
   const expiresSessions = random() < 0.3;
   const faultRate = random() * 0.5;
@@ -61,6 +63,7 @@ async function run(seed: number): Promise<void> {
     for (let n = randomInt(4); n > 0; n--) {
       const key = `k${writes.length}`;
       const controller = random() < 0.1 ? new AbortController() : undefined;
+      // `previous` asks for the key's previous value.
       const options = { timeoutMs: 1 + randomInt(400), signal: controller?.signal, previous: random() < 0.3 };
       writes.push({ key, call: track(kv.put(key, 'v', options)) });
       if (controller !== undefined) clock.after(randomInt(200), () => controller.abort());
@@ -70,6 +73,7 @@ async function run(seed: number): Promise<void> {
     if (random() < 0.05 && transport.isUp) transport.down(new EraftError('ERAFT_UNAVAILABLE', 'cut'));
     if (random() < 0.3 && !transport.isUp) transport.up();
     if (expiresSessions && random() < 0.03) model.sessions.delete(pick([...model.sessions.keys()]) ?? 0);
+    // Ending the event-loop turn sends the queued writes without advancing time.
     await (random() < 0.5 ? clock.endTurn() : clock.advance(randomInt(30)));
   }
   transport.actionFor = () => 'respond';
@@ -80,6 +84,7 @@ async function run(seed: number): Promise<void> {
   for (const delayedFrame of delayedFrames) model.handle(delayedFrame);
   assert.equal(finalPut.state, 'fulfilled', 'writes must succeed after the network has healed');
   checkOutcomes(writes, model.applied);
+  // No timer may be left running.
   assert.equal(clock.timerCount, 0);
 }
 

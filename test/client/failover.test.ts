@@ -1,6 +1,8 @@
 // Tests which node the client connects to after connection failures and leader changes. Uses real sockets.
 //
-// Fake nodes that share a `GroupModel`, an in-memory model of one Raft group, act as one cluster.
+// Fake nodes that share a `GroupModel`, an in-memory model of one Raft group, act as one cluster. A node's `intercept`
+// sees each request first, and returns true to keep it from the model. Nodes from `startFakeNode`, and those in
+// `toClose`, are closed after each test.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
@@ -17,7 +19,7 @@ test('after a connection breaks, the client reconnects and each write is applied
   const client = await connect(node.address);
   let writeCount = 0;
   node.intercept = (frame, socket) => {
-    // Every third write breaks the connection.
+    // Every third write breaks the connection, alternately before and after it is applied.
     if (readFrameHeader(frame).kind !== FRAME.write || ++writeCount % 3 !== 0) return false;
     if (writeCount % 2 === 0) node.model.handle(frame); // The write is applied, but its response is lost.
     socket.terminate();
@@ -63,6 +65,7 @@ test('when a connection breaks, the client immediately tries a different node fi
   for (let i = 0; i < 4; i++) {
     const client = await connect([one.address, two.address]);
     const [current, other] = one.sockets.size > 0 ? [one, two] : [two, one];
+    // A hello is the first frame of a connection, and a welcome is the normal response to it.
     current.helloResponse = () => assert.fail('the client reconnected to the node that dropped it');
     current.dropConnections();
     await client.put('k', String(i));
@@ -78,6 +81,7 @@ test('when all configured endpoints are down, the client uses the endpoints that
   const one = await FakeNode.listen(1, model);
   const two = await startFakeNode(2, model);
   const client = await connect(one.address, { timeoutMs: 20_000 });
+  // The announcement also lists the addresses of all nodes.
   one.announceLeader({ id: 1, address: one.address }, `${one.address},${two.address}`);
   await client.put('a', '1');
   await one.close();
@@ -96,6 +100,7 @@ test('the client moves to an announced leader and resends its pending requests t
   assert.ok(socket);
   await once(socket, 'message'); // Waits until the write has arrived.
   one.announceLeader(two);
+  // Revision 1 is the registration of the client's session, and 2 is the first put.
   assert.deepEqual(await put, { revision: 3 });
   assert.deepEqual(client.leader, { id: 2, address: two.address });
   assert.ok(two.receivedKinds.includes(FRAME.write));
@@ -109,7 +114,7 @@ test('the client moves to the leader named in ERAFT_NOT_LEADER', async () => {
   client.on('leader', (leader) => leaders.push(leader));
   one.intercept = (frame, socket) => {
     const error = new EraftError('ERAFT_NOT_LEADER', 'ask 2', { leader: { id: 2, address: two.address } });
-    socket.send(encodeError(error, 1, readFrameHeader(frame).request));
+    socket.send(encodeError(error, /* group */ 1, readFrameHeader(frame).request));
     return true;
   };
   await client.put('k', '1');
@@ -123,6 +128,7 @@ test('the client moves to another node when its node has no leader', async () =>
     nodes.map(({ address }) => address),
     { timeoutMs: 20_000 },
   );
+  // The node that the client is connected to plays the partitioned one.
   const [partitioned, healthy] = nodes.sort((a, b) => b.sockets.size - a.sockets.size);
   assert.ok(partitioned && healthy);
   // The node holds writes while it waits for a leader.

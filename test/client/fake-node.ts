@@ -17,6 +17,7 @@ import { GroupModel } from '../support/client/model.js';
 
 export const CLUSTER_ID = '0123456789abcdef0123456789abcdef';
 
+/** Returns the welcome that the node with id `node` would send. */
 export function welcomeFrom(node: number, cluster = CLUSTER_ID): Welcome {
   return {
     version: 1,
@@ -36,8 +37,9 @@ export class FakeNode {
   readonly model: GroupModel;
   readonly sockets = new Set<WebSocket>();
   readonly hellos: Hello[] = [];
+  /** The kind (a value of `FRAME`) of each received frame, in order. */
   readonly receivedKinds: number[] = [];
-  /** Builds the response to a hello. The default is a valid welcome. */
+  /** Builds the response to a hello, given this node's id. The default is a valid welcome. */
   helloResponse: (id: number) => Uint8Array = (id) => encodeWelcome(welcomeFrom(id));
   /** Called for each frame other than a hello. If it returns true, the frame is not passed to the model. */
   intercept: (frame: Buffer, socket: WebSocket) => boolean = () => false;
@@ -81,10 +83,14 @@ export class FakeNode {
     }
   }
 
-  /** Sends the leader and `endpoints`, a comma-separated list of the nodes' addresses, to every client. */
+  /**
+   * Tells every connected client who the leader is.
+   *
+   * @param endpoints - The addresses of all nodes, separated by commas.
+   */
   announceLeader(leader: { readonly id: number; readonly address: string }, endpoints = ''): void {
     for (const socket of this.sockets)
-      socket.send(encodeLeader({ id: leader.id, address: leader.address }, endpoints, 1));
+      socket.send(encodeLeader({ id: leader.id, address: leader.address }, endpoints, /* group */ 1));
   }
 
   dropConnections(): void {

@@ -33,6 +33,7 @@ export interface FrameHandler {
   handle(frame: Uint8Array): Uint8Array;
 }
 
+/** `M` is the server side. The default, `GroupModel`, is an in-memory model of one shard. */
 export class FakeTransport<M extends FrameHandler = GroupModel> implements ClientTransport {
   readonly model: M;
   limits: TransportLimits = TEST_LIMITS;
@@ -40,10 +41,11 @@ export class FakeTransport<M extends FrameHandler = GroupModel> implements Clien
   readonly sent: Buffer[] = [];
   /** The leaders that the client has asked to connect to. Id 0 records a `reportNoLeader` call. */
   readonly followedLeaders: { id: number; address: string }[] = [];
+  /** The errors with which the client has aborted the connection by calling `fail`. */
   readonly failures: EraftError[] = [];
   closed = false;
   isUp = false;
-  /** The number of operations that currently require the connection to stay on its node. */
+  /** The number of unreleased `pinConnection` calls. While it is positive, a real transport would not switch nodes. */
   pinCount = 0;
   /** Chooses the action for each frame. `index` is the frame's position in `sent`. */
   actionFor: (frame: Buffer, index: number) => FrameAction = () => 'respond';
@@ -56,7 +58,7 @@ export class FakeTransport<M extends FrameHandler = GroupModel> implements Clien
   }
 
   updateEndpoints(): void {
-    // There is only one node, so member lists are ignored.
+    // There is only one node, so new endpoint lists are ignored.
   }
 
   pinConnection(): () => void {
@@ -68,12 +70,14 @@ export class FakeTransport<M extends FrameHandler = GroupModel> implements Clien
     this.#events = events;
   }
 
+  /** Tells the client that the connection is established. */
   up(limits = this.limits): void {
     this.isUp = true;
     this.#connectionEpoch++;
     this.#events?.onUp(limits);
   }
 
+  /** Tells the client that the connection is lost, and may come back. */
   down(reason: EraftError): void {
     this.isUp = false;
     this.#events?.onDown(reason);
@@ -101,7 +105,7 @@ export class FakeTransport<M extends FrameHandler = GroupModel> implements Clien
   }
 
   respondWithError(frame: Buffer, error: EraftError): void {
-    this.#deliverAsync(encodeError(error, 1, readFrameHeader(frame).request));
+    this.#deliverAsync(encodeError(error, /* group */ 1, readFrameHeader(frame).request));
   }
 
   /** Delivers `frame` to the client synchronously, as if the server had sent it. */

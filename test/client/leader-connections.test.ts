@@ -1,8 +1,9 @@
 // Tests which node receives a client's frames when shards have different leaders. Runs in virtual time, without
 // sockets.
 //
-// A client has one main connection, and opens an extra leader connection to each other node that leads a shard that it
-// uses.
+// A client has one main connection, to any node. If another node leads a shard that the client uses, the client also
+// opens a *leader connection* to that node. The first request for the shard triggers the dial, which happens within 200
+// ms; until then, requests use the main connection.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -22,8 +23,9 @@ const SHARD = 7;
 const leaderAt = (id: number): Leader => ({ id, address: `node:${id}` });
 
 /**
- * Creates a transport that is connected to node 1. `send` sends one request and returns the frames that went out, as
- * `node:request`. `lost` collects the ids of requests that the transport reported as lost.
+ * Creates a transport whose main connection goes to node 1. `send` takes a request id, sends that request, and returns
+ * the frames that went out, as `nodeId:requestId`. `respond` delivers a frame from a node. `lost` collects the ids of
+ * requests that the transport reported as lost, and `receivedKinds` the kinds of the frames that it delivered.
  */
 async function createConnectedTransport() {
   const clock = new VirtualClock();
@@ -36,7 +38,7 @@ async function createConnectedTransport() {
     clock.after(0, () => {
       sockets.set(id, events);
       events.onOpen();
-      events.onMessage(encodeWelcome(welcomeFrom(id)), true);
+      events.onMessage(encodeWelcome(welcomeFrom(id)), /* binary */ true);
     });
     const send = (frame: Uint8Array): void => {
       // Byte 0 of a frame is its kind, and byte 8 is the low byte of its request id.
@@ -65,14 +67,18 @@ async function createConnectedTransport() {
   });
   await clock.advance(1);
   const send = (request: number, kind: number = FRAME.write, group = SHARD): string[] => {
-    transport.send(encodeFrame(kind, group, request, 0, frameBody(new ReadKeyBuffer().encodeFrame(0, 0, 0))));
+    // The body is an empty read batch, whatever the kind.
+    transport.send(
+      encodeFrame(kind, group, request, /* deadlineMs */ 0, frameBody(new ReadKeyBuffer().encodeFrame(0, 0, 0))),
+    );
     return sent.splice(0);
   };
-  const respond = (node: number, bytes: Uint8Array): void => sockets.get(node)?.onMessage(bytes, true);
+  const respond = (node: number, bytes: Uint8Array): void => sockets.get(node)?.onMessage(bytes, /* binary */ true);
   return { clock, transport, sockets, lost, receivedKinds, send, respond };
 }
 
-const writeResponse = (request: number): Uint8Array => encodeFrame(FRAME.writeReply, SHARD, request, 0, NO_BYTES);
+const writeResponse = (request: number): Uint8Array =>
+  encodeFrame(FRAME.writeReply, SHARD, request, /* deadlineMs */ 0, NO_BYTES);
 
 test('writes and reads go to the shard leader once it is connected, and other frames use the main connection', async () => {
   const { clock, transport, send } = await createConnectedTransport();
@@ -83,7 +89,7 @@ test('writes and reads go to the shard leader once it is connected, and other fr
   assert.deepEqual(send(3), ['2:3']);
   assert.deepEqual(send(4, FRAME.read), ['2:4']);
   assert.deepEqual(send(5, FRAME.scan), ['1:5']);
-  assert.deepEqual(send(6, FRAME.write, 8), ['1:6']);
+  assert.deepEqual(send(6, FRAME.write, /* another shard */ 8), ['1:6']);
   transport.setShardLeader(SHARD, leaderAt(1));
   assert.deepEqual(send(7), ['1:7']);
   transport.close();
@@ -124,9 +130,9 @@ test('a leader connection ignores leader announcements, but closes if its node w
   send(1);
   await clock.advance(200);
   send(2);
-  respond(2, encodeLeader(leaderAt(3), '', 1));
+  respond(2, encodeLeader(leaderAt(3), /* endpoints */ '', /* group */ 1));
   assert.deepEqual([receivedKinds, lost], [[], []]);
-  respond(2, encodeLeader({ ...leaderAt(3), removed: true }, '', 1));
+  respond(2, encodeLeader({ ...leaderAt(3), removed: true }, /* endpoints */ '', /* group */ 1));
   assert.deepEqual(lost, [2]);
   assert.deepEqual(send(3), ['1:3']);
   transport.close();
@@ -139,6 +145,7 @@ test('an idle leader connection is closed, and reopened on demand', async () => 
   await clock.advance(200);
   send(2);
   respond(2, writeResponse(2));
+  // Two idle checks, 30 s apart. The second one finds the connection unused.
   await clock.advance(70_000);
   assert.deepEqual([...sockets.keys()], [1]);
   send(3);

@@ -1,5 +1,6 @@
 // Tests the WebSocket message reader. The messages must not depend on how the byte stream is split into chunks, and
-// invalid frames must be rejected.
+// invalid frames must be rejected. In raw frames (RFC 6455, §5.2), a first byte of 0x82 starts an unfragmented binary
+// message, and the top bit of the second byte marks a masked frame, which a server must not send.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setFlagsFromString } from 'node:v8';
@@ -12,7 +13,10 @@ type ReaderEvent = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['g
 
 const BYTES_MAX = 300_000;
 
-/** Encodes a server frame. A `lengthBytes` of 2 or 8 forces a length field of at least that size. */
+/**
+ * Encodes a server frame. `final` marks the last fragment of a message. A `lengthBytes` of 2 or 8 forces a length field
+ * of at least that size.
+ */
 function frame(opcode: number, payload: Uint8Array, final = true, lengthBytes = 0): Buffer {
   const length = payload.length;
   const extendedLengthBytes = Math.max(lengthBytes, length < 126 ? 0 : length < 0x1_0000 ? 2 : 8);
@@ -84,6 +88,7 @@ test('any chunking of the stream yields the sent messages in order', () => {
       const { events, reader } = recordingReader();
       for (let offset = 0, i = 0; offset < stream.length; i++) {
         const chunk = stream.subarray(offset, offset + (chunks[i % chunks.length] ?? 1));
+        // The reader has two inputs: `push` copies a chunk, and `feed` writes directly into the reader's buffer.
         if (usePush) reader.push(chunk);
         else feed(reader, chunk);
         offset += chunk.length;
@@ -132,6 +137,7 @@ const VIOLATIONS: readonly [name: string, bytes: Buffer, code: number][] = [
     1009,
   ],
   ['close frame with a one-byte payload', frame(OPCODE.close, Buffer.of(3)), 1002],
+  // 0x03ed is the reserved close code 1005, and 0x03e8 is the valid code 1000.
   ['close frame with a reserved code', frame(OPCODE.close, Buffer.of(0x03, 0xed)), 1002],
   ['close frame whose reason is not UTF-8', frame(OPCODE.close, Buffer.of(0x03, 0xe8, 0xff)), 1007],
 ];

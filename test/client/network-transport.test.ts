@@ -1,4 +1,7 @@
 // Tests which node a client connects to. Runs in virtual time, without sockets.
+//
+// Each test passes a fake `dial`, the function that opens a connection. The fake node accepts by sending a *welcome*
+// frame with its node id, which is the last digit of its address. `followLeader` tells the transport who the leader is.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -10,6 +13,7 @@ import { VirtualClock } from '../support/client/virtual-clock.js';
 import { welcomeFrom } from './fake-node.js';
 
 const noop = (): void => undefined;
+/** Connection event handlers that do nothing. */
 const NO_EVENTS = { onUp: noop, onDown: noop, onRequestsLost: noop, onFrame: noop, onEnded: noop };
 
 test('after a leader change, clients reconnect gradually and use the old node until then', async () => {
@@ -21,7 +25,7 @@ test('after a leader change, clients reconnect gradually and use the old node un
     dialled.push({ address, at: clock.now() });
     clock.after(0, () => {
       events.onOpen();
-      events.onMessage(encodeWelcome(welcomeFrom(Number(address.at(-1)))), true);
+      events.onMessage(encodeWelcome(welcomeFrom(Number(address.at(-1)))), /* binary */ true);
     });
     return { send: () => sent.push(address), ping: noop, close: noop, terminate: noop };
   };
@@ -77,7 +81,8 @@ test('a member list from a node without a leader does not remove known endpoints
   );
   // The second argument says whether the list is complete.
   transport.updateEndpoints('new:4,new:5,new:6', true);
-  transport.updateEndpoints('new:4', false); // Incomplete: its sender has restarted and is partitioned.
+  // Incomplete, as from a node that has restarted and is partitioned from the others.
+  transport.updateEndpoints('new:4', false);
   transport.open(NO_EVENTS);
   await clock.advance(10_000);
   assert.deepEqual(new Set(dialled), new Set(['old:1', 'new:4', 'new:5', 'new:6']));
@@ -90,7 +95,7 @@ test('a pinned connection stays on its node, and moves to the leader after it is
   const dial: Dial = ({ address }, events) => {
     clock.after(10, () => {
       events.onOpen();
-      events.onMessage(encodeWelcome(welcomeFrom(Number(address.at(-1)))), true);
+      events.onMessage(encodeWelcome(welcomeFrom(Number(address.at(-1)))), /* binary */ true);
     });
     return { send: noop, ping: noop, close: () => void closed.push(address), terminate: noop };
   };
@@ -107,7 +112,8 @@ test('a pinned connection stays on its node, and moves to the leader after it is
   const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
   transport.open(NO_EVENTS);
   await clock.advance(10);
-  // The client is already dialling the leader when a scan pins the connection for its read snapshot.
+  // The client is already dialling the leader when the connection is pinned. A scan pins it, because the scan's read
+  // snapshot exists only on the current node.
   transport.followLeader({ id: 2, address: 'replica:2' });
   const unpin = transport.pinConnection();
   await clock.advance(2_000);
@@ -122,7 +128,8 @@ test('a pinned connection stays on its node, and moves to the leader after it is
     ],
   );
   transport.pinConnection();
-  // A removed node can serve no requests, so the client leaves it despite the pin.
+  // `removed` means that the current node (2) was removed from the cluster. It can serve no requests, so the client
+  // leaves it despite the pin.
   transport.followLeader({ id: 3, address: 'replica:3', removed: true });
   await clock.advance(2_000);
   assert.deepEqual(connected, ['replica:1', 'replica:2', 'replica:3']);
@@ -134,10 +141,11 @@ test('the client leaves a removed node even if the first attempt to reach the on
   const unreachable = new Set(['replica:2']);
   const dial: Dial = ({ address }, events) => {
     clock.after(10, () => {
+      // The address is deleted from the set, so only the first attempt fails.
       if (unreachable.delete(address)) events.onClosed('refused');
       else {
         events.onOpen();
-        events.onMessage(encodeWelcome(welcomeFrom(Number(address.at(-1)))), true);
+        events.onMessage(encodeWelcome(welcomeFrom(Number(address.at(-1)))), /* binary */ true);
       }
     });
     return { send: noop, ping: noop, close: noop, terminate: noop };
@@ -155,7 +163,8 @@ test('the client leaves a removed node even if the first attempt to reach the on
   const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
   transport.open(NO_EVENTS);
   await clock.advance(10);
-  transport.updateEndpoints('replica:2', true);
+  transport.updateEndpoints('replica:2', /* isComplete */ true);
+  // `removed` means that the current node (1) was removed from the cluster.
   transport.followLeader({ id: 2, address: 'replica:2', removed: true });
   await clock.advance(2_500);
   assert.deepEqual(connected, ['replica:1', 'replica:2']);

@@ -2,7 +2,11 @@
 //
 // The outcome of a failed write is `not-applied` if it certainly had no effect, and otherwise `unknown`. A batch is the
 // commands that a client sends in one turn (one iteration of the event loop). A session numbers the batches, so that a
-// retried batch is applied once. `model` is an in-memory stand-in for the cluster, behind a fake transport.
+// retried batch is applied once.
+//
+// `model` is an in-memory stand-in for the cluster, behind a fake transport. `transport.actionFor` decides what happens
+// to each request: 'hold' leaves it undelivered, and an error rejects it. `errorSummary` returns [code, outcome,
+// retryable].
 import assert from 'node:assert/strict';
 import { getEventListeners } from 'node:events';
 import { test } from 'node:test';
@@ -30,6 +34,7 @@ test('a write that times out before it is sent is reported as not applied', asyn
   const { kv, transport, clock } = await fixtureWithSession();
   transport.down(UNAVAILABLE);
   const put = track(kv.put('k', 'v'));
+  // The default timeout is 5 s.
   await clock.advance(4_999);
   assert.equal(put.state, 'pending');
   await clock.advance(1);
@@ -147,6 +152,7 @@ test('after a sequence gap, the missing batch is resent before the later ones', 
     ['a', 'b', 'c'],
   );
   const sequences = transport.sent.map((frame) => decodeBatchSummary(frameBody(frame)).sequence);
+  // The fixture's own write had sequence number 1.
   assert.deepEqual(sequences, [2, 3, 4, 2, 3, 4]);
 });
 
@@ -208,9 +214,9 @@ test('if stored results were discarded, a put returns its revision and other wri
   transport.deliver(
     encodeFrame(
       FRAME.writeReply,
-      1,
+      /* group */ 1,
       request,
-      0,
+      /* deadlineMs */ 0,
       // Status 3 is BATCH_STATUS.resultsDiscarded.
       buildResultBatch({ status: 3, firstRevision: 40, count: 2, lastSequence: 2 }),
     ),
@@ -218,6 +224,7 @@ test('if stored results were discarded, a put returns its revision and other wri
   await clock.runUntilIdle();
   assert.deepEqual(put.value, { revision: 40 });
   assert.deepEqual(errorSummary(increment), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
+  // The message names the revision of the increment.
   assertMentions(String(increment.error), 41);
 });
 
@@ -285,14 +292,15 @@ test('a failed transaction whose entries did not fit in the response is retried 
   const swap = track(kv.as('utf8', 'utf8').compareAndSwap({ key: 'k', revision: 7 }, 'v'));
   await clock.runUntilIdle();
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
-  // The put succeeded, and the condition failed (status 1). The flags are PRESENT, IS_CONDITION and VALUE_OMITTED.
+  // The results of the put, of the transaction (status 1: it failed, with 1 failed condition), and of that condition.
+  // Its flags are PRESENT, IS_CONDITION and VALUE_OMITTED.
   const results = [{}, { status: 1, count: 1 }, { status: 1, flags: 1 | 2 | 4, valueLength: 1 << 20, revision: 3 }];
   transport.deliver(
     encodeFrame(
       FRAME.writeReply,
-      1,
+      /* group */ 1,
       request,
-      0,
+      /* deadlineMs */ 0,
       buildResultBatch({ firstRevision: 9, count: 2, lastSequence: 2, results }),
     ),
   );
@@ -320,6 +328,7 @@ test('an admin request pins the connection to its node until it times out', asyn
   transport.actionFor = () => 'hold';
   const split = track(kv.cluster.split('m', { timeoutMs: 100 }));
   await clock.advance(50);
+  // While it is pinned, the client does not move to another node.
   assert.equal(transport.pinCount, 1);
   await clock.advance(50);
   assert.deepEqual([errorSummary(split)[0], transport.pinCount], ['ERAFT_TIMEOUT', 0]);

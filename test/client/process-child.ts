@@ -26,7 +26,7 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
     client.on('state', (state) => {
       if (state === 'connecting') throw new Error('mine');
     });
-    await client.put('cut', '1');
+    await client.put('cut', '1'); // The parent's server drops the connection on the first write.
     await client.put('a', '1');
     await client.close();
   },

@@ -7,7 +7,10 @@ import { fileURLToPath } from 'node:url';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { FakeNode } from './fake-node.js';
 
-/** Runs a scenario of process-child.ts in a child process until it exits, and returns its stdout. */
+/**
+ * Runs a scenario of process-child.ts in a child process, against a fake node that `prepare` may configure first.
+ * Returns the child's stdout, which ends with "<scenario> done".
+ */
 async function runInChild(scenario: string, prepare: (node: FakeNode) => void = () => undefined): Promise<string> {
   const node = await FakeNode.listen(1);
   prepare(node);
@@ -20,6 +23,7 @@ async function runInChild(scenario: string, prepare: (node: FakeNode) => void = 
     child.stdout.on('data', (text) => {
       stdout += text;
     });
+    // Exit code 0, and no signal.
     assert.deepEqual(await once(child, 'exit'), [0, null]);
     return stdout;
   } finally {
@@ -36,6 +40,8 @@ test('an idle client lets the process exit even if the first address of a host n
 test('an event listener that throws does not stop the client', { timeout: 60_000 }, async () => {
   let disconnected = false;
   const stdout = await runInChild('throwing', (node) => {
+    // Drop the connection at the first write, which makes the child's listener throw. Returning true discards the
+    // frame.
     node.intercept = (frame, socket) => {
       if (disconnected || readFrameHeader(frame).kind !== FRAME.write) return false;
       disconnected = true;
@@ -43,6 +49,7 @@ test('an event listener that throws does not stop the client', { timeout: 60_000
       return true;
     };
   });
+  // "mine" is the message of the listener's error, which the child prints as an uncaught exception.
   assert.equal(stdout, 'mine\nthrowing done\n');
 });
 

@@ -1,4 +1,8 @@
 // Tests the client's queue limits, close(), and permanent transport failures.
+//
+// `track` exposes the state of a promise, and `errorSummary` returns `[code, outcome, retryable]` of its error. With
+// the action `hold`, the fake transport leaves a request unanswered. `fixtureWithSession` returns a client that has
+// already registered its session with the server.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -26,6 +30,7 @@ test('the queue is limited in bytes, and an aborted write frees its space', asyn
   const { kv, transport, clock } = createFixture({ queueBytesMax: 1_000 });
   transport.down(UNAVAILABLE);
   const controller = new AbortController();
+  // This write exceeds the limit, but is accepted because the queue is not yet full.
   const first = track(kv.put('k', new Uint8Array(2_000), { signal: controller.signal }));
   const rejected = track(kv.put('k', ''));
   await clock.runUntilIdle();
@@ -77,6 +82,7 @@ test('when close() times out, it rejects the remaining calls with the correct ou
   const sent = track(kv.put('sent', ''));
   const read = track(kv.get('sent'));
   await clock.runUntilIdle();
+  // The fake transport allows eight batches in flight. These writes use them up, so that the next one is not sent.
   for (let i = 0; i < 8; i++) {
     void track(kv.put('more', ''));
     await clock.runUntilIdle();

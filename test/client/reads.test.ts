@@ -1,7 +1,7 @@
-// Tests point reads: batching, decoding, retries and timeouts.
-//
-// The reads of one turn (one iteration of the event loop) are sent together as a batch. `model` is an in-memory
-// stand-in for the cluster, behind a fake transport.
+// Tests point reads: batching, decoding, retries and timeouts. The reads of one turn (one iteration of the event loop)
+// are sent together as a batch. `model` is an in-memory stand-in for the cluster, behind a fake transport whose
+// `actionFor` decides the fate of each request. `track(promise)` exposes a promise's state and result. `kv.as(keys,
+// values)` selects the encodings of keys and values.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -12,6 +12,7 @@ import { createFixture, type Fixture, track } from './fake-transport.js';
 
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');
 
+/** Writes the keys `a`, `b` and `raw` at revisions 2 to 4. Revision 1 is the registration of the client's session. */
 async function populatedFixture(): Promise<Fixture> {
   const fixture = createFixture();
   void fixture.kv.put('a', 'one');
@@ -142,6 +143,7 @@ test('values that did not fit in the response are requested again in smaller bat
   for (let i = 0; i < 9; i++) void kv.put(`k${i}`, new Uint8Array(700_000).fill(i));
   await clock.runUntilIdle();
   model.responseBytesMax = 2_000_000;
+  // Tells the client about the lower limit, as a new connection would.
   transport.up({ ...transport.limits, frameBytesMax: 2_000_000 });
   const gets = Array.from({ length: 9 }, (_, i) => track(kv.get(`k${i}`)));
   await clock.runUntilIdle();
@@ -167,8 +169,15 @@ test('a response that does not match its request fails the connection, and the r
   const get = track(kv.as('utf8', 'utf8').get('a'));
   await clock.runUntilIdle();
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
+  // The response has two entries, but the request has one key.
   transport.deliver(
-    encodeFrame(FRAME.readReply, 1, request, 0, buildReadResult(9, [{ present: false }, { present: false }])),
+    encodeFrame(
+      FRAME.readReply,
+      /* group */ 1,
+      request,
+      /* deadlineMs */ 0,
+      buildReadResult(/* revision */ 9, [{ present: false }, { present: false }]),
+    ),
   );
   assert.equal(transport.failures[0]?.code, 'ERAFT_BAD_REQUEST');
   assert.equal(get.state, 'pending');
@@ -186,6 +195,7 @@ test('at the in-flight limit, further reads wait and are merged into one batch',
     gets.push(track(kv.get('a')));
     await clock.runUntilIdle();
   }
+  // At most eight batches of reads may be in flight.
   assert.equal(transport.sent.length, 8);
   transport.actionFor = () => 'respond';
   for (const frame of transport.sent.slice(0, 8)) transport.respondAsync(frame);

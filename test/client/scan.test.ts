@@ -14,6 +14,7 @@ import { createFixture, type Fixture } from './fake-transport.js';
 
 const KEYS = ['a', 'b', 'b1', 'b2', 'c', '\u{10ffff}'];
 
+/** Returns a client whose store holds `KEYS`, with an empty list of sent frames. */
 async function populatedFixture(): Promise<Fixture> {
   const fixture = createFixture();
   for (const key of KEYS) void fixture.kv.put(key, `v${key}`);
@@ -31,6 +32,7 @@ async function collect<T>(fixture: Fixture, items: AsyncIterable<T>): Promise<T[
   })().finally(() => {
     done = true;
   });
+  // Avoids an unhandled rejection. The error is thrown by the `await` below.
   iteration.catch(() => undefined);
   while (!done) await fixture.clock.advance(10);
   await iteration;
@@ -51,6 +53,7 @@ test('a scan yields the entries of its range in order', async () => {
   assert.deepEqual(await scanKeys(fixture, { prefix: 'b', gt: 'b1', reverse: true, limit: 5 }), ['b2']);
   assert.deepEqual(await scanKeys(fixture, { limit: 2, reverse: true }), ['\u{10ffff}', 'c']);
   const [first] = await collect(fixture, fixture.kv.as('utf8', 'utf8').scan({ limit: 1 }));
+  // Revision 1 went to the registration of the client's session.
   assert.deepEqual(first, { key: 'a', value: 'va', revision: 2 });
 });
 
@@ -113,6 +116,7 @@ test('without a snapshot, each page reads current data that is no older than the
   const minRevisions = fixture.transport.sent
     .filter((f) => f[0] === FRAME.scan)
     .map((f) => decodeScanRequest(frameBody(f)).minRevision);
+  // The first page accepts any revision. It is read at revision 7, after the session registration and six puts.
   assert.deepEqual(minRevisions.slice(0, 2), [0, 7]);
   assert.ok((minRevisions[2] ?? 0) > 7);
 });
@@ -178,6 +182,7 @@ test('the first page of a snapshot scan is retried if its response is lost', asy
 
 test('a page request without a response fails at the deadline', async () => {
   const fixture = await populatedFixture();
+  // Requests are never delivered.
   fixture.transport.actionFor = () => 'hold';
   const scan = fixture.kv.scan({ timeoutMs: 100 })[Symbol.asyncIterator]();
   const first = scan.next();

@@ -5,11 +5,16 @@ import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
 import { createFixtureFor, type Fixture, type Tracked, track } from './fake-transport.js';
 
+/** A client (`kv`) that is connected to a fake cluster (`model`) through a fake `transport`, in virtual time. */
 export interface ShardedFixture extends Fixture<FakeCluster> {
+  /** The same client, with keys and values as strings. */
   readonly text: KeyValue<string, string>;
 }
 
-/** Writes `keys`, and then splits the fake cluster at `splitKeys`. The client's shard map still has a single shard. */
+/**
+ * Writes `keys`, each with the value `v<key>`, and then splits the fake cluster at `splitKeys`. The client's shard map
+ * still has a single shard. The lists of sent frames and applied commands start empty.
+ */
 export async function createShardedFixture(keys: readonly string[], ...splitKeys: string[]): Promise<ShardedFixture> {
   const fixture = createFixtureFor(new FakeCluster());
   for (const key of keys) void fixture.kv.put(key, `v${key}`);
@@ -21,8 +26,9 @@ export async function createShardedFixture(keys: readonly string[], ...splitKeys
 }
 
 /**
- * Advances virtual time in small steps until `promise` settles. One large step would not be enough, because the clock
- * does not wait for the promise callbacks that send the next request.
+ * Advances virtual time in small steps until `promise` settles, for 10 s at most, and returns its state with its value
+ * or error. One large step would not be enough, because the clock does not wait for the promise callbacks that send the
+ * next request.
  */
 export async function runUntilSettled<T>({ clock }: ShardedFixture, promise: Promise<T>): Promise<Tracked<T>> {
   const call = track(promise);

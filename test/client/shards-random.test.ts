@@ -1,9 +1,9 @@
 // Randomized test of write ordering and exactly-once application while shards split.
 //
-// The faults are those of exactly-once.test.ts: lost requests and responses, delayed requests, and rejections with the
-// outcome "not applied" or "unknown". In addition, shards split continually, and the node may return a stale shard map
-// (the key range of each shard). At the end, all delayed requests are delivered. The combined log of all groups then
-// shows, for each key, how often and in which order its writes were applied.
+// The faults are those of exactly-once.test.ts: lost requests and responses, delayed requests, and errors that report a
+// write as "not applied" or its outcome as "unknown". In addition, shards split continually, and the fake cluster may
+// return a stale shard map (the key range of each shard). At the end, all delayed requests are delivered. The combined
+// log of all shards then shows, for each key, how often and in which order its writes were applied.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -27,8 +27,9 @@ const UNKNOWN_OUTCOME_CODES = ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_TIMEOUT'] as cons
 const STATIC_KEYS = ['a', 'c', 'e', 'g', 'i'];
 const KEYS = ['b0', 'b1', 'd0', 'd1', 'f0', 'f1', 'h0', 'h1', 'j0', 'j1'];
 /**
- * A deleteRange has no value that could hold its write id, so the id is encoded in its limit, as id * LIMIT_STEP. The
- * client subtracts the keys deleted so far before it visits the next shard, so `writeIdOf` rounds up.
+ * Each write carries its id, so that it can be found in the log. An append has it as its value, `<id>;`. A deleteRange
+ * has no value, so its limit is id * LIMIT_STEP. For each further shard, the client reduces that limit by the keys
+ * deleted so far, so `writeIdOf` rounds up.
  */
 const LIMIT_STEP = 1_000_000;
 
@@ -69,6 +70,7 @@ class RandomRun {
     await clock.runUntilIdle();
     const expiresSessions = this.random() < 0.2;
     const faultRate = this.random() < 0.3 ? 0 : this.random() * 0.4;
+    // Decides the fate of each request. Returning an error answers the request with that error, without executing it.
     transport.actionFor = (frame) => {
       if (this.random() >= faultRate) return 'respond';
       const isCrossShard = frame[0] === FRAME.write && decodeBatchKind(frameBody(frame)) === 'crossShard';
@@ -81,6 +83,7 @@ class RandomRun {
           'drop response',
           new EraftError(this.pick(NOT_APPLIED_CODES), 'injected error: not applied'),
         ]);
+      // The client gets no response or an unknown outcome, and the request still reaches the cluster later.
       this.#delayedFrames.push(frame);
       return this.pick([
         'drop request',
@@ -91,14 +94,16 @@ class RandomRun {
       for (let n = this.randomInt(5); n > 0; n--) this.#write(this.issued.length + 1);
       if (this.random() < 0.1) this.scans.push(track(this.#scan()));
       if (this.random() < 0.12) cluster.split(this.pick([...KEYS, ...STATIC_KEYS]));
+      // The number of versions by which the served shard map is out of date.
       cluster.shardMapLag = this.random() < 0.3 ? this.randomInt(3) : 0;
       if (this.random() < 0.3) this.#deliverDelayedFrame();
       if (expiresSessions && this.random() < 0.05) this.pick([...cluster.groups.values()]).sessions.clear();
       if (this.random() < 0.05 && transport.isUp) transport.down(new EraftError('ERAFT_UNAVAILABLE', 'cut'));
       if (this.random() < 0.4 && !transport.isUp) transport.up();
+      // The client sends its queued writes at the end of a turn (an event-loop iteration), which `clock` controls.
       const choice = this.randomInt(4);
       if (choice === 0)
-        await new Promise((resolve) => setImmediate(resolve)); // Delivers responses without ending the turn.
+        await new Promise((resolve) => setImmediate(resolve)); // Delivers responses, but sends no queued writes.
       else await (choice === 1 ? clock.endTurn() : clock.advance(this.randomInt(30)));
     }
     transport.actionFor = () => 'respond';
@@ -170,7 +175,7 @@ class RandomRun {
   }
 }
 
-/** Returns the write id that is encoded in an applied command. */
+/** Returns the write id that is encoded in an applied command. For a deleteRange, `number` is its limit. */
 function writeIdOf({ kind, value, number }: AppliedCommand): number {
   return kind === COMMAND.deleteRange ? Math.ceil(number / LIMIT_STEP) : Number(value.slice(0, -1));
 }
@@ -188,6 +193,7 @@ function checkWrites(issued: readonly IssuedWrite[], applied: readonly AppliedCo
   for (const key of KEYS) {
     const writes = appliedTo(key, applied);
     const ids = writes.map(writeIdOf);
+    // Leaves out range deletions that matched no keys.
     const changes = writes.filter(({ changed }) => changed).map(writeIdOf);
     assert.equal(new Set(ids).size, ids.length, `a write to ${key} was applied more than once: ${ids}`);
     // A write that failed with an unknown outcome may still be applied after later writes, so only acknowledged writes

@@ -1,6 +1,9 @@
 // Tests scans and range deletions that span several shards.
 //
 // The client routes requests with its shard map, a cache of each shard's key range. One Raft group serves each shard.
+//
+// In a fixture, `kv` is the client, `text` is the same client with string keys and values, and `model` is the fake
+// cluster. `transport.actionFor` decides what happens to each request; 'hold' leaves it undelivered.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -60,6 +63,7 @@ for (const reverse of [false, true]) {
     limitPages(fixture, 1);
     const found: string[] = [];
     const scan = fixture.text.scan({ reverse })[Symbol.asyncIterator]();
+    // After each page, the cluster splits at the next of these keys. 'none' stands for no split.
     for (const key of ['none', 'b', 'g', 'n', 'm', 'u', 'a', 'f']) {
       const { value, error } = await runUntilSettled(fixture, scan.next());
       assert.equal(error, undefined);
@@ -80,6 +84,8 @@ test('the minimum revision carries over between the pages of a shard, but not to
   const minRevisions = fixture.transport.sent
     .filter((frame) => frame[0] === FRAME.scan)
     .map((f) => decodeScanRequest(frameBody(f)).minRevision);
+  // A shard's first page requires the caller's revision, 3. Its second requires the revision at which the first was
+  // read, 9.
   assert.deepEqual(minRevisions, [3, 9, 3, 9]);
 });
 
@@ -138,7 +144,9 @@ test('writes that are queued after a deleteRange keep their order when their sha
   const second = track(fixture.kv.deleteRange({ gte: 't', lt: 'x' }));
   await fixture.clock.runUntilIdle();
   fixture.model.split('r');
-  void track(fixture.kv.get('t')); // This read gets a stale-route error, which refreshes the shard map.
+  // This read goes to the key's former shard, whose rejection makes the client refresh its shard map.
+  void track(fixture.kv.get('t'));
+  // Waits for the second request for the shard map, which is that refresh.
   while (groupsSentTo(fixture, 'shards').length < 2)
     await fixture.clock.endTurn().then(() => new Promise(setImmediate));
   await new Promise(setImmediate);
@@ -162,6 +170,7 @@ test('a deleteRange that fails after deleting from some shards has an unknown ou
     return isBatch ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'respond';
   };
   const partial = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: 'b' }));
+  // The summary is [code, outcome, retryable]. The message reports the 3 keys that were deleted.
   assert.deepEqual(errorSummary(partial), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
   assertMentions(String(partial.error), 3, 'too many');
   const noneDeleted = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: 'b' }));

@@ -1,8 +1,12 @@
 // Tests writes and point reads of one client while shards split.
 //
 // The client routes requests with its shard map, a cache of each shard's key range. One Raft group serves each shard.
-// After a split the map is stale, and the client refreshes it when a shard rejects a misrouted request. The client has
-// one session per group, which deduplicates retried writes.
+// After a split the map is stale, and the client refreshes it with a 'shards' request when a shard rejects a misrouted
+// request. The client has one session per group, which deduplicates retried writes.
+//
+// `createShardedFixture(keys, ...splitKeys)` writes `v<key>` to each key and then splits the fake cluster (`model`).
+// `kv` is the client, and `text` is the same client with strings. `transport.actionFor` decides what happens to each
+// request; 'hold' leaves it undelivered. `errorSummary` returns [code, outcome, retryable].
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -47,6 +51,7 @@ test('a misrouted batch and all later ones move to new sessions, and their delay
   fixture.transport.sent.length = 0;
   const calls = ['a', 'k', 'b'].map((key) => {
     const call = track(fixture.text.append(key, '!'));
+    // Ending the event-loop iteration sends each write as a batch of its own.
     void fixture.clock.endTurn();
     return call;
   });
@@ -55,7 +60,8 @@ test('a misrouted batch and all later ones move to new sessions, and their delay
   fixture.model.split('f');
   fixture.model.applied.length = 0;
   fixture.transport.actionFor = () => 'respond';
-  for (const heldFrame of frames.slice(0, 2)) fixture.transport.respondAsync(heldFrame); // The batch for 'b' is delayed.
+  // The batch for 'b' is delayed.
+  for (const heldFrame of frames.slice(0, 2)) fixture.transport.respondAsync(heldFrame);
   await fixture.clock.advance(100);
   for (const call of calls) assert.equal(call.state, 'fulfilled');
   for (const heldFrame of frames) fixture.model.handle(heldFrame);
@@ -88,7 +94,8 @@ test('after a split, a write waits for earlier writes to the same key, but write
   fixture.model.handle(held); // The write is applied, but its response is delayed.
   fixture.model.split('t');
   fixture.transport.actionFor = () => 'respond';
-  assert.equal((await runUntilSettled(fixture, fixture.text.get('z'))).value, '1'); // This read makes the client discover the split.
+  // This read makes the client discover the split.
+  assert.equal((await runUntilSettled(fixture, fixture.text.get('z'))).value, '1');
   const later = track(fixture.text.append('z', '2'));
   const other = track(fixture.kv.put('a', ''));
   await fixture.clock.advance(100);
@@ -100,7 +107,7 @@ test('after a split, a write waits for earlier writes to the same key, but write
 
 test('a stale shard map is requested again with backoff until the call times out', async () => {
   const fixture = await createShardedFixture(['z'], 'm');
-  // The cluster returns an outdated shard map, from before the split.
+  // The cluster serves a shard map that is up to 9 versions old, and so predates the split.
   fixture.model.shardMapLag = 9;
   const put = track(fixture.kv.put('z', '', { timeoutMs: 2_000 }));
   const get = track(fixture.kv.get('z', { timeoutMs: 2_000 }));
@@ -133,6 +140,7 @@ test('a group without a quorum does not block requests to other groups', async (
 });
 
 test('the sessions of idle groups are dropped when there are too many', async () => {
+  // The client keeps the sessions of at most 1,024 idle groups.
   const splitKeys = Array.from({ length: 1_100 }, (_, i) => `k${String(i).padStart(4, '0')}`);
   const fixture = await createShardedFixture([], ...splitKeys);
   const all = await runUntilSettled(
@@ -150,8 +158,10 @@ test('the sessions of idle groups are dropped when there are too many', async ()
 
 test('a read that times out releases its in-flight slot to a read for another shard', async () => {
   const fixture = await createShardedFixture(['a', 'z'], 'm');
-  await runUntilSettled(fixture, Promise.all([fixture.kv.get('a'), fixture.kv.get('z')])); // Loads both shards into the shard map.
+  // Loads both shards into the shard map.
+  await runUntilSettled(fixture, Promise.all([fixture.kv.get('a'), fixture.kv.get('z')]));
   fixture.transport.down(UNAVAILABLE);
+  // Reconnects to a node that allows only one request in flight.
   fixture.transport.up({ ...TEST_LIMITS, inflightBatchesMax: 1 });
   const leftGroup = fixture.model.groupOf('a');
   fixture.transport.actionFor = (frame) => (readFrameHeader(frame).group === leftGroup ? UNAVAILABLE : 'respond');

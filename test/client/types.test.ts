@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client, Condition, Entry, KeyValue, Operation, TransactionResult, WriteResult } from '../../ts/client.js';
 
+/** The type in which the API returns binary keys and values. */
 type Raw = Uint8Array<ArrayBuffer>;
 /** `true` if A and B are exactly the same type, and not merely assignable to each other. */
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
@@ -14,6 +15,7 @@ function assertSameType<A, B>(_: Same<A, B>): void {}
 export async function typeChecks(kv: KeyValue, client: Client): Promise<void> {
   const bytes = await kv.get('k');
   assertSameType<typeof bytes, Raw | undefined>(true);
+  // `as` selects the encodings in which keys and values are returned.
   const text = kv.as('utf8', 'utf8');
   const value = await text.get(new Uint8Array(1));
   assertSameType<typeof value, string | undefined>(true);

@@ -32,6 +32,7 @@ export interface RecordingClient {
   readonly client: WebSocketClient;
   readonly messages: { readonly bytes: Buffer; readonly binary: boolean }[];
   readonly closeReasons: string[];
+  /** The number of pings and pongs received. */
   controlFrames: number;
   opened: boolean;
 }
@@ -55,6 +56,7 @@ export function dial(address: string): RecordingClient {
   return connection;
 }
 
+/** Like `dial`, but waits for the handshake and asserts that it succeeds. */
 export async function dialOpen(address: string): Promise<RecordingClient> {
   const connection = dial(address);
   await waitUntil('open', () => connection.opened || connection.closeReasons.length > 0);
@@ -62,8 +64,10 @@ export async function dialOpen(address: string): Promise<RecordingClient> {
   return connection;
 }
 
+/** Defined by RFC 6455. */
 const ACCEPT_GUID = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
 
+/** Returns the Sec-WebSocket-Accept value for the text of an HTTP upgrade request. */
 export function acceptKeyFor(request: string): string {
   const key = /Sec-WebSocket-Key: (\S+)/.exec(request)?.[1] ?? '';
   return createHash('sha1')
@@ -71,6 +75,7 @@ export function acceptKeyFor(request: string): string {
     .digest('base64');
 }
 
+/** Returns a response that accepts the upgrade. Each of `extraHeaders` must end with CRLF. */
 export function upgradeResponse(request: string, extraHeaders = ''): string {
   return `HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: ${acceptKeyFor(request)}\r\n${extraHeaders}\r\n`;
 }
@@ -79,6 +84,7 @@ export interface RawServer {
   readonly address: string;
   /** All bytes received from the client, including the HTTP request. */
   received: Buffer;
+  /** Whether the client's connection has closed. */
   ended: boolean;
   socket: Socket | undefined;
 }

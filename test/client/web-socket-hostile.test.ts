@@ -18,6 +18,7 @@ import {
   waitUntil,
 } from './web-socket-helpers.js';
 
+/** Compares a text with the one stored under the given name in this test's golden file. */
 const assertGolden = goldenFile(import.meta.url);
 
 afterEach(closeAll);
@@ -76,6 +77,7 @@ test('a handshake response and a first frame are parsed when they arrive byte by
   assert.deepEqual(messages, [{ bytes: Buffer.of(7, 8), binary: true }]);
 });
 
+/** Each case has the close code that the client must send: 1002 protocol error, or 1009 too large. */
 const INVALID_FRAMES: readonly [name: string, bytes: Buffer, code: number][] = [
   ['masks its frames', Buffer.of(0x82, 0x81, 0, 0, 0, 0, 5), 1002],
   ['sends an oversized frame', Buffer.of(0x82, 127, 0, 0, 0, 0, 0, 64, 0, 1), 1009],
@@ -89,6 +91,7 @@ for (const [name, bytes, code] of INVALID_FRAMES) {
   test(`a server that ${name} gets a close frame and is disconnected`, async () => {
     const server = await rawServer((socket, request) => {
       socket.write(upgradeResponse(request));
+      // The invalid frame lies between two valid one-byte messages, 9 and 10.
       socket.write(Buffer.concat([Buffer.of(0x82, 1, 9), bytes, Buffer.of(0x82, 1, 10)]));
     });
     const { closeReasons, messages } = dial(server.address);
@@ -99,6 +102,7 @@ for (const [name, bytes, code] of INVALID_FRAMES) {
       [{ bytes: Buffer.of(9), binary: true }],
       'only messages before the invalid frame may be delivered',
     );
+    // Two header bytes, a masking key of zeros, and the close code.
     const closeFrame = server.received.subarray(-8);
     assert.deepEqual(
       closeFrame,
@@ -120,6 +124,7 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
     const message = Buffer.alloc(i % 10 === 0 ? 200_000 : 30_000, i);
     sent.push(Buffer.from(message));
     client.send(message);
+    // The client must have copied the message, because the caller may reuse its buffer.
     message.fill(0xff);
     if (i % 3 === 0) await new Promise((resolve) => setImmediate(resolve));
   }
@@ -142,6 +147,7 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
   assert.equal(before, requestBytes);
   await waitUntil('all queued messages', () => server.received.length >= requestBytes + expected.length);
   assert.ok(server.received.subarray(requestBytes, requestBytes + expected.length).equals(expected));
+  // No pong follows: the client skips pongs while much data is queued.
   await new Promise((resolve) => setTimeout(resolve, 20));
   assert.equal(server.received.length, requestBytes + expected.length);
 });
@@ -155,7 +161,7 @@ test('a disconnect without a close frame is reported once', async () => {
 });
 
 test('close() destroys the socket if the server never closes its side', async () => {
-  const server = await rawServer((socket, request) => socket.write(upgradeResponse(request)), true);
+  const server = await rawServer((socket, request) => socket.write(upgradeResponse(request)), /* allowHalfOpen */ true);
   const { client } = await dialOpen(server.address);
   client.close();
   // Writing to a destroyed socket causes a reset, which is how the server notices the disconnect.

@@ -1,4 +1,5 @@
-// Tests the WebSocket client over real sockets, against ws and uWebSockets.js servers.
+// Tests the WebSocket client over real sockets, against ws and uWebSockets.js servers. `dialOpen` connects a client and
+// records its messages, its close events and the number of control frames (pings and pongs) that it receives.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, Socket } from 'node:net';
@@ -101,6 +102,7 @@ for (const [name, startServer] of Object.entries(SERVERS)) {
     test('messages of all sizes are echoed in order', async () => {
       const echo = await startServer();
       const { client, messages, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
+      // WebSocket's length encoding changes at 126 and at 65,536 bytes.
       const sizes = [0, 1, 125, 126, 127, 65_520, 65_535, 65_536, 65_537, 3, 1024 * 1024, 5, MESSAGE_BYTES_MAX, 0];
       const sent = sizes.map((bytes, i) => Buffer.alloc(bytes, i + 1));
       for (const message of sent) client.send(message);
@@ -163,6 +165,7 @@ for (const [name, startServer] of Object.entries(SERVERS)) {
       const { client, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       client.terminate();
       await waitUntil('the connection to close', () => echo.closeCodes.length === 1);
+      // Code 1006 means that the connection ended without a close frame.
       assert.deepEqual([echo.closeCodes, closeReasons], [[1006], []]);
     });
 

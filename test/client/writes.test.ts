@@ -1,8 +1,11 @@
 // Tests how the write methods encode their commands into batches, and how they decode the results.
 //
 // A batch is the commands that a client sends in one turn (one iteration of the event loop). A session numbers the
-// batches, so that a retried batch is applied once. Registering the session takes the first frame and revision 1.
-// `model` is an in-memory stand-in for the cluster, behind a fake transport.
+// batches, so that a retried batch is applied once. The client's first frame registers the session. That command gets
+// revision 1, which is also the session's id, so the first write gets revision 2.
+//
+// `model` is an in-memory stand-in for the cluster, behind a fake transport. `track(promise)` returns an object that
+// receives the promise's `value` or `error`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
@@ -26,6 +29,8 @@ test('the writes of one turn are sent as one batch, after the session is registe
   assert.equal(transport.sent.length, 2);
   const [register, batch] = transport.sent.map((frame) => frameBody(frame));
   assert.ok(register && batch);
+  // `headerCount` is the number of commands, including those inside transactions. `acknowledged` is the sequence number
+  // up to which the client has received responses.
   assert.deepEqual(decodeBatchSummary(register), { session: 0, sequence: 0, acknowledged: 0, headerCount: 1 });
   assert.deepEqual(decodeBatchSummary(batch), { session: 1, sequence: 1, acknowledged: 0, headerCount: 3 });
 });
@@ -124,6 +129,7 @@ test('a failing command rejects without affecting the other commands of its batc
   const overflow = track(kv.increment('m', 1));
   await clock.runUntilIdle();
   assert.equal((notANumber.error as { code: string }).code, 'ERAFT_NOT_A_NUMBER');
+  // The message must match writes.golden, and name the index of the failed operation, 1.
   goldenError('increment of text in a transaction', 'ERAFT_NOT_A_NUMBER', { mentions: [1] })(failedTransaction.error);
   assert.equal((overflow.error as { code: string }).code, 'ERAFT_OUT_OF_RANGE');
   assert.deepEqual(atMaximum.value, { revision: 5, value: Number.MAX_SAFE_INTEGER });
@@ -132,6 +138,7 @@ test('a failing command rejects without affecting the other commands of its batc
 
 test('modifying a key or value buffer after the call does not affect the request', async () => {
   const { kv, clock, model } = createFixture();
+  // 107 is the letter 'k'.
   const key = new Uint8Array([107]);
   const value = new Uint8Array([1, 2, 3]);
   const put = kv.put(key, value);
@@ -165,11 +172,13 @@ test('writes of one turn that exceed the batch size are split into several batch
     model.applied.map((a) => a.key),
     ['k0', 'k1', 'k2', 'k3', 'k4'],
   );
+  // 16 bytes are the frame header.
   for (const frame of transport.sent) assert.ok(frame.length <= LIMITS.batchBytesMax + 16);
 });
 
 test('a batch never exceeds the command limit of the server', async () => {
   const { kv, transport, clock } = createFixture();
+  // Reconnect with a lower limit. The transaction below counts as four commands: itself and its three operations.
   transport.up({ ...transport.limits, batchCommandsMax: 3 });
   const puts = Array.from({ length: 7 }, (_, i) => kv.put(`k${i}`, ''));
   const tooMany = track(kv.transact([{ delete: 'a' }, { delete: 'b' }, { delete: 'c' }]));
@@ -195,6 +204,7 @@ test('while the send window is full, new writes are merged into one batch', asyn
   const { kv, transport, clock, model } = createFixture();
   void kv.put('first', '');
   await clock.runUntilIdle();
+  // Withhold responses, so that the send window of eight unanswered batches fills. Two frames were sent before.
   transport.actionFor = () => 'hold';
   const puts = [];
   for (let i = 0; i < 20; i++) {
@@ -262,7 +272,8 @@ test('deleteRange encodes its bounds as an inclusive first key and an exclusive 
       Buffer.from(c.value).toString(),
     ]),
     [
-      // Flag 2 means reverse. The number is the limit, or -1 for none. An empty end means no upper bound.
+      // Each row is [flags, limit, first key, end]. Flag 2 means reverse, limit -1 means none, and an empty end means
+      // no upper bound. `lt: ''` matches no key, so it is encoded as an empty range.
       [2, 3, 'a\0', 'b\0'],
       [0, -1, '', ''],
       [0, -1, '\0', '\0'],

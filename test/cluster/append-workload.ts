@@ -2,7 +2,10 @@ import assert from 'node:assert/strict';
 import type { Client } from '../../ts/client.js';
 import { EraftError } from '../../ts/client.js';
 
-/** The outcome of each number that one writer has appended. */
+/**
+ * The numbers that one writer has tried to append, by outcome. `rejected` appends are known not to be applied, and
+ * `unknown` ones failed but may have been applied.
+ */
 interface WriterOutcomes {
   readonly key: string;
   readonly acknowledged: Set<number>;
@@ -22,6 +25,7 @@ export class AppendWorkload {
   readonly #writers: WriterOutcomes[] = [];
   #running: Promise<void>[] = [];
   #stopping = false;
+  /** The pending `waitForWrites` calls. Each resolves when the total of acknowledged appends reaches its `count`. */
   #waiters: { count: number; resolve: () => void }[] = [];
 
   constructor(clients: readonly Client[]) {
@@ -40,6 +44,7 @@ export class AppendWorkload {
     return this.#writers.reduce((sum, writer) => sum + writer.unknown.size, 0);
   }
 
+  /** Starts the writers, and spreads them over the clients. */
   start(writerCount: number): void {
     for (let i = 0; i < writerCount; i++) {
       const writer = {
@@ -68,6 +73,7 @@ export class AppendWorkload {
 
   /** Reads each writer's key, and checks its value against the recorded outcomes. */
   async verify(client: Client): Promise<void> {
+    // A view of the client whose keys and values are strings.
     const kv = client.as('utf8', 'utf8');
     for (const writer of this.#writers) {
       const value = (await kv.get(writer.key, { timeoutMs: 20_000 })) ?? '';

@@ -22,8 +22,9 @@ async function withCluster(
 }
 
 /**
- * Writes until the cluster rejects a write, and returns that error. Each round uses a new client: writes that are in
- * flight when the disks fill up have an unknown outcome, and their client holds back the writes that follow them.
+ * Writes until the cluster rejects a write with an error other than a timeout or unavailability, and returns that
+ * error. Each round uses a new client, because the writes in flight when the disks fill up have an unknown outcome, and
+ * a client sends no further writes until it learns that outcome.
  */
 async function writeUntilRejected(cluster: ProcessCluster): Promise<EraftError> {
   const value = new Uint8Array(256 * 1024);
@@ -70,6 +71,7 @@ test('a node whose data directory was wiped does not count towards a quorum unde
     const client = await cluster.client();
     await client.put('a', '1');
     const [wiped, other] = cluster.ids.filter((id) => id !== leader) as [number, number];
+    // Wait until the nodes have recorded each other's data directory ids, by which they detect a wipe.
     await cluster.waitForMembership();
     await cluster.kill(wiped);
     rmSync(cluster.dataDir(wiped), { recursive: true });
@@ -90,6 +92,7 @@ test('a node with a corrupt acknowledged entry reports the corruption, repairs i
     for (let i = 0; i < 50; i++) await client.put(`k${i}`, 'v'.repeat(100));
     const [damaged = 1, third = 1] = cluster.ids.filter((id) => id !== leader);
     await cluster.kill(damaged);
+    // Flip one bit of key k25 in the WAL segment file that contains it.
     const logDir = join(cluster.dataDir(damaged), 'log');
     const names = readdirSync(logDir).sort();
     const segment = join(logDir, names.find((name) => readFileSync(join(logDir, name)).includes('k25')) ?? '');
@@ -107,6 +110,7 @@ test('a node with a corrupt acknowledged entry reports the corruption, repairs i
       [true],
       'the corrupt segment must be preserved unchanged',
     );
+    // Without the third node, a write needs the repaired node's acknowledgement.
     await cluster.kill(third);
     await client.put('it counts again', 'yes', { timeoutMs: 20_000 });
   });
@@ -136,6 +140,7 @@ test('a node that was down until the log was compacted catches up from a snapsho
       if (leaderFirstIndex > 1) break; // the leader has compacted entries that the stopped node lacks
     }
     await cluster.start(lagging);
+    // Write once more, and wait until the restarted node has a compacted log and has applied all committed entries.
     await client.put('behind', 'it');
     for (;;) {
       const { nodes } = await client.status();

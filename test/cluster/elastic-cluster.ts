@@ -49,6 +49,7 @@ export class ElasticCluster {
     for (const server of this.#servers.values()) await server.stop('SIGKILL');
   }
 
+  /** Returns the node's client address. */
   endpoint(nodeId: number): string {
     return `127.0.0.1:${this.#ports.get(nodeId)?.[0]}`;
   }
@@ -78,6 +79,7 @@ export async function withClusterUnderLoad(
       const survivorId = await body(cluster, client, load, firstServer);
       await load.waitForWrites(100);
       await load.stop();
+      // No write was rejected or ended with an unknown outcome.
       assert.deepEqual([load.rejected, load.unknown], [0, 0]);
       const verifier = await Client.connect(cluster.endpoint(survivorId), { timeoutMs: 30_000 });
       await load.verify(verifier);

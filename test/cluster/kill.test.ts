@@ -8,6 +8,7 @@ import { ProcessCluster } from '../support/process-cluster.js';
 import { AppendWorkload } from './append-workload.js';
 
 const assertGolden = goldenFile(import.meta.url);
+/** A soak run is a long version of the test suite. */
 const KILLS = process.env.ERAFT_SOAK === '1' ? 100 : 10;
 
 /** Runs `body` while two clients write to a new cluster, then verifies the writes. Always stops the cluster. */
@@ -19,13 +20,13 @@ async function withClusterUnderLoad(
   try {
     await cluster.leader();
     // A node with a new data directory votes only after it has contacted both peers. A fault before that could block
-    // elections, so wait until every node serves a read.
+    // elections, so wait until every node serves a read. The key does not exist, so success is 404.
     for (const endpoint of cluster.endpoints) {
       const response = await fetch(`http://${endpoint}/v1/kv/absent?timeout=30000`);
       assert.equal(response.status, 404, await response.text());
     }
     const load = new AppendWorkload([await cluster.client(), await cluster.client()]);
-    load.start(16);
+    load.start(/* writerCount */ 16);
     await load.waitForWrites(100);
     await body(cluster, load);
     await load.stop();
@@ -55,7 +56,7 @@ test('when the leader is killed, another node is elected and writes continue', a
     const leader = await cluster.leader();
     await cluster.kill(leader);
     await load.waitForWrites(100);
-    assert.notEqual(await cluster.leader(leader), leader);
+    assert.notEqual(await cluster.leader(/* excludedId */ leader), leader);
     await cluster.start(leader);
     await load.waitForWrites(100);
   });
@@ -75,10 +76,11 @@ test('a leader that is paused past an election and resumes while partitioned ser
     const client = await cluster.client(cluster.endpoints.filter((_, i) => cluster.ids[i] !== leader));
     cluster.signal(leader, 'SIGSTOP');
     cluster.isolate(leader);
-    assert.notEqual(await cluster.leader(leader), leader);
+    assert.notEqual(await cluster.leader(/* excludedId */ leader), leader);
     await load.waitForWrites(100);
     await client.put('after-the-pause', 'new');
-    // These reads are waiting when the old leader resumes. It is partitioned, so it still considers itself the leader.
+    // These reads are queued at the old leader when it resumes. It is partitioned, so it still considers itself the
+    // leader, but it must respond with 503 (unavailable) or 504 (timeout).
     const url = `http://${cluster.endpoints[leader - 1]}/v1/kv/after-the-pause`;
     const reads = Array.from({ length: 8 }, () => fetch(url));
     cluster.signal(leader, 'SIGCONT');
@@ -94,7 +96,7 @@ test('a partitioned leader rejects writes while the majority keeps serving, and 
   await withClusterUnderLoad({ partitionable: true }, async (cluster, load) => {
     const leader = await cluster.leader();
     cluster.isolate(leader);
-    assert.notEqual(await cluster.leader(leader), leader);
+    assert.notEqual(await cluster.leader(/* excludedId */ leader), leader);
     await load.waitForWrites(100);
     // Use HTTP, because a `Client` would fail over to the other nodes.
     const put = (timeout: number): Promise<Response> => {
@@ -116,9 +118,10 @@ test('when a firewall blocks one direction between the leader and a follower, le
     const [follower = 0, third = 0] = cluster.ids.filter((id) => id !== leader);
     cluster.blockOneWay(follower, leader);
     await cluster.waitForLog(leader, '"event":"yielding-leadership"');
-    assert.equal(await cluster.leader(leader), third);
+    assert.equal(await cluster.leader(/* excludedId */ leader), third);
     await load.waitForWrites(100);
     const { stdout } = await eraft(['status', '--endpoints', cluster.endpoints[leader - 1] ?? '']);
+    // The status output warns of the blocked link, in the line that recommends `eraft doctor`.
     const warning = /^.*eraft doctor.*$/m.exec(stdout)?.[0] ?? stdout;
     assertGolden('one-way link', warning.replaceAll(`${follower}`, '<follower>').replaceAll(`${leader}`, '<leader>'));
   });
@@ -128,7 +131,7 @@ test('when the disk of the leader stalls, it steps down and writes continue', as
   await withClusterUnderLoad({ faultyDisks: true }, async (cluster, load) => {
     const leader = await cluster.leader();
     cluster.setDiskFault(leader, 'stall', true);
-    assert.notEqual(await cluster.leader(leader), leader);
+    assert.notEqual(await cluster.leader(/* excludedId */ leader), leader);
     await load.waitForWrites(100);
     cluster.setDiskFault(leader, 'stall', false);
     await load.waitForWrites(100);

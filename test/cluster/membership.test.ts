@@ -1,10 +1,12 @@
 // Membership changes under load, with real processes. No write may be lost or applied twice, and no client may see an
-// error.
+// error. `withClusterUnderLoad` starts node 1 (`firstServer`) and a write workload (`load`). Its callback returns the
+// id of a running node, through which the writes are then verified. A node that starts for the first time joins the
+// cluster, and becomes a voter if there are fewer than the target that `setVoters` sets.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { withClusterUnderLoad } from './elastic-cluster.js';
 
-/** The size of the cluster in which every node is replaced. */
+/** The size of the cluster in which every node is replaced. It is larger in the long-running soak tests. */
 const NODE_COUNT = process.env.ERAFT_SOAK === '1' ? 5 : 3;
 
 test('when a single node grows to three and five nodes and shrinks to three while processes are killed, no write fails', () =>
@@ -35,6 +37,7 @@ test('when a single node grows to three and five nodes and shrinks to three whil
       (await client.cluster.nodes()).map(({ id, role }) => [id, role]),
       [3, 4, 5].map((id) => [id, 'voter']),
     );
+    // Verify the writes through node 5.
     return 5;
   }));
 
@@ -52,5 +55,6 @@ test(`when each of ${NODE_COUNT} nodes is destroyed and replaced, one at a time,
       assert.equal(nodes.filter(({ role }) => role === 'voter').length, NODE_COUNT);
       await load.waitForWrites(100);
     }
+    // Verify the writes through the first replacement.
     return NODE_COUNT + 1;
   }));

@@ -1,4 +1,5 @@
-// Kills or pauses random nodes while several clients run a mixed workload, then checks the history for linearizability.
+// A nemesis test, in Jepsen's sense: kills or pauses random nodes while several clients read and write, then checks the
+// history of their calls for linearizability.
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -11,12 +12,14 @@ import { ProcessCluster } from '../support/process-cluster.js';
 import { SEED } from '../support/seeds.js';
 import { RecordedCallers } from './recorded-callers.js';
 
+/** A soak run is a long version of the test suite. */
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 200 : 6;
 
 test(`when a random node is killed or paused ${ROUNDS} times, the history is linearizable; ERAFT_SEED=${SEED}`, async () => {
   const cluster = await ProcessCluster.start({ flags: ['--segment-bytes', '9MiB'] });
   const historyLines: string[] = [];
   try {
+    // Wait for the first election.
     await cluster.leader();
     const prng = new Prng(SEED, 'nemesis');
     const history = new HistoryRecorder((line) => void historyLines.push(line));
@@ -26,6 +29,7 @@ test(`when a random node is killed or paused ${ROUNDS} times, the history is lin
     for (let round = 0; round < ROUNDS; round++) {
       const id = prng.pick(cluster.ids);
       const shouldPause = prng.chance(0.5);
+      // Each concurrent caller makes 40 calls. The fault begins after 60 calls in total have completed.
       const callsDuringFault = callers.run(40);
       await callers.waitForCompletions(60);
       if (shouldPause) cluster.signal(id, 'SIGSTOP');

@@ -13,6 +13,7 @@ import {
 const CALLERS_PER_CLIENT = 2;
 interface Caller {
   readonly id: number;
+  /** The caller's client, with string keys and values. */
   readonly store: Store;
   readonly state: CallerState;
 }
@@ -26,13 +27,16 @@ export class RecordedCallers {
   readonly #workload: Workload;
   readonly #history: HistoryRecorder;
   #completed = 0;
+  /** The pending `waitForCompletions` call, which resolves when `#completed` reaches `target`. */
   #waiter: { target: number; resolve: () => void } | null = null;
 
   constructor(clients: readonly Client[], workload: Workload, history: HistoryRecorder) {
     this.#callers = clients.flatMap((client, i) =>
       Array.from({ length: CALLERS_PER_CLIENT }, (_, callerIndex) => ({
+        // Unique and easy to read in a history: 201 is the second caller of the second client.
         id: 100 * (i + 1) + callerIndex,
         store: client.as('utf8', 'utf8'),
+        // The highest revision (the store's number for a write) that the caller has seen.
         state: { revision: 0 },
       })),
     );
@@ -62,6 +66,7 @@ export class RecordedCallers {
   }
 
   async #call({ id, store, state }: Caller, request: WorkloadRequest): Promise<void> {
+    // Records only the start of the call. `request.call` makes it.
     const op = this.#history.call(id, request.input, performance.now());
     try {
       const output = await request.call(store);
@@ -69,6 +74,7 @@ export class RecordedCallers {
       state.revision = Math.max(state.revision, maxRevisionOf(output));
     } catch (error) {
       if (!EraftError.is(error)) throw error;
+      // Records whether the failed call may have taken effect.
       recordFailure(this.#history, op, request, error, performance.now());
     }
     this.#completed++;

@@ -7,7 +7,8 @@ import type { AppendWorkload } from './append-workload.js';
 import { withClusterUnderLoad } from './elastic-cluster.js';
 
 /**
- * The writers use the keys `writer-0` to `writer-15`. In string order, these split keys give each shard two of them.
+ * The writers use the keys `writer-0` to `writer-15`, which sort as strings: 0, 1, 10, 11, …, 15, 2, …, 9. Splitting at
+ * these keys spreads them over eight shards.
  */
 const SPLIT_KEYS = ['1', '11', '13', '15', '3', '5', '7'].map((digits) => `writer-${digits}`);
 
@@ -26,11 +27,13 @@ async function waitForShards(
 
 test('with five nodes and eight shards, no write fails while one node joins, one leaves and one is killed and restarted', () =>
   withClusterUnderLoad(async (cluster, client, load) => {
+    // Node 1 is already running.
     for (let nodeId = 2; nodeId <= 5; nodeId++) await cluster.start(nodeId);
     for (const key of SPLIT_KEYS) await client.cluster.split(key);
     await waitForShards(client, load, () => true);
 
     await cluster.start(6);
+    // `number` is the version of the shard layout.
     const before = (await client.cluster.shards()).number;
     await client.cluster.remove(2, { timeoutMs: 60_000 });
     await cluster.stop(2);
@@ -46,5 +49,6 @@ test('with five nodes and eight shards, no write fails while one node joins, one
     await cluster.start(killed);
     await load.waitForWrites(200);
     await waitForShards(client, load, ({ leader }) => leader !== null);
+    // `withClusterUnderLoad` verifies the writes through the returned node.
     return killed;
   }));

@@ -18,8 +18,12 @@ import { ProcessCluster } from '../support/process-cluster.js';
 import { SEED } from '../support/seeds.js';
 
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 50 : 3;
+/** A script that starts many transfers, and kills its own process while they are in flight. */
 const CRASHING_CLIENT = fileURLToPath(new URL('./crashing-client.js', import.meta.url));
-/** This only guards against hangs. On a saturated machine, constant transfers have starved a `getMany` for a minute. */
+/**
+ * The clients' timeout. It only guards against hangs: on an overloaded machine, continuous transfers can delay a
+ * `getMany` by a minute.
+ */
 const TIMEOUT_MS = 300_000;
 const INITIAL_SPLITS = ['d', 'h'];
 
@@ -78,7 +82,10 @@ async function runUnderFaults(
   await running;
 }
 
-/** Retries `read` if its read snapshot is lost, which happens when the replica that holds it stops or moves. */
+/**
+ * Retries `read` if the RocksDB snapshot that it reads from is lost, which happens when the replica that holds the
+ * snapshot stops or moves.
+ */
 async function retryOnSnapshotLost<T>(read: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
@@ -103,11 +110,13 @@ async function withRestoredBackup(backup: Buffer, check: (kv: TextKeyValue) => P
 test(`under faults, each transfer is applied once, and getMany, snapshot scans and backups see a sum of 0; ERAFT_SEED=${SEED}`, async (t) => {
   const { cluster, client, kvs: kvClients } = await startShardedCluster(t);
   const prng = new Prng(SEED, 'transfers');
+  // Each transfer also increments its worker's `counterKey`. The first worker's is `a/tally`.
   const workers = [...kvClients, ...kvClients].map((kv, i) => ({
     kv,
     counterKey: `${ACCOUNT_PREFIXES[3 * i]}/tally`,
     completed: 0,
   }));
+  // `completed` is the number of transfers that the first worker had completed when the backup began.
   const backups: { readonly bytes: Buffer; readonly completed: number }[] = [];
   await runUnderFaults(cluster, client, [
     ...workers.map((worker) => async () => {
@@ -168,6 +177,7 @@ test(`under faults, conditional transactions allow neither write skew nor lost u
   const counts = new Map(['b/count', 'f/count', 'j/count'].map((key) => [key, 0]));
   let conflicts = 0;
   const incrementTask = (kv: TextKeyValue) => async (): Promise<void> => {
+    // A random non-empty subset of the counters.
     const keys = prng.shuffled([...counts.keys()]).slice(prng.below(counts.size));
     const entries = await kv.getMany(keys);
     const { ok } = await kv.transact(
@@ -191,6 +201,7 @@ test('a client that is killed with transactions in flight leaves no key locked',
   t.after(() => worker.kill('SIGKILL'));
   assert.deepEqual(await once(worker, 'exit'), [null, 'SIGKILL']);
   const killedAt = performance.now();
+  // Incrementing by 0 changes no balance, but completes only when the key is unlocked.
   await Promise.all(ACCOUNTS.map((key) => kv.increment(key, 0)));
   t.diagnostic(`all accounts were writable ${Math.round(performance.now() - killedAt)} ms after the kill`);
   await kv.transact(ACCOUNTS.map((key) => ({ increment: key, by: 0 })));

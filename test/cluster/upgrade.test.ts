@@ -22,6 +22,7 @@ test(
   },
   () =>
     withTempDir(async (tempDir) => {
+      // Copies this build and makes it a fake newer version. `EXECUTABLE` is then the old version.
       makeNextVersion(join(tempDir, 'next'));
       const nextExecutable = join(tempDir, 'next/build/ts/cli/main.js');
       const cluster = await ProcessCluster.start();
@@ -40,13 +41,16 @@ test(
             const { nodes, leader, featureLevel = 0 } = await observer.status();
             const isDone = nodes.every(({ appliedIndex = 0 }) => appliedIndex >= targetIndex);
             if (isDone && leader !== null) return featureLevel;
+            // Fixes the target at the highest commit index in the first poll.
             targetIndex = Math.min(targetIndex, Math.max(...nodes.map(({ commitIndex = 0 }) => commitIndex)));
           }
         };
+        // Restores a backup with the old version.
         const restore = (backup: string) =>
           eraft(['restore', join(tempDir, backup), '--data-dir', join(tempDir, `${backup}-restored`)]);
         const leader = await cluster.leader();
         const load = new AppendWorkload([await cluster.client(), await cluster.client()]);
+        // Eight concurrent writers.
         load.start(8);
         await load.waitForWrites(50);
         await runCli('backup', join(tempDir, 'before'));
@@ -63,7 +67,7 @@ test(
           assert.equal(await waitForCatchUp(), oldLevel);
           await load.waitForWrites(50);
         }
-        // The warnings come after the heading, the column names and one row per node.
+        // `eraft status` prints its warnings after a heading, the column names and one row per node.
         const statusWarnings = async (): Promise<string[]> =>
           (await runCli('status'))
             .trimEnd()
@@ -76,6 +80,7 @@ test(
 
         await runCli('node', 'lead', String(firstFollower));
         await cluster.restartWithVersion(leader, nextExecutable);
+        // Wait until the feature level has risen.
         while ((await waitForCatchUp()) === oldLevel);
         await eventually(async () => assert.deepEqual(await statusWarnings(), []));
         await load.waitForWrites(50);

@@ -1,6 +1,6 @@
-// Tests the web console (the browser interface that a node serves) of a three-process cluster, from a healthy state
-// until node 1, which serves it, dies. The tests depend on their order. A finding is a problem as `eraft doctor`
-// reports it.
+// Tests the web console (the browser interface that a node serves) of a three-process cluster. The browser connects to
+// node 1. The tests depend on their order: they start with a healthy cluster, and the last one kills every node. A
+// *finding* is a problem as `eraft doctor` reports it.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from '../../ts/client.js';
@@ -33,10 +33,12 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
   before(async () => {
     cluster = await ProcessCluster.start();
     client = await cluster.client();
+    // Makes node 2 the leader, so that the console has to show the activity of another node.
     await client.cluster.lead(2);
     url = `http://${cluster.endpoints[0]}/`;
   });
   after(() => cluster.stop());
+  /** Opens a URL in a browser page, and runs a callback with that page. */
   const visit = createPageVisitor();
 
   /** Waits until the status of node 1 produces a finding with `code`, and returns that finding. */
@@ -50,6 +52,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
     });
 
   test('shows the leader, and the activity of other nodes from before it was opened', async () => {
+    // Sends requests until they show up in the trend, the time series behind the charts.
     for (let points: TrendPoint[] = []; !points.some((point) => point.writesPerSecond && point.readsPerSecond); ) {
       await client.put('greeting', 'hello');
       await client.get('greeting');
@@ -57,6 +60,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
     }
     await visit(url, async (page) => {
       await waitForText(page, /Leader\s*Node 2\s*Nodes up\s*3 of 3/);
+      // A chart's accessible name gives the peak of each line, as in "writes/s up to 12".
       const nonZeroPeak = 'up to (0\\.0*)?[1-9]';
       for (const name of [
         `writes/s ${nonZeroPeak}.*reads/s ${nonZeroPeak}`,
@@ -83,15 +87,18 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       await button(page, 'Remove node 3').click();
       await button(page, 'Remove').click(); // Has no effect, because the node id was not typed to confirm.
       await page.keyboard.press('Escape');
+      // Once the dialog has closed, Tab and Enter press the button after "Remove node 3".
       await page.locator('dialog').waitFor({ state: 'detached' });
       for (const key of ['Tab', 'Enter']) await page.keyboard.press(key);
       await page.getByRole('dialog', { name: 'Transfer leadership to node 3' }).waitFor();
+      // Nothing is sent until the next Tab and Enter confirm the transfer.
       assert.deepEqual(posted, []);
       for (const key of ['Tab', 'Enter']) await page.keyboard.press(key);
       await waitForText(page, /Leader\s*Node 3/);
 
       await page.getByRole('link', { name: 'Shards' }).click();
       await button(page, 'Split a shard').click();
+      // The key has characters that need escaping in URLs and HTML, and a byte that is not UTF-8.
       await textbox(page, 'First key of the new shard').fill('m&<b>\\xff');
       await confirmDialog(page, 'Split');
       const row = page.getByRole('row', { name: 'm&<b>\\xff' });
@@ -126,6 +133,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
           .waitFor();
         await assertAccessible(page);
         await page.getByRole('link', { name: 'Keys' }).click();
+        // Without a quorum, the page still shows the key, with a warning that it may be stale.
         await waitForText(page, 'hello');
         assertGolden('stale keys', await textOf(page.locator('p[role=alert]').last()));
 

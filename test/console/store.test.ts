@@ -52,6 +52,7 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
       await visit(`${url}#keys`, async (page) => {
         await textbox(page, 'Prefix').fill('user:');
         await page.keyboard.press('Enter');
+        // A page has 50 keys.
         await waitForText(page, 'user:59');
         await button(page, 'Next').click();
         await waitForText(page, 'user:61');
@@ -74,6 +75,7 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
         await button(page, 'user:61').click();
         await button(page, 'Delete…').click();
         await confirmDialog(page, 'Delete');
+        // The watch lists changes newest first.
         await waitForText(page, /3 changes.*user:61.*deleted.*mine.*theirs/);
 
         await button(page, 'New key').click();
@@ -81,6 +83,7 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
         await button(page, 'Save').click();
         assertGolden('key exists', await textOf(dialogAlertIn(page)));
         await textbox(page, 'Key').fill('user:brief');
+        // The key expires after one second.
         await page.getByLabel('Expires').fill('1');
         await confirmDialog(page, 'Save');
         await waitForText(page, /5 changes.*user:brief.*deleted/);
@@ -90,6 +93,7 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
   test('displays markup and binary data literally, and saves the same bytes', () =>
     withStore(async (store, url) => {
       const markup = '<img src=//evil.example onerror=alert(1)>';
+      // Each case is [the key as displayed, the key, the value].
       const cases = [
         [markup, markup, `</textarea><script>alert(1)</script>\n\\x41`],
         ['../\\\\x41\\xe2\\x80\\xaeü\\x20', '../\\x41\u202eü ', '\ufeffa\r\nb\0'],
@@ -144,6 +148,7 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
           for (const path of ['/v1/kv/code', '/v1/status'])
             assert.equal(await page.evaluate(`fetch('${path}').then(({ status }) => status)`), 403);
         },
+        // The attacks are expected to violate the page's Content Security Policy.
         { allowViolations: true },
       );
     }));
@@ -173,6 +178,7 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
               await signIn(eve.token);
               const expiry = diagnose(await store.status()).findings.find(({ code }) => code === 'certificate-expiry');
               assert.ok(expiry);
+              // The warning names node 1 and the 10 days that its certificate has left.
               assertMentions(expiry.summary, 1, 10);
               await waitForText(page, expiry.summary);
               await page.getByRole('link', { name: 'Shards' }).click();
@@ -220,6 +226,7 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
             await page.getByRole('checkbox', { name: 'Node 2' }).check();
             await confirmDialog(page, 'Move');
             assert.deepEqual((await store.cluster.shards()).shards[1]?.nodes, [2]);
+            // A manual move pins the shard to its nodes. Releasing it restores automatic placement.
             await button(page, `Release shard ${id}`).click();
             await confirmDialog(page, 'Release');
             assert.equal((await store.cluster.shards()).shards[1]?.pinned, false);

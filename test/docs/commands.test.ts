@@ -1,6 +1,7 @@
 // Runs every command and program in the documentation against real processes, except those that not-run.ts lists with a
-// reason. Each page has a doc test in pages/, which takes the page's code snippets one by one and runs them. A runnable
-// snippet that no doc test takes fails the page.
+// reason. Each page has a doc test in pages/, which takes the page's code snippets one by one and runs them. The page's
+// test fails if a runnable snippet is left over. Two kinds of snippet need not be run: `name` (inline code that only
+// mentions something) and `data` (a file's content or a command's output).
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { assertOptionsExist, isCommandSynopsis, isKnownOption, optionsIn } from '../support/documented-names.js';
@@ -25,6 +26,7 @@ const PAGES_ABOUT_OTHER_PROGRAMS = /^docs\/(benchmarks|design[\w-]*)\.md/;
 /** Options that pages may mention although the CLI does not declare them: `--help`, and those of other programs. */
 const FOREIGN_OPTIONS = ['--help', '--heap-growing-percent', '--external', '--cacert'];
 
+/** Matches `pattern` against a command without its trailing comment. Returns null for other kinds of snippet. */
 function matchCommand({ kind, text }: Snippet, pattern: RegExp): string[] | null {
   return kind === 'command' ? pattern.exec(text.replace(/\s+# .*/, '')) : null;
 }
@@ -67,6 +69,7 @@ describe('commands that cannot be run pass a static check', { concurrency: 2 }, 
 test('every command and option that is mentioned in inline code exists', () => {
   const unknown: string[] = [];
   for (const { text, location } of ALL_SNIPPETS.filter(({ kind }) => kind === 'name')) {
+    // A synopsis is an eraft command followed only by options and upper-case placeholders.
     if (isCommandSynopsis(text)) assertOptionsExist(text);
     if (!text.startsWith('--') || PAGES_ABOUT_OTHER_PROGRAMS.test(location)) continue;
     if (!optionsIn(text).every((name) => isKnownOption(name) || FOREIGN_OPTIONS.includes(name)))

@@ -1,4 +1,5 @@
-// The documented commands that no doc test runs, each with the reason and a static check.
+// Doc tests run the shell commands in the documentation. This file lists the commands that they skip, each with the
+// reason and with a cheaper check that the command is still valid.
 import assert from 'node:assert/strict';
 import { execFile, execFileSync } from 'node:child_process';
 import { promisify } from 'node:util';
@@ -6,10 +7,10 @@ import { optionsIn } from '../support/documented-names.js';
 import { ROOT, readText } from '../support/sources.js';
 
 interface SkippedCommand {
-  /** Matches the command, without its trailing comment. */
+  /** Matches the command line, after any trailing shell comment is removed. */
   readonly pattern: RegExp;
   readonly reason: string;
-  /** Receives the capture groups of `pattern`. */
+  /** Throws if the command is outdated. Receives the capture groups of `pattern`. */
   check(...groups: string[]): unknown;
 }
 
@@ -24,7 +25,8 @@ function assertHasScript(name: string): void {
 
 /** Asserts that `program` accepts the options in `line`. `--help` makes it exit after parsing them. */
 async function assertAcceptsOptions(program: string, line: string): Promise<void> {
-  // Remove synopsis notation: brackets, `|alternatives`, and options with an upper-case placeholder.
+  // Turn a usage synopsis into real arguments: remove the brackets around optional parts, all but the first of `a|b`,
+  // and options with a placeholder such as `--seed N`.
   const args = line.replaceAll(/[[\]]|\|\w+|--[\w-]+ [A-Z]+\b/g, '').match(/\S+/g) ?? [];
   const { stdout } = await promisify(execFile)(process.execPath, [program, ...args, '--help'], { cwd: ROOT });
   for (const option of optionsIn(line))
@@ -82,6 +84,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
   {
     pattern: /^systemctl (?:restart|enable --now) (\w+)$/,
     reason: 'it needs systemd as the init process; the doc test runs the command line of the unit instead',
+    // `readText` throws if the unit file does not exist.
     check: (unit) => readText(`deploy/systemd/${unit}.service`),
   },
   {
@@ -103,6 +106,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check(name, files) {
       const kubernetesYaml = readText(KUBERNETES);
       assert.match(kubernetesYaml, new RegExp(`secretName: ${name}\\b`));
+      // `files` is a shell brace pattern. It must expand to exactly the secret files that the YAML uses.
       const expandedFiles = execFileSync('bash', ['-c', `echo ${files}`], { encoding: 'utf8' });
       assert.deepEqual(new Set(expandedFiles.match(/\S+/g)), new Set(kubernetesYaml.match(/(?<=\/secrets\/)[\w.-]+/g)));
     },

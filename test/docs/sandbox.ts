@@ -18,7 +18,10 @@ import { ROOT } from '../support/sources.js';
 
 const TIMEOUT_MS = 120_000;
 const POLL_MS = 100;
-/** The output that shows that `eraft serve` or `eraft cluster` has started. */
+/**
+ * The output that shows that `eraft serve` or `eraft cluster` has started. The latter prints a hint to run `eraft
+ * status`.
+ */
 const SERVING = /"event":"serving"|npx eraft status/;
 
 /** A command that runs in the background, as if in another terminal. */
@@ -41,6 +44,7 @@ export class Machine {
     this.#exitCodes = createInterface({ input: shell.stdout })[Symbol.asyncIterator]();
     shell.stderr.on('data', (text) => (this.#stderr += text));
     shell.stdin.on('error', () => undefined); // `tryRun` reports a dead shell when it gets no exit code
+    // `-m` gives each background command its own process group, so that `stop` can signal all of it.
     shell.stdin.write('set -muo pipefail\n');
   }
 
@@ -53,6 +57,7 @@ export class Machine {
   /** Runs a command, and returns its exit code and output. The command may fail. */
   async tryRun(command: string): Promise<{ code: number; output: string }> {
     const file = this.#newOutputFile();
+    // The command's output goes to the file, so the shell's own standard output carries only exit codes.
     this.#shell.stdin.write(`{ ${command}\n} >>'${file}' 2>&1 </dev/null; echo $?\n`);
     const exitLine = await Promise.race([this.#exitCodes.next(), setTimeout(TIMEOUT_MS, undefined, { ref: false })]);
     const output = readFileSync(file, 'utf8');
@@ -115,10 +120,11 @@ export class Sandbox implements AsyncDisposable {
     symlinkSync(CLI_PATH, join(this.#projectDir, 'node_modules/.bin/eraft'));
     chmodSync(CLI_PATH, 0o755); // as `npm install` would
     this.writeFile('package.json', '{}');
-    this.writeFile('../.curlrc', 'silent\nshow-error\nfail\n'); // makes curl fail on HTTP error statuses
+    this.writeFile('../.curlrc', 'silent\nshow-error\nfail\n'); // In $HOME. Makes curl fail on HTTP error statuses.
     // New user, network, mount and PID namespaces, in which bash runs as root and as process 1.
     this.#initProcess = this.#spawn('unshare', '-rnmpf', '--kill-child', 'bash');
     this.#initExited = once(this.#initProcess, 'exit');
+    // The bridge `lan` connects the machines. The pid is read before the new /proc hides the outside one.
     const setUp = 'mount -t proc proc /proc && ip link add lan up type bridge';
     this.#initPid = new Machine(this.#initProcess, this.#dir)
       .run(`read -r pid _ </proc/self/stat && ${setUp} && echo $pid`)
@@ -136,13 +142,16 @@ export class Sandbox implements AsyncDisposable {
   async addMachine(number = 1): Promise<Machine> {
     const dir = join(this.#dir, `machine-${number}`);
     for (const name of ['lib', 'etc']) mkdirSync(join(dir, name), { recursive: true });
+    // Enter the sandbox's user, mount and PID namespaces, then create the machine's own network and mount namespaces.
     const nsenterArgs = ['-t', String(await this.#initPid), '-U', '-m', '-p', '--preserve-credentials'];
     const machine = new Machine(this.#spawn('nsenter', ...nsenterArgs, 'unshare', '-nm', 'bash'), dir);
     const steps = [
       `cd '${dir}'`,
       'mount --bind lib /var/lib',
+      // An overlay makes /etc writable, and keeps the changes private to this machine.
       'mount -t tmpfs tmpfs etc && mkdir etc/new etc/work',
       'mount -t overlay overlay -o lowerdir=/etc,upperdir=etc/new,workdir=etc/work /etc',
+      // A virtual cable from eth0 to the bridge, which is in the network namespace of process 1.
       `ip link add eth0 type veth peer name port${number} netns 1`,
       `nsenter -t 1 -n ip link set port${number} master lan up`,
       `ip address add 10.0.0.${number}/8 dev eth0 && ip link set eth0 up && ip link set lo up`,

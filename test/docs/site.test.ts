@@ -10,6 +10,7 @@ import { listFiles, ROOT, readText } from '../support/sources.js';
 import { PAGES } from './snippets.js';
 
 const SITE = pathToFileURL(join(ROOT, 'build/site/')).href;
+/** The list items of the table of contents, docs/README.md: `- [title](link)` or `1. [title](link)`. */
 const TOC_ITEMS = [...readText('docs/README.md').matchAll(/^(-|\d+\.) \[.+?\]\((.+?)\)/gm)];
 const TOC_PAGES = TOC_ITEMS.map(([, listMarker, link = '']) => ({
   path: join('docs', link),
@@ -21,6 +22,7 @@ execFileSync(process.execPath, [join(ROOT, 'scripts/site/build.mjs')]);
 
 test('the table of contents lists every page', () => {
   const missing = PAGES.filter((page) => page.startsWith('docs/') && !TOC_PAGES.some(({ path }) => path === page));
+  // The table of contents does not list itself.
   assert.deepEqual(missing, ['docs/README.md']);
 });
 
@@ -41,7 +43,7 @@ test('every link and anchor resolves, and no resource is loaded from another hos
   assert.deepEqual(brokenLinks, []);
 });
 
-const visit = createPageVisitor(); // a visit fails if the page sends a request to another host
+const visit = createPageVisitor(); // Opens a URL in a browser. Fails if the page sends a request to another host.
 
 test('on a phone screen, the "next" links lead through all numbered pages, and no page is too wide', () =>
   visit(

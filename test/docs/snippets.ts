@@ -11,8 +11,8 @@ export const PAGES = ['README.md', ...listFiles('docs', ['.md']), ...listFiles('
 
 export interface Snippet {
   /**
-   * `name` is inline code that is not meant to be run, such as `eraft restore`. `data` is a file's content or a
-   * command's output.
+   * `command` is a shell command, and `program` is TypeScript or JavaScript. `name` is inline code that is not meant to
+   * be run, such as `eraft restore`. `data` is a file's content or a command's output.
    */
   readonly kind: 'command' | 'program' | 'name' | 'data';
   readonly text: string;
@@ -21,10 +21,13 @@ export interface Snippet {
 }
 
 const DATA_LANGUAGES = ['text', 'json', 'toml', 'yaml', 'ini'];
+/** Matches the start of a shell command: optional variable assignments, and then a known program. */
 const COMMAND_START =
   /^(\w+=\S+ )*(eraft|npx|npm|node|cargo|curl|redis-cli|export|openssl|promtool|docker|kubectl|systemctl|journalctl|sudo) /;
 
-/** Splits a shell block into commands. `bash -n` decides where a multi-line command ends. */
+/**
+ * Splits a shell block into commands. A command ends at the first line at which `bash -n` (a syntax check) accepts it.
+ */
 function splitCommands(block: string, location: string): string[] {
   const commands: string[] = [];
   let pending = '';
@@ -45,9 +48,11 @@ export function snippetsOf(path: string): Snippet[] {
   let location = path;
   const add = (kind: Snippet['kind'], text: string) => snippets.push({ kind, text, location });
   for (const { type, info, content, children, map } of new MarkdownIt().parse(readText(path), {})) {
+    // In a markdown-it token, `map` is the zero-based line range, and `info` is the language of a code block.
     if (map !== null) location = `${path}:${map[0] + 1}`;
     for (const { content: text } of children?.filter((child) => child.type === 'code_inline') ?? []) {
-      // Inline code that repeats an earlier snippet only refers to it, so it is not run again.
+      // Inline code is not run if it repeats an earlier snippet, or if it is a synopsis: an eraft command with only
+      // options and placeholders.
       const isRepeated = snippets.some((snippet) => snippet.text === text);
       add(COMMAND_START.test(text) && !isCommandSynopsis(text) && !isRepeated ? 'command' : 'name', text);
     }

@@ -12,6 +12,7 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions, mentions } from '../support/messages.js';
 import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
 
+/** `assertGolden(label, text)` compares `text` with the section `label` of this test's golden file. */
 const assertGolden = goldenFile(import.meta.url);
 
 /** A script that runs eraft with a clock that is 10 minutes ahead and a low file descriptor limit. */
@@ -28,8 +29,12 @@ test(
   { timeout: TEST_TIMEOUT_MS },
   (t) =>
     withTempDir(async (dir) => {
+      // Sets up nodes 1 to 3 without starting them.
       const cluster = await ProcessCluster.prepare({ faultyDisks: true, partitionable: true });
       t.after(() => cluster.stop());
+      /**
+       * Runs `eraft doctor` against node 1, asserts that it reports a problem (exit code 1), and returns its output.
+       */
       const doctor = async (...flags: string[]): Promise<string> => {
         const { stdout, stderr, code } = await eraft(['doctor', '-e', cluster.endpoints[0] ?? '', ...flags]);
         assert.deepEqual([code, stderr, t.signal.aborted], [1, '', false], stdout);
@@ -51,14 +56,17 @@ test(
       assertMentions(noResponse.explanation, 'ECONNREFUSED');
       assertGolden('report when no node answers', await doctor());
       await writeFile(join(dir, 'neglected.mjs'), MISCONFIGURED_LAUNCHER);
+      // Starts only node 1, with the script as its executable. The cluster cannot form without nodes 2 and 3.
       await cluster.restartWithVersion(1, join(dir, 'neglected.mjs'));
       assertGolden('remedy of not-formed', (await waitForFinding('not-formed', 'remedy', 2, 3)).remedy);
       await Promise.all([cluster.start(2), cluster.start(3)]);
       const client = await cluster.client();
+      // Node 1 is 10 minutes ahead, and has a limit of 500 files.
       const clockSkew = await waitForFinding('clock-skew', 'summary', 1, 10);
       assertGolden('clock-skew', clockSkew.summary);
       assert.ok(clockSkew.all.some(({ code, summary }) => code === 'file-limit-low' && mentions(summary, 1, 500)));
       await cluster.waitForMembership();
+      // Makes node 2 the leader, so that the stalled disk is a follower's.
       await client.cluster.lead(2);
       cluster.setDiskFault(3, 'stall', true);
       await client.put('a', 'b');
@@ -93,7 +101,8 @@ test(
       const { stdout, code } = await eraft([...args, '--token', token]);
       const { state, checks } = JSON.parse(stdout) as Diagnosis;
       assert.equal(code, state === 'ok' ? 0 : 1);
-      // The results of the checks `disks` and `files` depend on the test machine.
+      // The results of the checks `disks` and `files` depend on the test machine. All others must pass: `note` is the
+      // lowest severity and is not a failure. No check may be `unknown`.
       const isMachineIndependent = (name: string): boolean => !['disks', 'files'].includes(name);
       assert.deepEqual(
         checks.filter(
@@ -101,6 +110,7 @@ test(
         ),
         [],
       );
+      // The certificate is valid for 365 days.
       assertMentions(checks.find(({ name }) => name === 'certificates')?.observed ?? '', 365);
     }),
 );

@@ -8,7 +8,11 @@ import type { ClusterStatus, NodeStatus, ShardStatus } from '../../ts/proto/stat
 import type { Vitals } from '../../ts/proto/vitals.js';
 import { listFiles, readText } from '../support/sources.js';
 
-/** The vitals of a healthy node: the measurements that it adds to its status for the doctor. */
+/**
+ * The vitals of a healthy node: the measurements that it adds to its status for the doctor. `sync…` describes WAL
+ * fsyncs, `lags` lists lagging followers, and `receiving` is true while a snapshot arrives. `writeSeconds` is a latency
+ * histogram, whose last bucket has no upper bound.
+ */
 const VITALS: Vitals = {
   ...{ timeMs: 0, startedMs: 0, uptimeMs: 0, writes: 0, reads: 0, elections: 0, receiving: false, lags: [] },
   ...{ syncMs: 1, syncs: 100, syncPendingMs: 0, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 0, 0] } },
@@ -34,7 +38,10 @@ function clusterStatus(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
 
 const diagnoseWith = (...nodeOverrides: Partial<NodeStatus>[]) => diagnose(clusterStatus(...nodeOverrides));
 const vitals = (overrides: Partial<Vitals>) => ({ vitals: { ...VITALS, ...overrides } });
-/** Returns the status fields of a node that is not connected to node 1. */
+/**
+ * Returns the status fields of a node that, unless overridden, is not connected to node 1. The override `refused` gives
+ * the reason for a rejected handshake.
+ */
 const peer = (overrides: object) => ({
   peers: [{ id: 1, address: '127.0.0.1:2', connected: false, directoryId: null, ...overrides }],
 });
@@ -58,12 +65,17 @@ const DISK_FULL = { diskFull: true };
 const MANY_ELECTIONS = vitals({ elections: 9 });
 const VALID_TLS = tls(300);
 
-/** Each case has the expected result (the overall state, then the finding codes in order) and the actual diagnosis. */
+/**
+ * Each case has the expected result (the overall state, then the finding codes in order) and the actual diagnosis. The
+ * second argument of `diagnose` lists the results of querying addresses directly. 'no' stands for any error text.
+ */
 const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['ok', diagnoseWith()],
   ['ok', diagnoseWith(VALID_TLS, VALID_TLS, VALID_TLS)],
   [
     'ok',
+    // None of these is a finding: elections that only one node reports, a slow mean of only two fsyncs, and a `problem`
+    // text that reports the progress of a snapshot.
     diagnoseWith(MANY_ELECTIONS, vitals({ syncMs: 90, syncs: 2 }), {
       problem: '5 % are here',
       ...vitals({ receiving: true }),
@@ -127,6 +139,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
 for (const [expected, { state, findings }] of CASES) {
   test(`the diagnosis of the matching status is "${expected}"`, () => {
     assert.equal([state, ...findings.map(({ code }) => code)].join(' '), expected);
+    // No message may contain a missing or empty value.
     assert.doesNotMatch(JSON.stringify(findings), /undefined|NaN|""/);
   });
 }
@@ -140,6 +153,8 @@ test('every finding code has a test case and a row in docs/doctor.md', () => {
 
 test('a trend point sums the rates of all nodes, except a node that has restarted', () => {
   const busy = vitals({ uptimeMs: 2_000, writes: 100, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 100, 0] } });
+  // The arguments are the time, the previous statuses and the current ones. Nodes 1 and 2 each make 100 writes in 2 s,
+  // all of which take 1 to 2 ms. Node 3 has restarted, as its changed `startedMs` shows.
   const point = computeTrendPoint(
     0,
     clusterStatus({}, {}, busy).nodes,
@@ -157,6 +172,7 @@ test('the trend keeps one hour of points, and stays ordered when the clock is se
     points = appendTrendPoints(points, [computeTrendPoint(seconds * 1000, [], clusterStatus().nodes)]);
   };
   for (let seconds = 0; seconds <= 7_200; seconds += 5) add(seconds);
+  // One point every 5 s for an hour, including both ends.
   assert.equal(points.length, 721);
   add(3_607);
   assert.deepEqual(

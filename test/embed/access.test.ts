@@ -1,5 +1,6 @@
 // Tests that an access policy, the callback that authenticates and authorizes callers, is enforced for every protocol.
-// An IPC client is a second store on a shared data directory, which sends its calls over a local socket. System keys
+// The policy returns the caller's identity, or undefined to reject it. An IPC client is a second store that is opened
+// on the same data directory with `shared: true`, and sends its calls to the first over a local socket. System keys
 // hold cluster metadata.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
@@ -34,6 +35,7 @@ function isPermitted(permission: Permission): boolean {
 
 storeTest('a policy that rejects all callers blocks HTTP, WebSocket, IPC and join requests', async (open, dir) => {
   const protocols = new Set<string>();
+  // Clients connect to `port`, and peers to `listen`.
   const [port, listen] = [await freePort(), `127.0.0.1:${await freePort()}`];
   const store = await open({ listen, shared: true }, { access: (protocol) => void protocols.add(protocol) });
   const { address } = await store.serve({ listen: `127.0.0.1:${port}` });
@@ -75,6 +77,7 @@ storeTest('a user can access the permitted keys, and all other requests are forb
     await firstItem(kv.scan({ prefix: 'ours/' }));
     await firstItem(kv.watch({ prefix: 'ours/', initial: true }));
     await using _lock = await kv.lock('mine/lock');
+    // The lock is held, so a second attempt fails, but not as forbidden.
     await assert.rejects(kv.lock('mine/lock', { timeoutMs: 300 }), { retryable: true });
   }
   const statusOf = async (method: string, path: string, body = '') => (await http(port, path, { method, body })).status;
@@ -91,7 +94,8 @@ storeTest('a user can access the permitted keys, and all other requests are forb
   assert.equal(await statusOf('GET', '/v1/scan?key=mine/a'), 400);
   assert.equal(await statusOf('GET', '/v1/scan?prefix=ours/'), 200);
   const [from, to, beyond] = ['ours/', 'ours0', 'z'].map((key) => Buffer.from(key).toString('base64url'));
-  // A watch cursor whose second shard starts outside the permitted range.
+  // A watch cursor is `cluster id~end key~shard~shard...`, where a shard is `group.position.first key.next key`. This
+  // one's second shard starts outside the permitted range.
   const forgedCursor = `${store.clusterId}~${to}~1.0.${from}.~1.0.${beyond}.`;
   assert.equal(await statusOf('POST', '/v1/watch?prefix=ours/', forgedCursor), 400);
   const watch = await fetch(`http://127.0.0.1:${port}/v1/watch?prefix=ours/`, { method: 'POST' });
@@ -109,12 +113,14 @@ for (const server of HTTP_BACKENDS) {
       const access: AccessPolicy = (_, credentials) =>
         credentials?.secret === 'a:b' ? { name: credentials.user, permits: isPermitted } : undefined;
       await (await open({}, { access })).serve({ listen: `127.0.0.1:${port}`, server });
+      // 404 shows that the read was permitted: the key does not exist.
       assert.equal((await http(port, '/v1/kv/mine%2Fa', { headers: { authorization: 'Bearer a:b' } })).status, 404);
       const socket = await TestWebSocket.open(port, '/v1/ws', { authorization: `Basic ${btoa('Ada:a:b')}` });
       socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+      // Byte 0 of a frame is its kind.
       assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
       const frame = encodeSystemWrite([{ delete: 'mine/a' }]);
-      writeFrameHeader(frame, 0, FRAME.write, 1, 1, 5_000);
+      writeFrameHeader(frame, 0, FRAME.write, /* group */ 1, /* requestId */ 1, /* deadlineMs */ 5_000);
       socket.send(frame);
       goldenError('write to system keys', 'ERAFT_FORBIDDEN', { mentions: ['Ada'] })(
         decodeError(frameBody(await socket.next())),

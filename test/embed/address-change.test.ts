@@ -1,4 +1,5 @@
-// Tests nodes that restart at new addresses after a membership change.
+// Tests nodes that restart at new addresses after a membership change. Each test first removes a node to cause that
+// change.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
@@ -11,6 +12,7 @@ test(
   { timeout: TEST_TIMEOUT_MS },
   () =>
     withTempDir(async (root) => {
+      /** Opens the nodes, each at a new port. */
       const open = async (ids: readonly number[]): Promise<Store[]> => {
         const addresses = ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const);
         const peers = Object.fromEntries(await Promise.all(addresses));

@@ -1,5 +1,6 @@
-// Tests cached reads. If a `get` needs no quorum and its value is in memory, it completes within the call. It gives the
-// same guarantees as any other read.
+// Tests cached reads. If a `get` needs no quorum and its value is in memory, it completes within the call, with the
+// same guarantees as any other read. After a miss, `get` calls are batched instead until the end of the event-loop
+// iteration. `getEntry` is always batched, so the tests await it to reach the next iteration.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
@@ -34,10 +35,12 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
       await kv.put('a', '1');
       await kv.getEntry('a');
       const { readKeys, readIndexRounds } = await store.metrics();
+      // Overwriting the returned buffer must not affect later reads.
       (await store.get('a'))?.fill(0);
       assert.ok(await resolvesImmediately(kv.get('a')));
       assert.equal(await kv.get('a'), '1');
       const after = await store.metrics();
+      // The three reads are counted, and needed no ReadIndex round.
       assert.deepEqual([after.readKeys - readKeys, after.readIndexRounds], [3, readIndexRounds]);
       await kv.deleteRange({ prefix: 'a' });
       assert.equal(await kv.get('a'), undefined);
@@ -59,6 +62,7 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
         return immediateCount;
       };
       const counts = await Promise.all(Array.from({ length: 1_000 }, caller));
+      // Only the first reads fit the budget for cached reads. The rest of each caller's 20 reads are batched.
       assert.ok(Math.max(...counts) <= 4, `${Math.max(...counts)} of 20`);
       assert.ok((await caller()) >= 18);
     }));
@@ -82,6 +86,7 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
       const kv = store.as('utf8', 'utf8');
       await store.cluster.split('m');
       for (let i = 0; i < 50; i++) {
+        // Puts the keys 'a' and 'z', which are in different shards.
         await kv.transact([...'az'].map((put) => ({ put, value: `${i}` })));
         assert.deepEqual(await Promise.all([kv.get('z'), kv.get('a')]), [`${i}`, `${i}`]);
       }

@@ -1,5 +1,6 @@
-// Tests a committed entry that this version cannot apply. The node reports the error and keeps running, so that it does
-// not enter a crash loop.
+// Tests a committed log entry that this version of eraft cannot apply. The node reports the error and keeps running, so
+// that it does not enter a crash loop. `assertGolden(label, text)` compares a text with its stored copy in a golden
+// file.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -27,12 +28,24 @@ async function commitUnknownEntry(dir: string): Promise<number> {
   const { storage } = driver;
   const group = storage.recoveredGroups()[0];
   assert.ok(group);
+  // A record is an encoded log entry. This one has no payload, and `sealRecord` writes its header and checksum.
   const record = new Uint8Array(recordBytes(0));
   const index = group.lastIndex + 1;
-  storage.log.sealRecord(record, 0, record.length, UNKNOWN_KIND, GROUP, index, group.term, 0, driver.nextRevision, 0);
-  // Group, term, vote and commit index.
+  storage.log.sealRecord(
+    record,
+    0,
+    record.length,
+    UNKNOWN_KIND,
+    GROUP,
+    index,
+    group.term,
+    /* time */ 0,
+    driver.nextRevision,
+    /* count */ 0,
+  );
+  // One hard state, which commits the entry: group, term, vote and commit index.
   const hardStates = new Float64Array([GROUP, group.term, group.vote, index]);
-  const walSequence = storage.log.submit(record, 0, record.length, hardStates, 1);
+  const walSequence = storage.log.submit(record, 0, record.length, hardStates, /* hardStateCount */ 1);
   await driver.waitUntil(() => storage.poll().durableSeq >= walSequence);
   await driver.close();
   return index;
@@ -43,6 +56,7 @@ test('with an entry that cannot be applied, every call fails and names the entry
 }, async (t) => {
   const dir = makeTempDir(t);
   const index = await commitUnknownEntry(dir);
+  // The second iteration is the restart.
   for (const _ of [1, 2]) {
     await using store = await Store.open({ dir, storage: SMALL_STORAGE_OPTIONS });
     const isCannotApplyError = (error: unknown): boolean => {
@@ -79,5 +93,6 @@ test('with an entry that cannot be applied, eraft serve reports the cause in its
   assertMentions(JSON.parse(status).nodes[0].problem, 'ERAFT_CANNOT_APPLY', index);
   const exited = once(child, 'exit');
   child.kill('SIGTERM');
+  // Exit code 0, and no signal.
   assert.deepEqual(await exited, [0, null]);
 });

@@ -23,6 +23,8 @@ storeTest(
     const ipcClient = await open({ dir, shared: true });
     const kv = ipcClient.as('utf8', 'utf8');
     for (const key of ['2', '3']) await owner.cluster.split(key);
+    // Increments the keys '1', '2' and '3' (`SHARD_KEYS`, one per shard) in that order. `assertPointInTime` checks that
+    // three values are a state which such increments pass through.
     await incrementInOrder(kv);
     const level = new EraftLevel(ipcClient, { prefix: '' });
     let isWriting = true;
@@ -41,7 +43,7 @@ storeTest(
   },
 );
 
-// Each character is a split key.
+// Each character of `splits` is a key at which the store is split, so this runs with one shard and with two.
 for (const splits of ['', 'b']) {
   test(`an aborted snapshot scan releases its read snapshot without further iteration; splits: "${splits}"`, () =>
     withTempDir(async (dir) => {
@@ -51,6 +53,7 @@ for (const splits of ['', 'b']) {
       // More scans than `readSnapshotsMax`, so a leaked snapshot would fail a later scan.
       for (let i = 0; i < 6; i++) {
         const abort = new AbortController();
+        // Reads only the first page. `pageBytes: 1` leaves the scan unfinished, so it keeps its snapshot.
         await store.scan({ snapshot: true, pageBytes: 1, signal: abort.signal })[Symbol.asyncIterator]().next();
         abort.abort();
       }
@@ -62,6 +65,7 @@ test('if the entries of failed conditions exceed one response, the transaction i
     await using store = await Store.open({ dir });
     const keys = [...'abcde'];
     for (const key of keys) await store.put(key, new Uint8Array(1024 * 1024));
+    // Every condition fails, and the response would report each key's current value: 5 MiB in total.
     const when = keys.map((key) => ({ key, exists: false }));
     await assert.rejects(store.transact([{ delete: 'a' }], { when }), {
       code: 'ERAFT_FRAME_TOO_LARGE',

@@ -30,6 +30,7 @@ async function checkRollback(dir: string, shards: number): Promise<void> {
   const oldCopyDir = join(dir, 'last-night');
   await cp(cluster.dataDir(3), oldCopyDir, { recursive: true });
   await cluster.open(3);
+  // Let nodes 1 and 2 record this start of node 3, of which the copy knows nothing.
   await cluster.waitUntilConnected(2, 3);
   await cluster.waitUntilConnected(3, 1);
   await cluster.close(2);
@@ -38,18 +39,20 @@ async function checkRollback(dir: string, shards: number): Promise<void> {
   await rm(cluster.dataDir(3), { recursive: true });
   await rename(oldCopyDir, cluster.dataDir(3));
 
-  // Node 2 never received the write, and the old copy of node 3 lacks it. Without rollback detection, the two would
-  // form a quorum and lose it.
+  // Node 2 never received the write, and the old copy of node 3 lacks it. The two could form a quorum and lose the
+  // write, but node 2 remembers a later start of node 3, so the rollback is detected and node 3 does not vote.
   const rollbackDetected = cluster.waitForLog('data-loss-suspected');
   await cluster.open(2, 3);
   await rollbackDetected;
   await assert.rejects(cluster.store(2).get('b', { timeoutMs: 2_000 }), (error) => EraftError.is(error));
   const repaired = cluster.waitForLog('log-repaired');
   await cluster.open(1);
+  // A view of the store with string keys and values.
   const text = cluster.store(2).as('utf8', 'utf8');
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
   await repaired;
-  // Node 3's replicas of the other shards may have lost data, so they are replaced. Wait until that is done.
+  // Only the log of the metadata group is repaired. Node 3's replicas of data shards may have lost data too, so the
+  // cluster replaces them. Wait until no node reports a problem and every shard has three replicas again.
   while ((await cluster.store(3).status()).nodes.some(({ problem }) => problem !== undefined)) await setTimeout(5);
   while ((await cluster.store(1).cluster.shards()).shards.some(({ nodes }) => nodes.length < 3)) await setTimeout(5);
   await cluster.close(1);

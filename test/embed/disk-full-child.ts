@@ -1,5 +1,6 @@
 // The child process of disk-full.test.ts. It receives the mount point of a small disk, opens a store there, and fills
-// the disk with an unrelated file.
+// the disk with an unrelated file. Acknowledged writes must stay readable, and writes must succeed again once that file
+// is deleted.
 import assert from 'node:assert/strict';
 import { appendFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -30,6 +31,7 @@ async function writeUntilFull(): Promise<void> {
     for (;;) {
       await store.put(`key-${written}`, VALUE, { timeoutMs: 2_000 });
       written += 1;
+      // Fill the disk repeatedly, in case the store has freed some space.
       if (written >= 200 && written % 10 === 0) fillDisk();
     }
   } catch (error) {
@@ -39,7 +41,8 @@ async function writeUntilFull(): Promise<void> {
 
 await writeUntilFull();
 assert.ok(written >= 200, `only ${written} writes before the disk was full`);
-// The newest acknowledged writes had been applied only in memory when the disk became full.
+// Read the first, middle and last key. The newest acknowledged writes had been applied only in memory when the disk
+// became full.
 for (const n of [0, written >> 1, written - 1]) {
   const value = await store.as('utf8', 'utf8').get(`key-${n}`);
   assert.equal(value, VALUE, `key ${n} of ${written}`);

@@ -1,5 +1,6 @@
-// Prints how many bytes each kind of call promotes to V8's old generation. It runs in its own process, because
-// node:test tracks every promise, which would distort the result.
+// Prints how many bytes a client's `put` and `get` each promote to V8's old generation. gc-promotion.test.ts runs this
+// in its own process, because node:test tracks every promise, which would distort the result. The arguments are a data
+// directory and the limit on promoted bytes per call.
 import { setImmediate } from 'node:timers/promises';
 import { getHeapSpaceStatistics } from 'node:v8';
 import { Client } from '../../ts/client.js';
@@ -16,8 +17,8 @@ const oldSpaceBytes = (): number =>
   getHeapSpaceStatistics().find(({ space_name }) => space_name === 'old_space')?.space_used_size ?? Number.NaN;
 
 /**
- * Runs `call` repeatedly. Callers wait for different numbers of event-loop turns, depending on `turnOffset`, so that
- * several requests are always in flight.
+ * One of `CALLERS` concurrent loops that run `call`. Before each call it waits for 0 to 3 event-loop turns, staggered
+ * by `turnOffset`, so that several requests are always in flight.
  */
 async function runCaller(call: () => Promise<unknown>, turnOffset: number): Promise<void> {
   for (let round = 0; round < ROUNDS; round++) {
@@ -27,8 +28,8 @@ async function runCaller(call: () => Promise<unknown>, turnOffset: number): Prom
 }
 
 /**
- * Measures the bytes that one call promotes, and retries until the result is below the limit. The optimizing compiler
- * also allocates in the old generation, and on a loaded machine it needs more tries to finish.
+ * Measures the bytes that one call promotes, and repeats the measurement until the result is below the limit. Early
+ * results can be too high, because V8's optimizing compiler also allocates in the old generation until it has finished.
  */
 async function promotedBytesPerCall(call: () => Promise<unknown>): Promise<number> {
   let minBytes = Number.POSITIVE_INFINITY;

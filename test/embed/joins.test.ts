@@ -1,4 +1,5 @@
-// Tests that embedded stores can form a cluster and replace a lost node using only their peer ports, without `serve()`.
+// Tests that embedded stores can form a cluster and replace a lost node using only their peer ports (`listen`), without
+// `serve()`, which opens a port for clients.
 import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -18,14 +19,15 @@ test('a single store grows to three voters, and a lost node can be replaced', { 
       const [one] = stores as [Store];
       await one.put('k', 'v');
       stores.push(await Store.open({ dir: dir('b'), listen: second, join: first }));
-      // Either of the two nodes may be the leader.
+      // `join` lists both existing nodes, separated by a comma, because either may be the leader.
       stores.push(await Store.open({ dir: dir('c'), listen: third, join: [first, second].join() }));
       const voters = async (): Promise<number[]> => {
         const nodes = await one.cluster.nodes();
         return nodes.filter(({ role }) => role === 'voter').map(({ id }) => id);
       };
-      // The call resolves without I/O, so the loop must yield to the event loop.
+      // `cluster.nodes()` resolves without I/O, so the loop must yield to the event loop.
       while ((await voters()).length < 3) await setImmediate();
+      // Node 3 is lost together with its data. Its replacement joins as node 4.
       await stores.pop()?.close();
       await rm(dir('c'), { recursive: true });
       const replacement = await Store.open({ dir: dir('c'), listen: fourth, join: second });
@@ -42,6 +44,8 @@ test('a single store grows to three voters, and a lost node can be replaced', { 
 test('a store without a peer listener rejects join requests', { timeout: TEST_TIMEOUT_MS }, () =>
   withTempDir(async (root) => {
     await using standalone = await Store.open({ dir: join(root, 'a') });
+    // A well-formed request with arbitrary values. The levels are the range of feature levels (cluster versions) that
+    // the joining node supports.
     const joinRequest = { directoryId: '1'.repeat(16), address: '127.0.0.1:1', version: '1', levelMin: 1, levelMax: 1 };
     await assert.rejects(standalone.cluster.join(joinRequest), { code: 'ERAFT_BAD_REQUEST', message: /--peer-listen/ });
   }),

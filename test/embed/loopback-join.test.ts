@@ -13,12 +13,17 @@ import { assertMentions, goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 
 const assertGolden = goldenFile(import.meta.url);
+/** Returns a matcher that checks an error's code, and compares its message with the golden file. */
 const goldenError = goldenErrors(assertGolden);
 
-/** The version fields of a join request: the release, and the range of feature levels that it supports. */
+/**
+ * The version fields of a join request: the release, and the range of feature levels (versions of the replicated
+ * behaviour) that it supports.
+ */
 const BUILD = { version: '1', levelMin: 1, levelMax: 1 };
 /** An address that is reserved for documentation (RFC 5737), and so is never local. */
 const REMOTE_ADDRESS = '203.0.113.7:2470';
+/** An address of this machine other than loopback, if it has one. */
 const EXTERNAL_IP = Object.values(networkInterfaces())
   .flat()
   .find((info) => info?.family === 'IPv4' && !info.internal)?.address;
@@ -29,6 +34,7 @@ test('a node with a loopback address cannot join if a member is on another machi
   withTempDir(async (root) => {
     await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen: await loopback() });
     const { address } = await first.serve({ listen: await loopback() });
+    // Register a member on another machine. No such node runs. `directoryId` identifies its data directory.
     await first.cluster.join({ ...BUILD, directoryId: '1'.repeat(16), address: REMOTE_ADDRESS });
     const joinRequest = { ...BUILD, directoryId: '2'.repeat(16), address: await loopback() };
     await assert.rejects(joinCluster(address, joinRequest), { code: 'ERAFT_CONFIG' });
@@ -37,6 +43,7 @@ test('a node with a loopback address cannot join if a member is on another machi
     const { code, stderr } = await eraft(['serve', '--data-dir', join(root, 'b'), ...addresses]);
     assert.equal(code, 2);
     assertMentions(stderr, REMOTE_ADDRESS, '--peer-listen');
+    // Log lines are JSON objects.
     const withoutLogLines = stderr.replaceAll(/^\{.*\n/gm, '');
     assertGolden('a member is on another machine', withoutLogLines);
     assert.equal((await first.cluster.nodes()).length, 2);
@@ -49,6 +56,7 @@ test(
   { timeout: TEST_TIMEOUT_MS },
   () =>
     withTempDir(async (root) => {
+      // `listen` is the peer address in `Store.open`, and the client address in `serve`.
       const listen = await loopback();
       await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen });
       const joinRequest = { ...BUILD, directoryId: '2'.repeat(16), address: await loopback() };

@@ -21,6 +21,7 @@ describe('a store in a process', { timeout: TEST_TIMEOUT_MS }, () => {
       const child = new StoreChildProcess('waits', dir);
       const lines: string[] = [];
       for await (const line of child.lines()) lines.push(line);
+      // The child prints 'true' after a successful write, and 'closed' after close().
       assert.deepEqual(lines, ['true', 'closed']);
       assert.deepEqual(await child.exit(), { code: 0, signal: null });
     }));
@@ -28,6 +29,8 @@ describe('a store in a process', { timeout: TEST_TIMEOUT_MS }, () => {
   test('process.exit() with calls in flight exits cleanly and loses no acknowledged write', () =>
     withTempDir(async (dir) => {
       const child = new StoreChildProcess('exits', dir);
+      // The child starts 100 writes of 1,000 bytes (exit0 to exit99), awaits a write to 'last', starts more writes, and
+      // calls process.exit(7).
       assert.deepEqual(await child.exit(), { code: 7, signal: null });
       await using store = await Store.open({ dir });
       assert.ok(await store.has('last'));
@@ -38,6 +41,8 @@ describe('a store in a process', { timeout: TEST_TIMEOUT_MS }, () => {
     withTempDir(async (dir) => {
       let acknowledged = 0;
       for (let round = 1; round <= 3; round += 1) {
+        // In step n, the child puts `k<n>`, increments 'count' and appends one byte to 'log'. Once all three are
+        // acknowledged, it prints n.
         const child = new StoreChildProcess('writes', dir);
         let acknowledgedInRound = 0;
         for await (const line of child.lines()) {
@@ -50,7 +55,7 @@ describe('a store in a process', { timeout: TEST_TIMEOUT_MS }, () => {
         await using store = await Store.open({ dir });
         const kv = store.as('utf8', 'utf8');
         for (let n = 1; n <= acknowledgedInRound; n += 1) assert.equal(await kv.get(`k${n}`), `v${n}`);
-        // The write that was in flight at each kill may or may not have been applied.
+        // Each kill, one per round, may have left one step applied but not acknowledged.
         const count = Number(await kv.get('count'));
         assert.ok(count >= acknowledged && count <= acknowledged + round, `${count} of ${acknowledged}`);
         const appendCount = (await kv.get('log'))?.length ?? 0;
@@ -64,6 +69,7 @@ describe('a store in a process', { timeout: TEST_TIMEOUT_MS }, () => {
   test('an exception from the logger or a listener does not stop the node', () =>
     withTempDir(async (dir) => {
       const child = new StoreChildProcess('throws', dir);
+      // The child prints the sources of the uncaught exceptions that it saw. The listener may never have been called.
       assert.match(await child.firstLine(), /^(listener,)?logger$/);
       assert.deepEqual(await child.exit(), { code: 0, signal: null });
     }));
@@ -83,6 +89,7 @@ describe('a store in a process', { timeout: TEST_TIMEOUT_MS }, () => {
       await assert.rejects(Store.open({ dir }), { code: 'ERAFT_DATA_LOCKED' });
       assert.equal(await new StoreChildProcess('tries', dir).firstLine(), 'ERAFT_DATA_LOCKED');
       await store.close();
+      // This child opens the directory, and then tries to open it again from a worker thread.
       const threads = new StoreChildProcess('threads', dir);
       assert.equal(await threads.firstLine(), 'ERAFT_DATA_LOCKED');
       assert.deepEqual(await threads.exit(), { code: 0, signal: null });

@@ -10,6 +10,7 @@ import { goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { storeTest } from '../support/stores.js';
 
+// Checks an error's code, and compares its message with a named section of serve.golden.
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const ANY_PORT = { listen: '127.0.0.1:0' };
@@ -40,15 +41,19 @@ storeTest('serve() rejects unsafe or invalid options, and a later valid call suc
   const [store, other] = await Promise.all([open(), open({ dir: join(dir, 'other') })]);
   const assertConfigError = (options: object, message: RegExp) =>
     assert.rejects(store.serve(options as ServeOptions), { code: 'ERAFT_CONFIG', message });
+  // A public address without TLS and access control needs `insecure`. A wildcard also needs `advertise`.
   await assertConfigError({ listen: '0.0.0.0:0' }, /insecure/);
   await assertConfigError({ listen: '0.0.0.0:0', insecure: true }, /advertise/);
+  // `connectionsMax` belongs under `limits`, and the error says so.
   await assertConfigError({ ...ANY_PORT, connectionsMax: 1 }, /limits: /);
   const otherServer = await other.serve(ANY_PORT);
   await assert.rejects(store.serve({ listen: otherServer.address }), { code: 'ERAFT_PORT_IN_USE' });
   await otherServer.close();
+  // A node that has stopped serving has no client address.
   assert.equal((await other.status()).nodes[0]?.address, '');
   await store.serve({ listen: otherServer.address });
   await assert.rejects(store.serve(ANY_PORT), goldenError('serve twice', 'ERAFT_CONFIG'));
+  // Closing a store while its `serve` call is pending rejects that call and leaves nothing listening.
   const listen = `127.0.0.1:${await freePort()}`;
   await Promise.all([assert.rejects(other.serve({ listen }), { code: 'ERAFT_CLOSED' }), other.close()]);
   await assert.rejects(fetch(`http://${listen}/health`));
@@ -66,5 +71,6 @@ storeTest('when a node starts serving later, peers and clients discover its addr
   await Promise.all(stores.filter((store) => store !== follower).map((store) => store.serve(ANY_PORT)));
   while (!client.leader?.address) await delay(10);
   await follower.close();
+  // Each of the three stores has incremented once, and the client twice.
   assert.equal((await client.increment('n')).value, 5);
 });

@@ -1,4 +1,4 @@
-// Tests the shard administration API of an embedded store.
+// Tests the shard administration API of an embedded store. A *standalone* store is a cluster of one node.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, Store } from '../../ts/index.js';
@@ -15,7 +15,9 @@ test('a standalone store can be split, and reports the key range of each shard',
       beforeSplit.shards.map(({ start, end, nodes }) => [start.length, end, nodes]),
       [[0, undefined, [1]]],
     );
+    // The replica count cannot be set before the first split.
     await assert.rejects(cluster.setReplicas(1), { code: 'ERAFT_BAD_REQUEST' });
+    // Each change of the shard layout gets a `number`, by which `shards({ at })` can look that layout up.
     const { number, shards } = await cluster.split('m');
     assert.deepEqual(
       shards.map(({ start, end }) => [Buffer.from(start).toString(), end && Buffer.from(end).toString()]),
@@ -45,6 +47,7 @@ test('the shard API rejects invalid arguments before it sends a request', { time
     await assert.rejects(cluster.split('k'.repeat(4_097)), { code: 'ERAFT_KEY_TOO_LARGE' });
     await assert.rejects(cluster.move(1, []), RangeError);
     await assert.rejects(cluster.move(1, ['2' as unknown as number]), TypeError);
+    // The replica count must be odd.
     await assert.rejects(cluster.setReplicas(2), RangeError);
     await assert.rejects(cluster.shards({ at: 0 }), RangeError);
     // @ts-expect-error: the label is misspelled on purpose
@@ -71,6 +74,7 @@ test(
       assert.deepEqual(await timedOut, ['ERAFT_TIMEOUT', 'unknown']);
       assert.deepEqual(await aborted, ['ERAFT_ABORTED', 'unknown']);
       assert.deepEqual(await codeAndOutcome(cluster.shards({ timeoutMs: 50 })), ['ERAFT_READ_TIMEOUT', undefined]);
+      // `release` is another shard change: it clears the manual placement of shard 2.
       const closed = codeAndOutcome(cluster.release(2));
       await store.close({ timeoutMs: 1 });
       assert.deepEqual(await closed, ['ERAFT_CLOSED', 'unknown']);

@@ -11,10 +11,11 @@ import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { storeTest } from '../support/stores.js';
 
+/** Opens the shared directory, increments the key `opened`, and sends a message that says whether it is the owner. */
 const CHILD_PROGRAM = fileURLToPath(new URL('./shared-child.js', import.meta.url));
 const WRITERS = 20;
 
-/** For each way to exit, a function that starts the owner. */
+/** For each way to exit, a function that starts the owner. It returns the owner and a function that makes it exit. */
 const OWNER_EXITS: Record<string, (dir: string) => [owner: EventEmitter, stop: () => unknown]> = {
   'is killed': (dir) => {
     const child = fork(CHILD_PROGRAM, [dir]);
@@ -45,12 +46,15 @@ for (const [description, start] of Object.entries(OWNER_EXITS)) {
       const exit = once(owner, 'exit');
       const store = await open({ shared: true });
       const lock = await store.lock('lock', { ttlMs: 60_000 });
+      // Waits until `lock` is released.
       const nextLock = store.lock('lock', { ttlMs: 60_000 });
       const changes = store.as('utf8', 'utf8').watch({ key: 'n' });
       const watchedValues: number[] = [];
       const watch = async (): Promise<void> => {
         for await (const change of changes) {
+          // The key is deleted after the last write, to end this loop.
           if (change.type !== 'put') return;
+          // Ends the owner after 200 increments, while more are in flight.
           if (watchedValues.push(Number(change.value)) === 200) stop();
         }
       };
@@ -66,6 +70,7 @@ for (const [description, start] of Object.entries(OWNER_EXITS)) {
       await Promise.all([watch(), writing.then(() => store.delete('n')), exit]);
       const expected = returnedValues.map((_, i) => i + 1);
       assert.deepEqual([returnedValues.sort((a, b) => a - b), watchedValues], [expected, expected]);
+      // The lock is still held: its `lost` signal has not fired, and the holder has the same fencing token.
       assert.deepEqual([lock.lost.aborted, (await store.holder('lock'))?.token], [false, lock.token]);
       await lock.release();
       assert.ok((await nextLock).token > lock.token);
@@ -87,6 +92,7 @@ storeTest(
         [0, 0, 0, 0],
       ],
     );
+    // Each of the four children has incremented the key once.
     assert.equal((await (await open()).increment('opened')).value, 5);
   },
 );

@@ -1,7 +1,7 @@
 // Tests stores that share a data directory within one process. shared-processes.test.ts covers crashes and exits.
 //
 // When a data directory is shared, one store (the owner) runs the node, and the others (IPC clients) send it their
-// calls over a local socket. One of them takes over when the owner exits.
+// calls over a local socket. When the owner exits, an IPC client becomes the new owner: a *takeover*.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readdir, rename, rm, stat } from 'node:fs/promises';
@@ -29,6 +29,7 @@ for (const name of ['short', 'long-'.repeat(40)]) {
       assert.equal((await stat(join(dir, 'shared'))).mode & 0o777, 0o700);
       const increments: Promise<{ value: number }>[] = [];
       while (stores.size > 0) {
+        // A read completes only once there is an owner again.
         await Promise.all([...stores].map((store) => store.has('n')));
         const [owner, secondOwner] = [...stores].filter((store) => store.ownsDirectory);
         assert.ok(owner !== undefined && secondOwner === undefined);
@@ -41,6 +42,7 @@ for (const name of ['short', 'long-'.repeat(40)]) {
         values,
         increments.map((_, i) => i + 1),
       );
+      // Nothing was created next to the data directory, and the socket file is gone.
       assert.deepEqual([await readdir(root), (await readdir(join(dir, 'shared'))).includes('socket')], [[name], false]);
     },
   );
@@ -53,8 +55,10 @@ storeTest('an IPC client supports the same calls as the owner', async (open) => 
     assert.deepEqual(ipcClient[property], owner[property]);
   const value = seededBytes(1 << 20);
   await ipcClient.put('large', value);
-  const reads = Array.from({ length: 24 }, () => ipcClient.get('large')); // The responses exceed the limit on unread bytes.
+  // 24 MiB of responses, to exercise the connection's backpressure.
+  const reads = Array.from({ length: 24 }, () => ipcClient.get('large'));
   for (const read of await Promise.all(reads)) assert.ok(read !== undefined && value.equals(read));
+  // null is a cache miss: only the owner can read synchronously.
   assert.equal(ipcClient.getCached('large'), null);
   assert.equal((await ipcClient.metrics()).commitIndex, (await owner.metrics()).commitIndex);
   assert.ok((await buffer(ipcClient.backup())).length > value.length);
@@ -88,7 +92,7 @@ storeTest('the data directory of a cluster member can be shared', async (open, d
 });
 
 storeTest('the warm-up completes and writes no files', async (_, dir) => {
-  // The warm-up runs an in-memory node, so that its code is already compiled at a takeover.
+  // An IPC client warms up by running an in-memory node, so that the node's code is already JIT-compiled at a takeover.
   await warmUp(dir);
   assert.ok((await readdir(dir, { recursive: true, withFileTypes: true })).every((entry) => entry.isDirectory()));
 });
@@ -103,6 +107,7 @@ storeTest('a directory cannot be opened as shared and as exclusive at the same t
 
 storeTest('malformed IPC data closes only its own connection', async (open, dir) => {
   const [, ipcClient] = [await open({ shared }), await open({ shared })];
+  // Each starts with a u32 length: a huge message, an empty one, invalid JSON, and a truncated client frame.
   for (const garbage of ['\xff\xff\xff\xff', '\0\0\0\0', '\x02\0\0\0\0{', '\x01\0\0\0\x02']) {
     const socket = connect(join(dir, 'shared/socket')).resume();
     socket.write(garbage, 'latin1');
@@ -113,6 +118,7 @@ storeTest('malformed IPC data closes only its own connection', async (open, dir)
 
 storeTest('when the node fails, the owner and all IPC clients fail', async (open, dir) => {
   const [owner, ipcClient] = [await open({ shared }), await open({ shared })];
+  // The server only keeps the event loop alive. Deleting the lock file then makes the node fail.
   await using _keepsAlive = await owner.serve({ listen: `127.0.0.1:${await freePort()}` });
   await Promise.all([waitForFailure(owner), waitForFailure(ipcClient), rm(join(dir, 'LOCK'))]);
   await assert.rejects(ipcClient.put('k', 'v'), { code: 'ERAFT_FAILED', outcome: 'not-applied' });
@@ -123,6 +129,8 @@ for (const code of ['ERAFT_DATA_MISSING', 'ERAFT_WRONG_CLUSTER']) {
   storeTest(`if the data directory is replaced during a takeover, calls fail with ${code}`, async (open, root) => {
     const dir = join(root, 'data');
     let directoryReplaced = Promise.resolve();
+    // The IPC client's takeover waits until the directory has been moved away. For ERAFT_WRONG_CLUSTER, a new cluster
+    // is also created in its place.
     const environment = {
       openStorage: (options: StorageOptions) => directoryReplaced.then(() => openStorage(options)),
     };

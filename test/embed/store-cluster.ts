@@ -11,6 +11,7 @@ export class StoreCluster {
   readonly #stores = new Map<number, Store>();
   readonly #logWaiters: { event: string; done: () => void }[] = [];
 
+  /** @param peers - The peer address of each node, by node id. */
   constructor(dir: string, peers: Record<number, string>) {
     this.#dir = dir;
     this.#peers = peers;
@@ -20,6 +21,7 @@ export class StoreCluster {
     return join(this.#dir, `node-${id}`);
   }
 
+  /** Opens the stores with these node ids concurrently. */
   async open(...ids: number[]): Promise<void> {
     const log = (_: string, fields?: Readonly<Record<string, unknown>>): void => {
       for (const { done } of this.#logWaiters.filter((waiter) => waiter.event === fields?.event)) done();
@@ -48,7 +50,7 @@ export class StoreCluster {
     });
   }
 
-  /** Resolves when node `id` reports a connection to node `to`. */
+  /** Resolves when node `id` reports a connection to node `peerId`. */
   async waitUntilConnected(id: number, to: number): Promise<void> {
     for (;;) {
       const { nodes } = await this.store(id).status();

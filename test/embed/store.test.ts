@@ -1,4 +1,6 @@
-// Tests the embedded store: every `KeyValue` method on real storage, and the lifecycle from open to close.
+// Tests the embedded store: every `KeyValue` method on real storage, and the lifecycle from open to close. A *revision*
+// is the increasing number that the store assigns to a write. `store.as(keyEncoding, valueEncoding)` returns a *typed
+// handle*, a view of the store with those encodings. A *turn* is one iteration of the event loop.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
@@ -41,6 +43,7 @@ describe('KeyValue on a store', { timeout: TEST_TIMEOUT_MS }, () => {
       await store.put(new Uint8Array([0, 255]), new Uint8Array());
       const empty = await store.get(new Uint8Array([0, 255]));
       assert.ok(empty instanceof Uint8Array && empty.length === 0);
+      // The value is not a view into a larger buffer.
       assert.equal(empty.buffer.byteLength, 0);
     }));
 
@@ -114,6 +117,7 @@ describe('KeyValue on a store', { timeout: TEST_TIMEOUT_MS }, () => {
       assert.ok(pages.length > 1 && pages.flat().length === 100);
       const seen: string[] = [];
       for await (const { key } of kv.scan({ snapshot: true, pageBytes: 1_000 })) {
+        // Delete all keys after the scan has returned the first one.
         if (seen.push(key) === 1) await kv.deleteRange({ prefix: 'k' });
       }
       assert.deepEqual(seen, keys);
@@ -230,6 +234,8 @@ describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
       store.on('state', (role) => roles.push(role));
       const leader = new Promise<number>((resolve) => store.once('leader', ({ id }) => resolve(id)));
       await store.ready();
+      // The store may have become leader before the listeners were added, in which case no events follow. Leader id 0
+      // means that there is no leader yet.
       if (store.leader.id === 0) assert.equal(await leader, 1);
       await store.close();
       assert.ok(roles.length === 0 || roles.includes('leader'));
@@ -297,7 +303,7 @@ describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
       for (const [i, call] of ['ready', 'put', 'get'].entries()) {
         const { message } = (results[i] as PromiseRejectedResult).reason;
         assertMentions(message, ...Object.values(peers).slice(1));
-        // The reason in parentheses depends on the progress of the connection attempts, so it is masked.
+        // The message says in parentheses why each peer is unreachable. That depends on timing, so it is masked.
         assertGolden(
           `${call} without peers`,
           message.replaceAll(/\(127\.0\.0\.1:(?:[^()]|\([^()]*\))*\)/g, '(<peer>)'),

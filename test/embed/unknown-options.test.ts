@@ -7,11 +7,16 @@ import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 
+/**
+ * Returns a validator that checks an error's class, that its message contains each of `mentions`, and that the message
+ * equals the labelled text in unknown-options.golden.
+ */
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('every method rejects an unknown option with a TypeError', { timeout: TEST_TIMEOUT_MS }, () =>
   withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
+    // A view of the store with string keys and values.
     const kv = store.as('utf8', 'utf8');
     await kv.put('seat', '1');
     const unknownOption = { NX: true } as never;

@@ -14,13 +14,14 @@ import { freePort } from '../support/ports.js';
 
 type Eraft = typeof import('../../ts/index.js');
 
+/** Builds and imports a fake next version: a copy of this build with one more feature level. */
 async function importNextVersion(root: string): Promise<Eraft> {
   makeNextVersion(join(root, 'next'));
   return (await import(pathToFileURL(join(root, 'next/build/ts/index.js')).href)) as Eraft;
 }
 
 async function waitForLevelAbove(level: number, store: Store): Promise<void> {
-  // The call resolves without I/O, so the loop must yield to the event loop.
+  // `status()` resolves without I/O, so the loop must yield to the event loop.
   while (((await store.status()).featureLevel ?? 0) <= level) await setImmediate();
 }
 
@@ -72,6 +73,7 @@ test(
           await store.increment('n');
         }
         for (const store of stores.values()) await waitForLevelAbove(oldLevel, store);
+        // One increment before the upgrade, and one for each upgraded node.
         assert.equal(await stores.get(1)?.as('utf8', 'utf8').get('n'), '4');
         await stores.get(2)?.close();
         await assert.rejects(open({ Store }, 2), versionError);

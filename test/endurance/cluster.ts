@@ -1,4 +1,5 @@
-// The cluster of the endurance test: five `eraft serve` processes with TLS, and the means to inject faults into them.
+// The cluster of the endurance test: five `eraft serve` processes with TLS, and the means to inject faults into them. A
+// preloaded library, support/disk-faults.c, injects both disk and network faults.
 import { execFile } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,7 +12,7 @@ import { buildFaultLibrary } from '../support/process-cluster.js';
 import { ServerProcess } from '../support/server-process.js';
 
 export const MACHINE_COUNT = 5;
-/** No single fault may delay a call for this long. */
+/** The timeout of client calls. It is longer than any delay that a single fault should cause. */
 export const CALL_TIMEOUT_MS = 60_000;
 
 /** Small sizes, so that log compaction, snapshot transfers and cache eviction all happen within minutes. */
@@ -23,9 +24,11 @@ const SIZE_FLAGS = Object.entries({
   'cache-bytes': '16MiB',
 }).flatMap(([name, size]) => [`--${name}`, size]);
 
-/** The ports and the process of one node. A replacement node keeps the ports and gets a new id. */
+/** An emulated machine: the ports and the process of one node. A replacement node keeps the ports and gets a new id. */
 export interface Machine {
+  /** The id of the node that currently runs on this machine. */
   id: number;
+  /** The port for clients. */
   readonly port: number;
   readonly peerPort: number;
   server?: ServerProcess;
@@ -34,7 +37,7 @@ export interface Machine {
 export class EnduranceCluster {
   readonly rootDir: string;
   readonly machines: Machine[] = [];
-  /** The CLI of the installed version. */
+  /** The path of the CLI of the installed eraft version. `installNextVersion` changes it. */
   executable = CLI_PATH;
   #lastId = 0;
 
@@ -74,11 +77,14 @@ export class EnduranceCluster {
     const flags = [
       ...SIZE_FLAGS,
       ...Object.entries(files).flatMap(([name, file]) => [`--tls-${name}`, this.#path(`certs/${file}`)]),
+      // Node 1 starts the cluster alone, and all others join it.
       ...(id === 1 ? [] : ['--join', peerAddresses.join(',')]),
     ];
     const env = {
       LD_PRELOAD: this.#path('faults.so'),
+      // The path prefix of the flag files that `injectFault` creates.
       ERAFT_DISK_FAULTS: this.#path(`faults-${port}`),
+      // The `cut` fault spares this port, so that clients can still reach the node.
       OPEN_PORT: String(port),
     };
     const launchOptions = { executable: this.executable, env };
@@ -90,7 +96,7 @@ export class EnduranceCluster {
     await this.#runCertCommand('node', String(id), '127.0.0.1', '--force');
   }
 
-  /** Installs the next version. Processes that start from now on use it. */
+  /** Installs a fake next version of eraft, to test a rolling upgrade. Processes that start from now on use it. */
   installNextVersion(): void {
     makeNextVersion(this.#path('next'));
     this.executable = this.#path('next/build/ts/cli/main.js');
@@ -102,8 +108,12 @@ export class EnduranceCluster {
   }
 
   /**
-   * Activates one of the faults of support/disk-faults.c, and returns a function that heals it. `cut` partitions the
-   * node from all peers, and `cut-N` breaks its connections to port N.
+   * Activates a fault by creating its flag file, and returns a function that heals it.
+   *
+   * - `cut` partitions the node from all peers.
+   * - `cut-N` breaks its connections to port N.
+   * - `full` makes disk allocations fail with ENOSPC.
+   * - `stall` blocks fsync.
    */
   injectFault({ port }: Machine, fault: 'cut' | `cut-${number}` | 'full' | 'stall'): () => void {
     const path = this.#path(`faults-${port}.${fault}`);

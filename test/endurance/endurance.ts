@@ -35,7 +35,8 @@ export interface EnduranceOptions {
 }
 
 /**
- * Resource usage after a round. The sampled node is never restarted after its upgrade, so that a leak becomes visible.
+ * Resource usage after a round. One node is sampled. It is never restarted after the rolling upgrade at the start of
+ * the test, so that a leak becomes visible.
  */
 export interface ResourceSample {
   readonly nodeRssBytes: number;
@@ -67,6 +68,7 @@ export async function runEndurance(options: EnduranceOptions): Promise<ResourceS
       options.log(JSON.stringify(await clients[0]?.status({ timeoutMs: 5_000 }).catch(String)));
       throw error;
     } finally {
+      // Closing the clients may fail the workloads, which must not cause an unhandled rejection.
       workloads.failed.catch(() => undefined);
       await Promise.all([workloads.stop(), ...clients.map((client) => client.close({ timeoutMs: 1 }))]);
       await cluster.close();
@@ -84,6 +86,7 @@ async function runRounds(
   const [longLivedMachine, ...others] = cluster.machines;
   assert.ok(adminClient && longLivedMachine);
   const prng = new Prng(options.seed, 'events');
+  // An event awaits this between injecting its fault and healing it.
   const holdFault = async (): Promise<void> =>
     void (await Promise.all([delay(prng.below(options.faultMsMax)), workloads.waitForProgress()]));
   const context: EventContext = { cluster, workloads, adminClient, holdFault };
@@ -111,6 +114,7 @@ async function runRounds(
   const samples: ResourceSample[] = [];
   do {
     for (const [name, event] of prng.shuffled(Object.entries({ ...NON_FATAL_EVENTS, ...FATAL_EVENTS }))) {
+      // Fatal events kill the node's process, so they spare the sampled node.
       const machine = prng.pick(name in FATAL_EVENTS ? others : cluster.machines);
       await runEvent(`node ${machine.id} ${name}`, () => event(context, machine));
     }

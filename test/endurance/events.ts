@@ -1,5 +1,5 @@
 // The faults and maintenance operations of the endurance test. They run one at a time, and none may cause a client
-// error.
+// error. A `Machine` runs one node, in the process `server`.
 import assert from 'node:assert/strict';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -43,7 +43,8 @@ export async function waitUntilHealthy({ cluster, adminClient }: EventContext): 
 }
 
 /**
- * Returns an event that injects one fault of support/disk-faults.c and heals it later. `cut` is a network partition.
+ * Returns an event that injects one fault of support/disk-faults.c and heals it later. `cut` partitions the node from
+ * all peers, `full` fills its disk and `stall` makes its disk hang.
  */
 const faultEvent =
   (fault: 'cut' | 'full' | 'stall') =>
@@ -53,7 +54,7 @@ const faultEvent =
     heal();
   };
 
-/** Events that leave the node's process running. The keys are the names in the log. */
+/** Events that leave the node's process running. The keys are the names under which the test reports them. */
 export const NON_FATAL_EVENTS = {
   partitioned: faultEvent('cut'),
   'disk full': faultEvent('full'),
@@ -62,6 +63,7 @@ export const NON_FATAL_EVENTS = {
   async 'partitioned from the next node'({ cluster, holdFault }: EventContext, machine: Machine): Promise<void> {
     const next = cluster.machines[(cluster.machines.indexOf(machine) + 1) % MACHINE_COUNT];
     assert.ok(next);
+    // `cut-N` breaks a node's connections to port N.
     const healers = [
       cluster.injectFault(machine, `cut-${next.peerPort}`),
       cluster.injectFault(next, `cut-${machine.peerPort}`),
@@ -82,14 +84,17 @@ export const NON_FATAL_EVENTS = {
       (await adminClient.status()).nodes.find(({ id }) => id === machine.id)?.tls?.expiresAt;
     const before = await expiry();
     await cluster.renewCertificate(machine);
+    // Wait until the node reports a new expiry date.
     while ([before, undefined].includes(await expiry())) await delay(POLL_MS);
   },
 
   async 'backed up'({ cluster, workloads, adminClient }: EventContext): Promise<void> {
+    // The acknowledged increments of each key in `COUNTERS`. The backup must contain at least these.
     const before = [...workloads.acknowledgedCounts];
     await withRestoredBackup(cluster, adminClient, async (kv) => {
       for (const [i, entry] of (await kv.getMany(COUNTERS)).entries())
         assert.ok(Number(entry?.value) >= (before[i] ?? 0), `the backup lacks writes to ${COUNTERS[i]}`);
+      // Another workload transfers money between accounts, which keeps the sum of their balances at 0.
       assert.equal(await sumByGetMany(kv), 0, 'the balances in the backup must sum to 0');
     });
   },
@@ -112,7 +117,10 @@ export const FATAL_EVENTS = {
   },
 };
 
-/** Performs a rolling upgrade, as described in docs/upgrades.md. */
+/**
+ * Performs a rolling upgrade, as described in docs/upgrades.md, and waits until the cluster has raised its feature
+ * level (the version of the replicated behaviour that all nodes support).
+ */
 export async function upgrade(context: EventContext): Promise<void> {
   const { cluster, adminClient } = context;
   const { featureLevel } = await adminClient.status();

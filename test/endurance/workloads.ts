@@ -9,6 +9,7 @@ import { seededBytes } from '../support/seeds.js';
 
 /** The first key of each shard. */
 export const SHARD_PREFIXES = ACCOUNT_PREFIXES.slice(0, 8);
+/** The keys of the counters, one per shard. */
 export const COUNTERS = SHARD_PREFIXES.map((prefix) => `${prefix}/counter`);
 
 /** The mean pause between two steps of a workload. It leaves most of a two-core machine to the nodes. */
@@ -23,10 +24,15 @@ export class Workloads {
   readonly acknowledgedCounts = COUNTERS.map(() => 0);
   /** Rejects with the first failure of any workload. Never resolves. */
   readonly failed: Promise<never>;
+  /** The number of completed steps. A step is one iteration of a workload's loop. */
   steps = 0;
   readonly #slowestMs = new Map<string, number>();
   readonly #prng: Prng;
   readonly #stop = new AbortController();
+  /**
+   * Emits 'error' when a workload fails. Whenever a watcher receives a batch of changes, emits the counter's key and
+   * then 'seen'.
+   */
   readonly #events = new EventEmitter().setMaxListeners(0);
   readonly #loops: Promise<void>[] = [];
   /** The last value that each counter's watcher has received. */
@@ -37,7 +43,7 @@ export class Workloads {
 
   constructor(prng: Prng) {
     this.#prng = prng;
-    // No such event is emitted, but `once` rejects when `#fail` emits 'error'.
+    // The event 'never' is never emitted, but `once` rejects when `#fail` emits 'error'.
     this.failed = once(this.#events, 'never') as Promise<never>;
   }
 
@@ -142,7 +148,10 @@ export class Workloads {
     await watchStarted;
   }
 
-  /** Makes a cross-shard transfer. The audit workload checks that transfers are atomic. */
+  /**
+   * Moves money between two random accounts in one cross-shard transaction, which also increments 'a/transfers'. The
+   * audit workload checks that transfers are atomic.
+   */
   async #transfer(kv: TextKeyValue): Promise<void> {
     await transfer(kv, this.#prng, 'a/transfers');
     this.#transfers++;
@@ -159,6 +168,7 @@ export class Workloads {
       `two holders at once, or fencing token ${lock.token} is not above ${this.#lastFencingToken}`,
     );
     [this.#isLocked, this.#lastFencingToken] = [true, lock.token];
+    // The transaction succeeds only if this client still holds the lock.
     const when = [{ key: LOCK_KEY, revision: lock.token }];
     assert.ok((await kv.transact([{ increment: 'f/guarded', by: 1 }], { when })).ok, 'the lock was lost');
     this.#isLocked = false;

@@ -10,6 +10,7 @@ import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { withServedNode } from '../support/served-node.js';
 import { ROOT } from '../support/sources.js';
 
+/** A running Node.js child process whose stdout is read line by line. */
 class Program {
   readonly child;
   readonly #lines: AsyncIterator<string>;
@@ -30,10 +31,13 @@ class Program {
 }
 
 interface ExampleFixture {
+  /** Starts the program in examples/`name`, or the CLI if `name` is 'eraft'. */
   start(name: string, ...args: string[]): Program;
+  /** Runs a CLI command to completion. */
   cli(...args: string[]): ReturnType<typeof eraft>;
 }
 
+/** Defines a test with its own single-node cluster, which uses the uWebSockets.js ('uws') HTTP backend. */
 function exampleTest(title: string, body: (fixture: ExampleFixture) => Promise<void>): void {
   test(title, () =>
     withServedNode('uws', async ({ server }) => {
@@ -58,6 +62,7 @@ function exampleTest(title: string, body: (fixture: ExampleFixture) => Promise<v
 
 describe('examples', { timeout: TEST_TIMEOUT_MS, concurrency: 2 }, () => {
   exampleTest('job queue: when a worker is killed, another worker takes over its job', async ({ start }) => {
+    // Job 1 takes ten minutes, and job 2 takes 1 ms. A worker's output lines end with the job number.
     await start('job-queue', 'add', '600000', '1').nextLine(/added 2/);
     const first = start('job-queue', 'work');
     await first.nextLine(/begun .*1$/);
@@ -68,6 +73,7 @@ describe('examples', { timeout: TEST_TIMEOUT_MS, concurrency: 2 }, () => {
   });
 
   exampleTest('rate limiter: two servers enforce one shared limit', async ({ start }) => {
+    // Each server prints its URL first. The limit is five requests.
     const urls = await Promise.all([1, 2].map(() => start('rate-limiter').nextLine()));
     const responses = await Promise.all([...urls, ...urls, ...urls].map((url) => fetch(url)));
     assert.deepEqual(responses.map(({ status }) => status).sort(), [200, 200, 200, 200, 200, 429]);
@@ -98,8 +104,10 @@ describe('examples', { timeout: TEST_TIMEOUT_MS, concurrency: 2 }, () => {
     assert.equal(await program.nextLine(), '{"a":"1"}');
     await cli('put', 'config/b', '2');
     assert.equal(await program.nextLine(), '{"a":"1","b":"2"}');
+    // `touch` sets a TTL, here so short that the key expires at once.
     await cli('touch', 'config/a', '1');
     assert.equal(await program.nextLine(), '{"b":"2"}');
+    // Exit code 4: the key was not found.
     assert.equal((await cli('touch', 'config/a', 'never')).code, 4);
   });
 
@@ -118,6 +126,7 @@ describe('examples', { timeout: TEST_TIMEOUT_MS, concurrency: 2 }, () => {
   );
 
   exampleTest('eraft watch resumes after a cursor, and exits when its stdout is closed', async ({ start, cli }) => {
+    // The first line of output has a cursor, which marks the current position in the stream of changes.
     const { cursor } = JSON.parse(await start('eraft', 'watch', 'k', '--json').nextLine());
     await cli('put', 'k', 'v', '--ttl-ms', '1');
     const watch = start('eraft', 'watch', 'k', '--cursor', cursor);
@@ -125,6 +134,7 @@ describe('examples', { timeout: TEST_TIMEOUT_MS, concurrency: 2 }, () => {
     watch.child.stdout.destroy();
     const [exit] = await Promise.all([once(watch.child, 'exit'), cli('put', 'k', 'w')]);
     assert.deepEqual(exit, [0, null]);
+    // Exit code 2, a usage error: the cursor belongs to a watch of other keys.
     assert.equal((await cli('watch', '--prefix', 'other', '--cursor', cursor)).code, 2);
   });
 });

@@ -1,5 +1,6 @@
 // Checks that every decoder has a fuzzer. A decoder is recognized by its name, or by its file's use of functions that
-// parse bytes or JSON.
+// parse bytes or JSON. A *target* is a named set of decoders that are fuzzed together, and the *corpus* (corpus.txt)
+// holds saved inputs, each with the name of its decoder.
 import assert from 'node:assert/strict';
 import { basename } from 'node:path';
 import { test } from 'node:test';
@@ -43,6 +44,7 @@ const EXEMPT = Object.values({
 }).flat();
 
 const isExempt = (file: string): boolean => EXEMPT.some((path) => file.startsWith(path));
+/** Returns the first capture group of each match. */
 const capturesIn = (text: string, pattern: RegExp): string[] =>
   [...text.matchAll(pattern)].map(([, name = '']) => name);
 const mentions = (text: string, name: string): boolean => new RegExp(`\\b${name}\\b`).test(text);
@@ -75,17 +77,21 @@ test('every TypeScript decoder is used by a target in test/fuzz/targets', () => 
 
 test('every Rust decoder is called or listed in the fuzz.rs of its module', () => {
   const missing = sourceFiles('native/core/src', '.rs').flatMap((file) => {
+    // Files directly in src/ are covered by the fuzzer of the `command` module.
     const moduleName = /src\/(\w+)\//.exec(file)?.[1] ?? 'command';
     const fuzzer = RUST_FUZZERS.filter((path) => path.includes(`/${moduleName}/`))
       .map(readText)
       .join();
     const [code = ''] = readText(file).split(/^#\[cfg\(test\)\]/m);
+    // Splits the code into top-level items. A bare `decode` or `parse` is ambiguous, so it must be mentioned as
+    // `Type::decode`, or as `file::decode` if it is a free function.
     const names = code.split(/^\}/m).flatMap((item) => {
       const typeName = /^impl(?:<.*?>)? (?:.* for )?(\w+)/m.exec(item)?.[1] ?? basename(file, '.rs');
       return capturesIn(item, /\bfn ((?:decode|parse)\w*)/g).map((name) =>
         name.includes('_') ? name : `${typeName}::${name}`,
       );
     });
+    // A file that reads integers from bytes must itself be named in the fuzzer.
     if (/from_[lb]e_bytes/.test(code) && !isExempt(file)) names.push(basename(file));
     return names.filter((name) => !mentions(fuzzer, name)).map((name) => `${file}: ${name}`);
   });
@@ -97,6 +103,7 @@ test('every Rust target is registered for both cargo test and libFuzzer', () => 
     capturesIn(readText(path), pattern)
       .map((name) => name.toLowerCase())
       .sort();
+  // mod.rs defines the targets, bounded.rs runs them in `cargo test`, and Cargo.toml builds them for libFuzzer.
   assert.deepEqual(lowerCaseCaptures('native/core/src/fuzz/mod.rs', /pub const (\w+): Target/g), RUST_TARGETS);
   assert.deepEqual(lowerCaseCaptures('native/core/src/fuzz/bounded.rs', /^ {4}\w+: ([A-Z]+),/gm), RUST_TARGETS);
   assert.deepEqual(lowerCaseCaptures('native/fuzz/Cargo.toml', /fuzz_targets\/(\w+)/g), RUST_TARGETS);

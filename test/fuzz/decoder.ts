@@ -14,8 +14,8 @@ export interface Decoder<T = unknown> {
   /** Valid inputs, from which the mutations start. */
   readonly samples: readonly Input[];
   /**
-   * Decodes `input`. Rejects it by throwing an expected error or by returning undefined. May repair checksums in the
-   * input first.
+   * Decodes `input`. Rejects it by throwing an expected error or by returning undefined. May first recompute the
+   * checksums in the input, so that mutated inputs get past them.
    */
   decode(input: Buffer): T | undefined | Promise<T>;
   /** Returns whether `error` is a legitimate rejection of the input. By default, only ERAFT_BAD_REQUEST is. */
@@ -28,7 +28,7 @@ export interface Decoder<T = unknown> {
   readonly allowsUnsafeNumbers?: true;
 }
 
-/** Decoders that are fuzzed together, by name. */
+/** A set of decoders that are fuzzed together, keyed by decoder name. */
 export type Target = Readonly<Record<string, Decoder>>;
 
 /** An identity function that lets TypeScript infer the type of the decoded value. */
@@ -41,11 +41,12 @@ export function hasErrorCode(...codes: ErrorCode[]): (error: unknown) => boolean
   return (error) => EraftError.is(error) && codes.includes(error.code);
 }
 
-/** The inputs of past findings, as `[decoder name, input]` for each line of corpus.txt. */
+/** Inputs that once made a decoder fail, as `[decoder name, input]` for each line of corpus.txt. */
 export const CORPUS_ENTRIES = [...readText('test/fuzz/corpus.txt').matchAll(/^([\w-]+):(.*)$/gm)].map(
   ([, name = '', hex = '']) => [name, Buffer.from(hex, 'hex')] as const,
 );
 
+/** A decoded value, as JSON, may be `OUTPUT_GROWTH_MAX` times as large as its input, plus this many bytes. */
 const OUTPUT_SLACK_BYTES = 1024;
 const OUTPUT_GROWTH_MAX = 16;
 /** Placed before and after an input. A decoder that reads outside the input then returns a different result. */
@@ -87,7 +88,8 @@ function normalize(subject: Decoder, value: unknown): unknown {
 }
 
 /**
- * Wraps a stream reader as a decoder, and checks that its result does not depend on how the input is split into chunks.
+ * Builds a decoder from `read`, a function that consumes a stream of chunks. Checks that its result does not depend on
+ * how the input is split into chunks.
  */
 export function streamDecoder<T>(
   read: (chunks: readonly Buffer[]) => T | undefined | Promise<T>,

@@ -11,6 +11,7 @@ import { type Decoder, hasErrorCode, streamDecoder } from './decoder.js';
 import { fuzz } from './fuzzer.js';
 import { TARGETS } from './targets/index.js';
 
+/** With `checkEvery: 1`, the fuzzer checks its invariants for every input that a decoder accepts. */
 const fuzzOptions = { seed: SEED, executions: 2_000, checkEvery: 1 };
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
@@ -31,8 +32,10 @@ test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_S
   for (const part of ['ca', 'cert'] as const) {
     const pemOf = (der: Buffer): string =>
       `-----BEGIN CERTIFICATE-----\n${der.toString('base64')}\n-----END CERTIFICATE-----\n`;
+    // Loads the credentials of node 1, with this certificate replaced by the DER bytes.
     const decode = (der: Buffer): number => credentialsFromPem({}, { ...pems, [part]: pemOf(der) }, 1).expiresAt;
     const { raw } = new X509Certificate(pems[part]);
+    // A certificate has two adjacent dates of 12 digits and a Z. Overwrite the second, its expiry, with 12 other bytes.
     const invalidExpiry = Buffer.from(
       raw.toString('latin1').replace(/(?<=\d{12}Z..)\d{12}/s, 'not any date'),
       'latin1',
@@ -46,7 +49,11 @@ test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_S
   }
 });
 
-/** Faulty decoders, each with the message that the fuzzer must report for it. */
+/**
+ * Faulty decoders, each with the message that the fuzzer must report for it. In order, they throw an unexpected error,
+ * produce too much output, read past the input, return an unsafe integer, fail to round-trip through `encode`, and
+ * depend on how the input is split into chunks.
+ */
 const DEFECTS: readonly (readonly [RegExp, Omit<Decoder, 'samples'>])[] = [
   [/RangeError/, { decode: (input) => input.length > 0 && input.readUInt8(input[0]) }],
   [/OutputTooLarge/, { decode: (input) => Buffer.alloc(100 * (input[0] ?? 0)) }],
@@ -58,6 +65,7 @@ const DEFECTS: readonly (readonly [RegExp, Omit<Decoder, 'samples'>])[] = [
 
 test('the fuzzer detects each kind of defect in a faulty decoder', async () => {
   for (const [message, defect] of DEFECTS) {
+    // The last two bytes are one UTF-8 character, which breaks if they are in different chunks.
     const samples = ['\0\xc3\xa9'];
     await assert.rejects(fuzz('defect', { samples, ...defect }, { ...fuzzOptions, seed: 1 }), message);
   }

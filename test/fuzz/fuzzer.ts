@@ -1,6 +1,6 @@
-// The mutation fuzzer. fast-check picks an input from the corpus and a sequence of mutations. A mutation is kept if the
-// decoder accepts its result, so inputs drift far from the sample. A failing sequence is shrunk to the mutations that
-// cause the failure.
+// A mutation fuzzer for decoders. fast-check picks an input from the corpus (the decoder's valid samples, and the
+// inputs saved in corpus.txt) and a sequence of mutations. A mutation is kept if the decoder accepts its result, so
+// inputs drift far from where they started. A failing sequence is shrunk to the mutations that cause the failure.
 import assert from 'node:assert/strict';
 import { fc } from '../support/fast-check.js';
 import { bufferOf, CORPUS_ENTRIES, checkInvariants, type Decoder, hasErrorCode } from './decoder.js';
@@ -8,8 +8,12 @@ import { mutate } from './mutations.js';
 
 export interface FuzzOptions {
   readonly seed: number;
+  /** The minimum number of mutated inputs to decode. */
   readonly executions: number;
-  /** The invariants are checked for one in this many accepted inputs, because checking is much slower than decoding. */
+  /**
+   * `checkInvariants` (such as the encode round trip) runs for one in this many accepted inputs, because it is much
+   * slower than decoding.
+   */
   readonly checkEvery: number;
   /** Called with each input before it is decoded. */
   readonly onInput?: (input: Buffer) => void;
@@ -20,16 +24,21 @@ export interface FuzzCounts {
   accepted: number;
 }
 
+/** Each number is the seed of one mutation. Shrinking drops seeds from the list, but does not change them. */
 const MUTATION_SEQUENCE = fc.array(fc.noBias(fc.noShrink(fc.nat())), { maxLength: 128, size: 'max' });
+/** The number of sequences in one call of `fc.check`. */
 const SEQUENCES_PER_RUN = 8;
 const isBadRequest = hasErrorCode('ERAFT_BAD_REQUEST');
 
-/** Fuzzes one decoder. On a finding, rejects with an error whose message has the input as a line for corpus.txt. */
+/**
+ * Fuzzes the decoder `subject`. On an unexpected error or a violated invariant, rejects with an error whose message has
+ * the input as a line for corpus.txt.
+ */
 export async function fuzz(name: string, subject: Decoder, options: FuzzOptions): Promise<FuzzCounts> {
   const counts = { executions: 0, accepted: 0 };
   /**
-   * Decodes one input and returns whether it was accepted. Returns a promise only when necessary, because a promise
-   * costs more than most decoders.
+   * Decodes one input and returns whether it was accepted. A decoder rejects an input by returning undefined or by
+   * throwing an expected error. Returns a promise only when necessary, because a promise costs more than most decoders.
    */
   const run = (input: Buffer, shouldCheck = true): boolean | Promise<boolean> => {
     const reportFinding = (cause: unknown): never => {
@@ -55,6 +64,7 @@ export async function fuzz(name: string, subject: Decoder, options: FuzzOptions)
   const corpus = subject.samples.map(bufferOf);
   for (const [i, sample] of corpus.entries()) assert.ok(await run(sample), `${name} rejects its own sample ${i}`);
   corpus.push(...CORPUS_ENTRIES.filter(([decoderName]) => decoderName === name).map(([, input]) => input));
+  // Tries every prefix of every corpus input.
   for (const input of corpus)
     for (let end = input.length; end >= 0; end--) await run(Buffer.from(input.subarray(0, end)));
 

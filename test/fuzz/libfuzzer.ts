@@ -1,4 +1,5 @@
-// Runs a Rust fuzz target under libFuzzer. The Rust side is in native/core/src/fuzz/guided.rs.
+// Runs a Rust fuzz target (a named set of decoders) under libFuzzer. The Rust side is in
+// native/core/src/fuzz/guided.rs.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, readFileSync } from 'node:fs';
@@ -23,8 +24,8 @@ export async function buildFuzzers(): Promise<string> {
 /**
  * Runs one target.
  *
- * @param binDir - The directory of the binaries. Inputs that increase coverage are saved there for the next run, and so
- *   are failing inputs.
+ * @param binDir - The directory of the binaries. Failing inputs are saved there, as are inputs that increase coverage,
+ *   from which the next run starts.
  */
 export async function runLibFuzzer({ target, seed, executions }: FuzzRun, binDir: string): Promise<FuzzResult> {
   const program = join(binDir, target);
@@ -35,9 +36,12 @@ export async function runLibFuzzer({ target, seed, executions }: FuzzRun, binDir
     seed,
     runs: executions,
     max_len: INPUT_BYTES_MAX,
+    // The maximum number of consecutive mutations of one input.
     mutate_depth: 2,
     timeout: 0,
+    // A threshold in seconds, so high that no input is reported as slow.
     report_slow_units: 2 ** 30,
+    // Do not reread the corpus directory during the run.
     reload: 0,
     verbosity: 0,
     print_final_stats: 1,
@@ -53,15 +57,18 @@ export async function runLibFuzzer({ target, seed, executions }: FuzzRun, binDir
   const statistic = (name: string): number => Number(new RegExp(`${name}: (\\d+)`).exec(output)?.[1] ?? 0);
   return {
     executions: statistic('executed_units'),
+    // The number of inputs that a decoder accepted as valid.
     accepted: statistic('accepted'),
     seconds: statistic('seconds'),
     findings: code === 0 ? [] : [describeFinding(output, program)],
   };
 }
 
+/** Describes a failure: its cause, a line to add to the regression inputs in corpus.txt, and how to reproduce it. */
 function describeFinding(output: string, program: string): string {
   const file = /Test unit written to (.+)/.exec(output)?.[1];
   if (file === undefined) return output;
+  // The binary prints the names of its decoders at startup.
   const names = /^decoders: (.+)/m.exec(output)?.[1]?.split(' ') ?? [];
   const input = readFileSync(file);
   const cause = /panicked at[\s\S]*?(?=\n(note|stack|==))|ERROR: .*/.exec(output)?.[0];

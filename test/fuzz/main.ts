@@ -1,4 +1,5 @@
-// The entry point of `npm run test:fuzz`. Fuzzes the selected targets one after another.
+// The entry point of `npm run test:fuzz`. Fuzzes the selected targets one after another. A target is a named set of
+// decoders. Those in TypeScript (`TARGETS`) run in a worker thread, and those in Rust (`RUST_TARGETS`) under libFuzzer.
 import { parseArgs } from 'node:util';
 import { SEED } from '../support/seeds.js';
 import { buildFuzzers, runLibFuzzer } from './libfuzzer.js';
@@ -33,6 +34,7 @@ async function main(args: string[]): Promise<number> {
   for (const target of targets) {
     const run = { target, seed, executions };
     const result = await (target in TARGETS ? runInThread(run) : runLibFuzzer(run, binDir));
+    // An input is accepted if the decoder finds it valid. A finding is a failure, with the input that caused it.
     const acceptedPercent = Math.round((100 * result.accepted) / result.executions);
     const statistics =
       result.findings.length > 0 ? '' : `${Math.round(result.seconds)} s, ${acceptedPercent} % accepted, `;

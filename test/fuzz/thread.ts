@@ -1,4 +1,5 @@
-// Runs a TypeScript fuzz target in a worker thread, so that the main thread can detect and report an input that hangs.
+// Runs a TypeScript fuzz target (a named set of decoders) in a worker thread, so that the main thread can detect and
+// report an input that hangs. The worker runs this same file.
 import { once } from 'node:events';
 import { parentPort, Worker, workerData } from 'node:worker_threads';
 import { fuzz } from './fuzzer.js';
@@ -6,17 +7,20 @@ import type { FuzzResult, FuzzRun } from './run.js';
 import { TARGETS } from './targets/index.js';
 
 /**
- * The CPU time after which an input counts as a hang. With wall-clock time, a stopped or starved process would look
- * like one.
+ * The CPU time after which an input counts as a hang. With wall-clock time, a process that is merely suspended or short
+ * of CPU would appear to hang.
  */
 const HANG_SECONDS = 10;
+/** Of the inputs that a decoder accepts as valid, one in this many gets the slow invariant checks. */
 const CHECK_INVARIANTS_EVERY = 32;
 /** Larger than any input that a mutation sequence can produce. */
 const INPUT_BYTES_MAX = 64 * 1024;
 
 /** The worker's current input, in memory that it shares with the main thread. */
 interface SharedProgress {
-  /** The number of inputs so far, the index of the current decoder, and the length of the current input. */
+  /**
+   * `[0]` is the number of inputs so far, `[1]` the index of the current decoder, and `[2]` the current input's length.
+   */
   readonly counters: Uint32Array;
   readonly input: Uint8Array;
 }
@@ -47,6 +51,7 @@ export async function runInThread(run: FuzzRun): Promise<FuzzResult> {
     const [result] = await once(worker, 'message');
     return { ...result, seconds: cpuSeconds() - startCpuSeconds };
   } catch (error) {
+    // The worker hung or crashed. Report its current input as a line for corpus.txt, the list of regression inputs.
     const [executions = 0, decoderIndex = 0, length] = shared.counters;
     const corpusLine = `${Object.keys(TARGETS[run.target] ?? {})[decoderIndex]}:${Buffer.from(shared.input.subarray(0, length)).toString('hex')}`;
     return {
@@ -90,4 +95,5 @@ async function fuzzTarget(
   return result;
 }
 
+// The worker's entry point. On the main thread `parentPort` is null, so nothing runs.
 parentPort?.postMessage(await fuzzTarget(workerData.run, workerData.shared));

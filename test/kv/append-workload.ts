@@ -12,14 +12,17 @@ export interface Operation {
   returnedAt: number;
   /** The value that a successful read returned. Null otherwise. */
   value: string | null;
+  /** `not-applied` means that it was rejected without effect. `unknown` means that it may or may not take effect. */
   outcome: 'ok' | 'not-applied' | 'unknown';
 }
 
 /** A client that sends one append or read at a time, each to a random running node. */
 export class AppendClient {
   readonly operations: Operation[] = [];
+  /** Sends the request frames and collects their responses. */
   readonly client: FrameClient;
   readonly #sim: Simulation;
+  /** The prefix of this client's tokens. It must differ between clients. */
   readonly #name: string;
   #inFlight: Operation | null = null;
 
@@ -46,6 +49,7 @@ export class AppendClient {
       } else if (response?.kind === 'error' && response.error.outcome === 'not-applied')
         inFlight.outcome = 'not-applied';
     }
+    // `kvNode` is null while a node is down.
     const running = this.#sim.ids.filter((id) => this.#sim.node(id).kvNode !== null);
     const nodeId = running[Math.floor(this.#sim.random() * running.length)];
     if (nodeId === undefined) return;
@@ -77,7 +81,7 @@ export function checkAppendHistory(operations: readonly Operation[], finalValue:
     if (outcome === 'ok') assert.ok(positionByToken.has(token), `${token} was acknowledged but is missing`);
     if (outcome === 'not-applied') assert.ok(!positionByToken.has(token), `${token} was rejected but is present`);
   }
-  // The number of tokens that each read returned. Every token ends with a semicolon.
+  // The number of tokens that each read returned, or 0 for other operations. Every token ends with a semicolon.
   const tokenCounts = new Map(
     operations.map((operation) => [operation, (operation.value?.split(';').length ?? 1) - 1]),
   );

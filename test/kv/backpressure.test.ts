@@ -1,6 +1,6 @@
 // Backpressure: a client that does not read its responses or that abandons its scans must not block other clients. A
 // connection's *send capacity* says which responses it can accept now: any, only small ones, or none. A *read snapshot*
-// is a RocksDB snapshot that a node holds open between the pages of a scan.
+// is a RocksDB snapshot that a node holds open between the pages of a scan. `sim.hub` is the simulated network.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
@@ -14,17 +14,20 @@ const UNBOUNDED = new Uint8Array(0);
 
 /** A client connection with a controllable send capacity. */
 class BackpressureClient {
+  /** Set to false to simulate a disconnect. */
   alive = true;
   /** The connection has no send capacity once this many response bytes are unread. */
   unreadBytesMax = Number.POSITIVE_INFINITY;
   /**
-   * Simulates a connection that has read everything, but can take only small responses because other connections have
-   * used up the response memory.
+   * Simulates a connection that has no unread responses, but can take only small ones because other connections have
+   * used up the node's memory for responses.
    */
   onlySmallResponses = false;
+  /** The kind of each response received, or its error code. */
   readonly responses: string[] = [];
   /** The total size of the responses received. They all count as unread. */
   unreadBytes = 0;
+  /** The read snapshot of the last scan page received. */
   readSnapshotId = 0;
   readonly #sim: Simulation;
   readonly #nodeId: number;
@@ -40,9 +43,10 @@ class BackpressureClient {
     return this.onlySmallResponses ? 'small' : 'any';
   }
 
+  /** Called by the node with each frame for this client. */
   reply(frame: Uint8Array): void {
     const { kind } = readFrameHeader(frame);
-    if (kind === FRAME.leader) return; // A leader hint is not a response.
+    if (kind === FRAME.leader) return; // The node also pushes frames that name the leader. They are not responses.
     this.unreadBytes += frame.length;
     if (kind === FRAME.scanPage) {
       this.readSnapshotId = decodeScanPage(frameBody(frame)).snapshot;
@@ -129,7 +133,8 @@ test('when only small responses fit, large responses from the read threads wait 
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'large', value }]))), 'written');
   const client = new BackpressureClient(sim, leader);
   client.onlySmallResponses = true;
-  const keys = Array.from({ length: 9 }, () => 'large'); // Too many keys for a synchronous read.
+  // Too many keys to read on the event loop, so a background thread reads them.
+  const keys = Array.from({ length: 9 }, () => 'large');
   for (let n = 0; n < 10; n += 1) client.send(readFrame(keys));
   sim.run(1_000);
   assert.equal(client.unreadBytes, 0);
@@ -157,6 +162,8 @@ test('reads blocked by their own backpressure or minRevision do not use the read
   await using sim = await Simulation.start({ seed: 305, options: { limits: { readFramesMax: 4 } } });
   const leader = sim.waitForLeader();
   const lightClient = new BackpressureClient(sim, leader);
+  // The first client is blocked by having no send capacity, and the second by waiting for a revision (write number)
+  // that is never reached. `readFramesMax` is the number of read slots.
   for (const options of [{}, { stale: true, minRevision: 1_000_000 }]) {
     const blockedClient = new BackpressureClient(sim, leader);
     blockedClient.unreadBytesMax = options.stale === true ? Number.POSITIVE_INFINITY : 0;
@@ -166,7 +173,8 @@ test('reads blocked by their own backpressure or minRevision do not use the read
     }
     lightClient.send(readFrame(['a']));
     assert.equal((await lightClient.waitForResponses()).at(-1), 'values');
-    assert.deepEqual(blockedClient.responses, ['ERAFT_OVERLOADED']); // Its blocked reads are still limited.
+    // The fifth blocked read exceeds the limit of four.
+    assert.deepEqual(blockedClient.responses, ['ERAFT_OVERLOADED']);
     blockedClient.alive = false;
     sim.run(100);
     assert.equal(sim.kvNode(leader).metrics().readsWaiting, 0);
@@ -206,6 +214,7 @@ test('reads that wait for a quorum share a bounded number of ReadIndex rounds', 
     sim.run(1);
   }
   const rounds = sim.kvNode(leader).metrics().readIndexRounds - before;
+  // 64 is `ROUNDS_MAX` in ts/kv/reads/read-queue.ts.
   assert.ok(rounds <= 64, `${rounds} rounds`);
   sim.hub.heal();
   assert.equal((await client.waitForResponses()).length, 300);
@@ -223,7 +232,8 @@ test('a leader that steps down releases the read snapshots of forwarded scans', 
   followerClient.send(encodeScanRequest({ linearizable: true, ...openScan }));
   followerClient.send(encodeScanRequest({ linearizable: true, ...openScan }));
   assert.deepEqual(await followerClient.waitForResponses(), ['page', 'page']);
-  followerClient.send(encodeScanRequest({ linearizable: true, ...openScan })); // This page arrives after the leader change.
+  // This page arrives after the leader change.
+  followerClient.send(encodeScanRequest({ linearizable: true, ...openScan }));
   sim.node(leader).raft?.transferLeadership();
   sim.node(leader).multiRaft?.requestTurn();
   sim.runUntil(() => ![0, leader].includes(sim.leader()), 'a new leader');
@@ -248,6 +258,7 @@ for (const role of ['leader', 'follower'] as const) {
     const openScan = encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: SNAPSHOT.open, ...range });
     const leakyClient = new BackpressureClient(sim, nodeId);
     for (let n = 0; n < 4; n += 1) leakyClient.send(openScan);
+    // A client gets another read snapshot only while it holds fewer than remain available, so it gets two of the four.
     const overloaded = 'ERAFT_OVERLOADED';
     assert.deepEqual([...(await leakyClient.waitForResponses())].sort(), [overloaded, overloaded, 'page', 'page']);
     const other = new BackpressureClient(sim, nodeId);

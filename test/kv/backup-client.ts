@@ -9,6 +9,8 @@ import type { Simulation } from '../support/simulated/simulation.js';
 /**
  * Sends `frame` to a node and returns the response. Backup files are read asynchronously, so the real event loop must
  * run between steps of virtual time.
+ *
+ * @param connection - Stands for the client's connection. Set `alive` to false to simulate a disconnect.
  */
 export async function sendRequest(
   sim: Simulation,
@@ -30,9 +32,10 @@ export async function sendRequest(
 }
 
 interface ChunkRequest {
+  /** Chosen by the client, and the same for all chunks of one backup. */
   readonly backupId: number;
   readonly chunkIndex: number;
-  /** The node that creates the backup. Default: the node that receives the request. */
+  /** The id of the node that creates the backup. The default, 0, means the node that receives the request. */
   readonly node?: number;
 }
 
@@ -44,6 +47,7 @@ export async function requestChunk(
   connection?: { alive: boolean },
 ): Promise<Buffer | string> {
   const response = await sendRequest(sim, nodeId, encodeBackupRequest({ node: 0, ...request }), connection);
+  // The first byte of a frame is its type.
   if (response[0] === FRAME.error) return decodeError(frameBody(response)).code;
   return Buffer.from(decodeBackupReply(frameBody(response)).data);
 }

@@ -1,6 +1,7 @@
 // Backups and on-demand snapshots on a simulated cluster: their content, request forwarding, and the limit on
-// concurrent backups. A backup is downloaded in numbered chunks. A node serves at most eight backups at a time, and may
-// evict one that has been idle for 2 s. A request for an unknown or evicted backup fails with ERAFT_SNAPSHOT_LOST.
+// concurrent backups. A client chooses a `backupId` and downloads the backup in numbered chunks: requesting chunk 0
+// starts it, and an empty chunk marks its end. A node serves at most eight backups at a time, and may evict one that
+// has been idle for 2 s. A request for an unknown or evicted backup fails with ERAFT_SNAPSHOT_LOST.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -18,7 +19,10 @@ import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 import { requestChunk, sendRequest } from './backup-client.js';
 
-/** Returns the revision that a backup file contains, or 0 if the file is not a snapshot. */
+/**
+ * A backup has the format of a snapshot file. Returns the revision (the number of the last command) that it includes,
+ * or 0 if the file is not a snapshot.
+ */
 async function snapshotRevision(bytes: Uint8Array): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'eraft-backups-'));
   try {
@@ -46,7 +50,8 @@ test('a backup from a follower includes every acknowledged write, and other node
     const firstChunk = await requestChunk(sim, follower, { backupId: 7 + i, chunkIndex: 0 });
     assert.ok(firstChunk instanceof Buffer, String(firstChunk));
     assert.equal(await snapshotRevision(firstChunk), revision);
-    // Simulates a client that lost the response with its connection, and retries through another node.
+    // Simulates a client that lost its connection before the response, and retries through another node. `node` names
+    // the node that holds the backup.
     assert.deepEqual(
       await requestChunk(sim, otherFollower, { backupId: 7 + i, chunkIndex: 0, node: follower }),
       firstChunk,
@@ -59,6 +64,7 @@ test('a backup from a follower includes every acknowledged write, and other node
       await requestChunk(sim, leader, { backupId: 7 + i, chunkIndex: END_OF_BACKUP, node: follower }),
       Buffer.alloc(0),
     );
+    // Requesting END_OF_BACKUP has released the backup.
     assert.equal(await requestChunk(sim, follower, { backupId: 7 + i, chunkIndex: 2 }), 'ERAFT_SNAPSHOT_LOST');
   }
 });
@@ -80,6 +86,7 @@ test('when a reader disconnects, its backup slot is available to a new backup', 
   await using sim = await Simulation.start({ seed: 304 });
   const leader = sim.waitForLeader();
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
+  // One connection per backup. Clearing `alive` disconnects it.
   const readers = Array.from({ length: 9 }, () => ({ alive: true }));
   const startBackup = (backupId: number): Promise<Buffer | string> =>
     requestChunk(sim, leader, { backupId, chunkIndex: 0 }, readers[backupId - 1]);
@@ -116,7 +123,8 @@ test('a compaction request makes a snapshot on each live node and reports a cras
   const [crashedFollower = 0, liveFollower = 0] = sim.ids.filter((id) => id !== leader);
   await sim.crash(crashedFollower);
   let compactions: readonly Compaction[];
-  // Repeating the request with the same id (9) polls the compaction that it started.
+  // A compaction makes each node take a snapshot and compact its log. The first request starts it, and further requests
+  // with the same id (9) poll its progress.
   do compactions = decodeCompactReply(frameBody(await sendRequest(sim, liveFollower, encodeCompactRequest(9))));
   while (compactions.some(({ state }) => state === 'running'));
   assert.deepEqual(Object.fromEntries(compactions.map(({ node, state }) => [node, state])), {

@@ -1,6 +1,8 @@
-// The cluster id: a random id that is assigned through the log, is the same on all nodes, and never changes. A client's
-// first frame, the *hello*, may name the cluster that it expects. The node responds with a *welcome* or an error. The
-// first byte of a frame is its kind.
+// The cluster id is random, is set by a log entry, is the same on all nodes, and never changes. A cluster has *formed*
+// once that entry is applied. Until then, a node reports the id as ''.
+//
+// A client's first frame, the *hello*, may name the cluster that it expects. The node responds with a *welcome* or an
+// error. The first byte of a frame is its kind.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decodeError, decodeWelcome, encodeHello } from '../../ts/proto/connection-frames.js';
@@ -14,7 +16,11 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const clusterIdOf = (sim: Simulation, id: number): string => sim.kvNode(id).clusterId;
 
-/** Sends a client hello to a node. Returns an array to which the response frames are appended as they arrive. */
+/**
+ * Sends a client hello to a node. Returns an array to which the response frames are appended as they arrive.
+ *
+ * @param cluster - The expected cluster id. Empty accepts any cluster.
+ */
 function sendHello(sim: Simulation, nodeId: number, cluster = ''): Uint8Array[] {
   const responses: Uint8Array[] = [];
   const reply = (frame: Uint8Array): void => {
@@ -35,13 +41,13 @@ async function startFormedCluster(seed: number): Promise<Simulation> {
 test('a cluster recreated with the same nodes and addresses gets a different cluster id', async () => {
   let originalId = '';
   {
-    await using sim = await startFormedCluster(201);
+    await using sim = await startFormedCluster(/* seed */ 201);
     originalId = clusterIdOf(sim, 1);
     assert.match(originalId, /^[0-9a-f]{32}$/);
     for (const id of sim.ids) assert.equal(clusterIdOf(sim, id), originalId);
     assert.equal(sendHello(sim, 1, originalId)[0]?.[0], FRAME.welcome);
   }
-  await using recreated = await startFormedCluster(205);
+  await using recreated = await startFormedCluster(/* seed */ 205);
   assert.notEqual(clusterIdOf(recreated, 1), originalId);
   assert.equal(
     sendHello(recreated, 1, originalId)[0]?.[0],
@@ -51,7 +57,7 @@ test('a cluster recreated with the same nodes and addresses gets a different clu
 });
 
 test('the cluster id is unchanged after crashes and leader changes', async () => {
-  await using sim = await startFormedCluster(202);
+  await using sim = await startFormedCluster(/* seed */ 202);
   const originalId = clusterIdOf(sim, 1);
   const client = new FrameClient(sim);
   for (let round = 0; round < 3; round++) {
@@ -67,13 +73,16 @@ test('the cluster id is unchanged after crashes and leader changes', async () =>
 
 test('a hello fails with ERAFT_UNAVAILABLE before the cluster has formed, and succeeds afterwards', async () => {
   await using sim = new Simulation({ seed: 203 });
+  // Only two of the three nodes start, which is not enough to form a new cluster.
   await sim.start(1);
   await sim.start(2);
   const earlyResponses = sendHello(sim, 1);
+  // The node holds the hello for one second, in case the cluster forms, and then rejects it.
   sim.run(900);
   assert.equal(earlyResponses.length, 0);
   sim.run(200);
   const rejection = decodeError(frameBody(earlyResponses[0] ?? new Uint8Array(0)));
+  // Checks the error's code, and compares its message with the golden file.
   goldenError('hello before the cluster has formed', 'ERAFT_UNAVAILABLE')(rejection);
   await sim.start(3);
   sim.waitForLeader();

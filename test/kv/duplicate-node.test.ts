@@ -1,6 +1,8 @@
-// A copy of a data directory runs at the same time as the original. Both have the same node id, so the copy must not
-// vote. The tests do not start a copy: they inject the error that a peer reports when it sees both processes.
-// `sim.leader()` returns 0 if there is no leader.
+// Tests what happens when a copy of a data directory runs at the same time as the original. Both have the same node id,
+// so a node that learns that it is the duplicate must not vote.
+//
+// The tests do not start a copy. They call `onPeerError(reportingPeer, error)` on a node, with the error that a peer
+// sends when it sees both processes. `sim.leader(ids)` returns the leader among `ids`, or 0 if there is none.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PeerError } from '../../ts/transport/peer-error.js';
@@ -8,11 +10,13 @@ import { goldenFile } from '../support/golden.js';
 import { maskNumbers } from '../support/messages.js';
 import { Simulation } from '../support/simulated/simulation.js';
 
+/** Compares a text with the section of duplicate-node.golden that has the given label. */
 const assertGolden = goldenFile(import.meta.url);
 
 const DUPLICATE_NODE_ERROR: PeerError = {
   source: 'peer',
   code: 'ERAFT_DUPLICATE_NODE',
+  // Used only by errors about an unexpected data directory.
   subjectNode: 0,
   reason: 'two processes run as replica 2',
   isAuthenticated: true,

@@ -11,8 +11,10 @@ import { FrameClient, fillDisk, Simulation } from '../support/simulated/simulati
 
 /** Long enough that no request in these tests times out. */
 const deadlineMs = 600_000;
+/** As a watch's `nextUnsentKey`, this means that no initial scan of current values is in progress. */
 const UNBOUNDED = new Uint8Array(0);
 
+/** Returns the error code or the kind of the response to `request`, or 'none' if there is no response yet. */
 function responseCode(client: FrameClient, request: number): string {
   const response = client.responses.get(request);
   return response === undefined ? 'none' : errorCodeOrKind(response);
@@ -29,7 +31,7 @@ function watchFrame(): Buffer {
   };
   const request = { ...keys, cluster: '', group: 1, position: 0, pageBytes: 1_024, longPoll: true };
   const frame = Buffer.from(encodeChangeRequest(request));
-  writeFrameHeader(frame, 0, FRAME.watch, 1, 1, deadlineMs);
+  writeFrameHeader(frame, /* offset */ 0, FRAME.watch, /* group */ 1, /* requestId */ 1, deadlineMs);
   return frame;
 }
 
@@ -42,7 +44,8 @@ function disconnectOneWay(sim: Simulation, from: number, to: number): void {
   const network = sim.node(from).endpoint ?? assert.fail('the node is down');
   const connected = network.connected.bind(network);
   network.connected = (id) => id !== to && connected(id);
-  // The simulated network delivers nothing without a connection, so deliver the other direction here.
+  // The simulated network (`hub`) has one connection for both directions, and delivers nothing without it. So deliver
+  // the frames from `to` to `from` here.
   const { onSend } = sim.hub;
   sim.hub.onSend = (sender, receiver, frame) => {
     onSend?.(sender, receiver, frame);
@@ -72,11 +75,13 @@ test('a former leader forwards requests to the transferee only while it is conne
   await using sim = await Simulation.start({ seed: 2 });
   const oldLeader = sim.waitForLeader();
   sim.run(1_000);
-  // A client that can connect to the leader directly, as a forwarding node can.
+  // With `FEATURE.direct`, the client declares that it can connect to the leader itself. A node forwards such a
+  // client's requests only if it has just transferred its leadership.
   const client = new FrameClient(sim);
   const hello = { versionMin: 1, versionMax: 1, features: FEATURE.direct, cluster: '', client: '' };
   sim.kvNode(oldLeader).service.handle(encodeHello(hello), client);
   sim.node(oldLeader).raft?.transferLeadership();
+  // Makes the node send the messages that its Raft core has just produced.
   sim.node(oldLeader).multiRaft?.requestTurn();
   sim.run(100);
   const put = (): Buffer => putFrame([{ key: 'k', value: 'v' }], { deadlineMs });
@@ -95,7 +100,7 @@ test('a committed but unapplied write fails with an unknown outcome when the lea
   const { takeResults, execute, executedIndex } = stateMachine;
   stateMachine.takeResults = () => 0; // Simulates an apply thread that is blocked on the disk.
   stateMachine.executedIndex = () => 0;
-  // A result of false means that the work was queued and has not finished.
+  // Executes the entries but returns false, which means that the work was queued and has not finished.
   stateMachine.execute = (group, to) => execute.call(stateMachine, group, to) && false;
   const write = client.send(oldLeader, putFrame([{ key: 'k', value: 'v' }], { deadlineMs }));
   sim.run(100);

@@ -1,5 +1,6 @@
 // Crashes, partitions, process pauses and disk faults on a simulated three-node cluster with one shard. `sim.hub` is
-// the simulated network. `sim.leader()` returns 0 if there is no leader.
+// the simulated network, and `sim.run(ms)` advances virtual time. `sim.leader()` returns 0 if there is no leader.
+// `client.call` waits for the response; `client.send` returns a request id to look up in `client.responses`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
@@ -16,7 +17,7 @@ const firstValue = (response: ReturnType<FrameClient['call']>): string | undefin
   return response.kind === 'values' ? response.values[0] : undefined;
 };
 
-/** Writes `k<i>` = `v<i>` through a node, and returns the response code. */
+/** Writes `k<i>` = `v<i>` through a node, and returns 'written' or the error code. */
 const write = (client: FrameClient, nodeId: number, i: number): string =>
   errorCodeOrKind(client.call(nodeId, putFrame([{ key: `k${i}`, value: `v${i}` }])));
 
@@ -184,6 +185,7 @@ test('a local disk failure found while handling a peer message fails the node, n
     storage.failure() !== undefined && multiRaft.failure === null,
     'the node must not have noticed the failure yet',
   );
+  // `metaReplica` is the node's replica of group 1, the only shard.
   const { term } = multiRaft.metaReplica.raft;
   // Handling a snapshot offer accesses the storage, which exposes the failure.
   const snapshotInfo = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
@@ -271,7 +273,8 @@ test('when writes arrive faster than the disk accepts them, the node applies bac
   for (const request of requests) assert.equal(client.responses.get(request)?.kind, 'written');
 });
 
-// Votes and append acknowledgements are sent and counted only once they are durable (safety rules 1 and 2).
+// Votes and append acknowledgements are sent and counted only once they are durable (rules 1 and 2 in
+// docs/design-safety.md).
 for (const healthyRole of ['the leader', 'a follower'] as const) {
   test(`when only ${healthyRole} has a working disk, no write is acknowledged and no new leader is elected`, async () => {
     await using sim = await Simulation.start({ seed: 93 });
@@ -323,8 +326,9 @@ test('a crashed follower holds back log compaction, and catches up from the log 
 
 test('when nodes restart after voting but with empty logs, the first write still gets revision 1', async () => {
   await using sim = await Simulation.start({ seed: 98 });
-  // `tracker.meta.image` is the simulator's record of the Raft state and log that a node has written.
+  // `tracker.meta.image` is the simulator's copy of the Raft state and log that a node has written for its only shard.
   const allHaveVoted = (): boolean => sim.ids.every((id) => sim.node(id).tracker.meta.image.durableHardState.term > 0);
+  // Losing half of all messages delays the first append, so that some logs are still empty after the vote.
   for (const id of sim.ids) for (const other of sim.ids) if (id !== other) sim.hub.lossRate = 0.5;
   sim.runUntil(allHaveVoted, 'all nodes to persist a vote');
   const emptyLogNodes = sim.ids.filter((id) => sim.node(id).tracker.meta.image.log.length === 0);

@@ -1,6 +1,9 @@
-// An attacker impersonates a peer. An invalid message must close the connection, and must not fail the node. A
-// `session` is a number that the leader assigns to its replication to one follower, and that the follower's replies
-// repeat. `round` numbers the ReadIndex rounds. Messages are compared with the golden file next to this file.
+// An attacker impersonates a peer. An invalid Raft message must be rejected with an error, which closes the connection,
+// and must not make the node fail. `assertGolden(label, text)` compares an error text with the golden file next to this
+// file.
+//
+// Two message fields are not in the Raft paper. `session` is a number that the leader assigns to each follower, and
+// that the follower's replies echo. `round` numbers the ReadIndex rounds.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -37,6 +40,7 @@ test('a message with the maximum term is rejected, and later elections still suc
   const from = sim.ids.find((id) => id !== leader) ?? 0;
   const maxTerm = Number.MAX_SAFE_INTEGER;
   const header = { from, to: leader, term: maxTerm };
+  // `compactionLimit` is the index up to which the follower may compact its log.
   const leaderFields = { session: 1, commit: 0, compactionLimit: 0, round: 0 };
   const logPosition = { index: 1, logTerm: 1 };
   const messages: Message[] = [
@@ -71,6 +75,7 @@ test('a message that contradicts the state of the leader is rejected, and the le
       'reply in an unknown session',
       maskNumbers(deliver(sim, { type: 'heartbeatReply', ...reply, session: 2 ** 50 })),
     );
+    // Try the sessions of both followers. A reply in the other follower's session is ignored, not rejected.
     for (const session of [1, 2]) {
       const rejection = deliver(sim, { type: 'heartbeatReply', ...reply, session, index: 1_000 });
       if (session === from || rejection !== '')
@@ -88,11 +93,14 @@ test('when unauthenticated peers claim that a node was removed, the node shows t
   const leader = sim.waitForLeader();
   const [target = 0, third = 0] = sim.ids.filter((id) => id !== leader);
   const reason = `replica ${target} is no member of this cluster`;
+  // Tells `target` that both other nodes refuse its connections. Null clears the error.
   const reportPeerError = (peerError: PeerError | null): void => {
     for (const id of [leader, third]) sim.node(target).peerEvents?.onPeerError(id, peerError);
   };
-  // The last argument marks the peers as unauthenticated.
-  reportPeerError(refusedByPeer({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 0, reason }, false));
+  // `subjectNode` 0 means that the refusal is not about a particular node's data directory.
+  reportPeerError(
+    refusedByPeer({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 0, reason }, /* isAuthenticated */ false),
+  );
   assertGolden('status after peers report a removal', maskNumbers(sim.kvNode(target).service.status().problem ?? ''));
   await sim.crash(third);
   assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');

@@ -1,6 +1,6 @@
 // Leadership transfer: requests that arrive during a transfer are held briefly, and then served by the new leader.
-// Calling the Raft core directly sends nothing, so the tests then call `requestTurn()`, which makes the node process
-// the core's output. `sim.leader()` returns 0 if there is no leader.
+// Calling the Raft core (`raft`) directly sends nothing, so the tests then call `requestTurn()`, which makes the node
+// process the core's output. `sim.run(ms)` advances virtual time, and `sim.leader()` returns 0 if there is no leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -39,6 +39,9 @@ function sendToAllNodes(sim: Simulation, client: FrameClient, rounds: number): n
   return requests;
 }
 
+/**
+ * Returns the distinct outcomes: 'written' for a write, 'values' for a read, an error code, or 'none' if unanswered.
+ */
 const responseCodes = (client: FrameClient, requests: readonly number[]): Set<string> =>
   new Set(
     requests.map((request) => {
@@ -83,6 +86,7 @@ test('a leader with a full disk transfers leadership, and reads and writes conti
   assert.ok(thirdLeader !== secondLeader && thirdLeader !== leader && thirdLeader !== 0);
   const refused = client.call(thirdLeader, putFrame([{ key: 'k', value: 'v' }]));
   assert.equal(errorCodeOrKind(refused), 'ERAFT_DISK_FULL');
+  // Compares the message with the section of this name in the test's .golden file.
   assertGolden('most disks are full', maskNumbers(refused.kind === 'error' ? refused.error.message : ''));
   assert.equal(errorCodeOrKind(client.call(thirdLeader, readFrame(['k']))), 'values');
   freeDisk();
@@ -96,9 +100,9 @@ test('when a leader that is slow to apply transfers leadership, no write fails',
   const stateMachine = sim.node(leader).storage?.stateMachine;
   if (stateMachine === undefined) throw new Error('the leader is down');
   const { takeResults, execute, executedIndex } = stateMachine;
-  stateMachine.takeResults = () => 0; // Simulates a busy apply thread.
+  stateMachine.takeResults = () => 0; // Simulates a busy apply thread, which never reports progress.
   stateMachine.executedIndex = () => 0;
-  // A result of false means that the work was queued and has not finished.
+  // Returning false tells the caller that the work was queued and has not finished.
   stateMachine.execute = (group, to) => execute.call(stateMachine, group, to) && false;
   const write = (): number => client.send(leader, putFrame([{ key: 'k', value: 'v' }]));
   const requests: number[] = [];

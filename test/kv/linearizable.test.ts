@@ -19,6 +19,8 @@ for (const seed of seeds(301, 302, 303, 304)) {
         for (const client of clients) client.step();
       }
       const id = sim.leader() || 1; // The fault hits the leader, or node 1 if there is none.
+      // 0: crash and restart the node. 1: isolate it. 2: pause its process. 3: heal all partitions. `kvNode` is null
+      // while a node is down.
       const fault = Math.floor(sim.random() * 4);
       if (fault === 0 && sim.node(id).kvNode !== null) {
         await sim.crash(id);
@@ -40,6 +42,7 @@ for (const seed of seeds(301, 302, 303, 304)) {
     sim.run(5_000);
     for (const client of clients) client.step();
     const leader = sim.waitForLeader();
+    // All clients append to the key 'log'.
     const finalRead = new FrameClient(sim).call(leader, readFrame(['log']));
     assert.equal(errorCodeOrKind(finalRead), 'values', sim.describe());
     const operations = clients.flatMap((client) => client.operations);

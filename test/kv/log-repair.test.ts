@@ -1,6 +1,6 @@
-// Log repair after bit rot in acknowledged entries. The replica queries its peers, receives the lost entries from the
-// leader, and only then counts toward a quorum again. `injectBitRot` corrupts the log of a stopped node, and returns an
-// empty string if it changed nothing.
+// Log repair after bit rot in acknowledged entries. The damaged replica queries its peers, receives the lost entries
+// from the leader, and only then counts toward a quorum again. `injectBitRot(seed)` corrupts the log of a stopped node.
+// It returns a description of the damage, or an empty string if it changed nothing.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -11,12 +11,14 @@ import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
+/** Puts `key` with the value `of <key>` through a node, and asserts that the write succeeds. */
 const write = (client: FrameClient, nodeId: number, key: string): void =>
   assert.equal(
     errorCodeOrKind(client.call(nodeId, putFrame([{ key, value: `of ${key}` }], { deadlineMs: 10_000 }))),
     'written',
   );
 
+/** The problem that the node reports in its status, or an empty string if it has none. */
 const statusProblem = (sim: Simulation, id: number): string => sim.kvNode(id).service.status().problem ?? '';
 
 /** Returns the storage engine's description of the corruption that it found in the log. */
@@ -50,6 +52,7 @@ for (const seed of seeds(501, 502, 503, 504, 505, 506)) {
     assert.equal(sim.kvNode(damaged).metrics().logDamaged, 0);
     // The repaired replica has every entry that it may have acknowledged, so it can form a quorum with either peer.
     await sim.crash(otherFollower);
+    // This write needs the acknowledgement of the repaired replica.
     write(client, leader, 'with it');
     await sim.crash(leader);
     await sim.start(otherFollower);
@@ -74,6 +77,7 @@ test('a replica with a corrupt log does not vote while only one of its two peers
     'one of two peers has answered',
     statusProblem(sim, damaged).replace(corruptionOf(sim, damaged), '<damage>'),
   );
+  // 0 means no leader. Repair needs the answers of both peers.
   assert.equal(sim.leader(), 0, 'no leader may be elected, because one of the two running nodes is under repair');
   await sim.start(otherFollower);
   sim.runUntil(() => statusProblem(sim, damaged) === '', 'log repair to finish');

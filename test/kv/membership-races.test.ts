@@ -1,6 +1,10 @@
 // Regression tests for membership changes that race with other events. Each case once lost a committed entry or made a
-// cluster permanently unavailable. In a membership request, `voters` sets the target number of voters, and `lead`
-// transfers leadership. `sim.leader()` returns 0 if there is no leader.
+// cluster permanently unavailable.
+//
+// In a membership request, `voters` sets the target number of voters, and `lead` transfers leadership. `joinNode` adds
+// a learner, which is promoted while there are fewer voters than the target (3 by default). `sim.run(ms)` advances
+// virtual time. `sim.leader(ids)` returns the leader among `ids`, or 0 if there is none. `service.leader` is the node
+// to which a node redirects its clients.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { toBuildInfo } from '../../ts/base/feature-level.js';
@@ -72,12 +76,14 @@ test('a snapshot taken while the leader replays its log does not restore removed
   sim.run(1_000);
   await sim.crash(replaced);
   sim.run(100);
-  // `lagging` acknowledges the change, and crashes before it learns that the change is committed.
+  // Crash `lagging` as soon as the leader commits the joint configuration, so that `lagging` has acknowledged that
+  // entry but does not know that it is committed.
   client.send(leader, membersFrame({ type: 'replace', id: replaced, by: newNode }, 5_000));
   const jointIndex = raft(sim, leader).lastIndex + 1;
   while (raft(sim, leader).commit < jointIndex) sim.run(0.02);
   await sim.crash(lagging);
   sim.run(1_000);
+  // Compact away the entries that `lagging` lacks, so that it will need a snapshot.
   writeUntilCompacted(sim, client, leader, 25);
   for (let i = 0; i < 6; i++) write(sim, client, leader);
   changeMembership(sim, client, { type: 'voters', count: 5 });
@@ -96,6 +102,7 @@ test('a snapshot taken while the leader replays its log does not restore removed
   }
   await sim.start(lagging);
   sim.runUntil(() => sim.kvNode(lagging).metrics().snapshotsInstalled > 0, 'a snapshot to be installed', 60_000);
+  // If the snapshot had restored the removed node as a voter, it and `lagging` could elect a second leader.
   sim.hub.partition([lagging, replaced], [leader, newNode]);
   await sim.start(replaced);
   sim.run(8_000);
@@ -239,6 +246,7 @@ test('a removed node redirects clients to each current member in rotation, and n
   const leader = sim.waitForLeader();
   sim.run(500);
   transferLeadership(sim, leader);
+  // Wait until another node leads.
   sim.runUntil(() => ![0, leader].includes(sim.leader()), 'a new leader');
   const transferee = sim.leader();
   changeMembership(sim, client, { type: 'lead', id: leader });
@@ -296,8 +304,9 @@ test('a repaired replica has the current configuration, even if its configuratio
   const leader = sim.waitForLeader();
   const damaged = sim.node([1, 2, 3].find((id) => id !== leader) ?? 0);
   await damaged.stop();
-  // Try seeds until the corruption hits a WAL frame before the configuration entries. The log is then truncated there,
-  // and resumes after the store's applied index.
+  // Try seeds until the corruption hits one of WAL frames 2 to 9, which precede the configuration entries. Recovery
+  // truncates the log at that frame, and restarts it after the store's applied index. `rollBack` undoes a miss by
+  // restoring the copy of the directory.
   for (let seed = 1; ; seed++) {
     damaged.copyDirectory();
     const frame = parseBitRot(damaged.injectBitRot(seed))?.frame ?? 0;

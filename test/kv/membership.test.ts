@@ -1,6 +1,7 @@
 // Membership changes (join, promotion, replacement and removal) while the cluster serves requests, with and without
 // faults. A new node joins as a learner, and is promoted automatically. The `voters` request sets the target number of
-// voters, and `lead` transfers leadership. A *standalone store* is a cluster of one node.
+// voters, and `lead` transfers leadership. A *standalone store* is a cluster of one node. `sim.hub` is the simulated
+// network, and `sim.leader()` returns 0 if there is no leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MembersReply } from '../../ts/proto/members.js';
@@ -80,6 +81,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
     await using sim = await Simulation.start({ seed });
     const clients = ['a', 'b', 'c', 'd'].map((name) => new AppendClient(sim, name));
     const adminClient = new FrameClient(sim);
+    // Also passed to `changeMembership`, so that the clients keep working while it waits between retries.
     const step = (): void => {
       for (const client of clients) client.step();
     };
@@ -99,6 +101,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
         ({ id }) => id !== newNode,
       );
       const victim = members[Math.floor(sim.random() * members.length)]?.id ?? 0;
+      // The victim is crashed (0), isolated (1) or left running (2 and 3).
       const fault = Math.floor(sim.random() * 4);
       if (fault === 0) await sim.crash(victim);
       else if (fault === 1)
@@ -112,6 +115,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
     }
     sim.hub.lossRate = 0;
     runWorkload(100);
+    // All clients append to the key 'log'.
     const finalRead = adminClient.call(sim.waitForLeader(), readFrame(['log']));
     assert.ok(finalRead.kind === 'values', errorCodeOrKind(finalRead));
     checkAppendHistory(
@@ -131,6 +135,7 @@ test('a leadership transfer can be requested at any node, and fails if the trans
   for (const expected of [2, 3, 1, 1]) {
     const previousLeader = sim.waitForLeader();
     sim.run(500); // Let the followers catch up.
+    // The first request goes to the leader, and the others to a follower.
     const contactNode = expected === 2 ? previousLeader : (sim.ids.find((id) => id !== previousLeader) ?? 0);
     const response = adminClient.call(contactNode, membersFrame({ type: 'lead', id: expected }));
     assert.equal(response.kind, 'members', errorCodeOrKind(response));

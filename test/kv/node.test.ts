@@ -23,9 +23,11 @@ import {
 } from '../support/simulated/frames.js';
 
 const assertGolden = goldenFile(import.meta.url);
+/** `goldenError(label, code)` checks an error's code, and compares its message with a section of the golden file. */
 const goldenError = goldenErrors(assertGolden);
 
 const MiB = 1024 * 1024;
+/** Small sizes for the WAL's segment files, its in-memory tail, and RocksDB's cache and memtables. */
 const storage = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 8 * MiB, memtableBytes: 8 * MiB };
 
 async function withTempDir(run: (dir: string) => Promise<void>): Promise<void> {
@@ -51,7 +53,8 @@ function sendRequest(node: KvNode, frame: Uint8Array): Promise<DecodedResponse> 
       alive: true,
       reply: (reply) => {
         const response = decodeResponse(reply);
-        if (response.kind !== 'other') resolve(response); // Skip frames such as leader hints.
+        // Skip frames that are not responses, such as leader announcements.
+        if (response.kind !== 'other') resolve(response);
       },
     });
   });
@@ -82,6 +85,7 @@ test('a standalone store becomes leader, responds to pending requests on close, 
     await reopened.ready();
     const response = await sendRequest(reopened, readFrame(['k0', 'k199', 'nothing']));
     assert.deepEqual(response.kind === 'values' && response.values, ['v0', 'v199', undefined]);
+    // `roles` is empty if the node became leader before the listener was registered.
     assert.ok(roles.length === 0 || roles.includes('leader'));
   }));
 
@@ -113,6 +117,7 @@ test('opening a data directory fails if it is in use, or with a different node i
       KvNode.open({ dir, storage }),
       goldenError('opened without its peers', 'ERAFT_DATA_MISMATCH', { mask: maskNumbers }),
     );
+    // A changed peer address is allowed.
     await (await KvNode.open({ ...options, peers: { 1: '127.0.0.1:0', 2: '127.0.0.1:2' } })).close();
   }));
 
@@ -123,7 +128,9 @@ test('invalid options fail with ERAFT_CONFIG before the data directory is access
     { dir: '/nowhere', id: 3, peers: { 1: 'a:1', 2: 'b:2' } },
     { dir: '/nowhere', id: 1, peers: { 1: 'a', 2: 'b:2' } },
     { dir: '/nowhere', id: 1, peers: { 1: 'a:1', 2: 'b:99999' } },
+    // Other nodes cannot connect to a wildcard address.
     { dir: '/nowhere', peerListen: '0.0.0.0:2470' },
+    // The default election timeout of 1 s must be at least five heartbeat intervals.
     { dir: '/nowhere', heartbeatIntervalMs: 500 },
     { dir: '/nowhere', limits: { readFramesMax: 0 } },
   ];
@@ -149,6 +156,7 @@ test('a joined node whose disk is wiped does not bootstrap its own cluster', () 
     };
     await (await KvNode.open({ ...options, join: requestJoin })).close();
     await rm(options.dir, { recursive: true });
+    // `refused` resolves when the wiped node logs that the first node has rejected its new data directory.
     const { promise: refused, resolve } = withResolvers();
     let reason = '';
     const log = (text: string, fields?: Readonly<Record<string, unknown>>): void => {

@@ -1,6 +1,8 @@
 // Shard placement: balancing replicas across nodes, manual moves, and draining nodes that are removed or replaced. A
 // manual move creates a *placement override*: the shard is then `pinned` to the `wanted` nodes, and automatic balancing
-// leaves it there. Messages are compared with the golden file next to this file.
+// leaves it there. `leader` is the leader of the meta group, which holds the cluster's metadata and decides placement.
+// A successful membership request has a response of the kind 'members'. Error messages are compared with
+// placement.golden.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ShardInfo } from '../../ts/proto/placement.js';
@@ -78,6 +80,7 @@ test('when a replacement is rejected, the node keeps its replicas', async () => 
   const placements = (shards: readonly ShardInfo[]): unknown =>
     shards.map(({ shard, nodes }) => [shard, [...nodes].sort()]);
   const before = placements(await waitForPlacement(sim, leader));
+  // The replacement is invalid, because `by` is already a voter.
   const [id = 0, by = 0] = sim.ids.filter((other) => other !== leader);
   const request = client.send(leader, membersFrame({ type: 'replace', id, by }, 60_000));
   await runUntilAsync(sim, () => client.responses.has(request), 'the replacement to be rejected', 60_000);
@@ -232,11 +235,14 @@ test('a node under log repair is not assigned new replicas', async () => {
     return shards.map(({ nodes, learners }) => [...nodes, ...learners]);
   };
   const before = await placements();
+  // For each shard, the one node that has no replica of it.
   const nodesWithoutReplica = before.map((nodes) => sim.ids.find((id) => !nodes.includes(id)) ?? 0);
   const damaged = nodesWithoutReplica.find((id) => id !== leader) ?? 0;
   const peerInfo = sim.node(leader).multiRaft?.peers.get(damaged);
   assert.ok(peerInfo !== undefined);
-  peerInfo.isRepairing = true; // Simulates the node's report that its log is corrupt.
+  // Simulates the node's report that it lost part of its log and is fetching it again (log repair).
+  peerInfo.isRepairing = true;
+  // Raises the replication factor, so that every shard needs its missing node.
   await requestPlacement(sim, leader, { type: 'replicas', count: 4 });
   assert.deepEqual(
     (await placements()).map(({ length }) => length),

@@ -1,6 +1,8 @@
 // Quiescence: an idle Raft group stops sending heartbeats (it *quiesces*), and becomes active again on a request or a
-// node failure. The meta group (group 1) stores cluster metadata, and all keys until the first split. Each test splits
-// at the key `m`, which creates shards 2 and 3. `quiescentCount` is the number of quiesced replicas on a node.
+// node failure. The meta group (group 1) stores cluster metadata, and all keys until the first split. Each test sends
+// an administrative request (`requestPlacement`) to split at the key `m`, which creates shard 2 below `m` and shard 3
+// from `m` on. `quiescentCount` is the number of quiesced replicas on a node. `runUntilAsync` and `runForAsync` differ
+// from `sim.runUntil` and `sim.run` only in that they also let promises settle.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
@@ -80,6 +82,7 @@ test('a shard stays quiesced when the nodes of its leader and a follower exchang
 test('a shard quiesces even if latency is so high that heartbeat responses are always in flight', async () => {
   await using sim = await Simulation.start({ seed: 924 });
   await requestPlacement(sim, sim.waitForLeader(), { type: 'split', key: base64('m') });
+  // Every message between nodes takes 120 ms.
   sim.hub.faultModel = () => ({ delays: [120], inOrder: true });
   const client = new FrameClient(sim);
   for (const key of ['a', 'x'])
@@ -100,9 +103,11 @@ test('a full disk is logged once per node, not once per shard', async () => {
     sim.node(metaLeader).logLines.filter((line) => line.includes(`"health":"${health}"`)).length;
   const replicas = sim.node(metaLeader).multiRaft?.replicas ?? [];
   const freeDisk = fillDisk(sim, metaLeader);
+  // Makes each replica run, even a quiesced one, so that all of them notice the full disk.
   for (const replica of replicas) replica.schedule();
   await runForAsync(sim, 1_000);
   freeDisk();
   await runForAsync(sim, 1_000);
+  // Three replicas, but one line when the disk fills and one when it recovers.
   assert.deepEqual([replicas.length, logLineCount('full'), logLineCount('healthy')], [3, 1, 1]);
 });

@@ -1,7 +1,10 @@
 // Replicas that are created on a node whose data directory was rolled back, or that start with an empty log. Neither
-// may cause the loss of an acknowledged write. A *rollback* replaces a data directory with an older copy. Peers detect
-// it because they remember each start (*incarnation*) of the directory. The meta group (group 1) stores cluster
-// metadata, and all keys until the first split. A split moves keys to a new *child* shard.
+// may cause the loss of an acknowledged write.
+//
+// A *rollback* replaces a data directory with an older copy. Each time a node starts, it stores a new random id (its
+// *incarnation*), which its peers remember. They detect a rollback because the copy lacks the latest id. The node then
+// *repairs* its log by fetching the lost entries. The meta group (group 1) stores cluster metadata, and all keys until
+// the first split. A split moves keys to a new *child* shard. `sim.hub` is the simulated network.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
@@ -15,7 +18,7 @@ import {
 } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
-/** The shard that has all user keys after a split at the empty key, which leaves none in the meta group. */
+/** The id of the shard that a split at the empty key creates. It takes all user keys from the meta group. */
 const SHARD = 2;
 
 async function put(sim: Simulation, nodeId: number, value: string, shard = SHARD): Promise<void> {
@@ -34,8 +37,8 @@ async function assertValue(sim: Simulation, nodeId: number, value: string): Prom
 }
 
 /**
- * Copies a node's data directory, then restarts the node so that its peers record a newer incarnation than the copy
- * has.
+ * Saves the copy of a node's data directory that `rollBack` restores. Then restarts the node, so that its peers record
+ * a newer incarnation than the copy has.
  */
 async function copyDataDir(sim: Simulation, id: number): Promise<void> {
   await sim.node(id).stop();
@@ -141,9 +144,9 @@ const SEGMENT_BYTES = 128 * 1024;
 const SHORT_LOGS = { limits: { trailingLogBytes: 1 }, storage: { segmentBytes: SEGMENT_BYTES } };
 
 /**
- * Splits so that only the leader creates the child shard. One follower appends the split entry and crashes before it
- * applies it. The other restarts, and needs a snapshot that was taken after the split. Returns the leader and that
- * second follower.
+ * Splits the meta group so that only the leader creates the child shard. One follower appends the split entry, but
+ * crashes before applying it. The other is down during the split, and after its restart needs a snapshot that was taken
+ * after the split. Returns the leader and that second follower.
  */
 async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader: number, snapshotReceiver: number]> {
   const leader = sim.waitForLeader();
@@ -151,8 +154,9 @@ async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader:
   await runForAsync(sim, 1_000);
   const lastIndexAtCrash = replicaOn(sim, snapshotReceiver, 1)?.raft.lastIndex ?? 0;
   await sim.crash(snapshotReceiver);
-  for (const letter of 'abcdefgh') await put(sim, leader, letter.repeat(SEGMENT_BYTES / 4), 1);
-  pauseApply(sim, other, 1);
+  // Write two WAL segments' worth of data to the meta group, so that its log can be compacted.
+  for (const letter of 'abcdefgh') await put(sim, leader, letter.repeat(SEGMENT_BYTES / 4), /* shard */ 1);
+  pauseApply(sim, other, /* groupId */ 1);
   void requestPlacement(sim, leader, { type: 'split', key: '' }).catch(() => undefined);
   await runUntilAsync(sim, () => replicaOn(sim, leader, SHARD) !== undefined, 'the leader to create the child shard');
   void sim.node(leader).multiRaft?.compact();

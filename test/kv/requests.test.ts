@@ -1,6 +1,7 @@
 // Request handling in the key-value service: forwarding, batching, deadlines, admission control and malformed frames. A
 // *turn* is one iteration of a node's event loop. A *stale* read is served by the local replica without contacting the
-// leader. `sim.hub` is the simulated network.
+// leader. `sim.hub` is the simulated network, and `sim.run(ms)` advances virtual time. `client.call` waits for the
+// response, and `client.send` returns a request id at once. A successful response has the kind 'written' or 'values'.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeHello } from '../../ts/proto/connection-frames.js';
@@ -18,6 +19,7 @@ test('a follower forwards writes and reads, and sends the leader hint only once'
   for (let i = 0; i < 5; i++)
     assert.equal(errorCodeOrKind(client.call(follower, putFrame([{ key: 'a', value: `${i}` }]))), 'written');
   assert.equal(errorCodeOrKind(client.call(follower, readFrame(['a']))), 'values');
+  // The leader hint is a frame that tells the client which node leads.
   assert.deepEqual(client.unsolicitedFrameKinds, [FRAME.leader]);
   assert.equal(sim.kvNode(follower).metrics().forwarded, 6);
   assert.equal(sim.kvNode(leader).metrics().forwardsReceived, 6);
@@ -108,6 +110,7 @@ test('when the connection to the leader breaks, a forwarded write has an unknown
 });
 
 test('requests over a limit are rejected with ERAFT_OVERLOADED and consume no capacity', async () => {
+  // The limits on proposed writes, pending reads, requests that wait for a leader, and forwarded requests.
   const limits = { proposalFramesMax: 3, readFramesMax: 2, waitingFramesMax: 2, forwardFramesMax: 2 };
   await using sim = await Simulation.start({ seed: 207, options: { limits } });
   const leader = sim.waitForLeader();
@@ -183,7 +186,8 @@ test('each malformed frame gets the matching error code, and valid requests are 
     new Uint8Array(0),
     new Uint8Array(15), // One byte shorter than a frame header.
     Uint8Array.of(99, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0), // An unknown frame kind.
-    Uint8Array.of(2, 1, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0), // A header without a body.
+    Uint8Array.of(2, 1, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0), // A write frame (kind 2) with a header and no body.
+    // Garbage bodies, each with group 1, request id 1 and a deadline field of 0.
     encodeFrame(FRAME.write, 1, 1, 0, new Uint8Array(64)),
     encodeFrame(FRAME.read, 1, 1, 0, Buffer.alloc(64, 0xff)),
     encodeFrame(FRAME.scan, 1, 1, 0, Buffer.alloc(3)),
@@ -232,6 +236,7 @@ test('a follower forwards a scan, and a scan of an unknown read snapshot fails w
     follower,
     Buffer.from(encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: 1 })),
   );
+  // The test client does not decode scan pages, and reports only their frame kind.
   assert.deepEqual(first, { kind: 'other', frame: FRAME.scanPage });
   const unknownSnapshot = client.call(
     follower,
@@ -249,7 +254,7 @@ test('the cluster status lists every node, and marks a crashed node as unreachab
   let roles: string[] = [];
   void sim
     .kvNode(leader)
-    .service.clusterStatus(500)
+    .service.clusterStatus(/* timeoutMs */ 500)
     .then(({ nodes }) => {
       roles = nodes.map((node) => node.role);
     });

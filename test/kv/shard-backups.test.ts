@@ -40,6 +40,7 @@ async function startShardedCluster(
     const remoteShard = shards.at(-1);
     const backupNode = sim.ids.find((id) => id !== leader && !remoteShard?.nodes.includes(id));
     if (isSettled && remoteShard !== undefined && backupNode !== undefined) {
+      // Also wait until the node has created and deleted replicas to match the layout.
       const replicaCount = shards.filter(({ nodes }) => nodes.includes(backupNode)).length;
       if (sim.kvNode(backupNode).service.status().shardReplicas === replicaCount)
         return { sim, leader, backupNode, remoteShard };
@@ -49,6 +50,7 @@ async function startShardedCluster(
   }
 }
 
+/** Checks a result of `downloadBackup`, which is either the backup's bytes or an error code. */
 function assertCompleteBackup(bytes: Buffer | string): void {
   assert.ok(bytes instanceof Buffer, String(bytes));
   const entries = [...readBackupEntries(bytes)].map(([key, { value }]) => [key, value === valueFor(key)]);
@@ -64,15 +66,16 @@ test('a backup taken while shards split and move contains each key exactly once'
   const [oldMember = 0, ...others] = remoteShard.nodes;
   // One change runs after each downloaded chunk.
   const changes = [
-    () => requestPlacement(sim, leader, { type: 'split', key: base64('c') }), // In or just after the range already read.
+    () => requestPlacement(sim, leader, { type: 'split', key: base64('c') }), // At or near the keys being downloaded.
     () => requestPlacement(sim, leader, { type: 'split', key: base64('h') }),
     () => requestPlacement(sim, leader, { type: 'split', key: base64('r') }),
     () => requestPlacement(sim, leader, { type: 'move', shard: remoteShard.shard, nodes: [backupNode, ...others] }),
   ];
-  const bytes = await downloadBackup(sim, backupNode, 1, async () => {
+  const bytes = await downloadBackup(sim, backupNode, /* backupId */ 1, async () => {
     await changes.shift()?.();
   });
   assertCompleteBackup(bytes);
+  // All changes have run, and the move replaced a replica with one on `backupNode`.
   assert.deepEqual([changes.length, oldMember === backupNode], [0, false]);
 });
 
@@ -95,7 +98,7 @@ test('a backup from a node that missed a split has the current values of the key
   );
   assert.equal(replicaCount(), countBeforeSplit, 'the node must have missed the split');
   sim.hub.partition(); // Removes all partitions.
-  const bytes = await downloadBackup(sim, staleNode, 1);
+  const bytes = await downloadBackup(sim, staleNode, /* backupId */ 1);
   assert.ok(bytes instanceof Buffer, String(bytes));
   assert.equal(readBackupEntries(bytes).get('x')?.value, 'after');
 });
@@ -104,8 +107,9 @@ test('a partition while a remote shard is transferred fails the backup, and the 
   const { sim, backupNode } = await startShardedCluster(322);
   await using _ = sim;
   let isPartitioned = false;
-  const failedBackup = await downloadBackup(sim, backupNode, 1, async (chunks) => {
-    // Each snapshot in the backup begins with the magic string ERAFTSNP.
+  const failedBackup = await downloadBackup(sim, backupNode, /* backupId */ 1, async (chunks) => {
+    // Each snapshot in the backup begins with the magic string ERAFTSNP. The partition starts once four have begun,
+    // before `remoteShard`, the last shard, is complete.
     const snapshotsStarted = Buffer.concat(chunks).toString('latin1').split('ERAFTSNP').length - 1;
     if (snapshotsStarted < 4 || isPartitioned) return;
     isPartitioned = true;
@@ -113,12 +117,13 @@ test('a partition while a remote shard is transferred fails the backup, and the 
   });
   assert.equal(failedBackup, 'ERAFT_SNAPSHOT_LOST');
   sim.hub.partition(); // Removes all partitions.
-  assertCompleteBackup(await downloadBackup(sim, backupNode, 2));
+  assertCompleteBackup(await downloadBackup(sim, backupNode, /* backupId */ 2));
 });
 
 test('a backup that times out on a shard without a quorum names the shard in its error', async () => {
-  const { sim, backupNode, remoteShard } = await startShardedCluster(325); // Other shards may lose their quorum too.
+  const { sim, backupNode, remoteShard } = await startShardedCluster(325);
   await using _ = sim;
+  // `remoteShard` loses its quorum, and so may other shards on these two nodes.
   for (const id of remoteShard.nodes.slice(0, 2)) await sim.crash(id);
   for (let chunkIndex = 0; ; chunkIndex++) {
     const response = await sendRequest(sim, backupNode, encodeBackupRequest({ backupId: 1, node: 0, chunkIndex }));

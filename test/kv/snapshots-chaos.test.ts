@@ -1,5 +1,5 @@
-// Five nodes with aggressive log compaction, under random crashes and partitions. At the end, every node must have
-// every acknowledged write.
+// Five nodes with aggressive log compaction, under random crashes and partitions, so that lagging nodes need Raft
+// snapshots. At the end, every node must have every acknowledged write. Durations are milliseconds of virtual time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
@@ -10,8 +10,11 @@ const LARGE_VALUE = 'x'.repeat(600_000);
 const IDS = [1, 2, 3, 4, 5];
 
 /**
- * Writes large values, which soon exceed the log limit, while it crashes one node at a time and partitions minorities.
- * Returns the number of snapshots that nodes had installed when they were crashed.
+ * Writes large values, which soon exceed `maxLogBytes`. Between writes, crashes one node at a time and partitions off
+ * minorities. Returns the number of snapshots that the crashed nodes had installed, because a crash resets that metric.
+ *
+ * @param acknowledged - Updated to map each key to the prefix of its value (the loop counter), if the last write to the
+ *   key was acknowledged.
  */
 async function writeUnderFaults(
   sim: Simulation,
@@ -28,7 +31,7 @@ async function writeUnderFaults(
       sim.run(20 + 60 * sim.random());
       const response = client.responses.get(request);
       if (response?.kind === 'written') acknowledged.set(key, `${i}`);
-      else acknowledged.delete(key); // The outcome is unknown.
+      else acknowledged.delete(key); // The outcome is unknown, so the key cannot be checked.
     } else sim.run(200);
     const roll = sim.random();
     if (roll < 0.05) {
@@ -52,6 +55,7 @@ async function writeUnderFaults(
 
 for (const seed of [402]) {
   test(`no acknowledged write is lost under aggressive log compaction, crashes and partitions; seed ${seed}`, async () => {
+    // `trailingLogBytes` is how much of the log a compaction keeps for lagging followers.
     const limits = { maxLogBytes: 4 * MiB, trailingLogBytes: 1 * MiB, snapshotBytesPerSecondMax: 16 * MiB };
     const storage = { segmentBytes: 16 * MiB, flushLogBytes: 4 * MiB };
     await using sim = await Simulation.start({ seed, ids: IDS, options: { limits, storage } });

@@ -29,7 +29,10 @@ function readValuePrefixes(client: FrameClient, nodeId: number, keys: string[], 
   return response.kind === 'values' ? response.values.map((v) => v?.slice(0, 8)) : [];
 }
 
-/** Writes until the leader has compacted its log past `index`. Returns the number of the last write. */
+/**
+ * Writes until the leader has compacted its log past `index`. Returns the last write's number, `i`. That write has the
+ * key `k<i % 7>` and a value that starts with `<i>-`.
+ */
 function writeUntilCompacted(sim: Simulation, client: FrameClient, leader: number, index: number): number {
   for (let i = 0; i < 500; i++) {
     write(client, leader, `k${i % 7}`, `${i}-${LARGE_VALUE}`);
@@ -39,6 +42,7 @@ function writeUntilCompacted(sim: Simulation, client: FrameClient, leader: numbe
   assert.fail(`the log was never compacted\n${sim.describe()}`);
 }
 
+/** Runs until node `id`, which may be the leader itself, has applied everything that `leader` has committed. */
 const waitForCatchUp = (sim: Simulation, id: number, leader: number): void =>
   sim.runUntil(
     () => status(sim, id).appliedIndex === status(sim, leader).commitIndex,
@@ -61,7 +65,7 @@ describe('a follower that was down while the log was compacted', () => {
     await sim.start(lagging);
     waitForCatchUp(sim, lagging, leader);
     assert.equal(sim.kvNode(lagging).metrics().snapshotsInstalled, 1, sim.describe());
-    assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', `k${lastWrite % 7}`], true), [
+    assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', `k${lastWrite % 7}`], /* stale */ true), [
       undefined,
       'all alon',
       `${lastWrite}-xxxxxx`.slice(0, 8),
@@ -71,7 +75,7 @@ describe('a follower that was down while the log was compacted', () => {
     await sim.crash(lagging);
     await sim.start(lagging);
     waitForCatchUp(sim, lagging, leader);
-    assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', 'after'], true), [
+    assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', 'after'], /* stale */ true), [
       undefined,
       'all alon',
       'wards',
@@ -103,7 +107,7 @@ describe('a follower that was down while the log was compacted', () => {
       const { snapshotReceivedBytes } = sim.kvNode(lagging).metrics();
       await sim.node(victim).stop();
       await sim.start(victim);
-      // Pause the third node so that the same leader is elected: only it has this snapshot.
+      // Pause the third node so that the same leader is elected again. No other node has the partly sent snapshot.
       for (const id of sim.ids) if (id !== leader && id !== lagging) sim.node(id).clock?.pause();
       sim.runUntil(() => status(sim, leader).role === 'leader', 'the same node to be elected again', 60_000);
       for (const id of sim.ids) sim.node(id).clock?.resume();
@@ -113,6 +117,7 @@ describe('a follower that was down while the log was compacted', () => {
       assert.equal(snapshotsInstalled, 1);
       const totalReceived = restartedRole === 'receiver' ? snapshotReceivedBytes + receivedAtEnd : receivedAtEnd;
       assert.ok(
+        // The slack allows for chunks that are sent again. Starting over would add more than 4 MiB.
         totalReceived < snapshotSize + 2.5 * MiB,
         `received ${totalReceived} bytes for a snapshot of ${snapshotSize} bytes`,
       );
@@ -141,7 +146,7 @@ describe('a follower that was down while the log was compacted', () => {
       leader = sim.waitForLeader();
       write(client, leader, 'last', `${seed}`);
       waitForCatchUp(sim, lagging, leader);
-      assert.deepEqual(readValuePrefixes(client, lagging, ['first', 'last'], true), ['write', `${seed}`]);
+      assert.deepEqual(readValuePrefixes(client, lagging, ['first', 'last'], /* stale */ true), ['write', `${seed}`]);
     });
   }
 });
@@ -152,6 +157,7 @@ test('while a follower installs a snapshot, it serves stale reads from the old s
   const leader = sim.waitForLeader();
   write(client, leader, 'kept', 'all along');
   sim.run(500);
+  // A second write makes the followers persist the commit index of the first.
   write(client, leader, 'another', 'with which the commit of the first becomes durable');
   sim.run(500);
   const lagging = sim.ids.find((id) => id !== leader) ?? 0;
@@ -161,7 +167,7 @@ test('while a follower installs a snapshot, it serves stale reads from the old s
   await sim.start(lagging);
   sim.runUntil(() => status(sim, lagging).installing, 'the installation to begin', 30_000);
   sim.node(lagging).isDiskStalled = true;
-  assert.deepEqual(readValuePrefixes(client, lagging, ['kept'], true), ['all alon']);
+  assert.deepEqual(readValuePrefixes(client, lagging, ['kept'], /* stale */ true), ['all alon']);
   assert.deepEqual(
     readValuePrefixes(client, lagging, ['kept']),
     ['since th'],
@@ -171,7 +177,7 @@ test('while a follower installs a snapshot, it serves stale reads from the old s
   sim.node(lagging).isDiskStalled = false;
   waitForCatchUp(sim, lagging, leader);
   assert.equal(status(sim, lagging).installing, false);
-  assert.deepEqual(readValuePrefixes(client, lagging, ['kept', 'through'], true), ['since th', 'the lead']);
+  assert.deepEqual(readValuePrefixes(client, lagging, ['kept', 'through'], /* stale */ true), ['since th', 'the lead']);
 });
 
 test('while a follower stays down, the log size on the leader stays bounded by maxLogBytes', async () => {
@@ -188,7 +194,8 @@ test('while a follower stays down, the log size on the leader stays bounded by m
     peakLogBytes = Math.max(peakLogBytes, sim.kvNode(leader).metrics().logBytes);
   }
   assert.ok(status(sim, leader).firstIndex > 150, sim.describe());
-  // The WAL is deleted in whole segments, and one more segment is preallocated.
+  // The log may grow to twice its limit. Two 16 MiB segments are added, because the WAL is deleted in whole segments
+  // and one more is preallocated.
   assert.ok(peakLogBytes <= 2 * limits.maxLogBytes + 2 * 16 * MiB, `${peakLogBytes / MiB} MiB of log`);
   await sim.start(lagging);
   waitForCatchUp(sim, lagging, leader);
@@ -223,6 +230,7 @@ test('after a crash, the commit index is restored from a snapshot that is ahead 
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
   for (let i = 0; i < 5; i++) write(client, leader, 'key', `${i}`);
+  // Waits until the leader has applied its own committed entries.
   waitForCatchUp(sim, leader, leader);
   let snapshotIndex = 0;
   sim.node(leader).multiRaft?.snapshots.create((_, info) => {

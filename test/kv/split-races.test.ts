@@ -23,8 +23,8 @@ import {
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 /**
- * Hides the child shards that a node's storage creates from its multi-Raft layer, until the returned function is
- * called.
+ * Makes a node's multi-Raft layer miss the child shards that its storage creates, until the returned function is
+ * called. The layer learns of them when `splitCount` grows in the result of `poll`, so this freezes that count.
  */
 function delaySplitNotifications(sim: Simulation, nodeId: number): () => void {
   const { storage } = sim.node(nodeId);
@@ -38,8 +38,8 @@ function delaySplitNotifications(sim: Simulation, nodeId: number): () => void {
 }
 
 /**
- * Makes every peer frame reach a node after its storage has applied a split, but before its multi-Raft layer learns of
- * the split. Lasts until the returned function is called.
+ * Like `delaySplitNotifications`, but `poll` reports the real count while a peer frame is handled. The frame therefore
+ * finds a split that storage has applied and that the multi-Raft layer has not processed yet.
  */
 function receiveBeforeSplitNotifications(sim: Simulation, nodeId: number): () => void {
   const { storage, peerEvents } = sim.node(nodeId);
@@ -59,7 +59,10 @@ function receiveBeforeSplitNotifications(sim: Simulation, nodeId: number): () =>
   };
 }
 
-/** Splits a three-node cluster at `t` into shards 2 and 3. Returns the leader, followed by the two other nodes. */
+/**
+ * Splits a three-node cluster at `t` into shards 2 and 3. Returns the id of the node that leads group 1, followed by
+ * the ids of the two other nodes.
+ */
 async function createTwoShards(sim: Simulation): Promise<readonly [number, number, number]> {
   const leader = sim.waitForLeader();
   await requestPlacement(sim, leader, { type: 'split', key: base64('t') });
@@ -109,7 +112,7 @@ test('a node that is 30 chained splits behind catches up without waiting for hea
     sim,
     () => replicaCount(laggingNode) === replicaCount(leader),
     'the lagging node to create all shards',
-    1_000,
+    /* timeoutMs */ 1_000,
   );
 });
 
@@ -141,6 +144,7 @@ test('a shard can move to a joining node that has not yet applied the split that
   const client = new FrameClient(sim);
   const [leader] = await createTwoShards(sim);
   const newNode = await joinNode(sim, client);
+  // The split that created shard 2 is an entry of group 1.
   const resumeApply = pauseApply(sim, newNode, 1);
   const moved = requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, newNode] });
   await runForAsync(sim, 2_000);
@@ -157,6 +161,7 @@ test('the membership of a parent shard does not change until its child shard has
   assert.ok(parent !== undefined);
   const split = requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await runUntilAsync(sim, () => replicaOn(sim, leader, 4) !== undefined, 'the leader to create the child shard');
+  // `confIndex` is the log index of the shard's configuration, and so changes with its membership.
   const { confIndex } = parent;
   sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'place', group: 2, nodes: [leader], confIndex });
   await runForAsync(sim, 2_000);
@@ -170,6 +175,7 @@ test('a child shard elects a leader in its first term, even if the followers app
   await using sim = await Simulation.start({ seed: 924 });
   const [leader, ...others] = await createTwoShards(sim);
   const resumeCallbacks = others.map((id) => pauseApply(sim, id, 2));
+  // The child starts in its parent's term, so its first election has term + 1.
   const term = replicaOn(sim, leader, 2)?.raft.term ?? 0;
   const split = requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await runUntilAsync(sim, () => replicaOn(sim, leader, 4) !== undefined, 'the leader to create the child shard');
@@ -257,6 +263,7 @@ test('a request to create a replica for part of a newly split shard does not rep
   resumeNotifications();
   await runUntilAsync(sim, () => replicaOn(sim, laggingNode, 5) !== undefined, 'the replica of shard 5');
   assert.equal(
+    // A replica from the split has the node id as its replica id. A replacement would have a higher one.
     replicaOn(sim, laggingNode, 5)?.raft.id,
     laggingNode,
     'the node must have the replica from the split, not a replacement',
@@ -284,7 +291,8 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   let { durableSeq } = poll();
   storage.poll = () => {
     const progress = poll();
-    // The entry that removes the leader is durable on every disk except the leader's.
+    // Freezes the WAL progress that the leader sees, so the entry that removes it is durable on every disk except its
+    // own.
     if (!isRemovedFromVoters()) durableSeq = progress.durableSeq;
     return Object.assign(progress, { durableSeq });
   };
@@ -299,7 +307,12 @@ test('a leader with a slow disk transfers leadership before its replica is remov
     'the leader was removed before it transferred leadership',
   );
   storage.poll = poll;
-  await runUntilAsync(sim, () => nodes.includes(leader() ?? 0), 'a new leader, without an election timeout', 100);
+  await runUntilAsync(
+    sim,
+    () => nodes.includes(leader() ?? 0),
+    'a new leader, without an election timeout',
+    /* timeoutMs */ 100,
+  );
   await moved;
 });
 
@@ -318,6 +331,7 @@ test('a delayed request to create a replica does not recreate a removed replica'
   const [leader, other, formerMember] = await createTwoShards(sim);
   const oldReplica = replicaOn(sim, formerMember, 2);
   assert.ok(oldReplica !== undefined);
+  // `parent` is zero in every configuration except the first one after a split.
   const conf = Buffer.from(encodeGroupConf({ ...oldReplica.conf, parent: 0 })).toString('base64');
   const { id: replicaId } = oldReplica.raft;
   const { confIndex: index } = oldReplica;
@@ -344,6 +358,7 @@ test('a replica that was down while its shard moved to entirely new nodes is del
   await using sim = await Simulation.start({ seed: 934, ids: [1, 2, 3, 4, 5, 6] });
   const [leader] = await createTwoShards(sim);
   const firstShard = async () => (await requestPlacement(sim, leader, { type: 'shards' })).shards[0];
+  // Waits until automatic placement has given the shard exactly three replicas.
   for (let nodes = 0; nodes !== 3; nodes = (await firstShard())?.nodes.length ?? 0) await runForAsync(sim, 100);
   const before = (await firstShard())?.nodes ?? [];
   const crashedNode = before.find((id) => id !== leader) ?? 0;

@@ -1,6 +1,6 @@
-// Shard splits, and the routing of requests afterwards. The meta group (group 1) stores cluster metadata, and all keys
-// until the first split. That split creates shards 2 and 3. A frame goes to group 1 unless `withGroup` selects another
-// group.
+// Shard splits, and the routing of requests afterwards. Each shard is a Raft group with the same id. Group 1, the meta
+// group, stores cluster metadata. It also stores all client keys until the first split, which moves them to shards 2
+// and 3. A request frame goes to group 1 unless `withGroup` selects another group.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeRegisterFrame, stampRequest } from '../../ts/proto/command-batch.js';
@@ -43,7 +43,7 @@ test('after a split, both shards are served, and each rejects the keys of the ot
     );
     assert.equal(errorCodeOrKind(client.call(id, withGroup(2, readFrame(['x'])))), 'ERAFT_WRONG_SHARD');
     const misrouted = client.call(id, withGroup(3, putFrame([{ key: 'a', value: '3' }])));
-    // A misrouted write gets a write response with status 5, BATCH_STATUS.wrongShard.
+    // 'written' is the kind of every write response, even a rejection. Status 5 is BATCH_STATUS.wrongShard.
     assert.deepEqual([misrouted.kind, misrouted.kind === 'written' && misrouted.status], ['written', 5]);
     assert.equal(errorCodeOrKind(client.call(id, withGroup(3, putFrame([{ key: 'y', value: `${id}` }])))), 'written');
   }
@@ -63,6 +63,7 @@ test('a stale read with minRevision gets a wrong-shard error if its key moves be
   await using sim = await Simulation.start({ seed: 904 });
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
+  // The shard never reaches revision 1,000 in this test, so a read with these options waits.
   const readOptions = { stale: true, minRevision: 1_000, deadlineMs: 5_000 };
   const earlyRead = client.send(leader, readFrame(['x'], readOptions));
   await requestPlacement(sim, leader, { type: 'split', key: base64('m') });
@@ -70,7 +71,7 @@ test('a stale read with minRevision gets a wrong-shard error if its key moves be
     sim,
     () => client.responses.has(earlyRead),
     'the response to the read that started before the split',
-    200,
+    /* timeoutMs */ 200,
   );
   assert.equal(errorCodeOrKind(client.responses.get(earlyRead) ?? { kind: 'other', frame: 0 }), 'ERAFT_WRONG_SHARD');
   const pageOptions = { linearizable: false, minRevision: 1_000, snapshot: SNAPSHOT.none, limit: 9, pageBytes: 1_000 };
@@ -84,7 +85,7 @@ test('a stale read with minRevision gets a wrong-shard error if its key moves be
     sim,
     () => requestIds.every((id) => client.responses.has(id)),
     'responses from shards that do not have the keys',
-    200,
+    /* timeoutMs */ 200,
   );
   for (const id of requestIds)
     assert.equal(errorCodeOrKind(client.responses.get(id) ?? { kind: 'other', frame: 0 }), 'ERAFT_WRONG_SHARD');
@@ -110,16 +111,18 @@ test('a client with a route from before the first split gets a wrong-shard error
     'the meta group to lose its leader',
   );
   const registerSession = Buffer.from(encodeRegisterFrame(new Uint8Array(8).fill(7)));
-  stampRequest(registerSession, FRAME.write, 1, 5_000);
+  stampRequest(registerSession, FRAME.write, /* requestId */ 1, /* deadlineMs */ 5_000);
   const requestIds = [registerSession, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {
-    stampNeighbor(frame, 1); // Declares that the client knows of no shard after group 1.
+    // The neighbor field names the shard that the client believes to follow the addressed one. Here it is group 1
+    // itself, which means that there is none.
+    stampNeighbor(frame, 1);
     return client.send(id, frame);
   });
   await runUntilAsync(
     sim,
     () => requestIds.every((requestId) => client.responses.has(requestId)),
     'immediate responses',
-    50,
+    /* timeoutMs */ 50,
   );
   for (const requestId of requestIds)
     assert.equal(errorCodeOrKind(client.responses.get(requestId) ?? { kind: 'other', frame: 0 }), 'ERAFT_WRONG_SHARD');

@@ -23,6 +23,7 @@ function featureLevel(sim: Simulation, id = sim.waitForLeader()): number {
   return sim.node(id).multiRaft?.membership.conf.level.number ?? 0;
 }
 
+/** Starts node `id` with `build`, crashing it first if it is running. */
 async function restart(sim: Simulation, id: number, build: Build): Promise<void> {
   if (sim.node(id).kvNode !== null) await sim.crash(id);
   sim.node(id).build = build;
@@ -67,6 +68,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
   sim.waitForLeader();
   sim.run(1_000);
   await sim.crash(1);
+  // Saves a copy of the data directory, which `rollBack` restores below.
   sim.node(1).copyDirectory();
   for (const id of sim.ids) await restart(sim, id, NEXT_BUILD);
   sim.runUntil(() => sim.ids.every((id) => featureLevel(sim, id) === NEW_LEVEL), 'the feature level to rise');
@@ -81,7 +83,8 @@ test('after the feature level rises, the old version is rejected at startup, whe
   assert.ok(response.kind === 'error');
   assert.match(`${response.error.code} ${response.error.message}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
 
-  // An older copy of the data directory does not record the new level, so the peers must reject the node.
+  // The restored copy of the data directory does not record the new level, so the node starts, and its peers must
+  // reject it.
   sim.node(1).rollBack();
   await restart(sim, 1, BUILD);
   for (const id of [2, 3]) {
@@ -134,11 +137,13 @@ for (let seed = 611; seed < 619; seed++) {
     sim.waitForLeader();
     sim.run(1_000);
     await restart(sim, 3, NEXT_BUILD);
+    // A random delay of up to 12 ms makes the join race with the level's rise.
     sim.run(12 * sim.random());
     const joiningNode = { directoryId: '0123456789abcdef', address: 'replica-4:2470' };
     const request = { type: 'join', ...joiningNode, ...toBuildInfo(BUILD) } as const;
     const response = adminClient.call(sim.waitForLeader(), membersFrame(request, 10_000));
     sim.run(3_000);
+    // A response of the kind 'members' means that the join succeeded.
     assert.equal(featureLevel(sim), response.kind === 'members' ? OLD_LEVEL : NEW_LEVEL, errorCodeOrKind(response));
     if (response.kind !== 'members') assert.equal(errorCodeOrKind(response), 'ERAFT_VERSION');
   });
@@ -148,8 +153,8 @@ for (let seed = 621; seed < 627; seed++) {
   test(`under random upgrades, downgrades and crashes, no node runs at an unsupported feature level; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
     const clients = ['a', 'b', 'c'].map((name) => new AppendClient(sim, name));
-    // A node that is downgraded just as the level rises closes the connection on which it receives that entry, and its
-    // peers then reject it. This protocol error is expected.
+    // A node that is downgraded just as the level rises cannot accept the log entry that raises it, and closes the
+    // connection. The simulated network (`hub`) reports that as an invalid frame, which is expected here.
     const { onInvalidFrame } = sim.hub;
     sim.hub.onInvalidFrame = (from, to, error) => {
       const isVersionError = String(error).includes(NEXT_BUILD.version);
@@ -182,6 +187,7 @@ for (let seed = 621; seed < 627; seed++) {
     for (const id of sim.ids) await restart(sim, id, NEXT_BUILD);
     sim.runUntil(() => sim.ids.every((id) => featureLevel(sim, id) === NEW_LEVEL), 'the feature level to rise');
     runWorkload(50);
+    // The clients append to the key `log`.
     const finalRead = clients[0]?.client.call(sim.waitForLeader(), readFrame(['log']));
     assert.ok(finalRead?.kind === 'values');
     checkAppendHistory(

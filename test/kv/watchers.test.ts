@@ -1,6 +1,7 @@
 // Unit tests of `WatcherSet`, which matches a shard's changes to the watch requests that wait for them, and of
-// `PrefixFilter`, which quickly rules out unwatched keys. Changes arrive in *pages*, and a *position* is the number of
-// a change in the shard's change log. `fc` is the property-testing library fast-check.
+// `PrefixFilter`, which quickly rules out unwatched keys. Changes arrive in *pages*, and a *position* is the index of a
+// change in the shard's change log. `fc` is the property-testing library fast-check, and an *arbitrary* is its
+// generator of random values.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
@@ -14,6 +15,7 @@ import { ChangePage } from '../../ts/proto/generated/command/change-page.js';
 import { fc } from '../support/fast-check.js';
 
 const CHANGE_COUNT = 12;
+/** The fields that all watch requests share. `kinds` is a bit set, so they watch only puts. */
 const REQUEST = {
   cluster: '',
   group: 1,
@@ -24,7 +26,10 @@ const REQUEST = {
   longPoll: true,
 };
 
-/** Encodes a change page of puts to one-byte keys. The position of each change is its index in `keys`. */
+/**
+ * Encodes the page of the changes at positions [from, to). The change at position p is a put to the one-byte key
+ * `keys[p]`.
+ */
 function pageOf(keys: readonly number[], from: number, to: number): Buffer {
   // Each change is a 24-byte header (kind at byte 0, key length at byte 2, position at byte 16), followed by the key.
   const changes = keys
@@ -34,9 +39,9 @@ function pageOf(keys: readonly number[], from: number, to: number): Buffer {
   builder.finish(
     ChangePage.createChangePage(
       builder,
-      BigInt(to),
-      BigInt(CHANGE_COUNT),
-      0,
+      /* position */ BigInt(to),
+      /* last */ BigInt(CHANGE_COUNT),
+      /* nextUnsentKey */ 0,
       ChangePage.createChangesVector(builder, changes),
     ),
   );
@@ -44,8 +49,10 @@ function pageOf(keys: readonly number[], from: number, to: number): Buffer {
 }
 
 test('each watcher is woken at its first matching change, for any order of pages', () => {
+  // Only 16 keys, so that changes often match watches.
   const key = fc.integer({ min: 240, max: 255 });
   const positionArbitrary = fc.nat(CHANGE_COUNT);
+  // A watch is [first key, exclusive end key or null for unbounded, start position].
   const watchesArbitrary = fc.array(fc.tuple(key, fc.option(key), positionArbitrary), { minLength: 30 });
   const historyArbitrary = fc.array(key, { minLength: CHANGE_COUNT, maxLength: CHANGE_COUNT });
   fc.assert(
@@ -57,9 +64,11 @@ test('each watcher is woken at its first matching change, for any order of pages
         const watchers = new WatcherSet();
         for (const [i, [first, end, position]] of watches.entries()) {
           const range = { first: Uint8Array.of(first), end: Uint8Array.from(end === null ? [] : [end]) };
+          // The request id is `i`, the index of the watch. The other arguments do not matter here.
           watchers.add({ ...REQUEST, ...range, position }, new PendingRequest(DISCARD_RESPONSE, 0, 1, i, 0));
         }
         const wokenAt = watches.map(() => -1);
+        // Each random page is a pair of positions. The last page covers all changes.
         for (const bounds of [...pages, [0, CHANGE_COUNT]]) {
           watchers.advanceThrough(pageOf(keys, Math.min(...bounds), Math.max(...bounds)), ({ pending }, position) => {
             wokenAt[pending.requestId] = position;
@@ -70,6 +79,7 @@ test('each watcher is woken at its first matching change, for any order of pages
           wokenAt,
           watches.map(([first, end, from]) => keys.findIndex((k, at) => at >= from && k >= first && k < (end ?? 256))),
         );
+        // The watchers that were never woken now wait at the end of the log.
         assert.equal(watchers.atPosition(CHANGE_COUNT).length, wokenAt.filter((at) => at < 0).length);
       },
     ),
@@ -96,6 +106,7 @@ test('the prefix filter never rules out a key in a watched range after other ran
 test('with 10,000 watched prefixes, the prefix filter rules out almost all keys between them', () => {
   const filter = new PrefixFilter();
   const ids = Array.from({ length: 10_000 }, (_, id) => id);
+  // '0' follows '/' in ASCII, so each range holds the keys with the prefix `user/<id>/`.
   for (const id of ids) filter.add({ first: `user/${id}/`, end: `user/${id}0`, id });
   assert.ok(ids.filter((id) => mayContain(filter, `user/${id}:name`)).length < 10);
 });

@@ -30,6 +30,7 @@ test('a node restarted with a wiped disk neither votes nor acknowledges, and it 
     .kvNode(leader)
     .service.status()
     .peers.find((peer) => peer.id === wiped);
+  // `refused` is the reason why the leader rejects this peer.
   assert.match(peerStatus?.refused ?? '', /^ERAFT_IDENTITY_MISMATCH/);
   assert.ok(sim.node(leader).logLines.some((line) => line.includes('ERAFT_IDENTITY_MISMATCH')));
 
@@ -82,6 +83,7 @@ test('a node stays uninitialized until enough peers record its directory id, eve
   for (const id of [1, 2, 3, 4]) await sim.start(id);
   const leader = sim.waitForLeader();
   const client = new FrameClient(sim);
+  // Node 5 can reach only the leader, but needs confirmations from three peers. `sim.hub` is the simulated network.
   for (const id of [1, 2, 3, 4]) {
     if (id === leader) continue;
     sim.hub.partitionOneWay(id, 5);

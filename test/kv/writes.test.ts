@@ -1,5 +1,6 @@
-// Unit tests of `WritePipeline`, which tracks a leader's proposed writes, and `ResultDispatcher`, which passes it the
-// results of applied entries. A result must reach only the write that was proposed at the same index and term.
+// Unit tests of `WritePipeline`, which tracks a leader's proposed writes, and `ResultDispatcher`, which delivers the
+// results of applied entries to that pipeline. A result must reach only the write that was proposed at the same index
+// and term.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -17,20 +18,27 @@ import type { StateMachine } from '../../ts/storage/index.js';
 import { SEED } from '../support/seeds.js';
 import { decodeResponse, errorCodeOrKind } from '../support/simulated/frames.js';
 
-/** Encodes results in the storage engine's format: one entry at (`index`, `term`) with one opaque batch. */
+/**
+ * Encodes the results of the log entry at (`index`, `term`) in the storage engine's format: a header of 32 bytes, then
+ * for each client batch a header of 8 bytes and its result. Here there is one batch, whose result is arbitrary bytes.
+ */
 function encodeResults(index: number, term: number, batch: Uint8Array): Buffer {
   const padded = Math.ceil(batch.length / 8) * 8;
   const bytes = Buffer.alloc(32 + 8 + padded);
   bytes.writeBigUInt64LE(BigInt(index), 0);
   bytes.writeBigUInt64LE(BigInt(term), 8);
   bytes.writeUInt32LE(1, 16); // The number of batches.
-  bytes.writeUInt32LE(8 + padded, 20); // The size of the batches.
+  bytes.writeUInt32LE(8 + padded, 20); // The size of all that follows the entry's header.
   bytes.writeUInt32LE(1, 24); // The group id.
   bytes.writeUInt32LE(batch.length, 32);
   bytes.set(batch, 40);
   return bytes;
 }
 
+/**
+ * Creates a pipeline for group 1. `propose` adds a pending write, and `apply` delivers encoded results. `responses`
+ * collects what the writes' clients receive: the result as text, or an error code.
+ */
 function setUp(): {
   writes: WritePipeline;
   responses: string[];
@@ -48,6 +56,7 @@ function setUp(): {
   const writes = new WritePipeline(
     context,
     replica,
+    // Each budget admits 10 requests and 1,000 bytes.
     { proposalBudget: new RequestBudget(10, 1000), txnStepBudget: new RequestBudget(10, 1000) },
     new LoadMeter(seededRandom(SEED)),
   );
@@ -65,8 +74,10 @@ function setUp(): {
     responses.push(frame[0] === FRAME.writeReply ? body : errorCodeOrKind(decodeResponse(frame)));
   };
   const propose = (index: number, term: number): void => {
+    // The numbers are the group id, the request id and the deadline.
     const waiter = new PendingRequest({ alive: true, reply }, FRAME.write, 1, index, 1_000);
     writes.onProposed(index, term, {
+      // The buffer that holds the proposal's bytes, from `start` to `end`. Its content does not matter here.
       slab: new Slab(new BufferPool()),
       start: 0,
       end: 8,
@@ -113,11 +124,11 @@ test('on a leadership change, writes from earlier terms get an unknown outcome a
 
 test('results are requested only for index ranges with a pending write, even while an earlier range is executing', () => {
   const { writes, propose } = setUp();
-  // The arguments are the index range (from, to].
+  // `wantsResults(from, to)` tells whether a pending write has a log index in (from, to].
   assert.equal(writes.wantsResults(3, 9), false);
   propose(5, 2);
   propose(8, 2);
-  assert.equal(writes.wantsResults(3, 5), true); // This range is still executing during the checks below.
+  assert.equal(writes.wantsResults(3, 5), true); // Its results never arrive, so write 5 stays pending below.
   assert.equal(writes.wantsResults(5, 7), false);
   assert.equal(writes.wantsResults(7, 9), true);
   assert.equal(writes.wantsResults(8, 12), false);

@@ -47,6 +47,7 @@ after(async () => {
 /** Enables tracing until the test ends. Returns an array to which spans are added as they finish. */
 function recordSpans(t: TestContext, options?: InstrumentOptions): readonly ReadableSpan[] {
   exporter.reset();
+  // `instrument` enables tracing, and returns the function that disables it.
   t.after(instrument(options));
   return exporter.getFinishedSpans();
 }
@@ -58,11 +59,13 @@ for (const [name, kv, kind] of [
   ['Store', store, SpanKind.INTERNAL],
 ] as const) {
   test(`${name}: calls that share a batch keep their own parent spans`, async (t) => {
+    // The first write registers the client's session. Do that now, so that its batch is not counted below.
     await kv.put('session', 'is open');
     const spans = recordSpans(t, { keys: true });
     const before = (await store.metrics()).proposedBatches;
     const keys = Array.from({ length: 100 }, (_, i) => `key:${i}`);
     const parents = await Promise.all(keys.map((key) => inNewTrace(() => kv.put(key, '').then(() => kv.get(key)))));
+    // All 100 puts were sent as one batch.
     assert.equal((await store.metrics()).proposedBatches, before + 1);
     assert.equal(spans.length, 200);
     for (const [i, key] of keys.entries()) {
@@ -166,6 +169,7 @@ test("an HTTP request continues its caller's trace, and Redis commands and healt
   const spans = recordSpans(t);
   const redis = new Redis(`redis://${serving.redisAddress}`);
   await redis.set('a', 'b').finally(() => redis.disconnect());
+  // A W3C trace context header: version, trace id, parent span id and flags.
   const traceparent = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`;
   const url = `http://${serving.address}`;
   for (const probe of ['health', 'ready', 'metrics']) await (await fetch(`${url}/${probe}`)).text();
@@ -182,6 +186,7 @@ test("an HTTP request continues its caller's trace, and Redis commands and healt
 });
 
 test('after instrumentation is stopped, open spans still end and a call allocates only one promise', async () => {
+  // Returns how many promises one `put` creates synchronously.
   const countPromisesOfCall = async (): Promise<number> => {
     let count = 0;
     const hook = createHook({ init: (_, type) => (type === 'PROMISE' ? count++ : 0) }).enable();

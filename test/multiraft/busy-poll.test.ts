@@ -11,6 +11,7 @@ class FakeEventLoop {
   now = 0;
   /** The time that passes each time the poller yields the CPU. */
   yieldMs = 0;
+  /** The callbacks queued for the next event-loop iteration, as with `setImmediate`. */
   #immediates: (() => void)[] = [];
   readonly poller = new BusyPoller({
     clock: { now: () => this.now, after: () => assert.fail(), endOfTurn: (run) => void this.#immediates.push(run) },
@@ -36,10 +37,11 @@ class FakeEventLoop {
     const polledFor = this.now - startedAt;
     this.now = Math.max(this.now, startedAt + ms);
     this.poller.endWait(isTick);
-    this.#immediates.shift()?.(); // Runs the poll callback that is still queued before the turn.
+    this.#immediates.shift()?.(); // Runs a poll callback that is still queued. It finds that the wait has ended.
     return polledFor;
   }
 
+  /** Simulates 50 equal waits, and returns how long the loop polled during each. */
   waitRepeatedly(...args: Parameters<FakeEventLoop['wait']>): number[] {
     return Array.from({ length: 50 }, () => this.wait(...args));
   }
@@ -52,7 +54,9 @@ test('the loop polls while waits are short, and stops after a few long waits', (
   assert.equal(loop.wait('request', 0.5), 0, 'the first wait does not poll');
   assert.ok(Number(loop.waitRepeatedly('request', 0.5).at(-1)) >= 0.5);
   const longWaits = loop.waitRepeatedly('request', 100);
+  // Only the first two long waits poll, for `pollMsMax` each.
   assert.ok(sum(longWaits) < 2.1, `${sum(longWaits)} ms`);
+  // The total: about 40 short waits of 0.5 ms, and the two long ones.
   assert.ok(loop.poller.polledMs > 20 && loop.poller.polledMs < 25, `${loop.poller.polledMs} ms`);
 });
 
@@ -68,7 +72,7 @@ test('when requests are rare, the loop polls only for disk responses, and only i
 test('frequent ticks do not keep the loop polling', () => {
   const loop = new FakeEventLoop();
   loop.waitRepeatedly('request', 0.5);
-  assert.equal(sum(loop.waitRepeatedly('request', 0.5, true).slice(3)), 0);
+  assert.equal(sum(loop.waitRepeatedly('request', 0.5, /* isTick */ true).slice(3)), 0);
 });
 
 test('the loop stops polling when other threads compete for the CPU', () => {
@@ -81,6 +85,7 @@ test('the loop stops polling when other threads compete for the CPU', () => {
 test('next to a CPU-bound thread, polling backs off and excludes lost time slices, and it resumes when the CPU is free', () => {
   const loop = new FakeEventLoop();
   loop.yieldMs = 3;
+  // Each yield now loses a time slice to the other thread. Few waits may pay for one, and `polledMs` must not count it.
   const waits = (): number[] => Array.from({ length: 10_000 }, () => loop.wait('response', 0.2));
   assert.ok(waits().filter((ms) => ms > 1).length < 20);
   assert.ok(loop.poller.polledMs < 1);

@@ -1,5 +1,6 @@
 // How a leader turns a membership request into a target configuration, or rejects it. `applyChange` returns null if the
-// request must wait. A member's `directoryId`, the id of its data directory, is unknown until the node has started.
+// request must wait. A member's `directoryId`, the id of its data directory, is null until the node has run once.
+// `nextId` is the next unused node id.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { applyChange, MembershipChanges } from '../../ts/multiraft/membership/changes.js';
@@ -18,7 +19,10 @@ const conf: GroupConf = {
   nextId: 5,
 };
 
-/** Returns the voters after node `id` is replaced, or null if the request must wait. */
+/**
+ * Returns the voters after node `id` is replaced by `replacement`, or null if the request must wait. The remaining
+ * arguments are the nodes that are down.
+ */
 function replace(id: number, replacement: number, ...unreachable: readonly number[]): readonly number[] | null {
   const peerState = {
     isConnected: (memberId: number) => !unreachable.includes(memberId),
@@ -58,6 +62,7 @@ test('removing the only voter promotes a learner once it has caught up, and fail
 });
 
 test('a shard does not move to a set of nodes without a reachable quorum, even if they are caught up', () => {
+  // Returns the members after the shard moves to `nodes`, or null if the request must wait.
   const place = (nodes: readonly number[], ...unreachable: readonly number[]): readonly number[] | null => {
     const peerState = { isConnected: (id: number) => !unreachable.includes(id), isCaughtUp: () => true };
     const result = applyChange(conf, { type: 'place', nodes }, peerState);
@@ -80,6 +85,7 @@ test('a removal fails with an error that names the nodes if another initial node
   };
   const remove = (conf: GroupConf, id: number): GroupConf | null =>
     applyChange(conf, { type: 'remove', id }, peerState);
+  // Matches an error with this code whose message names nodes 4 and 5, and equals the labelled text in changes.golden.
   const bothUnstartedError = goldenError('two replicas have never run', 'ERAFT_UNAVAILABLE', { mentions: [4, 5] });
   assert.throws(() => remove(confWithStartedNodes(1, 2, 3), 4), bothUnstartedError);
   assert.throws(() => remove(confWithStartedNodes(1, 2, 3), 5), bothUnstartedError);
@@ -94,7 +100,9 @@ test('a removal fails with an error that names the nodes if another initial node
 test('a change that Raft cannot begin yet stays queued, and does not delay the next change', () => {
   const peerState = { isConnected: () => true, isCaughtUp: () => true };
   const changes = new MembershipChanges();
-  for (const id of [3, 4]) changes.request({ type: 'remove', id }, () => true, assert.ifError);
+  for (const id of [3, 4]) changes.request({ type: 'remove', id }, /* isWanted */ () => true, assert.ifError);
+  // Returns the members of the next configuration to propose. `canBegin` stands in for Raft's check of a target
+  // configuration.
   const membersAfterNext = (canBegin: (target: GroupConf) => boolean): number[] => [
     ...(changes.next(conf, peerState, canBegin)?.members.keys() ?? []),
   ];

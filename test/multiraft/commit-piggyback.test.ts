@@ -7,6 +7,10 @@ import { CommitPiggyback } from '../../ts/multiraft/peers/commit-piggyback.js';
 import type { Heartbeat, Message } from '../../ts/raft/messages.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
+/**
+ * `round` is the ReadIndex round, which the leader increments to confirm its leadership for new reads. `session` and
+ * `compactionLimit` do not matter here.
+ */
 const heartbeat = (to: number, commit: number, round = 0, term = 3): Heartbeat => ({
   type: 'heartbeat',
   from: 1,
@@ -28,7 +32,10 @@ const append = (to: number, commit: number): Message => ({
 const summarize = (messages: readonly Message[]): string[] =>
   messages.map((m) => `${m.type} to ${m.to}: ${'commit' in m ? m.commit : '-'}`);
 
-/** Returns a CommitPiggyback with a tick of 50 ms. `wakeups` counts how often its timer has fired. */
+/**
+ * Returns a CommitPiggyback with a Raft tick of 50 ms. `wakeups` counts how often its timer has fired. `filterOutgoing`
+ * returns the messages to send now, and `takeDue` the held heartbeats whose delay has ended.
+ */
 function setUp() {
   const time = new VirtualTime();
   let wakeups = 0;
@@ -99,5 +106,7 @@ test('with many groups, held heartbeats wait longer and are released together, w
       piggyback.filterOutgoing([append(2, i), heartbeat(2, i + 1)]);
     time.runTo(100 * (i + 1));
   }
+  // The steps start at 0, 100, 200 and 300 ms. The delay is 5 ms for each group that the timer woke last time, but at
+  // least 5 ms and at most one tick: 5, 50, 50 and 5 ms.
   assert.deepEqual([...wakeTimes], [5, 150, 250, 305]);
 });

@@ -12,6 +12,8 @@ const KiB = 1024;
 
 test('a leader sends entries to its peers before it wakes the WAL writer thread', async () => {
   await using sim = new Simulation({ seed: 411 });
+  // Each element is a node id and a call: `submit` queues entries in the WAL, `flush` sends the queued messages to
+  // peers, and `write` wakes the WAL writer thread.
   const order: string[] = [];
   const endpoint = sim.hub.endpoint.bind(sim.hub);
   sim.hub.endpoint = (id) => {
@@ -53,8 +55,8 @@ test('a leader sends entries to its peers before it wakes the WAL writer thread'
 });
 
 /**
- * Starts a cluster whose leader is partitioned and has one entry pending on a stalled disk. Then sends `puts` more
- * writes, each in its own turn.
+ * Starts a cluster whose leader cannot commit its last entry, at `firstIndex`: the leader's disk is stalled, and the
+ * followers' acknowledgements do not reach it. Then sends `puts` more writes, each in its own turn.
  */
 async function withStalledLeader(seed: number, puts: number, value: string) {
   const sim = await Simulation.start({ seed });
@@ -90,11 +92,12 @@ test("a batch is proposed once the previous entry commits, even if the leader's 
   await using _ = sim;
   assert.equal(leaderStatus().commitIndex, firstIndex - 1);
   sim.hub.partition();
-  sim.runUntil(() => leaderStatus().lastIndex > firstIndex, 'the next entry', 300);
+  sim.runUntil(() => leaderStatus().lastIndex > firstIndex, 'the next entry', /* timeoutMs */ 300);
   assert.deepEqual([leaderStatus().lastIndex, leaderStatus().commitIndex], [firstIndex + 1, firstIndex]);
 });
 
 test('a batch that reaches the size limit is proposed without waiting', async () => {
+  // The limit is 64 KiB, which the third put reaches. The last two puts wait again.
   const { sim, leaderStatus, firstIndex } = await withStalledLeader(414, 5, 'v'.repeat(25 * KiB));
   await using _ = sim;
   assert.equal(leaderStatus().lastIndex, firstIndex + 1);
@@ -104,6 +107,7 @@ test("a shard's commands wait for another shard's WAL write, but for at most one
   await using sim = await Simulation.start({ seed: 415 });
   const leader = sim.waitForLeader();
   await requestPlacement(sim, leader, { type: 'split', key: base64('m') });
+  // The split has created groups 2 (keys below `m`) and 3.
   const lastIndexes = (): (number | undefined)[] => [2, 3].map((id) => replicaOn(sim, leader, id)?.raft.lastIndex);
   await runUntilAsync(
     sim,
@@ -122,6 +126,7 @@ test("a shard's commands wait for another shard's WAL write, but for at most one
   sim.runUntil(
     () => lastIndexes()[1] === rightLastIndex + 1,
     'an entry of the other shard',
+    // The timeout: one tick.
     DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs,
   );
 });

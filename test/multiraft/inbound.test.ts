@@ -1,8 +1,8 @@
-// Validation of records (encoded log entries) received from a leader. An invalid record that was committed would
-// permanently affect every replica.
-//
-// A record's header has its `time` (a clock that the leader advances and stores in the log) and its `firstRevision`
-// (each command receives the next revision number). Neither may decrease or jump far ahead.
+// Validation of records (encoded log entries) received from a leader. If an invalid record were committed, it would
+// permanently affect every replica. A record's header has its `time` (a clock in ms that the leader advances and stores
+// in the log) and its `firstRevision` (each command receives the next revision number). Neither may decrease or jump
+// far ahead: for `time`, the limit is 60 s. `goldenError(label, code)` checks an error's code, and compares its message
+// with the test's .golden file.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { InboundAppends } from '../../ts/multiraft/log/inbound.js';
@@ -21,6 +21,7 @@ import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
+/** `count` is the number of commands in the record. */
 const VALID_RECORD = {
   ...{ index: 8, term: 3, time: 5_000, firstRevision: 70, count: 2, kind: RECORD_KINDS.commands as number, group: 1 },
   payload: new Uint8Array(8) as Uint8Array,
@@ -37,6 +38,7 @@ const LOG_END = { index: 7, term: 3, time: 4_000, nextRevision: 70 };
 function receive(overrides: Partial<typeof VALID_RECORD>, logEnd = LOG_END, hasPrevEntry = true): void {
   const { payload, ...record } = { ...VALID_RECORD, ...overrides };
   const bytes = RECORD_HEADER_BYTES + payload.length;
+  // Replaces the native header parser: writes the header fields to `out`, and returns the number of records.
   const inspectRecords: LogStore['inspectRecords'] = (_slab, _start, _end, out) => {
     assert.equal(out.length, RECORD_INFO_LENGTH);
     for (const [name, value] of Object.entries({ ...record, bytes }))
@@ -45,7 +47,9 @@ function receive(overrides: Partial<typeof VALID_RECORD>, logEnd = LOG_END, hasP
   };
   const recordBytes = new Uint8Array(bytes);
   recordBytes.set(payload, RECORD_HEADER_BYTES);
+  // The Raft fields of the message. `session`, `compactionLimit` and `round` do not matter here.
   const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, compactionLimit: 0, round: 0 };
+  // `accept` fills this list.
   const entries: Append['entries'][number][] = [];
   const message: Append = { type: 'append', ...envelope, index: 7, logTerm: 3, entries, last: 8 };
   new InboundAppends(
@@ -59,8 +63,8 @@ function receive(overrides: Partial<typeof VALID_RECORD>, logEnd = LOG_END, hasP
 }
 
 /**
- * Encodes a configuration with the given feature level (version of replicated behaviour). The receiver supports 1 and
- * 2.
+ * Encodes a Raft configuration with the given feature level, which is like etcd's cluster version. The receiver
+ * supports levels 1 and 2. `since` is the eraft version that introduced the level.
  */
 const confAtLevel = (number: number): Uint8Array => encodeGroupConf(initialConf([1], { number, since: '1.4.0' }));
 
@@ -103,5 +107,5 @@ test('a record that overwrites entries may have a lower time and revision, but h
     goldenError('replacement: revision too high', 'ERAFT_BAD_REQUEST', { mentions: [80] }),
   );
   // If the log lacks the preceding entry, the bounds are not checked, because the Raft core rejects the append.
-  receive({ time: 2 ** 50, firstRevision: 2 ** 50 }, longerLog, false);
+  receive({ time: 2 ** 50, firstRevision: 2 ** 50 }, longerLog, /* hasPrevEntry */ false);
 });

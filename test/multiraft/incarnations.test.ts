@@ -1,6 +1,11 @@
-// Rollback detection. An *incarnation* is one start of a data directory, with a random id. Nodes remember their peers'
-// incarnations and report them back in the *hello*, the handshake of a connection. A node that receives an
-// incarnation that its directory does not know was started from an older copy, and must repair its log.
+// Rollback detection. An *incarnation* is one start of a node, with a random id that is saved in its data directory.
+// Nodes remember their peers' incarnations and report them back in the *hello*, the handshake of a connection. If a
+// peer reports an incarnation that the node's directory lacks, the node was started from an older copy and must repair
+// its log. `markAllRecovered` records that this repair is complete.
+//
+// A peer records a node's new incarnation only once the node has *confirmed* the previous one by echoing it, which
+// takes one hello in each direction. In these tests, node 1 has start numbers from 1, node 2 from 100, and node 3 from
+// 200.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
@@ -27,7 +32,7 @@ class FakeDataDir {
   /** Simulates a start of the node, with an incarnation id derived from `startNumber`. */
   open(startNumber: number): Incarnations {
     this.incarnations.push(startNumber.toString(16).padStart(16, '0'));
-    return new Incarnations(this, '');
+    return new Incarnations(this, /* fallbackId */ '');
   }
 
   copy(): FakeDataDir {
@@ -38,6 +43,7 @@ class FakeDataDir {
     return this.incarnations.includes(incarnation);
   }
 
+  /** The bytes in which `Incarnations` persists its state. */
   membershipRecord(): Uint8Array {
     return this.#savedState;
   }
@@ -95,6 +101,7 @@ test('when two hellos cross, the node sends another one so that its peer records
   const node2 = new FakeDataDir().open(100);
   sendHello(1, dir1.open(1), 2, node2);
   const node1 = dir1.open(2);
+  // Two hellos cross if each is built before the other one is received.
   const crossing = [buildHello(1, node1, 2), buildHello(2, node2, 1)] as const;
   node2.onHello(crossing[0]);
   assert.ok(!node1.needsNewHello(2), 'no further hello is needed before one has been received');
@@ -123,6 +130,7 @@ test('a node started from an older copy detects the rollback on every start unti
       assert.equal(sendHello(1, restored, 2, node2), '');
       assertGolden('older copy of a data directory', maskNumbers(sendHello(2, node2, 1, restored)));
     }
+    // Start 3 ends without a repair, so start 4 must detect the rollback again.
     if (start === 3) continue;
     restored.markAllRecovered();
     assert.equal(sendHello(2, node2, 1, restored), '');

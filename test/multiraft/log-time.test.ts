@@ -11,6 +11,10 @@ import { type NodeContext, Replica, type ReplicaInit } from '../../ts/multiraft/
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { GroupRecovery } from '../../ts/storage/index.js';
 
+/**
+ * What storage reports at startup: a log that is compacted up to its last entry, whose log time (`lastTime`) is 7,000
+ * ms. The other values only need to be consistent.
+ */
 const RECOVERY = {
   term: 3,
   vote: 0,
@@ -30,12 +34,15 @@ const RECOVERY = {
 function timeOfFirstRecord(recovery: GroupRecovery): number {
   const times: number[] = [];
   const log = {
+    // The real method fills in the header of a record and returns the record's end offset.
     sealRecord: (...args: number[]) => {
       times.push(args[7] as number); // The `time` argument.
       return args[2]; // The `payloadEnd` argument.
     },
+    // Every write gets WAL sequence number 1, which `onDurable(1)` below confirms.
     submit: () => 1,
   };
+  // Stubs for only those parts of `NodeContext` that the replica uses here.
   const context = {
     metaGroupId: 1,
     storage: { log, stateMachine: { appliedIndex: () => 20 } },

@@ -1,7 +1,11 @@
-// How nodes establish their identity. Each data directory has a random *directory id*, which nodes exchange in
-// the *hello*, the handshake of a connection. A node with an empty directory is *uninitialized*, and is *admitted* as a
+// How nodes establish their identity. Each data directory has a random *directory id*, which nodes exchange in the
+// *hello*, the handshake of a connection. A node with an empty directory is *uninitialized*, and is *admitted* as a
 // member once enough peers have persisted its directory id. A node that lost its disk therefore cannot vote again under
 // its old node id.
+//
+// `onSaved(bytes)` reports that an encoded configuration is durable. `adopt(conf, index)` applies the configuration
+// that was committed at a log index, and returns the peers whose recorded directory id it has changed. `pendingUpdate`
+// returns the configuration that a leader should propose, or null.
 //
 // The *feature level* is the version of replicated behaviour that all nodes understand.
 import assert from 'node:assert/strict';
@@ -12,6 +16,7 @@ import { decodeGroupConf, encodeGroupConf, type GroupConf, initialConf, ROLE } f
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { fc } from '../support/fast-check.js';
 
+/** The software version of all nodes, with its feature levels and the release that introduced each. */
 const build: Build = {
   version: '1.3.0',
   levels: [
@@ -24,6 +29,10 @@ const build: Build = {
 const unknownLevel = (): number => 0;
 const directoryId = (n: number): string => n.toString(16).padStart(16, '0');
 
+/**
+ * Returns the hello that `from` sends to node `to`. Only the node ids, the directory ids and `isUninitialized` matter
+ * here.
+ */
 function hello(from: Membership, to: number): PeerHello {
   return {
     version: '1.2.3',
@@ -120,6 +129,7 @@ test('a saved configuration overrides the initial cluster option, and a configur
   );
   const a = createMembership(1, [1, 2, 3, 4], { savedConf });
   assert.deepEqual(
+    // Null is a member whose directory id is unknown, and undefined is a node that is not a member.
     [a.ids, a.directoryIdOf(2), a.directoryIdOf(3), a.directoryIdOf(4)],
     [[1, 2, 3], directoryId(22), null, undefined],
   );
@@ -171,7 +181,8 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
 
 test('a leader publishes the directory ids of initialized nodes only, once per term', () => {
   const leader = createMembership(1, [1, 2, 3], {});
-  leader.onHello(hello(uninitializedNode(2, [1, 2, 3]), 1)); // Node 2 is uninitialized, so its directory may still be replaced.
+  // Node 2 is uninitialized, so its directory may still be replaced.
+  leader.onHello(hello(uninitializedNode(2, [1, 2, 3]), 1));
   const initialized = createMembership(3, [1, 2, 3], {});
   leader.onHello(hello(initialized, 1));
   const proposed = leader.pendingUpdate(unknownLevel) ?? assert.fail();
@@ -192,6 +203,8 @@ test('a leader publishes the directory ids of initialized nodes only, once per t
 test('the feature level rises to the lowest level of all members, including learners, once all are connected, and never falls', () => {
   const leader = createMembership(1, [1, 2, 3], {});
   const members = new Map(leader.conf.members).set(4, { directoryId: directoryId(4), role: ROLE.learner, address: '' });
+  // Returns the level after the leader's next update. `peerLevels` holds the highest levels that nodes 2 to 4 support,
+  // with 0 for a disconnected node.
   const levelWith = (level: number, peerLevels: readonly [number, number, number]): number => {
     const currentLevel = build.levels[level - 1] ?? assert.fail();
     leader.adopt({ ...leader.conf, members, level: currentLevel }, leader.index + 1);
@@ -236,6 +249,7 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
     'the id is not used before it is durable',
   );
   a.adoptSnapshotConf(decodeGroupConf(bytes), 5);
+  // True means that a durable directory id has changed.
   assert.ok(a.onSaved(bytes));
   assert.deepEqual(
     [a.directoryIdOf(2), a.durableDirectoryIdOf(3), a.directoryIdOf(4), a.directoryIdOf(5)],
@@ -243,10 +257,12 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
   );
 });
 
-// Checks the safety claim of membership.ts with random schedules: nodes exchange hellos in any order, snapshots carry
-// directory ids, saves are delayed, and one data directory is replaced with an empty one.
+// Checks the safety claim in the header of membership.ts with random schedules: nodes exchange hellos in any order,
+// snapshots carry directory ids, saves are delayed, and one data directory is replaced with an empty one.
 test('of two data directories with the same node id, at most one is ever admitted', () => {
   const size = fc.integer({ min: 2, max: 7 });
+  // Each tuple selects two nodes, whether they then save their state, and whether the first sends the second a
+  // snapshot.
   const handshakes = fc.array(fc.tuple(fc.nat(), fc.nat(), fc.boolean(), fc.boolean()), { maxLength: 120 });
   fc.assert(
     fc.property(size, handshakes, handshakes, (n, beforeDiskLoss, afterDiskLoss) => {

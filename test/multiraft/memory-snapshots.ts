@@ -7,14 +7,15 @@ import type { SnapshotPosition } from '../../ts/raft/index.js';
 /** The snapshot files that survive a restart. */
 export interface SnapshotDisk {
   complete: { info: SnapshotInfo; chunks: Uint8Array[] } | null;
+  /** The snapshot that a leader has offered, with the chunks received so far. */
   partial: { offered: OfferedSnapshot; chunks: Uint8Array[] } | null;
 }
 
 export const emptyDisk = (): SnapshotDisk => ({ complete: null, partial: null });
 
 /**
- * Returns a disk with a complete snapshot. Each chunk is filled with its 1-based number, which stands in for a
- * checksum.
+ * Returns a disk with a complete snapshot. Chunk i (counted from 0) is filled with the byte i + 1, which `receiveChunk`
+ * checks in place of a checksum.
  */
 export function diskWithSnapshot(
   index: number,
@@ -30,6 +31,7 @@ export function diskWithSnapshot(
 function infoOf(index: number, term: number, chunks: Uint8Array[], id: number): SnapshotInfo {
   const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
   const hexId = id.toString(16).padStart(32, '0');
+  // `time` and `nextRevision` are arbitrary.
   return { id: hexId, index, term, chunks: chunks.length, bytes, time: 5, nextRevision: 9, conf: new Uint8Array(0) };
 }
 
@@ -79,6 +81,7 @@ export class MemorySnapshotFiles implements SnapshotFiles {
     });
   }
 
+  /** Streams are used for backups. This stub opens stream 1, which is always empty. */
   openStream(done: Callback<number>): void {
     this.#defer(done, () => 1);
   }
@@ -95,6 +98,10 @@ export class MemorySnapshotFiles implements SnapshotFiles {
     this.#defer(done, () => (complete?.info.id === id ? (complete.chunks[chunk] as Uint8Array) : new Uint8Array(0)));
   }
 
+  /**
+   * Starts or resumes receiving. Passes `done` the number of the first missing chunk, or the chunk count if none is
+   * missing.
+   */
   receive(offered: OfferedSnapshot, done: Callback<number>): void {
     if (this.disk.partial?.offered.id !== offered.id) this.disk.partial = { offered, chunks: [] };
     this.#defer(done, () =>
@@ -102,6 +109,7 @@ export class MemorySnapshotFiles implements SnapshotFiles {
     );
   }
 
+  /** Stores a chunk, and passes `done` the number of the next one. */
   receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void {
     const copy = new Uint8Array(bytes);
     this.#defer(done, () => {

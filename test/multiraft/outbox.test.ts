@@ -1,5 +1,6 @@
-// The Outbox combines a node's outgoing Raft messages into one frame per peer. A frame's *tail* holds the log entries
-// of its appends, which come from memory (`readTail`) or from an asynchronous disk read (`fetch`).
+// The Outbox combines a node's outgoing Raft messages into one frame per peer. A frame's *tail* is the bulk data after
+// its messages: the log entries of its appends. They come from the log's in-memory end (`readTail`) or from an
+// asynchronous disk read (`fetch`).
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type AppendSource, Outbox } from '../../ts/multiraft/peers/outbox.js';
@@ -18,12 +19,14 @@ const ENTRY_BYTES = 64;
 class Fixture {
   readonly sent: { to: number; messages: string[]; tail: string }[] = [];
   readonly failedPeers: number[] = [];
-  /** The frame payloads passed to the network, each with the callback that reports that it was written. */
+  /** The tail buffers passed to the network, each with the callback by which the network releases it. */
   readonly tails: { part: Uint8Array; onWritten: (() => void) | undefined }[] = [];
+  /** Maps the id (*tag*) of each pending disk read to its completion callback. */
   readonly tags = new RequestTags();
   readonly pendingFetches: { from: number; to: number; tag: number }[] = [];
   readonly outbox: Outbox;
   firstIndexInMemory = 1;
+  /** False simulates that the replica has lost its leadership. */
   mayStillSend = true;
   /** The highest index that the follower has acknowledged. */
   ackedIndex = 0;
@@ -39,6 +42,8 @@ class Fixture {
       },
     };
     const log = {
+      // Returns the number of bytes copied, 0 if the entries are not in memory, or minus the required size if `out` is
+      // too small.
       readTail: (_: number, from: number, to: number, __: number, out: Uint8Array, at: number) => {
         if (from < this.firstIndexInMemory) return 0;
         const bytes = this.bytes(from, to);
@@ -53,6 +58,7 @@ class Fixture {
     this.outbox = new Outbox(network as unknown as Network, log as unknown as LogStore, this.tags);
   }
 
+  /** The replica that sends the appends. Its `epoch` would change if entries of its log were replaced. */
   readonly source: AppendSource = {
     groupId: 1,
     epoch: 3,
@@ -72,6 +78,7 @@ class Fixture {
   completeFetch(status = 0): void {
     const { from, to, tag } = this.pendingFetches.shift() ?? { from: 0, to: 0, tag: 0 };
     const bytes = this.bytes(from, to);
+    // `release` returns the read's callback, which takes the status, a buffer and the range of the data in it.
     this.tags.release(tag)?.(status, bytes, 0, bytes.length);
   }
 
@@ -85,6 +92,7 @@ class Fixture {
   }
 }
 
+/** The fields that all messages of the leader have. The tests do not depend on their values. */
 const leaderFields = { from: 1, term: 4, session: 1, commit: 0, compactionLimit: 0, round: 0 };
 const append = (to: number, first: number, last: number): Message => {
   return { type: 'append', ...leaderFields, to, index: first - 1, logTerm: 1, entries: [], last };
@@ -151,7 +159,7 @@ test('if a disk read fails or leadership ends during it, the appends are dropped
     fixture.firstIndexInMemory = 5;
     fixture.outbox.add(fixture.source, [append(2, 1, 2), append(2, 5, 6)]);
     fixture.mayStillSend = failure === 'disk error';
-    fixture.completeFetch(failure === 'disk error' ? 45 : 0);
+    fixture.completeFetch(failure === 'disk error' ? /* ERAFT_IO */ 45 : 0);
     fixture.outbox.flush();
     assert.deepEqual([fixture.sent, fixture.failedPeers], [[], [2]]);
     fixture.mayStillSend = true;

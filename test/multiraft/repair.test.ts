@@ -1,8 +1,9 @@
-// Log repair: the conditions under which a replica with a corrupt log may vote again. It first learns the terms of
-// enough peers (its *recovery quorum*) from their hellos, the handshakes of their connections, and then catches up from
-// the leader.
+// Log repair: the conditions under which a replica with a corrupt log may vote again. It first learns the current terms
+// of enough peers (its *recovery quorum*) from their connection handshakes (*hellos*). It then catches up from the
+// leader, and finally persists a vote for that leader, so that it cannot vote twice in the term.
 //
-// `repair.advance(raft, isPersisted)` returns true if the repair moved to its next phase.
+// `repair.advance(raft, isPersisted)` returns true if the repair moved to its next phase. `isPersisted` says whether
+// all Raft state is durable.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { RecoveryQuorum } from '../../ts/multiraft/membership/recovery-quorum.js';
@@ -15,8 +16,9 @@ import { goldenFile } from '../support/golden.js';
 const assertGolden = goldenFile(import.meta.url);
 
 /**
- * A corruption report. The `maybe` fields are the highest values that the corrupt part may have held, and `known` is
- * false if the extent of the loss is unknown.
+ * A corruption report. The `highest` fields are the highest index and term of which the disk still has evidence, and
+ * the vote in that term. `known` is false if the extent of the loss is unknown. `storeAhead` is true if the state
+ * machine had applied entries beyond the end of the log.
  */
 const DAMAGE = {
   description: 'frame 7 of 0000000000000001.log',
@@ -53,7 +55,10 @@ function hello(node: number, term: number, overrides: Partial<PeerHello> = {}): 
   };
 }
 
-/** Returns the recovery quorum of replica 1 in a group of `n` whose membership has never changed. */
+/**
+ * Returns the recovery quorum of replica 1 in a group of `n`. `nextId` is the next unused member id, or 0 if the
+ * membership has never changed.
+ */
 function initialQuorumOf(n: number): RecoveryQuorum {
   return new RecoveryQuorum(1, { members: Array.from({ length: n }, (_, i) => i + 1), nextId: 0 });
 }
@@ -78,6 +83,7 @@ function replicaUnderRepair(commitIndex = 4): { raft: RaftNode; repair: LogRepai
       hardState: { term: 2, vote: 0, commit: commitIndex },
       compactedIndex: 0,
       compactedTerm: 0,
+      // Entries from index 1 on have term 2.
       termRuns: [[1, 2]],
       sizes: [10, 10, 10, 10],
       confs: [[0, { voters: [1, 2, 3], outgoing: [], learners: [] }]],
@@ -161,6 +167,8 @@ test("the repair ends once the replica has the leader's committed entries and co
   assert.equal(repair.advance(raft, true), false, 'the committed entries 8 and 9 are still missing');
 
   deliver(raft, repair, append(6, 9, 9));
+  // Reports that the committed configuration at this index is now current. Only one that is newer than the replica's
+  // old commit index, 4, counts.
   repair.onConfAdopted(4);
   assert.equal(repair.advance(raft, true), false, 'the lost entries may have changed the configuration');
   repair.onConfAdopted(9);
@@ -194,8 +202,8 @@ test("the commit index on the replica's own disk does not complete the repair", 
   for (const peer of [2, 3]) repair.onHello(hello(peer, 2));
   repair.advance(raft, true);
   persistAll(raft);
-  // The heartbeat matches the replica's own commit index, but more entries may have been committed with its lost
-  // acknowledgements.
+  // The heartbeat's commit index equals the replica's own. But the leader may have committed further entries, counting
+  // acknowledgements for entries that the replica has since lost.
   const heartbeat = { from: 2, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0, round: 0 } as const;
   raft.step({ type: 'heartbeat', ...heartbeat });
   assert.deepEqual([raft.leader, raft.commit, repair.advance(raft, true)], [2, 4, false]);
@@ -206,6 +214,7 @@ test("a commit index from an earlier term's leader does not complete the repair"
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
   repair.advance(raft, true);
   persistAll(raft);
+  // Only the repair sees this commit index of term 6. The entries then arrive from the leader of term 7.
   repair.onMessage(append(6, 6, 6));
   deliver(raft, repair, append(7, 6, 4));
   assert.equal(repair.advance(raft, true), false);
@@ -226,7 +235,8 @@ test('after a membership change, the recovery quorum consists of all current mem
   const recoveryQuorum = initialQuorumOf(3);
   const repair = new LogRepair({ ...DAMAGE, known: true }, recoveryQuorum);
   const { raft } = replicaUnderRepair();
-  // Replica 3 was replaced by 4, which is unreachable. 5 has joined, but 2 does not know yet that this is committed.
+  // Replica 3 was replaced by 4, which is unreachable. Replica 5 has joined, but replica 2 does not know yet that this
+  // is committed, so its `nextId` is still 5.
   repair.onHello(hello(2, 7, { members: [1, 2, 4, 5], nextId: 5 }));
   assert.equal(repair.advance(raft, true), false);
   assertGolden('waiting for replicas 4 and 5', repair.problem);

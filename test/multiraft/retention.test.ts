@@ -1,12 +1,14 @@
 // The log retention policy: up to which index the log is compacted. A limit of -1 means no limit. `trailingLogBytes` is
-// the amount that is kept when a limit is exceeded, and `retainAfterIndex` is the index of a snapshot in transfer.
+// how much of the newest log is kept when a limit is exceeded. `retainAfterIndex` is the index of a snapshot that is
+// being sent to a follower. To keep the entries after it, the log may grow to `logLimitFactor` times its limit. `total`
+// sums the logs of all Raft groups on the node.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compactionIndex, type RetentionInput } from '../../ts/multiraft/log/retention.js';
 
 /**
- * Returns the compaction index for a log of 100 entries of 10 bytes each. By default, the store has flushed all entries
- * and the slowest member has 20 (`compactionLimit`).
+ * Returns the compaction index for a log of 100 entries of 10 bytes each. By default, the store has flushed all
+ * entries, and the slowest member's log ends at index 20 (`compactionLimit`).
  */
 function compactionIndexFor(
   overrides: Partial<Omit<RetentionInput, 'limits' | 'raft'>> &
@@ -18,6 +20,7 @@ function compactionIndexFor(
     firstIndex: 1,
     lastIndex: 100,
     logBytes: 1_000,
+    // The index after which `bytes` bytes of log remain.
     suffixStart: (bytes: number) => 100 - Math.floor(bytes / 10),
   };
   const limits = { maxLogBytes, maxLogEntries, trailingLogBytes };
@@ -67,8 +70,10 @@ test("the log is never compacted past the store's flushed index", () => {
 test('during a snapshot transfer, the log after the snapshot is retained up to twice the limit', () => {
   assert.equal(compactionIndexFor({ maxLogBytes: 999, retainAfterIndex: 50 }), 50);
   assert.equal(compactionIndexFor({ maxLogBytes: -1, isRequested: true, retainAfterIndex: 50 }), 50);
+  // The log exceeds twice the limit, so the snapshot is disregarded, and only half of the limit (24 entries) is kept.
   assert.equal(compactionIndexFor({ maxLogBytes: 499, retainAfterIndex: 50 }), 76);
   assert.equal(
+    // The factor doubles each time a follower has to start over with a newer snapshot.
     compactionIndexFor({ maxLogBytes: 499, retainAfterIndex: 50, logLimitFactor: 4 }),
     50,
     'the limit is extended after a snapshot became obsolete',

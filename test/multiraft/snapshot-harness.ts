@@ -26,7 +26,7 @@ export class SnapshotHarness {
   readonly clock = new ProcessClock(this.time);
   readonly inFlight: SentFrame[] = [];
   readonly allSent: SentFrame[] = []; // Every frame sent so far, including delivered ones.
-  /** Followers for which the sender reported a complete transfer to the Raft core, with `offerSnapshot`. */
+  /** Followers whose transfer is complete. The sender reports this by calling the Raft core's `offerSnapshot`. */
   readonly completedFollowers: number[] = [];
   /** Followers for which the sender reported a failed transfer. */
   readonly failedFollowers: number[] = [];
@@ -44,9 +44,11 @@ export class SnapshotHarness {
   /** The first index of the leader's log. */
   firstIndex = 1;
   sender: SnapshotSender;
+  /** The rate limit and the counters of snapshot transfers, shared here by the sender and all receivers. */
   readonly traffic: SnapshotTraffic;
   /** The leader's snapshot files. `followerFiles` has those of the followers. */
   files: MemorySnapshotFiles;
+  /** Followers for which the fake Raft core says that they need a snapshot. */
   readonly needingSnapshot = new Set<number>();
 
   constructor(disk: SnapshotDisk, limits: Partial<NodeLimits> = {}, followers = [2]) {
@@ -57,6 +59,7 @@ export class SnapshotHarness {
     for (const id of followers) this.startReceiver(id, emptyDisk());
   }
 
+  /** Creates a new sender on the leader's existing disk, as after a restart. */
   startSender(): SnapshotSender {
     const harness = this;
     this.files = new MemorySnapshotFiles(this.files.disk);
@@ -69,11 +72,13 @@ export class SnapshotHarness {
           return harness.firstIndex;
         },
         progress: () => [],
+        // The index after which the log is retained while a snapshot is being created. Tests expect this fixed value.
         suffixStart: () => 42,
         needsSnapshot: (id) => this.needingSnapshot.has(id),
         offerSnapshot: (id) => this.completedFollowers.push(id) > 0,
         onSnapshotFailed: (id) => this.failedFollowers.push(id),
       },
+      // The log index of the current Raft configuration.
       confIndex: () => 0,
       files: this.files,
       network: this.network(1),
@@ -117,7 +122,8 @@ export class SnapshotHarness {
   }
 
   /**
-   * Completes disk operations and delivers frames until none is pending, or until `frames` frames have been delivered.
+   * Completes disk operations and delivers frames until nothing is pending, or until `framesMax` frames have been
+   * delivered.
    */
   run(frames = 1_000): void {
     let remaining = frames;
@@ -140,7 +146,7 @@ export class SnapshotHarness {
     else this.receivers.get(to)?.onChunk(from, decodeSnapshotChunk(head), tail);
   }
 
-  /** Returns the numbers of the chunks sent to `id`, starting at position `from` of `allSent`. */
+  /** Returns the chunk indexes sent to `id`, ignoring the first `skippedFrames` frames of `allSent`. */
   chunksSentTo(id: number, from = 0): number[] {
     return this.allSent
       .slice(from)
@@ -148,12 +154,13 @@ export class SnapshotHarness {
       .map((sent) => decodeSnapshotChunk(sent.head).chunkIndex);
   }
 
+  /** Returns the network endpoint of replica `from`. */
   network(from: number): Network {
     const network = {
       send: (to: number, frame: Uint8Array, tail: readonly Uint8Array[]) => {
         if (this.disconnected.has(to) || this.disconnected.has(from) || this.queueFull.has(to)) return false;
         const tailBytes = Buffer.concat(tail);
-        // Byte 12 of a frame is its kind.
+        // Byte 12 of a frame is its kind. It lies in the prefix, which precedes the encoded message.
         const sent = { from, to, kind: frame[12] ?? 0, head: frame.subarray(PEER_PREFIX_BYTES), tail: tailBytes };
         this.inFlight.push(sent);
         this.allSent.push(sent);

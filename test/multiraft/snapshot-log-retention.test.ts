@@ -1,6 +1,12 @@
-// Log retention during snapshot catch-up. If the log is compacted past a snapshot before the follower has caught up,
-// the snapshot is obsolete. The leader then multiplies its log size limit (`logLimitFactor`) and the snapshot rate
-// limit (`rateLimitFactor`) for the next attempt. The argument 2 in the calls below is the follower's id.
+// Log retention while a follower catches up from a snapshot. If the log is compacted past the snapshot before the
+// follower has caught up, the snapshot is obsolete and a new attempt starts.
+//
+// Each attempt doubles two factors: `logLimitFactor`, by which the log may exceed its size limit (from 2, up to 8), and
+// `rateLimitFactor(follower)`, by which the snapshot is sent faster (from 1). `retainAfterIndex` is the index after
+// which entries are kept, or Infinity if no follower is catching up.
+//
+// The follower's id is 2. The calls are `onTransferStarted(follower, snapshotIndex)` and, while a new snapshot is being
+// created, `onAwaitingSnapshot(follower, index of the latest existing snapshot or 0, minimum index of the new one)`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compactionIndex } from '../../ts/multiraft/log/retention.js';
@@ -18,12 +24,16 @@ function snapshotsToCatchUp(
   maxLogBytes: number,
 ): number | undefined {
   const retention = new SnapshotLogRetention();
+  // The leader's first and last index, and the follower's match index.
   const log = { first: 1, last: 100, match: 0 };
   const raft = {
     role: 'leader',
     progress: () => [{ id: 2, match: log.match }],
+    // The index after which the last `bytes` of the log follow.
     suffixStart: (bytes: number) => log.last - Math.floor(bytes / MiB),
   } as unknown as Parameters<SnapshotLogRetention['update']>[0];
+  // Appends the writes of `seconds`, then compacts the log as the leader would. A follower within 9 MiB of the log's
+  // end counts as caught up.
   const advance = (seconds: number): void => {
     log.last += Math.round(writtenMiBPerSecond * seconds);
     retention.update(raft, 9 * MiB);
@@ -125,6 +135,7 @@ test('waiting for a snapshot and then sending it counts as one attempt', () => {
 
 test('a snapshot that predates the current configuration does not raise the limits', () => {
   const retention = new SnapshotLogRetention();
-  for (let i = 0; i < 100; i++) retention.onAwaitingSnapshot(2, 90, 80); // Repeated in every turn until a newer snapshot exists.
+  // Repeated in every turn until a newer snapshot exists.
+  for (let i = 0; i < 100; i++) retention.onAwaitingSnapshot(2, 90, 80);
   assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor, retention.rateLimitFactor(2)], [91, 2, 1]);
 });

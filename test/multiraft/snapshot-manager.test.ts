@@ -1,5 +1,7 @@
 // SnapshotManager: creating and installing a replica's snapshots. It must coordinate with the Applier, which writes
 // committed entries to the store asynchronously, in *apply batches*. Transfers are tested in snapshot-transfer.test.ts.
+//
+// `diskWithSnapshot(index, term, chunks, chunkBytes)` returns a fake disk, whose `complete` field is that snapshot.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -29,15 +31,16 @@ class Fixture {
   constructor(disk: SnapshotDisk) {
     this.files = new MemorySnapshotFiles(disk);
     const stateMachine = {
+      // Records the call and returns false, which means that the work was queued.
       apply: (_: number, to: number) => this.applyCalls.push(to) === 0,
       appliedIndex: () => this.applied,
     } as unknown as StateMachine;
     this.applier = new Applier(
       stateMachine,
-      1,
-      10,
+      /* groupId */ 1,
+      /* applied */ 10,
       DEFAULT_NODE_LIMITS,
-      () => undefined,
+      /* scheduleReplica */ () => undefined,
       new CoalescingTimer(this.clock),
     );
     const raft = {
@@ -59,7 +62,7 @@ class Fixture {
       random: () => 0,
       logger: SILENT_LOGGER,
       limits: DEFAULT_NODE_LIMITS,
-      snapshotTraffic: new SnapshotTraffic(1_000, this.clock.now()),
+      snapshotTraffic: new SnapshotTraffic(/* bytesPerSecondMax */ 1_000, this.clock.now()),
       requestNetworkFlush: () => undefined,
       fail: (error) => this.events.push(`fatal ${error.code}`),
       confIndex: () => 0,
@@ -68,16 +71,18 @@ class Fixture {
     });
   }
 
-  /** Commits the entries up to `to` and requests that they are applied immediately. */
+  /** Commits the entries up to `to`, and asks the Applier to apply them immediately. */
   apply(to: number): void {
-    this.applier.allowUpTo(to, 100);
+    this.applier.allowUpTo(to, /* bytes */ 100);
     this.applier.requestApply();
+    // The callback says that no client waits for the results.
     this.applier.run(() => false);
   }
 
   /** Simulates one iteration of the event loop. */
   turn(): void {
     this.files.runCallbacks();
+    // The argument only has to change whenever the store has made progress.
     this.applier.pollProgress(this.applied);
     this.snapshots.advance();
   }
@@ -99,6 +104,7 @@ test('an install waits for the apply batch in progress, and blocks later batches
     [[12], [{ index: 40, term: 4 }], ['installed 40']],
   );
   fixture.applied = 40; // This index comes from the snapshot, not from an apply batch.
+  // False: the applier must not count it as its own progress.
   assert.equal(fixture.applier.pollProgress(fixture.applied), false);
   fixture.applier.resetTo(40);
   fixture.apply(41);
@@ -131,6 +137,7 @@ test('concurrent requests share a snapshot if it covers their applied index, and
   fixture.files.nextSnapshot = diskWithSnapshot(10, 4, 3, 10).complete;
   const createdIndexes: (number | undefined)[] = [];
   for (let i = 0; i < 2; i++) fixture.snapshots.create((_, info) => createdIndexes.push(info?.index));
+  // `retainAfterIndex` protects the entries after that index from log compaction. Infinity protects none.
   assert.deepEqual([fixture.files.createCount, fixture.snapshots.retainAfterIndex], [1, 10]);
   fixture.turn();
   assert.deepEqual([createdIndexes, fixture.snapshots.retainAfterIndex], [[10, 10], Number.POSITIVE_INFINITY]);
@@ -152,6 +159,7 @@ test('concurrent requests share a snapshot if it covers their applied index, and
 test('a snapshot whose creation finishes after the replica has stopped is not offered', () => {
   for (const stopped of [false, true]) {
     const fixture = new Fixture(emptyDisk());
+    // Replica 2 needs a snapshot. A transfer starts with an offer message.
     fixture.snapshots.sender.enqueue(2);
     fixture.turn(); // No snapshot exists, so one is created.
     assert.deepEqual([fixture.files.createCount, fixture.events], [1, []]);

@@ -1,6 +1,10 @@
 // Snapshot transfers from a leader's node to its followers' nodes, over a network that the test controls. The sender
-// offers a snapshot, and then sends it in chunks, which the receiver acknowledges. `diskWithSnapshot` takes the
-// snapshot's index, term, number of chunks and chunk size.
+// offers a snapshot, and then sends it in chunks, which the receiver acknowledges. A transfer in progress is a
+// *stream*, and a *pinned* snapshot cannot be deleted.
+//
+// Replica 1 leads term 5. `new SnapshotHarness(leaderDisk, limits, followerIds)` has follower 2 by default.
+// `harness.run(n)` delivers n frames, or all if n is omitted. `diskWithSnapshot` takes the snapshot's index, term,
+// number of chunks, chunk size and, optionally, id.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -56,6 +60,7 @@ describe('snapshot transfer', () => {
       harness.time.runTo(ms);
       harness.run();
       assert.ok(
+        // 100 bytes per ms, plus an allowed burst of 0.1 s, plus two chunks.
         harness.traffic.sentBytes <= 100 * ms + 100_000 * 0.1 + 2 * 10_000,
         `${harness.traffic.sentBytes} bytes sent after ${ms} ms`,
       );
@@ -154,6 +159,7 @@ describe('snapshot transfer', () => {
     harness.requestSnapshotFor(2);
     harness.run();
     assert.deepEqual(harness.failedFollowers, [2]);
+    // The follower rejected the offer because its commit index had reached the snapshot's index. Undo that.
     harness.commit = 0;
     const from = harness.allSent.length;
     harness.requestSnapshotFor(2);
@@ -187,6 +193,7 @@ describe('snapshot transfer', () => {
     assert.deepEqual(harness.failedFollowers, [2]);
     harness.time.runTo(2_000);
     harness.requestSnapshotFor(2);
+    // Run until a chunk is in flight, and corrupt it. A frame's `tail` holds the chunk's bytes.
     while (!harness.inFlight.some((sent) => sent.tail.length > 0)) harness.run(1);
     for (const sent of harness.inFlight) sent.tail.fill(0xff);
     harness.run();
@@ -262,7 +269,7 @@ describe('snapshot receiver', () => {
     assert.equal(files.pinned.length, 1);
     files.disk.complete = diskWithSnapshot(30, 4, 2, 10, 9).complete;
     assert.equal(receiver.findComplete({ index: 40, term: 4 })?.index, 40);
-    receiver.onInstallFinished(true);
+    receiver.onInstallFinished(/* succeeded */ true);
     assert.deepEqual(files.pinned, []);
   });
 

@@ -28,8 +28,10 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('the batches of one turn are padded and joined into one record, up to the entry size limit', () => {
   const proposals = new Proposals<string>(new BufferPool());
+  // Arguments: a buffer, the batch's start and end in it, its command count, and the waiter for its result.
   proposals.add(Buffer.from('..abc..'), 2, 5, 1, 'a');
   proposals.add(Buffer.from('defghijkl'), 0, 9, 4, 'b');
+  // After the header, each batch has an 8-byte length prefix and is padded to a multiple of 8 bytes.
   const [record, extra] = proposals.drain();
   assert.equal(extra, undefined);
   assert.deepEqual(
@@ -54,6 +56,7 @@ test('a batch added during a turn goes into the next record and does not overwri
   proposals.add(Buffer.from('first'), 0, 5, 1, 1);
   const [first] = proposals.drain();
   proposals.add(Buffer.from('second'), 0, 6, 1, 2);
+  // A slab is the buffer that holds a record. The batch starts at 64, after the header and the length prefix.
   assert.equal(Buffer.from(first?.slab.bytes.subarray(64, 69) ?? []).toString(), 'first');
   assert.throws(() => proposals.drain(), goldenError('drain twice', Error));
   proposals.clear();
@@ -70,7 +73,7 @@ test('staged records with the same index are distinguished by their term', () =>
       slab,
       start,
       end: start + 8,
-      kind: 2,
+      kind: 2, // RECORD_KINDS.commands
       time: 0,
       nextRevision: 0,
       from: 2,
@@ -85,6 +88,7 @@ test('staged records with the same index are distinguished by their term', () =>
 
 test('a follower defers apply until a size limit, a timeout or a waiting request, and never passes the allowed index', () => {
   const time = new VirtualTime();
+  // Each element is [last index to apply, whether a client waits for the results].
   const applyCalls: [number, boolean][] = [];
   const executeCalls: number[] = [];
   let appliedIndex = 0;
@@ -99,9 +103,11 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
     appliedIndex: () => appliedIndex,
     executedIndex: () => appliedIndex,
   } as unknown as StateMachine;
-  let wakeups = 0;
+  let wakeups = 0; // How often the applier (of group 1, with applied index 0) has asked to be run again.
   const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
   const applier = new Applier(stateMachine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
+  // `run` asks its argument whether a client waits for the results of entries in (from, to], and returns whether it
+  // applied entries synchronously. `allowUpTo(index, bytes)` reports committed entries and their size.
   const noWaiters = (): boolean => false;
 
   applier.allowUpTo(3, 60);
@@ -151,13 +157,14 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
 
 test('a leader executes each committed entry once and immediately, and applies entries later in batches', () => {
   const time = new VirtualTime();
+  // Records a call of `execute` as 'evaluate'.
   const calls: [string, number, boolean?][] = [];
   const stateMachine = {
     execute: (_: number, to: number) => calls.push(['evaluate', to]) > 0,
     apply: (_: number, to: number, wantResults: boolean) => calls.push(['apply', to, wantResults]) > 0,
     appliedIndex: () => 0,
   } as unknown as StateMachine;
-  let wakeups = 0;
+  let wakeups = 0; // How often the applier (of group 1, with applied index 0) has asked to be run again.
   const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
   const applier = new Applier(stateMachine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
   const waiterAt = (index: number) => (from: number, to: number) => from < index && index <= to;
@@ -187,6 +194,7 @@ test('pending requests have distinct tags, and each callback runs once, even if 
   assert.notEqual(first, second);
   tags.release(first)?.(0, new Uint8Array(0), 0, 0);
   assert.equal(tags.release(first), undefined);
+  // 12 is the numeric code of ERAFT_CLOSED.
   tags.failAll(12, 'closed');
   assert.deepEqual([results, tags.count], [[1, 12], 0]);
 });
@@ -196,7 +204,8 @@ test('each deadline fires once, not early and at most about one tick late', () =
   const deadlines = new DeadlineWheel(1_000);
   const from = { alive: true, reply: () => undefined };
   const times = [1_000, 1_001, 1_033, 1_500, 9_000, 9_300, 60_000, 600_000];
-  for (const at of times) deadlines.add(new PendingRequest(from, 3, 1, 1, at));
+  for (const at of times) deadlines.add(new PendingRequest(from, /* kind */ 3, /* group */ 1, /* id */ 1, at));
+  // A deadline may fire late by one 50 ms tick plus two 32 ms slots of the wheel.
   for (let now = 1_000; now <= 700_000; now += 50) {
     deadlines.advance(now, (pending) => {
       assert.ok(pending.deadline <= now && now - pending.deadline <= 50 + 64, `${pending.deadline} at ${now}`);
@@ -208,6 +217,8 @@ test('each deadline fires once, not early and at most about one tick late', () =
 });
 
 test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
+  // The arguments of `validateLogSizes` are the WAL segment size, which must hold two entries of maximum size, and the
+  // log size limit, which must be four segments or more, or -1 for none.
   const invalid = [
     () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, inflightMessagesMax: 0 }, DEFAULT_RAFT_TIMEOUTS),
     () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, maxLogBytes: -2 }, DEFAULT_RAFT_TIMEOUTS),

@@ -1,4 +1,5 @@
-// Every mutant applies to the current sources, and a refactoring does not make it necessary to rewrite one by hand.
+// A mutant is a patch that introduces a bug, which the test suite must detect. These tests check that every mutant
+// applies to the current sources, and that a mutant can be refreshed automatically after a refactoring.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -10,15 +11,22 @@ import { ROOT } from '../support/sources.js';
 
 interface Mutant {
   readonly name: string;
+  /** The text before the diff. Its fields (Bug, Source, Tests, With, Seed) are described in patches.mjs. */
   readonly header: string;
+  /** The test files that must detect the bug. */
   readonly tests: readonly string[];
+  /** The source files that the patch changes. */
   readonly files: readonly string[];
 }
 
+/** The exports of patches.mjs. */
 interface Patches {
   readMutants(): Mutant[];
+  /** Returns the patched text of each file by path, or undefined if the patch does not apply. */
   mutatedSources(mutant: Mutant): Map<string, string> | undefined;
+  /** Saves the unstaged changes as the mutant `name`. */
   saveMutant(name: string): void;
+  /** Merges the patch with later changes to the sources. Returns false, and changes nothing, after a conflict. */
   refreshMutant(mutant: Mutant): boolean;
 }
 
@@ -64,6 +72,7 @@ test('a saved mutant follows a renamed file and a renamed identifier, but not a 
 
     git('add', '.');
     git('commit', '-m', 'second');
+    // This change rewrites the very words that the mutant changes, so the two conflict.
     writeFileSync(join(root, 'ts/new.ts'), source('hasQuorum()'));
     const before = readFileSync(join(root, 'test/mutants/tie.patch'), 'utf8');
     assert.equal(refreshMutant(only()), false);

@@ -62,7 +62,9 @@ class Copy {
     for (const path of paths) cpSync(join(ROOT, path), join(this.root, path), { recursive: true });
   }
 
-  /** Runs `work` while the mutant is applied. The compilers check it, so that a misspelt name is not taken for a kill. */
+  /**
+   * Runs `work` while the mutant is applied. The compilers check it, so that a misspelt name is not taken for a kill.
+   */
   async with(mutant, work) {
     const sources = mutatedSources(mutant);
     if (sources === undefined) throw new Failure('it does not apply: run with --refresh');

@@ -12,7 +12,10 @@ import { promisify } from 'node:util';
 const run = promisify(execFile);
 const ROOT = resolve(import.meta.dirname, '../../..');
 
-/** Uses a store, then a client that cannot connect. Both must load, and neither may keep the process alive. */
+/**
+ * Uses a store, then a client that cannot connect. Both modules must load, and neither object may keep the process
+ * alive.
+ */
 const PROGRAM_BODY = `
   const store = await Store.open({ dir: process.argv[2] });
   await store.put('greeting', 'hello');
@@ -45,6 +48,7 @@ async function runTool(name: string, args: readonly string[], cwd: string): Prom
   return (await run(join(ROOT, 'node_modules/.bin', name), args, { cwd })).stdout;
 }
 
+/** Runs `file` with a data directory of its own as its argument, and returns its stdout. */
 async function runNode(projectDir: string, file: string): Promise<string> {
   return (await run(process.execPath, ['--no-warnings', file, join(projectDir, `${file}.data`)], { cwd: projectDir }))
     .stdout;
@@ -63,6 +67,7 @@ describe('the installed release packages', () => {
   });
 
   test('pass publint and Are The Types Wrong', async () => {
+    // The last tarball is the main package. The others hold the native code for each platform.
     const file = packed.at(-1) ?? '';
     await runTool('publint', ['run', file, '--strict'], workDir);
     await runTool('attw', [file, '--profile', 'esm-only'], workDir);
@@ -112,6 +117,7 @@ describe('the installed release packages', () => {
       await require('eraft/unstorage').default({ store }).setItem('c', '');
       for await (const { key } of store.as('utf8', 'utf8').scan()) console.log(key);`;
     await writeFile(join(projectDir, 'adapters.cjs'), `(async () => {${program}})();`);
+    // Each adapter stores its keys under its own prefix.
     assert.equal(await runNode(projectDir, 'adapters.cjs'), 'keyv::b\nlevel:a\nunstorage:c\n');
   });
 
@@ -139,6 +145,7 @@ describe('the installed release packages', () => {
 
   test('run the simulation test of the ledger example', async () => {
     await cp(join(ROOT, 'examples/ledger'), join(projectDir, 'ledger'), { recursive: true });
+    // Without NODE_TEST_CONTEXT, the child prints its own test report instead of reporting to this test runner.
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SEED: '1' };
     const { stdout } = await run(process.execPath, ['ledger/ledger.test.mjs'], { cwd: projectDir, env });
     assert.match(stdout, /pass 1$/m);

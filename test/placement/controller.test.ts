@@ -12,13 +12,15 @@ import { MemorySystemKeys } from './memory-system-keys.js';
 const MINUTE_MS = 60_000;
 
 /**
- * Creates a controller for shards that are all on node 1. `targetNodes` maps each group to the node on which it is
- * pinned.
+ * Creates a controller for shards that are all on node 1. `targetNodes` maps each shard's group id to the node that an
+ * operator has pinned it to, so that the controller must move it there.
  */
 function setUpController(targetNodes: Readonly<Record<number, number>>) {
+  // Node 1's view of the shards.
   const shardMap = new ShardMapCache(1);
   const groups = Object.keys(targetNodes).map(Number);
   for (const [i, group] of groups.entries()) {
+    // The shards cover ['', '1'), ['1', '2') and so on. An empty bound means unbounded.
     const [start, end] = [i, i + 1].map((at) => (at === 0 || at === groups.length ? '' : `${at}`));
     const descriptor = { group, start: start ?? '', end: end ?? '', nodes: [1], learners: [], leader: 1, bytes: 0 };
     shardMap.merge({
@@ -35,6 +37,7 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
   let commands: ControlMessage[] = [];
   const controller = new PlacementController({
     shardMap,
+    // The cluster's metadata: one replica per shard, and the pins. The meta group (group 1) would store it.
     systemKeys: new MemorySystemKeys({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
     metaGroupId: 1,
     shardsPerNodeMax: 100,
@@ -47,7 +50,10 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
     logger: { info: () => undefined, warn: (what, fields) => assert.fail(`${what}: ${fields?.error}`) },
   });
   let now = 0;
-  /** Advances time by `ms`, and returns the groups that received a move command during that time. */
+  /**
+   * Advances time by `ms`, and returns the groups that received a `place` command, which starts a move, during that
+   * time.
+   */
   const runFor = async (ms: number): Promise<number[]> => {
     commands = [];
     for (const end = now + ms; now < end; now += 1_000) {

@@ -28,21 +28,26 @@ export interface LayoutFeatures {
  * cluster.
  */
 export function layouts({ labels, faults, pins, nodesMax = 5, shardsMax = 5 }: LayoutFeatures): fc.Arbitrary<Layout> {
+  // Label 0 means that the label is not set.
   const label = fc.nat(labels ? 3 : 0);
   const node = fc.record({
     machine: label,
     zone: label,
     fault: faults ? fc.constantFrom('none', 'none', 'none', 'unhealthy', 'leaving') : fc.constant('none'),
   });
+  // With `faults`, an index may lie beyond the last node, and then names a node that is not in the cluster.
   const nodeIndexes = fc.uniqueArray(fc.nat(faults ? nodesMax : nodesMax - 1), { maxLength: 4 });
   const shard = fc.record({
     nodeIndexes,
+    // A position among the shard's nodes. If it is out of range, the shard has no leader.
     leader: fc.nat(4),
+    // With `freq: 2`, half of the shards are not pinned.
     pinned: pins ? fc.option(nodeIndexes, { freq: 2 }) : fc.constant(null),
   });
   return fc
     .record({
       nodes: fc.array(node, { minLength: faults ? 0 : 1, maxLength: nodesMax }),
+      // The zone label of each machine, indexed by the machine's label.
       zones: fc.array(label, { minLength: 4, maxLength: 4 }),
       shards: fc.array(shard, { maxLength: shardsMax }),
       replicas: fc.integer({ min: 1, max: 4 }),
@@ -74,8 +79,8 @@ export function layouts({ labels, faults, pins, nodesMax = 5, shardsMax = 5 }: L
 const labelName = (prefix: string, number: number): string => (number === 0 ? '' : `${prefix}${number}`);
 
 /**
- * Returns the layout after the plan has been executed. A shard whose leader was removed without a transfer has no
- * leader.
+ * Returns the layout after the plan has been executed. If the plan removes a shard's leader and names no new one, the
+ * shard has no leader.
  */
 export function applyPlan({ nodes, shards, replicas }: Layout, plan: Plan): Layout {
   const after = shards.map((shard) => {
@@ -135,9 +140,12 @@ export function colocationPenalty(nodes: readonly PlanNode[]): number {
 }
 
 export interface Optimum {
-  /** The sum of the squared per-node counts. Lower is more balanced. */
+  /**
+   * The sum of the squared per-node counts, where a node's count is the number of shards assigned to it. Lower is more
+   * balanced.
+   */
   readonly sumOfSquares: number;
-  /** The fewest moves that reach this balance. */
+  /** The fewest moves (changes from the current assignment) that reach this balance. */
   readonly moves: number;
 }
 
@@ -149,6 +157,7 @@ export const sumOfSquares = (counts: readonly number[]): number => counts.reduce
  * @param choices - For each shard, the node sets that it may be assigned to, each with its cost in moves.
  */
 export function findOptimum(nodes: readonly number[], choices: readonly (readonly Choice[])[]): Optimum {
+  // Adds one shard at a time. A key is the per-node counts so far, joined by commas.
   let fewestMovesByCounts = new Map([[nodes.map(() => 0).join(), 0]]);
   for (const sets of choices) {
     const next = new Map<string, number>();
@@ -165,6 +174,7 @@ export function findOptimum(nodes: readonly number[], choices: readonly (readonl
     sumOfSquares: sumOfSquares(key.split(',').map(Number)),
     moves,
   }));
+  // The lowest sum of squares wins, and fewer moves break a tie.
   return outcomes.reduce((a, b) => ((b.sumOfSquares - a.sumOfSquares || b.moves - a.moves) < 0 ? b : a));
 }
 

@@ -29,11 +29,14 @@ function forAllLayouts(features: LayoutFeatures, check: (layout: Layout) => void
   fc.assert(fc.property(layouts(features), check), options);
 }
 
+/** Layouts with machine and zone labels, unhealthy or leaving nodes, and pinned shards. */
 const ALL_FEATURES: LayoutFeatures = { labels: true, faults: true, pins: true };
 
 const plan = ({ nodes, shards, replicas }: Layout): Plan => planPlacement(nodes, shards, replicas);
 const afterPlan = (layout: Layout): Layout => applyPlan(layout, plan(layout));
-/** Returns the layout after elections and planning have converged. */
+/**
+ * Returns the layout after two rounds of electing missing leaders and applying the plan, which reach a stable state.
+ */
 const converged = (layout: Layout): Layout => afterPlan(withLeaders(afterPlan(withLeaders(layout))));
 
 const isAvailable = (node: PlanNode): boolean => node.remainsInCluster && node.isHealthy;
@@ -53,8 +56,9 @@ const leaderCounts = (layout: Layout): number[] => countsPerNode(layout, ({ lead
 const spread = (values: readonly number[]): number => Math.max(...values) - Math.min(...values);
 
 /**
- * Returns, for each shard, the node sets with the lowest colocation penalty. Replicas that the plan left on unhealthy
- * nodes are treated as fixed.
+ * Returns, for each shard, the node sets with the lowest colocation penalty, a score for replicas that share a machine
+ * or zone. A set's `cost` is the number of replicas to copy. Replicas that the plan left on unhealthy nodes are treated
+ * as fixed.
  */
 function placementChoices(before: Layout, after: Layout): Choice[][] {
   return pairShards(before, after).map(({ oldShard, newShard }) => {
@@ -71,8 +75,8 @@ function placementChoices(before: Layout, after: Layout): Choice[][] {
 }
 
 /**
- * Returns, for each shard with a leader, the nodes that may be its next leader. An unhealthy leader that keeps its
- * replica is not changed.
+ * Returns, for each shard with a leader (`leader` is not 0), the nodes that may be its next leader. The `cost` is 1 if
+ * the leader changes. An unhealthy leader that keeps its replica is not changed.
  */
 function leaderChoices(before: Layout, after: Layout): Choice[][] {
   const withLeader = pairShards(before, after).filter(({ oldShard }) => oldShard.leader !== 0);
@@ -185,6 +189,7 @@ describe('leader placement', () => {
     const nodes = zones.map((zone, i) => ({ id: i + 1, machine: '', zone, remainsInCluster: true, isHealthy: true }));
     for (const leader of [1, 2]) {
       const { placements, leaders } = planPlacement(nodes, [{ group: 7, nodes: [1, 2, 3], leader, pinned: null }], 3);
+      // The only change: shard 7 moves the follower's replica to node 4.
       assert.deepEqual([...placements, ...leaders], [[7, [leader, 3, 4]]]);
     }
   });
@@ -269,6 +274,7 @@ describe('minimal movement', () => {
       [90, 120, 120, 90, 120, 120, 90, 120, 120, 90],
       'the new node takes replicas only from its zone',
     );
+    // All 90 copies go to node 10.
     assert.deepEqual(copyTargets(joined, afterJoin), Array(90).fill(10));
     assert.equal(spread(leaderCounts(afterJoin)), 0);
 
@@ -312,6 +318,8 @@ describe('planPlacement', () => {
     forAllLayouts({ labels: true, faults: true }, (before) => {
       const after = afterPlan(before);
       const shards = new Map(pairShards(before, after).map((change) => [change.newShard.group, change]));
+      // Lower is more urgent: the number of remaining replicas if some are missing, 10 if replicas are colocated, and
+      // 20 if the move only improves the balance.
       const priorities = [...plan(before).placements.keys()].map((group) => {
         const { oldShard, newShard } = shards.get(group) ?? assert.fail();
         const kept = before.nodes.filter(({ id, remainsInCluster }) => remainsInCluster && oldShard.nodes.includes(id));

@@ -7,7 +7,10 @@ import { ShardMapCache } from '../../ts/placement/shard-map-cache.js';
 import type { ShardDescriptor } from '../../ts/proto/control-messages.js';
 import { fc } from '../support/fast-check.js';
 
+// `bytes` is the shard's size, measured at the log index `index`. `confIndex` is the log index of the shard's
+// configuration. `system` would mark a shard that holds cluster metadata.
 const baseDescriptor = { group: 2, index: 9, start: '', end: '', system: false, learners: [], bytes: 0, confIndex: 1 };
+// Shard 2 is led by node 2. Each cache below belongs to node 1, and `find` takes a shard's group id.
 const descriptor = { ...baseDescriptor, nodes: [1, 2, 3], leader: 2, term: 3, hasSteppedDown: false };
 
 test("a shard's leader is reported only while its node is reachable", () => {
@@ -45,8 +48,8 @@ test('caches that received different descriptors in any order converge through a
     splits: smallNumber,
   });
   /**
-   * Descriptors that are consistent with each other: the term, the configuration version and the number of splits
-   * determine the other fields.
+   * Generates descriptors that do not contradict each other: the term determines the leader, `confIndex` the nodes, and
+   * the number of splits the end key, which each split lowers.
    */
   const anyDescriptor = groupState.chain(({ group, term, conf: confIndex, splits }) =>
     fc.record({ steppedDown: fc.boolean(), index: smallNumber }).map(
@@ -57,6 +60,7 @@ test('caches that received different descriptors in any order converge through a
       }),
     ),
   );
+  // The descriptors that each of 2 to 4 nodes receives. The nodes then run two rounds of anti-entropy.
   const receivedByNode = fc.array(fc.array(anyDescriptor, { maxLength: 30 }), { minLength: 2, maxLength: 4 });
   fc.assert(
     fc.property(receivedByNode, (perNode) => {
@@ -70,6 +74,7 @@ test('caches that received different descriptors in any order converge through a
       for (const from of caches)
         for (const to of caches) for (const shard of from.descriptorsDifferingFrom(to.digest.buckets)) to.merge(shard);
       const [first, ...others] = caches;
+      // The digest does not cover the shard's size, so `bytes` and `index` need not converge.
       const comparable = (cache: ShardMapCache | undefined) => cache?.shards.map(({ index, bytes, ...rest }) => rest);
       for (const other of others) {
         assert.equal(other.digest.total, first?.digest.total);

@@ -1,4 +1,6 @@
-// Round-trip tests of the handshake, leader, status and error frames.
+// Round-trip tests of the client protocol's control frames: hello and welcome (the handshake), leader, status,
+// close-snapshot (releases a scan's read snapshot) and error. An error's *outcome* says whether the failed write was
+// certainly not applied, or is unknown.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
@@ -37,10 +39,10 @@ test('hello, welcome, leader, status and close-snapshot frames decode to the enc
     inflightBatchesMax: 5,
   };
   assert.deepEqual(decodeWelcome(frameBody(encodeWelcome(welcome))), welcome);
-  const leader = encodeLeader({ id: 2, address: '[::1]:2460' }, 'a:1,b:2', 9);
+  const leader = encodeLeader({ id: 2, address: '[::1]:2460' }, 'a:1,b:2', /* group */ 9);
   assert.deepEqual(readFrameHeader(leader), { kind: FRAME.leader, group: 9, request: 0, deadlineMs: 0 });
   assert.deepEqual(decodeLeader(frameBody(leader)), { id: 2, address: '[::1]:2460', endpoints: 'a:1,b:2' });
-  assert.equal(decodeStatusReply(frameBody(encodeStatusReply('{"ü":1}', 1, 5))), '{"ü":1}');
+  assert.equal(decodeStatusReply(frameBody(encodeStatusReply('{"ü":1}', /* group */ 1, /* requestId */ 5))), '{"ü":1}');
   assert.equal(decodeCloseReadSnapshot(frameBody(encodeCloseReadSnapshot(2 ** 52, 1, 5))), 2 ** 52);
 });
 
@@ -53,7 +55,7 @@ test('an error with any code keeps its code, message, outcome and details when e
         bytes: 5,
         bytesMax: 4,
       });
-      const decoded = decodeError(frameBody(encodeError(error, 1, 7)));
+      const decoded = decodeError(frameBody(encodeError(error, /* group */ 1, /* requestId */ 7)));
       assert.deepEqual(
         [decoded.code, decoded.message, decoded.outcome, decoded.leader, decoded.bytes, decoded.bytesMax],
         [code, error.message, error.outcome, error.leader, 5, 4],
@@ -68,18 +70,19 @@ test('an error with an unknown code keeps its outcome', () => {
     builder.finish(
       ErrorReply.createErrorReply(
         builder,
-        999,
+        /* code */ 999,
         outcome,
         builder.createString('new'),
-        0,
-        builder.createString(''),
-        0n,
-        0n,
-        0,
+        /* leader */ 0,
+        /* leaderAddress */ builder.createString(''),
+        /* bytes */ 0n,
+        /* bytesMax */ 0n,
+        /* shard */ 0,
       ),
     );
     return builder.asUint8Array();
   };
+  // On the wire, outcome 1 is `not-applied`, 2 is `unknown`, and 0 is missing.
   assert.equal(decodeError(errorBodyWithUnknownCode(1)).outcome, 'not-applied');
   assert.equal(decodeError(errorBodyWithUnknownCode(2)).outcome, 'unknown');
   assert.equal(decodeError(errorBodyWithUnknownCode(0)).outcome, 'unknown', 'a missing outcome is decoded as unknown');

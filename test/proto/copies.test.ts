@@ -1,5 +1,6 @@
-// SliceCopier copies byte ranges out of a response buffer. To save allocations, adjacent ranges of up to 1 KiB share
-// one copied chunk of at most 4 KiB.
+// SliceCopier copies byte ranges out of a response buffer. To save allocations, adjacent ranges of up to 1 KiB each
+// share one copied chunk of at most 4 KiB. The constructor's second argument is the offset at which the last range
+// ends, and `copy` takes an offset and a length.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SliceCopier } from '../../ts/proto/slice-copier.js';
@@ -10,6 +11,7 @@ test('copied ranges are unaffected by later changes to the source, and retain on
   fc.assert(
     fc.property(lengths, fc.nat({ max: 9 }), (sizes, padding) => {
       const total = sizes.reduce((sum, size) => sum + size, 0);
+      // Arbitrary varying content, with `padding` extra bytes after the last range.
       const bytes = Buffer.from(Array.from({ length: total + padding }, (_, i) => (i * 31) >> 3));
       const expected = Buffer.from(bytes);
       const copier = new SliceCopier(bytes, total);
@@ -22,6 +24,7 @@ test('copied ranges are unaffected by later changes to the source, and retain on
       bytes.fill(0xff);
       offset = 0;
       for (const range of ranges) {
+        // A plain Uint8Array, although the source is a Buffer.
         assert.equal(Object.getPrototypeOf(range), Uint8Array.prototype);
         assert.ok(expected.subarray(offset, offset + range.length).equals(range));
         assert.ok(range.buffer.byteLength <= (range.length > 1024 ? range.length : 4096));

@@ -29,7 +29,10 @@ const u53 = fc.maxSafeNat();
 const i53 = fc.maxSafeInteger();
 const u32 = fc.nat(0xffff_ffff);
 
-/** A command. `parts` is its number of sub-commands, and `number` its numeric argument. */
+/**
+ * An arbitrary command. `parts` is its number of sub-commands, and `number` its numeric argument. The encoders do not
+ * interpret `kind` or `flags`.
+ */
 const command = fc.record({
   kind: fc.integer({ min: 1, max: 19 }),
   flags: fc.nat(3),
@@ -71,6 +74,7 @@ test('any frame header decodes to the encoded values', () => {
 test("a header carries the neighboring shard's id if it fits in 24 bits, and zero otherwise", () => {
   for (const neighbor of [0, 1, 0x12_3456, 0xff_ffff, 0x100_0001]) {
     const frame = encodeFrame(255, 7, 8, 9, new Uint8Array(0));
+    // The sender names the next shard in key order, so that a node can tell whether the sender has missed a split.
     stampNeighbor(frame, neighbor);
     assert.equal(readNeighbor(frame), neighbor < 2 ** 24 ? neighbor : 0);
     assert.deepEqual(readFrameHeader(frame), { kind: 255, group: 7, request: 8, deadlineMs: 9 });
@@ -83,6 +87,10 @@ test('a frame shorter than a header is rejected', () => {
     assert.throws(() => readFrameHeader(frame.subarray(0, n)), { code: 'ERAFT_BAD_REQUEST' });
 });
 
+/**
+ * Proves that a batch comes from the client that registered the session. A session numbers a client's batches, so that
+ * a retried batch is applied once.
+ */
 const SECRET = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 
 test('a command batch from the hand-written encoder is read correctly by the generated code', () => {
@@ -94,6 +102,7 @@ test('a command batch from the hand-written encoder is read correctly by the gen
       u53,
       (commands, session, sequence, acknowledged) => {
         const frame = batchFrame(commands);
+        // `acknowledged` is the sequence number up to which the client has received its results.
         stampSession(frame, { id: session, secret: SECRET }, sequence, acknowledged);
         const body = frameBody(frame);
         const batch = CommandBatch.getRootAsCommandBatch(new ByteBuffer(body));
@@ -121,6 +130,7 @@ test('a command batch from the hand-written encoder is read correctly by the gen
         }
         const data = Buffer.concat(commands.flatMap((cmd) => [cmd.key, cmd.value]));
         assert.deepEqual(Buffer.from(batch.dataArray() ?? []), data);
+        // Each command has a 24-byte header.
         assert.ok(body.length - 24 * commands.length - data.length <= 128, 'the framing overhead is at most 128 bytes');
       },
     ),
@@ -156,6 +166,7 @@ test('a read batch from the hand-written encoder is read correctly by the genera
       (keys, consistency, flags, minRevision) => {
         const buffer = new ReadKeyBuffer();
         for (const key of keys) buffer.add(key);
+        // Consistency 0 is linearizable, and 1 is stale. Flag 1 asks for no values.
         const frame = buffer.encodeFrame(consistency, flags, minRevision);
         assert.equal(frame.length, buffer.frameBytes);
         const body = frameBody(frame);
@@ -211,6 +222,9 @@ test('any scan request decodes to the encoded values', () => {
 });
 
 test('ResultReader returns each result of a valid batch in order', () => {
+  // Four commands. The third is a transaction that failed (status 1): its `count` is the number of failed conditions,
+  // whose results follow it. In those, `count` is the condition's index. The flags are 1 (key present), 2 (is a
+  // condition) and 4 (value omitted).
   const response = buildResultBatch({
     status: 0,
     firstRevision: 7,
@@ -280,6 +294,7 @@ test('read results and scan pages return their entries in order, and inconsisten
     ]),
   );
   assert.equal(revision, 12);
+  // If one of the next 3 values was omitted, this returns the total size of all three.
   assert.equal(entries.peekOmittedBytes(3), 501);
   const decodedRows = [];
   while (entries.next())

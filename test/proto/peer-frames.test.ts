@@ -32,6 +32,7 @@ import { fc } from '../support/fast-check.js';
 const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
 const id = fc.integer({ min: 1, max: 0xffff_ffff });
 const envelope = { from: id, to: id, term: number };
+// `session` is the leader's replication session with the follower, and `round` the latest ReadIndex round.
 const leaderFields = { ...envelope, session: number, commit: number, compactionLimit: number, round: number };
 
 const message: fc.Arbitrary<Message> = fc.oneof(
@@ -74,6 +75,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
   }),
 );
 
+/** A message with its group, and the size of its log records in the tail. Only a non-empty append has records. */
 const outgoing: fc.Arbitrary<OutgoingMessage> = fc
   .record({ group: id, message, recordBytes: fc.integer({ min: 1, max: 5000 }) })
   .map((item) => ({
@@ -83,10 +85,12 @@ const outgoing: fc.Arbitrary<OutgoingMessage> = fc
 
 const EMPTY = new Uint8Array(0);
 
-/** Gives the frame a sequence number, verifies its checksums, and returns its head. */
+/**
+ * Gives the frame an arbitrary sequence number, as its connection would, verifies its checksums, and returns its head.
+ */
 function headOf(frame: Uint8Array, tail = EMPTY): Uint8Array {
   stampPeerFrameSequence(frame, 5);
-  const prefix = readPeerPrefix(frame, 0, 0xffff_ffff);
+  const prefix = readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 0xffff_ffff);
   assert.equal(prefix.sequence, 5);
   const head = frame.subarray(PEER_PREFIX_BYTES, PEER_PREFIX_BYTES + prefix.headLength);
   checkPeerBody(prefix, head, tail);
@@ -140,7 +144,7 @@ test('a corrupt frame head fails its checksum, and decoding it anyway throws not
         const frame = encodeRaftFrame(messages);
         const tail = messages.reduce((sum, m) => sum + m.recordBytes, 0);
         stampPeerFrameSequence(frame, 0);
-        const prefix = readPeerPrefix(frame, 0, 0xffff_ffff);
+        const prefix = readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 0xffff_ffff);
         const head = frame.slice(PEER_PREFIX_BYTES);
         head[at % head.length] = (head[at % head.length] ?? 0) ^ xorMask;
         assert.throws(() => checkPeerBody(prefix, head, EMPTY), isMalformed);
@@ -162,7 +166,7 @@ test('random bytes as a frame head or prefix either decode or throw ERAFT_BAD_RE
         () => decodeForward(bytes),
         () => decodePeerHello(bytes),
         () => decodePeerRefusal(bytes),
-        () => bytes.length >= PEER_PREFIX_BYTES && readPeerPrefix(bytes, 0, 1000),
+        () => bytes.length >= PEER_PREFIX_BYTES && readPeerPrefix(bytes, /* offset */ 0, /* frameBytesMax */ 1000),
       ];
       for (const attempt of attempts) {
         try {
@@ -177,6 +181,8 @@ test('random bytes as a frame head or prefix either decode or throw ERAFT_BAD_RE
 });
 
 test('a peer hello and a group configuration decode to the encoded values', () => {
+  // A hello is the handshake between two nodes. Its data directory ids and incarnations (the ids of process starts) are
+  // all 16 hex digits.
   const directoryId = fc.bigInt({ min: 1n, max: 0xffff_ffff_ffff_ffffn }).map((n) => n.toString(16).padStart(16, '0'));
   fc.assert(
     fc.property(
@@ -216,6 +222,7 @@ test('a peer hello and a group configuration decode to the encoded values', () =
     level: { number: 7, since: '1.2.3' },
     parent: 4,
   };
+  // The decoder must ignore trailing padding.
   const padded = new Uint8Array([...encodeGroupConf(conf), 0, 0, 0, 0]);
   assert.deepEqual(decodeGroupConf(padded), conf);
 });
@@ -234,7 +241,7 @@ test('flipping any single bit of a forwarded request frame is detected', () => {
     const changed = Buffer.from(wire);
     changed[bit >> 3] = (changed[bit >> 3] ?? 0) ^ (1 << (bit & 7));
     const read = (): void => {
-      const prefix = readPeerPrefix(changed, 0, 1000);
+      const prefix = readPeerPrefix(changed, /* offset */ 0, /* frameBytesMax */ 1000);
       const tailAt = PEER_PREFIX_BYTES + prefix.headLength;
       checkPeerBody(prefix, changed.subarray(PEER_PREFIX_BYTES, tailAt), changed.subarray(tailAt));
     };
@@ -243,6 +250,7 @@ test('flipping any single bit of a forwarded request frame is detected', () => {
 });
 
 test('a frame prefix with an excessive length is rejected before the body is read', () => {
+  // Builds only a prefix. `length` is the size of head and tail together.
   const frame = (length: number, headLength: number): Buffer => {
     const prefix = Buffer.alloc(PEER_PREFIX_BYTES);
     prefix.writeUInt32LE(length, 0);
@@ -252,7 +260,7 @@ test('a frame prefix with an excessive length is rejected before the body is rea
     stampPeerFrameSequence(prefix, 0);
     return prefix;
   };
-  assert.throws(() => readPeerPrefix(frame(1001, 0), 0, 1000), isMalformed);
-  assert.throws(() => readPeerPrefix(frame(10, 11), 0, 1000), isMalformed);
-  assert.equal(readPeerPrefix(frame(1000, 1000), 0, 1000).length, 1000);
+  assert.throws(() => readPeerPrefix(frame(1001, 0), /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
+  assert.throws(() => readPeerPrefix(frame(10, 11), /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
+  assert.equal(readPeerPrefix(frame(1000, 1000), /* offset */ 0, /* frameBytesMax */ 1000).length, 1000);
 });

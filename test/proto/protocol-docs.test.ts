@@ -25,6 +25,7 @@ function formatCount(n: number): string {
 }
 
 test('docs/protocol.md lists every frame kind with its number', () => {
+  // Finds the table cells `| <number> | <frame name> `, with the names as the document spells them.
   const matches = [
     ...TEXT.matchAll(
       /\| (\d+) \| (?:hello|cross-shard snapshot|users|watch|changes|write|read|scan|status|close read snapshot|backup|compact|compacted|change members|members|shards|shard map|place shards|configuration|welcome|written|values|page|read snapshot closed|leader \(unsolicited\)|error) /g,
@@ -38,10 +39,12 @@ test('docs/protocol.md lists the command kinds with their numbers', () => {
   for (const name of ['put', 'append', 'delete', 'increment', 'deleteRange', 'transact', 'register'] as const) {
     assert.ok(TEXT.includes(`\n| ${COMMAND[name]} | ${name} |`), name);
   }
+  // The condition kinds share one row, which gives their first and last number.
   assert.match(TEXT, new RegExp(`\\| ${COMMAND.revisionIs} … ${COMMAND.absent} \\| condition`));
 });
 
 test('the limits in docs/protocol.md equal the limits in the code', () => {
+  // Maps the first cell of each row in the table of limits to its expected second cell.
   const limits: Record<string, string> = {
     'frame, either way': `${LIMITS.clientFrameBytesMax / MiB} MiB`,
     key: `${formatCount(LIMITS.keyBytesMax)} bytes, at least 1`,
@@ -58,5 +61,6 @@ test('the limits in docs/protocol.md equal the limits in the code', () => {
     'stored results of one batch': `${LIMITS.sessionResultBytesMax / KiB} KiB`,
   };
   for (const [label, limit] of Object.entries(limits)) assert.equal(tableRow(label)[1], limit, label);
+  // The limit on client sessions is stated in prose, outside that table.
   assert.match(TEXT, new RegExp(`least recently used of ${formatCount(LIMITS.sessionsMax)}`));
 });

@@ -14,19 +14,21 @@ function mapOf(...shards: [start: string, group: number][]): ShardMap {
 
 /** Encodes and decodes the map. Returns each shard's start key in hex, with its group. */
 function roundTrip(map: ShardMap): [string, number][] {
-  const decoded = decodeShardMap(frameBody(encodeShardMap(map, 1, 9)));
+  const decoded = decodeShardMap(frameBody(encodeShardMap(map, /* group */ 1, /* requestId */ 9)));
   assert.equal(decoded.version, map.version);
   return decoded.shards.map(({ start, group }) => [Buffer.from(start).toString('hex'), group]);
 }
 
 test('shard map requests and responses carry their kind, group and request id in the header', () => {
+  // Request id 5, with a deadline of 800 ms. The request is always addressed to group 1, which holds cluster metadata.
   const request = readFrameHeader(encodeShardsRequest(5, 800));
   assert.deepEqual(request, { kind: FRAME.shards, group: 1, request: 5, deadlineMs: 800 });
-  const response = readFrameHeader(encodeShardMap(mapOf(['', 1]), 3, 5));
+  const response = readFrameHeader(encodeShardMap(mapOf(['', 1]), /* group */ 3, /* requestId */ 5));
   assert.deepEqual(response, { kind: FRAME.shardMap, group: 3, request: 5, deadlineMs: 0 });
 });
 
 test('any valid shard map decodes to the encoded values', () => {
+  // Short keys with byte values up to 3 often share a prefix, which the encoding compresses.
   const start = fc.uint8Array({ minLength: 1, maxLength: 6, max: 3 });
   const property = fc.property(fc.array(start), fc.maxSafeNat(), (starts, version) => {
     const unique = new Map(starts.map((key) => [Buffer.from(key).toString('hex'), key]));
@@ -42,10 +44,11 @@ test('any valid shard map decodes to the encoded values', () => {
 
 test('a map of 100,000 shards fits in one frame', () => {
   const shards = Array.from({ length: 100_000 }, (_, i) => ({
+    // The multiplier spreads the keys out, so that they differ in more than their last digit.
     start: Buffer.from(i === 0 ? '' : `customer:${String(i * 7_919).padStart(12, '0')}`),
     group: i + 2,
   }));
-  const frame = encodeShardMap({ version: 1, shards }, 1, 1);
+  const frame = encodeShardMap({ version: 1, shards }, /* group */ 1, /* requestId */ 1);
   assert.ok(frame.length < LIMITS.clientFrameBytesMax / 2, `${frame.length} bytes`);
   assert.equal(decodeShardMap(frameBody(frame)).shards.at(-1)?.group, 100_001);
 });
@@ -62,6 +65,8 @@ const INVALID_MAPS: Readonly<Record<string, ShardMap>> = {
 
 for (const [description, map] of Object.entries(INVALID_MAPS)) {
   test(`a shard map with ${description} is rejected`, () => {
-    assert.throws(() => decodeShardMap(frameBody(encodeShardMap(map, 1, 1))), { code: 'ERAFT_BAD_REQUEST' });
+    assert.throws(() => decodeShardMap(frameBody(encodeShardMap(map, /* group */ 1, /* requestId */ 1))), {
+      code: 'ERAFT_BAD_REQUEST',
+    });
   });
 }

@@ -1,5 +1,7 @@
 // A leader limits the bytes per tick that it sends to a lagging follower, so that catching up does not slow down new
 // writes. A follower counts as caught up once it lags by at most `CAUGHT_UP_LAG_BYTES`.
+//
+// `cluster.tick(id)` ticks one replica, and `cluster.stabilize()` delivers messages until none are left.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { type ClusterOptions, ENTRY_BYTES, TestCluster } from './harness.js';
@@ -35,6 +37,7 @@ function withLaggingFollower(count: number, options: Partial<ClusterOptions> = {
 describe('catch-up rate limit', () => {
   test('a lagging follower receives a limited number of bytes per tick until it is nearly caught up', () => {
     const cluster = withLaggingFollower(100);
+    // The follower's lag after each tick.
     const lagBytesPerTick: number[] = [];
     for (let ticks = 0; ticks < 40; ticks++) {
       cluster.tick(1);
@@ -46,6 +49,7 @@ describe('catch-up rate limit', () => {
       (_, i) => (lagBytesPerTick[i + 1] as number) > CAUGHT_UP_LAG_BYTES,
     );
     assert.ok(bytesGainedWhileLagging.length >= 10, `${lagBytesPerTick}`);
+    // A tick may exceed the limit by one append, which here is one entry.
     for (const gained of bytesGainedWhileLagging)
       assert.ok(gained > 0 && gained <= BYTES_PER_TICK + ENTRY_BYTES, `${lagBytesPerTick}`);
     assert.equal(lagBytesPerTick.at(-1), 0);
@@ -55,6 +59,7 @@ describe('catch-up rate limit', () => {
     const cluster = withLaggingFollower(100);
     for (let ticks = 0; ticks < 60; ticks++) {
       cluster.tick(1);
+      // Eight new entries per tick, against a limit of five.
       for (let i = 0; i < 8; i++) {
         cluster.replica(1).propose('more');
         cluster.stabilize();
@@ -64,6 +69,7 @@ describe('catch-up rate limit', () => {
   });
 
   test('a lagging follower is not rate limited when the quorum depends on it', () => {
+    // With a short election timeout, the leader soon notices that replica 2 is silent.
     const cluster = withLaggingFollower(100, { electionTicks: 4 });
     cluster.isolate(2);
     for (let ticks = 0; ticks < 12; ticks++) {

@@ -7,7 +7,9 @@ import type { ReplicaEvent, TestCluster, TestEntry, TestReplica, WireMessage } f
  * one of the numbered safety rules in docs/design-safety.md.
  *
  * The simulated disks are the source of truth. A replica's state and messages are compared with the disk contents that
- * would survive a crash at that moment. A *record* is a log entry together with its payload.
+ * would survive a crash at that moment. A *record* is a log entry together with its payload, `text`. `replica.records`
+ * is the whole log, `replica.disk.records` the durable one, and `disk.compacted` the last entry that compaction
+ * removed.
  */
 export class SafetyChecker {
   readonly #cluster: TestCluster;
@@ -17,7 +19,8 @@ export class SafetyChecker {
   readonly #votes = new Map<string, ReplicaId>(); // Durable votes, keyed by "replica/term".
   /** Each replica's last observed commit index. `raft` identifies the RaftNode instance, which a restart replaces. */
   readonly #lastCommits = new Map<ReplicaId, { readonly raft: object; readonly commit: number }>();
-  // For each read context, the highest committed index when the read was requested.
+  // For each ReadIndex read, the highest committed index when it was requested. The key is the read's id, its
+  // `context`.
   readonly #committedAtRead = new Map<number, number>();
   checkedReads = 0;
 
@@ -30,6 +33,7 @@ export class SafetyChecker {
     return this.#committed.length;
   }
 
+  /** Checks a message that a replica sends, or a Ready (a batch of the Raft core's output) that it processes. */
   observe(event: ReplicaEvent): void {
     if (event.kind === 'send') {
       this.#checkSend(this.#cluster.replica(event.message.from), event.message);
@@ -158,6 +162,7 @@ export class SafetyChecker {
   /** Checks that a replica casts at most one durable vote per term, even across crashes. */
   #checkVote(replica: TestReplica): void {
     const { term, vote } = replica.disk.hardState;
+    // Zero means no vote.
     if (vote === 0) return;
     const key = `${replica.id}/${term}`;
     const firstVote = this.#votes.get(key) ?? vote;
@@ -165,16 +170,18 @@ export class SafetyChecker {
     this.#votes.set(key, vote);
   }
 
-  /** Safety rules 1 and 2: the term, vote and index that a message asserts are durable on the sender's disk. */
+  /** Safety rules 1 and 2: the term, vote and index that a message claims are durable on the sender's disk. */
   #checkSend(replica: TestReplica, message: WireMessage): void {
     const { hardState } = replica.disk;
     const description = `${message.type} from ${message.from} to ${message.to} in term ${message.term}`;
+    // These messages carry a future term, which no replica has adopted yet.
     if (message.type === 'preVote' || (message.type === 'preVoteReply' && message.granted)) return;
     assert.ok(
       hardState.term >= message.term,
       `safety rule 1: ${description} was sent while the durable term is ${hardState.term}`,
     );
     const expectedVote = message.type === 'voteReply' ? message.to : message.from;
+    // A candidate or leader has voted for itself, and the sender of a granted vote for its recipient.
     const impliesVote =
       message.type === 'vote' ||
       message.type === 'append' ||
@@ -197,6 +204,7 @@ export class SafetyChecker {
     if (!leader.alive || leader.raft.role !== 'leader' || leader.raft.term !== message.term) return;
     assert.equal(
       storedTerm,
+      // `termAt` returns 0 if the leader has compacted the entry, and then there is nothing to compare.
       leader.raft.termAt(message.index) || storedTerm,
       `safety rule 2: ${description} acknowledges index ${message.index}, which differs from the leader's entry`,
     );
@@ -213,6 +221,7 @@ export class SafetyChecker {
     );
   }
 
+  /** Checks that a read's index covers everything that was committed before the read was requested. */
   #checkRead(context: number, index: number): void {
     const committedAtRequest = this.#committedAtRead.get(context) ?? 0;
     assert.ok(

@@ -15,6 +15,7 @@ const hasMajority = (voterSet: readonly number[], predicate: (id: number) => boo
 describe('configuration', () => {
   test('for any configuration, quorumValue is the highest value that a majority of each voter set has reached', () => {
     fc.assert(
+      // `values[id]` is a number per replica, such as its match index.
       fc.property(ids, idsOrEmpty, fc.array(fc.nat(9), { minLength: 8, maxLength: 8 }), (voters, outgoing, values) => {
         const getValue = (id: number): number => values[id] ?? 0;
         const quorumValue = new Configuration({ voters, outgoing, learners: [] }).quorumValue(getValue);
@@ -26,6 +27,7 @@ describe('configuration', () => {
   });
 
   test('a vote is won if both voter sets grant it, and lost if either set rejects it', () => {
+    // Indexed by replica id: granted, rejected or not yet cast.
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 8, maxLength: 8 });
     fc.assert(
       fc.property(ids, idsOrEmpty, votes, (voters, outgoing, voteOf) => {
@@ -51,7 +53,9 @@ describe('configuration', () => {
     const after = joint.leaveJoint();
     assert.deepEqual([after.voters, after.outgoing, after.isJoint, after.includes(3)], [[1, 2, 4], [], false, false]);
     assert.equal(before.transitionTo({ voters: [1, 2, 3], learners: [5] }).isJoint, false);
+    // A change must not start from a joint configuration.
     assert.throws(() => joint.transitionTo({ voters: [1], learners: [] }), InvariantError);
+    // A voter must not be demoted to a learner.
     assert.throws(() => before.transitionTo({ voters: [1, 2], learners: [3] }), InvariantError);
   });
 });

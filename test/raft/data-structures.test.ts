@@ -52,6 +52,7 @@ describe('log', () => {
     entries: { term: number; bytes: number }[] = []; // Starts at index 1, and includes compacted entries.
   }
 
+  /** One operation on the log. `fraction` selects the position among the entries that are not compacted. */
   const step = fc.oneof(
     {
       weight: 6,
@@ -140,11 +141,13 @@ describe('log', () => {
       [10, 11, 12, 13, 14].map((i) => log.termAt(i)),
       [3, 3, 3, 5, 5],
     );
+    // `bytesBetween(from, to)` covers the entries in (from, to]. Compacted entries count as zero.
     assert.deepEqual([log.bytesBetween(10, 14), log.bytesBetween(3, 11), log.uncommittedBytes], [1_000, 100, 700]);
     assert.deepEqual(
       [log.matchesTerm(9, 3), log.matchesTerm(10, 3), log.matchesTerm(14, 5), log.matchesTerm(15, 5)],
       [false, true, true, false],
     );
+    // `applicable` is the highest index that may be applied.
     assert.deepEqual([log.commit, log.applicable, log.durable, log.last], [12, 12, 14, 14]);
   });
 
@@ -157,6 +160,7 @@ describe('log', () => {
 
 describe('inflights', () => {
   test('the window is full at its message or byte limit, and has capacity again after acknowledgements', () => {
+    // At most 100 messages and 1,000 bytes. `add` takes an append's last index and its size.
     const window = new Inflights(100, 1_000);
     for (let i = 1; i <= 100; i++) window.add(i, 1);
     assert.deepEqual([window.full, window.count, window.bytes], [true, 100, 100]);
@@ -172,7 +176,13 @@ describe('inflights', () => {
 });
 
 describe('progress', () => {
-  /** Returns the leader's progress record for follower 2 (replication session 1), with the given next index. */
+  /**
+   * Returns the leader's progress record for follower 2, with the given next index. (The 1 is an id that lets the
+   * leader ignore replies from before a progress reset.) `onAppendSent` takes an append's last index and size.
+   * `onAppendRejected` takes the index that preceded the append and the follower's hint of where the logs may match,
+   * and returns false if it ignores the rejection. For an accepted append, `acknowledge` raises the match index, and
+   * `onAppendAccepted` then ends probing.
+   */
   const newProgress = (next: number) => new Progress(2, 1, next, new Inflights(4, 1_000));
 
   test('in probe state, a rejection is ignored unless it refers to the probe in flight', () => {
@@ -180,6 +190,7 @@ describe('progress', () => {
     progress.onAppendSent(12, 300);
     assert.equal(progress.onAppendRejected(4, 3), false);
     assert.equal(progress.onAppendRejected(9, 6), true);
+    // The next probe carries no entries, because it is not known to match and may be rejected too.
     assert.deepEqual([progress.state, progress.next, progress.sendsEmptyAppend], ['probe', 7, true]);
   });
 
@@ -192,10 +203,12 @@ describe('progress', () => {
     assert.deepEqual([progress.onAppendRejected(12, 3), progress.onAppendRejected(9, 3)], [false, false]);
     assert.deepEqual([progress.state, progress.next], ['replicate', 13]);
     assert.equal(progress.onAppendRejected(13, 12), true);
+    // This probe starts right after the match index, so it is certain to match and carries entries.
     assert.deepEqual([progress.state, progress.next, progress.sendsEmptyAppend], ['probe', 13, false]);
   });
 
   test('each rejection lowers the next index even if its hint is too high, so probing terminates', () => {
+    // Counts down from 9 to 1: a fresh record's `next` is `rejected + 1`, so the step subtracts 1.
     for (let rejected = 9; rejected > 0; rejected = newProgress(rejected + 1).next - 2) {
       const progress = newProgress(rejected + 1);
       progress.onAppendSent(rejected, 0);

@@ -1,5 +1,7 @@
-// Election edge cases, with the names and scenarios of tests in etcd-io/raft, raft-rs and the MIT 6.824 labs. Longer
-// scenarios are in transcripts/.
+// Election edge cases. A name in parentheses is the test in etcd-io/raft, raft-rs or the MIT 6.824 labs from which the
+// scenario comes. Longer scenarios are in transcripts/. `stabilize()` delivers all messages and completes all disk
+// writes. `elect(id)` campaigns and asserts that `id` wins. With `slowDisks`, a write is durable only after
+// `completeWrites(id)`. In heartbeats, `session`, `compactionLimit` and `round` play no part in elections.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -9,7 +11,8 @@ const roles = (cluster: TestCluster) => [...cluster.replicas.values()].map((m) =
 const terms = (cluster: TestCluster) => [...cluster.replicas.values()].map((m) => m.raft.term);
 
 /**
- * Ticks the given replicas for one election timeout, so that they stop ignoring vote requests in favour of a leader.
+ * Ticks the given replicas for one election timeout. A replica ignores vote requests for that long after it has heard
+ * from a leader.
  */
 function expireLeaderLease(cluster: TestCluster, ...ids: number[]): void {
   for (const id of ids) for (let i = 0; i < 10; i++) cluster.raft(id).tick();
@@ -20,6 +23,7 @@ const SLOWEST_ELECTION_TIMER = { electionJitter: () => 9 };
 
 describe('elections', () => {
   test('a leader elected without an uncommitted entry of a newer term overwrites that entry (LeaderElectionOverwriteNewerLogs)', () => {
+    // `log` lists the term of each entry.
     const disk = (log: number[], term: number, vote: number) => diskWith(log, { term, vote, commit: 0 });
     const disks = { 1: disk([1], 1, 1), 2: disk([1], 1, 1), 3: disk([2], 2, 3), 4: disk([], 2, 3), 5: disk([], 2, 3) };
     const cluster = new TestCluster({ voters: [1, 2, 3, 4, 5], disks, preVote: false });
@@ -118,6 +122,7 @@ describe('elections', () => {
     expireLeaderLease(cluster, 2, 3);
     cluster.elect(2);
     cluster.isolate(2);
+    // Ticks replica 3 a hundred times.
     cluster.tick(3, 100);
     assert.notEqual(cluster.raft(3).role, 'leader');
     cluster.heal();

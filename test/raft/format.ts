@@ -3,7 +3,10 @@
 import type { ProgressStatus } from '../../ts/raft/index.js';
 import { formatConf, type TestCluster, type TestEntry, type TestReplica, type WireMessage } from './harness.js';
 
-/** Formats an entry as term, index and content, such as `2/5 "x"`. */
+/**
+ * Formats an entry as term, index and content, such as `2/5 "x"`. The content is the proposed text, `noop` or a
+ * configuration.
+ */
 export function formatEntry(record: TestEntry): string {
   if (record.conf !== undefined) return `${record.term}/${record.index} ${formatConf(record.conf)}`;
   return record.text === ''
@@ -11,7 +14,7 @@ export function formatEntry(record: TestEntry): string {
     : `${record.term}/${record.index} ${record.text === 'noop' ? 'noop' : `"${record.text}"`}`;
 }
 
-/** Formats a message as one line. Fields that have their default value are omitted. */
+/** Formats a message as one line. `round`, the ReadIndex round, is omitted if zero, and `transfer` if false. */
 export function formatMessage(message: WireMessage): string {
   return `${message.from}->${message.to} ${formatMessageBody(message)}`;
 }
@@ -43,6 +46,7 @@ function formatMessageBody(message: WireMessage): string {
   }
 }
 
+/** Formats a replica's state. `epoch` counts the truncations and snapshot restores of its log. */
 export function formatState(replica: TestReplica): string {
   if (!replica.alive) return `${replica.id}: crashed`;
   const { id, role, term, leader, commit, lastIndex, epoch } = replica.raft;
@@ -51,6 +55,10 @@ export function formatState(replica: TestReplica): string {
   return `${id}: ${role}${leaderSuffix} term=${term} last=${lastIndex} disk=${lastIndexOnDisk} commit=${commit} applied=${replica.applied} epoch=${epoch}`;
 }
 
+/**
+ * Formats the leader's view of one member. `beyond-retention` means that the leader no longer keeps its log for that
+ * member.
+ */
 export function formatProgress(progress: ProgressStatus): string {
   const snapshot = progress.snapshotIndex === 0 ? '' : ` snapshot=${progress.snapshotIndex}`;
   const flags = [
@@ -69,6 +77,7 @@ export function formatLog(replica: TestReplica): string {
   return `${replica.id}: ${compacted}${replica.records.map((record) => record.term).join(' ')}`;
 }
 
+/** Formats all messages that are queued between replicas. */
 export function formatLinks(cluster: TestCluster): string[] {
   return [...cluster.links.values()].flat().map(formatMessage);
 }

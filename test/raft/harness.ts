@@ -3,7 +3,8 @@
 //
 // A link queues messages until the test delivers, reorders, drops or duplicates them. Nothing runs in the background,
 // so the test controls every step. As in etcd, a `Ready` is a batch of work that the core hands out: writes, messages
-// and entries to apply. In one *turn*, a replica processes its pending Readys.
+// and entries to apply. In one *turn*, a replica processes its pending Readys. A *notification* tells the core that a
+// write is durable.
 
 import assert from 'node:assert/strict';
 import type { ConfState, RaftConfig, RaftNode, ReplicaId, SnapshotPosition } from '../../ts/raft/index.js';
@@ -25,6 +26,7 @@ export interface ClusterOptions extends Partial<Omit<RaftConfig, 'id'>> {
   readonly nonMembers?: readonly ReplicaId[];
   /** If true, a write stays pending until the test completes it. By default, writes are durable immediately. */
   readonly slowDisks?: boolean;
+  /** The initial disk contents of replicas. Default: empty. */
   readonly disks?: { readonly [id: ReplicaId]: Disk };
   readonly onEvent?: (event: ReplicaEvent) => void;
 }
@@ -47,6 +49,7 @@ export class TestCluster {
       else this.#recordAppliedConfs(event.id, event.ready.applyUpTo);
       onEvent?.(event);
     };
+    // The configuration of a snapshot: the last one applied at or before its index.
     const confOf = ({ index }: SnapshotPosition): ConfState =>
       [...this.#appliedConfs].findLast(([at]) => at <= index)?.[1] ?? confWithVoters(...voters);
     for (const id of [...voters, ...nonMembers]) {
@@ -135,7 +138,10 @@ export class TestCluster {
     assert.equal(this.raft(id).role, 'leader', `replica ${id} was not elected`);
   }
 
-  /** Makes a leader step down in its current term, by briefly stalling its disk while all followers are unreachable. */
+  /**
+   * Makes a leader step down in its current term. A leader whose disk is reported as stalled gives up leadership, and
+   * does so at once if no follower is reachable for a transfer.
+   */
   forceStepDown(id: ReplicaId): void {
     const { raft } = this.replica(id);
     for (const other of this.replicas.keys()) if (other !== id) raft.onUnreachable(other);

@@ -6,10 +6,14 @@ import { type Append, InvariantError, type Message, RaftNode } from '../../ts/ra
 import { confWithVoters, DEFAULT_CONFIG, diskWith, initialStateOf, type WireMessage } from './harness.js';
 
 describe('invariant violations', () => {
+  /**
+   * Builds an append to replica 1. `index` is the index before its entries, and `last` is the index of its last entry.
+   */
   const append = (overrides: Partial<Append>): Message => ({
     ...{ type: 'append', from: 2, to: 1, term: 2, session: 1, commit: 0, compactionLimit: 0, round: 0 },
     ...{ index: 0, logTerm: 0, entries: [], last: 0, ...overrides },
   });
+  /** Returns replica 1, in term 2, with two committed entries of term 1. */
   const newRaft = () => {
     const disk = diskWith([1, 1], { term: 2, vote: 0, commit: 2 });
     return new RaftNode({ ...DEFAULT_CONFIG, id: 1 }, initialStateOf(disk));
@@ -71,6 +75,7 @@ describe('invariant violations', () => {
     for (const invalid of [
       { hardState: { term: 1, vote: 0, commit: 1 } }, // The log has an entry from a later term.
       { hardState: { term: 2, vote: 0, commit: 3 } }, // The commit index is beyond the end of the log.
+      // `termRuns` gives the log's terms as [first index, term] pairs. These two values leave index 1 without a term.
       { termRuns: [] },
       { termRuns: [[2, 1]] as const },
     ]) {

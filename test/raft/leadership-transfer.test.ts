@@ -25,6 +25,8 @@ function clusterWithLeader(health: { readonly [id: number]: Health } = {}, slowD
   return cluster;
 }
 
+// In the tests below, `cluster.tick(id)` ticks one replica, and `stabilize` delivers all messages and completes all
+// writes. `propose` returns the new entry's index, or 0 if it is rejected. A `transferee` of 0 means none.
 const leaderOf = (cluster: TestCluster) => [...cluster.replicas.values()].find((m) => m.raft.role === 'leader')?.id;
 
 describe('leadership transfer', () => {
@@ -60,9 +62,10 @@ describe('leadership transfer', () => {
   });
 
   test('the leader sends timeoutNow only after all its proposals are committed and locally durable', () => {
-    const cluster = clusterWithLeader({}, true);
+    const cluster = clusterWithLeader({}, /* slowDisks */ true);
     cluster.replica(1).propose('x');
     cluster.raft(1).transferLeadership();
+    // Still accepted, because timeoutNow has not been sent yet.
     cluster.replica(1).propose('batched before the transfer');
     const sentTimeoutNow = () => cluster.takeMessages(1, 2).some((m) => m.type === 'timeoutNow');
     cluster.replica(1).processReady();
@@ -78,7 +81,7 @@ describe('leadership transfer', () => {
   });
 
   test("if the leader's own write is stuck, it sends timeoutNow after half an election timeout", () => {
-    const cluster = clusterWithLeader({}, true);
+    const cluster = clusterWithLeader({}, /* slowDisks */ true);
     cluster.replica(1).propose('x');
     cluster.raft(1).transferLeadership();
     cluster.replica(1).processReady();
@@ -119,6 +122,7 @@ describe('leadership transfer', () => {
       transferTicks > 0 && transferTicks < 10 * ELECTION_TICKS,
       `transfers were in progress for ${transferTicks / ELECTION_TICKS} of 100 election timeouts`,
     );
+    // An explicit request ignores the backoff, unlike the automatic attempts that the full disk caused.
     assert.equal(cluster.raft(1).transferLeadership(), true);
   });
 
@@ -141,6 +145,7 @@ describe('receiving timeoutNow', () => {
       cluster.replica(2).step(m);
       assert.equal(cluster.raft(2).role, 'follower', JSON.stringify(m));
     }
+    // The last message has moved replica 2 to term 7.
     const { term } = cluster.raft(2);
     cluster.replica(2).step(timeoutNow(1, term));
     assert.equal(cluster.raft(2).role, 'follower', 'term 7 has no leader yet');

@@ -5,9 +5,13 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { diskWith, TestCluster } from './harness.js';
 
-/** Returns every valid log up to the given length and term, as a non-decreasing list of terms. */
+/**
+ * Returns every valid log up to the given length and term. A log is represented by the terms of its entries, which
+ * never decrease.
+ */
 function allLogs(maxLength: number, maxTerm: number): number[][] {
   const logs: number[][] = [[]];
+  // The loop also visits the logs that it appends.
   for (const log of logs) {
     if (log.length === maxLength) continue;
     for (let next = log.at(-1) ?? 1; next <= maxTerm; next++) logs.push([...log, next]);
@@ -30,13 +34,16 @@ function countRejections(leaderLog: readonly number[], followerLog: readonly num
     3: diskWith(leaderLog, hardState),
   };
   const cluster = new TestCluster({ voters: [1, 2, 3], disks, preVote: false });
+  // Cut the link between 1 and 2 during the election, so that no probe is exchanged before counting starts.
   cluster.partition(1, 2);
   cluster.elect(1);
   cluster.heal();
   let rejections = 0;
+  // `progress()[1]` is the leader's view of replica 2.
   for (let rounds = 0; cluster.raft(1).progress()[1]?.match !== cluster.raft(1).lastIndex; rounds++) {
     assert.ok(rounds < 50, 'the follower did not catch up within 50 rounds');
-    cluster.tick(1); // The first probe was dropped. A heartbeat reply triggers the next one.
+    cluster.tick(1); // The partition dropped the first probe. The reply to a heartbeat triggers the next one.
+    // Deliver the leader's messages, and count the rejections among the replies before passing them on.
     while (cluster.deliver(1, 2) > 0) {
       const replies = cluster.takeMessages(2, 1);
       rejections += replies.filter((m) => m.type === 'appendReply' && !m.granted).length;
@@ -69,6 +76,7 @@ describe('fast log backtracking', () => {
         );
       }
     }
+    // Guard against a filter that skips almost all pairs.
     assert.ok(pairs > 1_000, `${pairs}`);
   });
 

@@ -1,8 +1,13 @@
 // The requirements of the Raft paper, by section (Ongaro and Ousterhout 2014, §5.1 to §5.4). Reads are covered in
 // reads.test.ts.
 //
-// `cluster.turn(id)` lets a replica persist its state and send its messages. The message fields that the paper lacks
-// (`session`, `compactionLimit`, `round`, `health`) do not matter here; ts/raft/messages.ts describes them.
+// `cluster.turn(id)` lets a replica persist its state and send its messages. `takeMessages(from, to)` removes sent
+// messages undelivered, and `stabilize()` delivers messages until none are left. `diskWith(terms, hardState)` builds a
+// log with one entry per element of `terms`. A vote or leader of 0 means none.
+//
+// In a message, `index` and `logTerm` identify the entry before an append, or a candidate's last entry. An append ends
+// at index `last`. The message fields that the paper lacks (`session`, `compactionLimit`, `round`, `health`,
+// `hintIndex`, `hintTerm`, `isTransfer`) do not matter here; ts/raft/messages.ts describes them.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -30,6 +35,7 @@ const emptyAppend = (from: number, to: number, term: number): Message => ({
   last: 0,
 });
 
+/** Returns a cluster in which replica 1 has `role`, and has no messages in flight to the others. */
 function clusterWithRole(role: 'follower' | 'candidate' | 'leader'): TestCluster {
   const cluster = threeReplicas();
   if (role !== 'follower') cluster.raft(1).campaign();
@@ -92,6 +98,7 @@ describe('§5.2 leader election', () => {
     test(`a ${role} that receives no message for an election timeout starts an election in a new term`, () => {
       const cluster = clusterWithRole(role);
       const { term } = cluster.raft(1);
+      // Tick replica 1 twenty times, which exceeds the longest election timeout.
       cluster.tick(1, 20);
       assert.equal(cluster.raft(1).role, 'candidate');
       assert.ok(cluster.raft(1).term > term);
@@ -224,6 +231,7 @@ describe('§5.3 log replication', () => {
         cluster.deliver(1, id);
         cluster.deliver(id, 1);
       }
+      // Index 1 is the leader's no-op entry, and index 2 the proposal.
       assert.equal(cluster.raft(1).commit, commits ? 2 : 1, `${ackCount} of ${size}`);
     }
   });
@@ -265,6 +273,8 @@ describe('§5.3 log replication', () => {
 
   test('a follower truncates its log at a conflicting entry, and keeps matching entries', () => {
     const cases = [
+      // The follower starts with the terms [1, 2]. `terms` are those of the appended entries, and `log` is the expected
+      // result.
       { index: 2, logTerm: 2, terms: [3], log: [1, 2, 3] },
       { index: 1, logTerm: 1, terms: [3, 4], log: [1, 3, 4] },
       { index: 0, logTerm: 0, terms: [1], log: [1, 2] },
@@ -369,6 +379,7 @@ describe('§5.4 safety', () => {
     const cluster = clusterWithRole('leader');
     cluster.replica(1).propose('x');
     cluster.turn(1);
+    // The epoch increases whenever log entries are replaced.
     const { epoch, lastIndex } = cluster.raft(1);
     cluster.replica(1).step({ ...(emptyAppend(2, 1, 0) as Append), index: 0, last: 0 });
     cluster.stabilize();

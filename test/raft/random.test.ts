@@ -67,7 +67,10 @@ class RandomRun {
     this.checker.check();
   }
 
-  /** Picks an action by percentage. The argument of `tick` simulates the first tick after a process pause. */
+  /**
+   * Performs one action, chosen by a roll from 0 to 100. A crashed replica can only restart. `tick(true)` simulates the
+   * first tick after a process pause.
+   */
   #randomAction(replica: TestReplica): void {
     const roll = this.#random() * 100;
     if (roll < 40) this.#deliver();
@@ -86,7 +89,10 @@ class RandomRun {
     else this.#crash(replica);
   }
 
-  /** Delivers a random message, sometimes out of order. Sometimes it also stays queued, as a duplicate. */
+  /**
+   * Delivers a message from a random link (the queue from one replica to another), sometimes out of order. Sometimes
+   * the message also stays queued, to be delivered again.
+   */
   #deliver(): void {
     const link = this.#pickLink();
     if (link === undefined) return;
@@ -101,6 +107,7 @@ class RandomRun {
     link?.splice(Math.floor(this.#random() * link.length), 1 + Math.floor(this.#random() * 3));
   }
 
+  /** Makes some writes durable, and tells the Raft core about them, sometimes late or out of order. */
   #completeWrites(replica: TestReplica): void {
     replica.completeWrites(1 + Math.floor(this.#random() * 3));
     if (this.#random() < 0.2) replica.pendingNotifications.reverse();
@@ -117,7 +124,7 @@ class RandomRun {
     replica.raft.readIndex(this.#readCount);
   }
 
-  /** Proposes a random membership change that adds learners, promotes learners or removes voters. */
+  /** Proposes a random membership change. It either only adds learners, or promotes learners and removes voters. */
   #changeMembers(replica: TestReplica): void {
     if (replica.raft.role !== 'leader' || !this.#changesMembership) return;
     const { voters, learners } = replica.raft.conf;
@@ -128,14 +135,16 @@ class RandomRun {
       voters: newLearners.length > 0 || staying.length === 0 ? voters : staying,
       learners: [...learners.filter((id) => newLearners.length > 0 || !promoted.includes(id)), ...newLearners],
     };
+    // `changeMembers` returns the reason for a rejection, or null on success.
     if (replica.changeMembers(target) !== null) return;
     this.confChanges += 1;
     for (const id of newLearners) this.#usedIds.add(id);
   }
 
   /**
-   * Compacts applied entries. It often ignores the compaction limit (the index after which a follower still needs
-   * entries), as a node does when its log is too long, so that followers need snapshots.
+   * Compacts applied entries on every replica. `compactionLimit` is the highest index that can be compacted without
+   * discarding entries that a follower needs. This often ignores it, as a node does when its log is too long, so that
+   * followers need snapshots.
    */
   #compact(): void {
     const ignoreLimit = this.#random() < 0.7;
@@ -164,7 +173,10 @@ class RandomRun {
     }
   }
 
-  /** Offers a snapshot at the applied index, or an older one. */
+  /**
+   * Offers a snapshot at the applied index, or at a random index from `firstIndex - 1` (the last compacted entry) up to
+   * it.
+   */
   #offerSnapshot(replica: TestReplica, to: number): void {
     const { firstIndex } = replica.raft;
     const index =
@@ -174,6 +186,10 @@ class RandomRun {
     replica.offerSnapshot(to, index);
   }
 
+  /**
+   * Crashes the replica after some of its pending writes. The next write may be torn, so that only its hard state
+   * survives.
+   */
   #crash(replica: TestReplica): void {
     replica.completeWrites(Math.floor(this.#random() * (replica.pendingWrites.length + 1)));
     replica.crash(this.#random() < 0.5 ? 'keep-hard-state' : undefined);

@@ -3,6 +3,9 @@
 // The argument of `readIndex` is the read's *context*, an id that the caller chooses. A *round* is one numbered
 // exchange with the followers, which confirms leadership for a batch of reads. A *session* identifies one period of
 // replication to a follower, and the leader ignores replies from other sessions.
+//
+// `turn(id)` processes a replica's Ready, which queues its messages. `deliver(from, to)` delivers queued messages,
+// `takeMessages` removes them undelivered, and `stabilize` delivers until none are left.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

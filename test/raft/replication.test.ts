@@ -1,9 +1,12 @@
-// Replication edge cases, with the names and scenarios of tests in etcd-io/raft, raft-rs and the MIT 6.824 labs. Longer
-// scenarios are in transcripts/.
+// Replication edge cases. Parentheses in a title name the source: a test, issue or commit of etcd-io/raft, raft-rs,
+// openraft or the MIT 6.824 labs. Longer scenarios are in transcripts/.
 //
 // `cluster.replica(id).propose(text, bytes)` returns the entry's index, or 0 if it is rejected.
-// `cluster.raft(id).propose(bytes)` calls the Raft core directly, which sees only sizes. A *replication session*
-// changes whenever the leader resets a follower's progress, and replies echo it.
+// `cluster.raft(id).propose(bytes)` calls the Raft core directly, which sees only sizes. `turn(id)` processes a
+// replica's Ready, which queues its messages, and `stabilize` delivers until none are left.
+//
+// The leader starts a new *replication session* whenever it resets a follower's progress, and replies echo the
+// session's number.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -52,6 +55,7 @@ describe('replication', () => {
   test('the leader sends no further append until its probe is acknowledged (MsgAppRespWaitReset)', () => {
     const cluster = new TestCluster({ voters: [1, 2, 3], preVote: false });
     cluster.elect(1);
+    // After a broken connection, the leader probes the follower with one append at a time.
     cluster.raft(1).onUnreachable(2);
     cluster.turn(1);
     assert.equal(cluster.takeMessages(1, 2).length, 1);
@@ -131,6 +135,7 @@ describe('replication', () => {
       from: 2,
       to: 1,
       term: 1,
+      // Any number other than the follower's current session counts as stale.
       session: 77,
       granted: true,
       index: 2,
@@ -176,6 +181,7 @@ describe('replication', () => {
       cluster.takeMessages(2, 1).map((m) => m.type === 'appendReply' && [m.granted, m.index]),
       [[true, 4]],
     );
+    // Epoch 0 shows that the log was never truncated, and term 0 that entry 1 is still compacted.
     assert.deepEqual([cluster.raft(2).epoch, cluster.raft(2).lastIndex, cluster.raft(2).termAt(1)], [0, 4, 0]);
   });
 
@@ -214,6 +220,7 @@ describe('replication', () => {
     cluster.elect(1);
     cluster.isolate(1);
     for (let i = 0; i < 1_000; i++) cluster.replica(1).propose(`${i}`);
+    // The no-op entry, and 16 entries of the default size of 100 bytes.
     assert.equal(cluster.raft(1).lastIndex, 1 + 16);
   });
 

@@ -1,8 +1,13 @@
 // Tests of the numbered safety rules (docs/design-safety.md) that the Raft core enforces: 1 to 5, and 8.
 //
-// Disk writes are asynchronous: a *durability notification* reports to the core that one has completed. The *log epoch*
-// increases whenever entries are replaced. The *compaction limit* is the highest index that can be compacted without
-// making a follower need a snapshot. `tick(true)` is the first tick after a process pause.
+// Disk writes are asynchronous: a *durability notification* reports to the core that one has completed. With slow
+// disks, `cluster.completeWrites(id, count)` completes a replica's oldest `count` writes (default: all) and sends their
+// notifications. The *log epoch* increases whenever entries are replaced. The *compaction limit* is the highest index
+// that can be compacted without making a follower need a snapshot.
+//
+// `diskWith(terms, hardState)` has one entry per element of `terms`. `cluster.tick(id, count)` ticks a replica, and
+// `raft.tick(true)` is the first tick after a process pause. The message fields `session` (replication session) and
+// `round` (ReadIndex round) do not matter here.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -12,7 +17,10 @@ import { confWithVoters } from './test-replica.js';
 
 const slowDiskCluster = (voters: number[]) => new TestCluster({ voters, slowDisks: true, preVote: false });
 
-/** Returns an append from `from` to replica 1, with one entry for each element of `terms`. */
+/**
+ * Returns an append from `from` to replica 1, with one entry for each element of `terms`. `index` and `logTerm` are the
+ * paper's prevLogIndex and prevLogTerm.
+ */
 function append(fields: {
   from: number;
   term: number;
@@ -320,6 +328,7 @@ describe("safety rule 8: a process pause is not evidence of a peer's failure", (
   test('after a pause, a leader waits a full check-quorum window before it steps down', () => {
     const cluster = new TestCluster({ voters: [1, 2, 3], electionTicks: 4 });
     cluster.elect(1);
+    // One full window of 4 ticks, and all but the last tick of a second one in which no follower replies.
     cluster.tick(1, 4 + 3);
     cluster.raft(1).tick(true);
     cluster.tick(1, 3);
@@ -355,6 +364,8 @@ describe("safety rule 8: a process pause is not evidence of a peer's failure", (
 });
 
 test('a new leader commits up to its persisted committed configuration entry, and no further', () => {
+  // The hard state has commit index 2, but the first element of `confs` records that the configuration at index 3 is
+  // committed.
   const initial = initialStateOf(diskWith([1, 1, 1, 1], { term: 1, vote: 0, commit: 2 }));
   const raft = new RaftNode(
     { ...DEFAULT_CONFIG, id: 1, preVote: false },

@@ -1,10 +1,14 @@
 // Snapshots in the Raft core: when a leader requests one, and how installing one affects a follower's log and
 // acknowledgements. Includes cases from etcd-io/raft (raft_snap_test.go, and the Restore tests of raft_test.go),
-// raft-rs and openraft. Longer scenarios are in transcripts/snapshot-*.txt.
+// raft-rs and openraft, named in parentheses. Longer scenarios are in transcripts/snapshot-*.txt.
 //
-// The snapshot file is transferred outside the core. `offerSnapshot` reports to the leader that a follower has received
-// the file, and the leader then sends the message that makes the follower install it. The *compaction limit* is the
-// highest index that can be compacted without making a follower need a snapshot.
+// The snapshot file is transferred outside the core. `offerSnapshot(follower, index)` reports to the leader that a
+// follower has received the file, and the leader then sends the message that makes the follower install it. The
+// *compaction limit* is the highest index that can be compacted without making a follower need a snapshot. The leader
+// retains its log for a follower that lags by at most `catchUpBytesMax`.
+//
+// The harness has `tick(id, count)`, `deliver(from, to, count)`, `completeWrites(id, count)`, `propose(text, bytes)`,
+// and `turn(id)`, which processes a Ready. With `slowDisks`, writes stay pending until the test completes them.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -124,6 +128,7 @@ describe('a leader that has compacted entries that a follower needs', () => {
       from: 3,
       to: 1,
       term: 1,
+      // The leader numbers its replication sessions with a follower, and replies echo the number.
       session: 7,
       granted: true,
       index: 4,
@@ -197,6 +202,7 @@ describe('a follower that receives a snapshot', () => {
     follower.step(snapshotMessage({ from: 2, term: 1, index: 6, logTerm: 1 }));
     follower.processReady();
     follower.completeWrites();
+    // Report the snapshot as durable first, and entry 4 of the old log after it.
     follower.pendingNotifications.reverse();
     follower.notifyDurable();
     follower.processReady();

@@ -22,6 +22,7 @@ import {
 
 /** A log entry with its payload, also called a *record*. The Raft core sees only the entry's metadata. */
 export interface TestEntry extends Entry {
+  /** The payload. */
   readonly text: string;
 }
 
@@ -53,6 +54,7 @@ export type ReplicaEvent =
 
 export const ENTRY_BYTES = 100;
 
+/** The `RaftConfig` of the tests, except for the replica's id. Without jitter, election timeouts are deterministic. */
 export const DEFAULT_CONFIG = {
   electionTicks: 10,
   heartbeatTicks: 1,
@@ -76,6 +78,7 @@ export const confWithVoters = (...voters: readonly ReplicaId[]): ConfState => ({
 
 /** Returns the state recovered from `disk`, assuming that the state machine has applied only the compacted entries. */
 export function initialStateOf(disk: Disk, conf = confWithVoters(1, 2, 3)): InitialState {
+  // The first index and the term of each run of entries with the same term.
   const termRuns: [number, number][] = [];
   for (const { index, term } of disk.records) if (termRuns.at(-1)?.[1] !== term) termRuns.push([index, term]);
   return {
@@ -116,14 +119,18 @@ export class TestReplica {
   alive = true;
   /** Writes that are not yet durable, oldest first. */
   pendingWrites: PendingWrite[] = [];
-  /** Writes that are durable but not yet reported to the Raft core. */
+  /**
+   * Writes that are durable but not yet reported to the Raft core: the `persist` marker of a Ready, or the position of
+   * an installed snapshot.
+   */
   pendingNotifications: (PersistMarker | SnapshotPosition)[] = [];
   /** Followers for which the Raft core has requested a snapshot. */
   snapshotRequests = new Set<ReplicaId>();
   /** The in-memory log with payloads, including entries that are not yet durable. */
   records: TestEntry[] = [];
   applied = 0;
-  readonly #pendingTexts = new Map<string, string>(); // Payloads that have not yet appeared in a Ready, keyed by "term/index".
+  // Payloads that have not yet appeared in a Ready, keyed by "term/index".
+  readonly #pendingTexts = new Map<string, string>();
 
   constructor(
     config: RaftConfig,
@@ -181,6 +188,7 @@ export class TestReplica {
     for (let turns = 0; this.alive && this.raft.hasReady(); turns++) {
       assert.ok(turns < 100, `replica ${this.id} still has a Ready after 100 turns`);
       this.#handleReady(this.raft.ready());
+      // Once a joint configuration is committed, this is the configuration that leaves it.
       const finalConf = this.raft.endConfChange();
       if (finalConf !== null) this.#proposeConf(finalConf);
     }
@@ -204,14 +212,15 @@ export class TestReplica {
   /** Reports the oldest `count` completed writes to the Raft core. */
   notifyDurable(count = this.pendingNotifications.length): void {
     for (const notification of this.pendingNotifications.splice(0, count)) {
+      // Only a `PersistMarker` has an `epoch`.
       if ('epoch' in notification) this.raft.onDurable(notification);
       else this.#onInstalled(notification);
     }
   }
 
   /**
-   * Reports to the Raft core that follower `to` has received a snapshot at `index`. Returns false if that snapshot is
-   * no longer useful.
+   * Tells this leader's Raft core that the snapshot file for `index` has been transferred to follower `to`, so that it
+   * sends the snapshot message. Returns false if that snapshot is no longer useful.
    */
   offerSnapshot(to: ReplicaId, index = this.applied): boolean {
     this.snapshotRequests.delete(to);
@@ -230,8 +239,8 @@ export class TestReplica {
   }
 
   /**
-   * Discards all state that is not durable. With `interrupted`, the hard state of the oldest pending write survives: it
-   * is written first, and a write can be torn at any point.
+   * Discards all state that is not durable. With 'keep-hard-state', the oldest pending write is torn: its hard state,
+   * which is written first, survives, and its entries do not.
    */
   crash(interrupted?: 'keep-hard-state'): void {
     const hardState = this.pendingWrites[0]?.ready.hardState;
@@ -267,6 +276,7 @@ export class TestReplica {
     for (const m of ready.sendNow) this.#send(this.#toWireMessage(m));
     const heldMessages = ready.sendWhenDurable.map((m) => this.#toWireMessage(m));
     for (const id of ready.needSnapshot) this.snapshotRequests.add(id);
+    // A Ready that persists nothing holds its messages until the last pending write is durable, if there is one.
     if (ready.persist !== null) this.pendingWrites.push({ ready, records, heldMessages, install: null });
     else if (this.pendingWrites.length > 0) this.pendingWrites.at(-1)?.heldMessages.push(...heldMessages);
     else for (const m of heldMessages) this.#send(m);
@@ -308,6 +318,7 @@ export class TestReplica {
 
   #toWireMessage(m: Message): WireMessage {
     if (m.type !== 'append') return m;
+    // An append carries the entries after `m.index`, up to and including `m.last`.
     return { ...m, records: this.records.filter((r) => r.index > m.index && r.index <= m.last) };
   }
 

@@ -1,10 +1,16 @@
-// Thrifty replication: a leader sends immediately only to the followers that formed the last quorum. The others, the
-// *deferred followers*, receive the entries later, when `flushDeferred` is called.
+// Thrifty replication: a leader sends new entries immediately only to the followers that formed the last quorum. The
+// others, the *deferred followers*, receive the entries later, when `flushDeferred` is called.
+//
+// `cluster.turn(id)` processes a replica's pending output, which queues its messages on the links.
+// `cluster.stabilize()` delivers messages until none are left.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { TestCluster } from './harness.js';
 
-/** Returns a cluster with thrifty replication in which replica 1 is the leader and replica 2 replied first. */
+/**
+ * Returns a cluster with thrifty replication, led by replica 1. The followers with the lowest ids replied first, so
+ * they form the quorum.
+ */
 function thriftyCluster(voters = [1, 2, 3]): TestCluster {
   const cluster = new TestCluster({ voters, isThrifty: () => true });
   cluster.elect(1);
@@ -18,6 +24,7 @@ function flushDeferred(cluster: TestCluster): void {
   cluster.turn(1);
 }
 
+/** Proposes an entry on the leader, and returns its index. The appends are queued but not delivered. */
 function propose(cluster: TestCluster, bytes?: number): number {
   const index = cluster.replica(1).propose('x', bytes);
   cluster.turn(1);
@@ -45,6 +52,7 @@ test('entries go to a quorum immediately, and to the deferred followers in one a
   assert.ok(cluster.raft(1).hasDeferred);
   flushDeferred(cluster);
   assert.deepEqual(
+    // One append from 1 to 4 covers all three entries. `index` is the index before its first entry.
     cluster.takeMessages(1, 4).map((m) => m.type === 'append' && [m.index, m.last, m.commit]),
     [[last - 3, last, last]],
   );
@@ -64,13 +72,13 @@ test('a deferred follower that acknowledges first after a flush replaces the slo
 
 test('a ReadIndex round goes only to a quorum, which is chosen independently of the quorum for entries', () => {
   const cluster = thriftyCluster();
-  cluster.raft(1).readIndex(1);
+  cluster.raft(1).readIndex(/* request id */ 1);
   cluster.turn(1);
   assert.deepEqual(recipients(cluster), [2]);
   flushDeferred(cluster);
   roundTrip(cluster, 3);
   cluster.stabilize();
-  cluster.raft(1).readIndex(2);
+  cluster.raft(1).readIndex(/* request id */ 2);
   cluster.turn(1);
   assert.deepEqual(recipients(cluster), [3]);
   cluster.stabilize();
@@ -80,7 +88,7 @@ test('a ReadIndex round goes only to a quorum, which is chosen independently of 
 
 test('a heartbeat, a disconnect, a leadership transfer or a large entry flushes deferred entries', () => {
   const causes: Record<string, (cluster: TestCluster) => unknown> = {
-    heartbeat: (cluster) => cluster.tick(1, 2),
+    heartbeat: (cluster) => cluster.tick(1, /* count */ 2),
     disconnect: (cluster) => cluster.raft(1).onUnreachable(2),
     transfer: (cluster) => cluster.raft(1).transferLeadershipTo(3),
     largeEntry: (cluster) => cluster.replica(1).propose('large', 64 * 1024),

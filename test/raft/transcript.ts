@@ -88,6 +88,7 @@ class Interpreter {
   #cluster: TestCluster | null = null;
   #hasSlowDisks = false;
   #quiet = false;
+  /** The initial disks, by replica id. */
   readonly #disks: { [id: number]: Disk } = {};
   #output: string[] = [];
   readonly #lastSummary = new Map<number, string>();
@@ -121,6 +122,7 @@ class Interpreter {
     handler({ cluster, id, args, print: (...lines) => this.#output.push(...lines) });
   }
 
+  /** Gives each replica one turn, in which it processes its Raft core's output (its Readys). */
   #runTurns(cluster: TestCluster): void {
     for (const replica of cluster.replicas.values()) {
       if (replica.alive) cluster.turn(replica.id);
@@ -153,6 +155,7 @@ class Interpreter {
       disks: this.#disks,
       onEvent: (event) => this.#printEvent(event),
     });
+    // The election is part of the setup, so its output is discarded.
     if (leader > 0) cluster.elect(leader);
     this.#output = [];
     this.#cluster = cluster;
@@ -204,6 +207,7 @@ function stateSummary(replica: TestReplica): string {
 
 interface CommandContext {
   readonly cluster: TestCluster;
+  /** The first argument as a number. For most commands, it is the replica that acts. */
   readonly id: number;
   readonly args: readonly string[];
   readonly print: (...lines: string[]) => void;
@@ -213,6 +217,7 @@ interface CommandContext {
 const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } = {
   propose: ({ cluster, id, args, print }) => {
     for (const arg of args.slice(1)) {
+      // `propose` returns the new entry's index, or 0 if it rejects the proposal.
       if (cluster.replica(id).propose(arg.replaceAll('"', '')) === 0) print(`${id}: rejects ${arg}`);
     }
   },
@@ -223,7 +228,7 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
   },
   campaign: ({ cluster, id }) => cluster.raft(id).campaign(),
   tick: ({ cluster, id, args }) => cluster.tick(id, Number(args[1] ?? 1)),
-  pause: ({ cluster, id }) => cluster.raft(id).tick(true),
+  pause: ({ cluster, id }) => cluster.raft(id).tick(/* afterPause */ true),
   read: ({ cluster, id, args, print }) => {
     for (const arg of args.slice(1)) {
       if (!cluster.raft(id).readIndex(Number(arg))) print(`${id}: rejects read ${arg}`);
@@ -240,6 +245,8 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
     const index = Number(args[2]);
     const term = Number(parseOptions(args.slice(3)).term ?? raft.term);
     const position = { index, logTerm: raft.termAt(index) || raft.termAt(raft.firstIndex - 1), commit: raft.commit };
+    // The receiver echoes the replication session, which the leader keeps for each follower. Use the follower's
+    // position among the leader's followers, counted from 1.
     const session =
       cluster
         .raft(from)
@@ -252,7 +259,7 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
   'snapshot-failed': ({ cluster, id, args }) => cluster.raft(id).onSnapshotFailed(Number(args[1])),
   'install-failed': ({ cluster, id }) => cluster.replica(id).failInstall(),
   unreachable: ({ cluster, id, args }) => cluster.raft(id).onUnreachable(Number(args[1])),
-  'lost-log': ({ cluster, id, args }) => cluster.raft(id).onUnreachable(Number(args[1]), true),
+  'lost-log': ({ cluster, id, args }) => cluster.raft(id).onUnreachable(Number(args[1]), /* lostLog */ true),
   health: ({ cluster, id, args }) => cluster.raft(id).setHealth(args[1] as Health),
   'step-down': ({ cluster, id }) => cluster.forceStepDown(id),
   'transfer-leadership': ({ cluster, id, print }) => {
@@ -275,6 +282,7 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
     for (const m of [...(cluster.links.get(`${from}->${to}`) ?? [])]) cluster.replica(to).step(m);
     cluster.turn(to);
   },
+  // 1,000 stands for all messages.
   drop: ({ cluster, args, print }) => {
     const [from, to] = parseLink(args[0]);
     if (cluster.takeMessages(from, to, Number(args[1] ?? 1_000)).length === 0) print('nothing was dropped');
@@ -328,6 +336,7 @@ function parseClusterOptions(settings: { [name: string]: string | undefined }): 
     inflightBytesMax: settings['inflight-bytes'],
     appendBytesMax: settings['append-bytes'],
     uncommittedBytesMax: settings.uncommitted,
+    // The rate at which a lagging follower catches up, and the largest lag for which the leader retains its log.
     catchUpBytesPerTick: settings['catch-up-per-tick'],
     catchUpBytesMax: settings['catch-up'],
   };

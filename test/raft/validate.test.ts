@@ -1,6 +1,6 @@
 // A faulty or malicious peer can send any message, and no message may crash a replica. `validateMessage` must reject
-// each message that would violate an invariant, and the Raft core must handle all others. It returns a description of
-// the violation, or '' for a valid message.
+// each message that would violate an invariant, and the Raft core must handle all others. `validateMessage` returns a
+// description of the violation, or '' for a valid message. `cluster.turn(id)` processes a replica's Ready.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -15,6 +15,8 @@ const smallNumber = fc.nat({ max: 9 });
 const anyNumber = fc.oneof({ weight: 6, arbitrary: smallNumber }, fc.constantFrom(2 ** 40, Number.MAX_SAFE_INTEGER));
 const term = fc.nat({ max: 7 });
 const envelope = { from: fc.constantFrom(2, 3), to: fc.constant(1), term };
+// Besides the commit index, a leader sends its replication `session` with the follower (replies echo it), the index up
+// to which the follower may compact its log, and the latest ReadIndex `round`.
 const leaderFields = {
   ...envelope,
   session: anyNumber,
@@ -94,7 +96,7 @@ function applyEvent(cluster: TestCluster, action: Message | string): void {
   else if (action === 'campaign') raft.campaign();
   else if (action === 'win') winElection(cluster);
   else if (action === 'propose') replica.propose('x');
-  else if (action === 'read') raft.readIndex(1);
+  else if (action === 'read') raft.readIndex(/* context */ 1);
   else if (action === 'restart') {
     replica.crash();
     replica.restart();
@@ -116,6 +118,7 @@ function winElection(cluster: TestCluster): void {
 }
 
 test('no sequence of messages that pass validation violates an invariant', () => {
+  // Replica 1's initial state. Each element of `log` is an entry, given as the amount by which it raises the term.
   const start = fc.record({ log: fc.array(fc.nat({ max: 1 }), { maxLength: 6 }), commit: fc.nat({ max: 6 }) });
   fc.assert(
     fc.property(start, fc.array(event, { maxLength: 40 }), ({ log, commit }, events) => {
@@ -177,11 +180,13 @@ describe('validateMessage', () => {
     cluster.turn(2);
     const [replyWithForgedFields] = cluster.takeMessages(2, 1);
     assert.ok(replyWithForgedFields !== undefined);
-    assert.notEqual(cluster.raft(1).validateMessage(replyWithForgedFields), ''); // The leader would close the connection.
+    // The leader would close the connection.
+    assert.notEqual(cluster.raft(1).validateMessage(replyWithForgedFields), '');
+    // Replicas 1 and 2 each learn that the connection to the other was lost.
     for (const id of [1, 2]) cluster.raft(id).onUnreachable(3 - id);
     cluster.stabilize();
     cluster.isolate(3);
-    cluster.raft(1).readIndex(7);
+    cluster.raft(1).readIndex(/* context */ 7);
     cluster.replica(1).propose('x');
     cluster.stabilize();
     assert.equal(cluster.raft(1).commit, 2);

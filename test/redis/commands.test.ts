@@ -1,5 +1,8 @@
-// Tests the replies and the ordering of Redis commands, also after the store is split into several shards. suite/ runs
-// Redis's own tests, which cover many more cases.
+// Tests the replies and the ordering of Redis commands, also after the store is split into several shards. The
+// directory suite/ runs Redis's own tests, which cover many more cases.
+//
+// In each test, `redis` is a Redis client, and `store` is eraft's own API for the same data. `assertGolden` and
+// `goldenReply` compare a reply with the text stored under a label in a golden file.
 import assert from 'node:assert/strict';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { COMMANDS } from '../../ts/server/redis/dispatch.js';
@@ -37,30 +40,35 @@ const EXPECTED_REPLIES = [
 redisTest('commands return the same replies as Redis', async ({ port, store, redis, metrics }) => {
   for (const [lines, replies] of EXPECTED_REPLIES)
     assert.equal(await sendInlineCommands(port, 'flushall', ...lines.split('; ')), `+OK ${replies}`, lines);
+  // Unlike Redis, eraft rejects the empty key. The whole MSET fails.
   const emptyKey = await sendInlineCommands(port, 'flushall', 'mset a 1 "" 2', 'get ""', 'dbsize');
   assert.match(emptyKey, /^\+OK -ERR .* \$-1 :0$/);
   assertGolden('empty key', emptyKey);
   assert.match(
+    // RESP3: `%` is a map, `_` is null and `>` is a push message. Commands still work after SUBSCRIBE.
     await sendInlineCommands(port, 'hello 3', 'get a', 'getdel a', 'subscribe c', 'get a'),
     /^%7 .* _ _ >3 \$9 subscribe \$1 c :1 _$/,
   );
+  // A counter that was created through eraft's API is visible to Redis clients, and INCR keeps its TTL.
   await store.increment('n', 5, { ttlMs: 1e6 });
   assert.equal(await redis.incr('n'), 6);
   assert.ok((await redis.pttl('n')) > 0);
+  // The number of error replies that the commands above have caused.
   assert.match(await metrics(), /^eraft_redis_errors_total\S* 7$/m);
 });
 
 redisTest(
   'every logged command is implemented by the state machine, and every command is documented',
   async ({ port, redis }) => {
-    // A logged command is one that goes through the Raft log (`replicated`). If the state machine does not know it, or
-    // expects other arguments, the error contains "from script". First check that this wording is still in use.
+    // A logged command is one that goes through the Raft log, and has `replicated` set. If the state machine does not
+    // know such a command, or expects other arguments, its error contains "from script", even outside a script. First
+    // check that this wording is still in use.
     for (const script of ["redis.call('nosuch')", "redis.call('get')"])
       await assert.rejects(redis.eval(script, 0), /from script/);
     for (const [name, { arity, replicated }] of COMMANDS) {
       assert.match(readText('docs/redis.md'), new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`));
-      // A subcommand is named `command|subcommand`. As in Redis, the arity includes the name, and a negative arity is a
-      // minimum.
+      // Call the command with as many dummy arguments as it needs. A subcommand is named `command|subcommand`. As in
+      // Redis, the arity includes the name, and a negative arity is a minimum.
       const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);
       if (replicated !== undefined)
         assert.doesNotMatch(await sendInlineCommands(port, 'multi', line, 'exec'), /from script|EXECABORT/, line);
@@ -92,6 +100,7 @@ redisTest('pipelined commands take effect in order', async ({ redis }) => {
 redisTest(
   'maximum-size values are returned even if they exceed one frame together, and larger ones are rejected',
   async ({ redis }) => {
+    // Nine values of 1 MiB do not fit in one frame of eraft's internal protocol.
     const [large, keys] = ['x'.repeat(MiB), Array<string>(9).fill('a')];
     const [, values] = await Promise.all([
       redis.set('a', large, 'EX', 999),
@@ -134,6 +143,7 @@ redisTest(
     await redis.pipeline().incr('a').rename('a', 'b').del('b').del('b').set('c', 1, 'PX', 1).exec();
     const expected = 'a set,a incrby,a rename_from,b rename_to,b del,c set,c expire,c expired';
     assert.equal((await events).join().replaceAll('__keyspace@0__:', ''), expected);
+    // 'Kg' selects only generic commands, such as DEL, so SET is no longer reported.
     await redis.config('SET', 'notify-keyspace-events', 'Kg');
     const laterEvents = collectMessages(subscriber, 1);
     await redis.pipeline().set('d', 1).del('d').exec();
@@ -161,6 +171,7 @@ redisTest(
     ]);
     await redis.eval("redis.call('incr', 'a') redis.pcall('incr', 'z')", 0);
     assert.deepEqual(await redis.mget('a', 'z'), ['3', '3']);
+    // The keys 'id' and 'job…' are in the first shard, and 'state…' is in the second.
     const scriptWithComputedKeys =
       "local i = redis.call('incr', 'id') redis.call('set', 'job' .. i, 1) redis.call('set', 'state' .. i, 1)";
     await Promise.all(
@@ -210,6 +221,7 @@ redisTest(
   'a retried cross-shard script sees the same TIME, and a write with too many keys fails with CROSSSLOT',
   async ({ redis, store }) => {
     await store.cluster.split('m');
+    // The script is retried when it touches a key of another shard. If TIME changed, each retry would need new keys.
     const scriptWithTimeInKeys =
       "local t = table.concat(redis.call('time')) redis.call('set', 'a' .. t, 1) redis.call('set', 'z' .. t, 1)";
     await redis.eval(scriptWithTimeInKeys, 0);

@@ -1,4 +1,6 @@
-// Tests Redis clients that send malformed input, use too many resources or lack permissions.
+// Tests Redis clients that send malformed input, use too many resources or lack permissions. `redisTest` runs a test
+// against a new node. `sendInlineCommands` sends lines on a new connection, and returns the raw replies with each CRLF
+// replaced by a space.
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -14,8 +16,10 @@ import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
 import { collectMessages, HOST, redisTest, sendInlineCommands } from '../support/redis.js';
 
+/** Returns a matcher for an error reply, which compares its text with the golden file. */
 const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
+/** Returns the requests that precede the first protocol error, if any. */
 function parseInChunks(text: string, chunkBytes: number): string[][] {
   const [reader, requests] = [new RequestReader(), [] as Args[]];
   try {
@@ -56,6 +60,7 @@ redisTest('a protocol error closes the connection after the replies to earlier c
     'POST / HTTP/1.1',
   ])
     assert.match(await sendInlineCommands(port, 'set a 1', malformed, 'set b 1'), /^\+OK -ERR Protocol error[^+]*$/);
+  // This argument count is huge but legal, so the request is merely incomplete and gets no reply.
   assert.equal(await sendInlineCommands(port, '*2000000000'), '');
   assert.equal(await redis.exists('b'), 0);
 });
@@ -70,6 +75,7 @@ redisTest(
     reader.write('get a\r\n'.repeat(5_000));
     subscriber.write('subscribe c\r\n');
     await once(subscriber, 'readable');
+    // PUBLISH returns the number of subscribers, so this ends when the subscriber has been disconnected.
     while ((await redis.publish('c', large)) > 0);
     // Wait until the metrics show that both clients were disconnected and their memory was released.
     while (!/dropped_total\S* 2\n.*memory_bytes\S* 0\n/s.test(await metrics()));
@@ -114,10 +120,13 @@ redisTest(
     const [subscriber, other, channel] = [newClient(), newClient(), 'a'.repeat(4_096)];
     await other.ping();
     await assert.rejects(other.subscribe(channel.repeat(2)), goldenReply('channel too long', 'ERR'));
+    // The first and last patterns match both channels. The 100 between them are slow to match against the long channel,
+    // and never match.
     await subscriber.psubscribe('a*', ...Array.from({ length: 100 }, (_, i) => `*${'a'.repeat(240)}${i}`), '*a');
     const [firstMessage, allMessages] = [collectMessages(subscriber, 1), collectMessages(subscriber, 4)];
     const published = Promise.all([redis.publish(channel, '1'), redis.publish('a', '2')]);
     await firstMessage;
+    // The PING is answered before the matching has finished.
     assert.equal(await Promise.race([allMessages, other.ping()]), 'PONG');
     assert.deepEqual(
       (await allMessages).map((message) => message.at(-1)),
@@ -128,6 +137,7 @@ redisTest(
 );
 
 redisTest('a pipeline that spans many turns gets all replies, in order', async ({ port }) => {
+  // A turn is one iteration of the event loop. Each INCR is followed by an empty line and an unknown command, `x`.
   const expectedReplies = Array.from({ length: 10_000 }, (_, i) => `:${i + 1}`);
   assert.deepEqual(
     (await sendInlineCommands(port, ...expectedReplies.map(() => 'incr n\n\nx'))).match(/:\d+/g),

@@ -22,17 +22,18 @@ async function startCluster(t: TestContext, useSentinel: boolean) {
   await cluster.waitForMembership();
   const leader = await cluster.leader();
   const client = await cluster.client();
-  // A busy node may miss the deadline of a status request, and then has no address in it.
+  // A busy node may not answer a status request in time. The result then lacks its Redis address, so ask again.
   let { nodes } = await client.status();
   while (nodes.some(({ redisAddress }) => redisAddress === undefined)) ({ nodes } = await client.status());
   const redisAddresses = nodes.map(({ redisAddress = '' }) => parseHostPort(redisAddress));
+  // The followers' ports. Node ids start at 1.
   const ports = redisAddresses.filter((_, i) => i + 1 !== leader).map(({ port }) => port);
   const target: Target = {
     ports,
     sentinels: useSentinel ? redisAddresses : undefined,
     addCleanup: (close) => closers.push(close),
   };
-  return { target, replaceLeader: () => cluster.kill(leader).then(() => cluster.leader(leader)) };
+  return { target, replaceLeader: () => cluster.kill(leader).then(() => cluster.leader(/* excludedId */ leader)) };
 }
 
 for (const useSentinel of [false, true]) {
@@ -42,7 +43,8 @@ for (const useSentinel of [false, true]) {
   test(`when the leader is killed, ${title}`, { timeout: 120_000 }, async (t) => {
     const { target, replaceLeader } = await startCluster(t, useSentinel);
     let [keyCount, isReplaced] = [0, false];
-    // Repeats the workload until a run that began after the failover succeeds, and then checks the data of all runs.
+    // A workload writes under a new name, and returns a function that checks that its data still exists. This repeats
+    // the workload until a run that began after the failover succeeds, and then calls the checks of all runs.
     const runUntilReplaced = async (workload: Workload, firstCheck: Awaited<ReturnType<Workload>>): Promise<void> => {
       const checks = [firstCheck];
       for (let isDone = false; !isDone; await new Promise(setImmediate)) {
@@ -51,6 +53,7 @@ for (const useSentinel of [false, true]) {
           checks.push(await workload(`n${keyCount++}`));
           isDone = isLast;
         } catch (error) {
+          // Sentinel clients are connected to the killed leader, so their runs may fail.
           if (!useSentinel || t.signal.aborted) throw error;
         }
       }
@@ -65,6 +68,7 @@ for (const useSentinel of [false, true]) {
       name,
       failure: runUntilReplaced(workload, firstCheck).catch((error) => error),
     }));
+    // One more run gives the loops time to start before the leader is killed.
     await prepared[0]?.workload('all are busy');
     await replaceLeader();
     isReplaced = true;
@@ -73,11 +77,12 @@ for (const useSentinel of [false, true]) {
 }
 
 test('when the leader is killed, each INCR applies once, and messages reach another node once and in order', async (t) => {
-  const { target, replaceLeader } = await startCluster(t, false);
+  const { target, replaceLeader } = await startCluster(t, /* useSentinel */ false);
   const [redis, subscriber, sentinel] = [0, 1, 1].map(
     (followerIndex) => new Redis(target.ports[followerIndex] ?? 0, HOST),
   ) as [Redis, Redis, Redis];
   for (const client of [redis, subscriber, sentinel]) target.addCleanup(() => client.disconnect());
+  // `m` is the master's name. Sentinel announces a failover on the channel `+switch-master`.
   await sentinel.call('sentinel', 'master', 'm');
   await sentinel.subscribe('+switch-master');
   await subscriber.subscribe('c');

@@ -38,7 +38,8 @@ export interface Target {
 }
 
 /**
- * Writes data under the unused name `name`. Returns a check that the data still exists, which may be called only once.
+ * Writes data under `name`, which no earlier call has used. Returns a function that checks that the data still exists.
+ * That function may be called only once.
  */
 export type Workload = (name: string) => Promise<() => Promise<void>>;
 
@@ -70,7 +71,7 @@ async function nodeRedis({ sentinels, ports, addCleanup }: Target) {
 
 function keyv({ sentinels, ports, addCleanup }: Target): Keyv {
   const store = new KeyvRedis(sentinels ? { name, sentinelRootNodes: [...sentinels] } : `redis://${host}:${ports[0]}`);
-  addCleanup(() => store.disconnect(true));
+  addCleanup(() => store.disconnect(/* force */ true));
   return new Keyv({ store }).on('error', ignore);
 }
 
@@ -82,6 +83,7 @@ async function listen(target: Target, server: HttpServer): Promise<string> {
 
 function counterWorkload(redis: Redis): Workload {
   return async (key) => {
+    // ioredis returns an `[error, result]` pair for each command.
     assert.deepEqual((await redis.multi().set(key, 1, 'PX', HOUR_MS).incr(key).exec())?.flat(), [null, 'OK', null, 2]);
     return async () => assert.equal(await redis.get(key), '2');
   };
@@ -98,7 +100,7 @@ function rateLimitWorkload(statusOf: (user: string) => Promise<number>): Workloa
 /** Maps the name of each package to a function that connects it and returns its workload. */
 export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Promise<Workload>>> = {
   'ioredis 5': (target) => counterWorkload(ioredis(target)),
-  'ioredis 6': (target) => counterWorkload(ioredis(target, 0, Redis6 as unknown as typeof Redis)),
+  'ioredis 6': (target) => counterWorkload(ioredis(target, /* followerIndex */ 0, Redis6 as unknown as typeof Redis)),
 
   async 'node-redis'(target) {
     const redis = await nodeRedis(target);
@@ -114,6 +116,7 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
     const master = async () => (await runAt(ports[0], 'sentinel', 'get-master-addr-by-name', name)).split('\n')[1];
     const cli = async (...args: string[]) => await runAt(sentinels ? await master() : ports[0], ...args);
     return async (key) => {
+      // `-3` selects RESP3.
       assert.equal(await cli('-3', 'incr', key), '1');
       return async () => assert.equal(await cli('--scan', '--pattern', key), key);
     };
@@ -124,6 +127,7 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
     const app = express()
       .set('env', 'test')
       .use(session({ store, secret: 's', resave: false, saveUninitialized: false }));
+    // Stores the query's `user`, if any, in the session, and responds with the session's user.
     app.get('/', (request, response) => response.send(Object.assign(request.session, request.query).user));
     const url = await listen(target, createServer(app));
     return async (user) => {
@@ -222,6 +226,7 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
       await subscriber.ping();
       return { server, url: await listen(target, http) };
     };
+    // Two Socket.IO servers that communicate through Redis. The first one must reach a browser connected to the second.
     const [first, second] = [await start(0), await start(1)];
     const browser = io(second.url, { transports: ['websocket'] }).on('news', (text, acknowledge) => acknowledge(text));
     target.addCleanup(() => browser.close());

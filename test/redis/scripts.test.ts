@@ -9,6 +9,7 @@ import { collectMessages, HOST, redisTest, sendInlineCommands } from '../support
 
 const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
+/** Lua expression lists, each with the reply to a script that returns it as a table. */
 const RESULTS: readonly (readonly [expression: string, result: unknown])[] = [
   ['KEYS[1], ARGV[1], 3.9, true, false, {ok = "fine"}, nil, 1', ['k', 'v', 3, 1, null, 'fine']],
   [
@@ -33,12 +34,15 @@ redisTest('a script can use the libraries that Redis provides, and cannot escape
     await assert.rejects(redis.script('LOAD', source), /Error compiling/);
   await assert.rejects(redis.eval('local function f() table.sort({1, 2}, f) end f()', 0), /stack overflow/);
   await assert.rejects(redis.eval_ro('redis.call("del", "k")', 0), /read-only/);
+  // Changes to libraries and globals must not be visible to the next script.
   await redis.eval('string.upper = nil rawset(_G, "left", 1)', 0);
   assert.deepEqual(await redis.eval('return {("a"):upper(), rawget(_G, "left")}', 0), ['A']);
 });
 
+/** Matches the error reply of a script that exceeds its budget. The expected text is in scripts.golden. */
 const OVER_BUDGET = goldenReply('script over its budget', 'ERR');
 
+/** Scripts that would use unbounded or excessive time or memory. */
 const ENDLESS_SCRIPTS = [
   'while true do end',
   'while true do pcall(function() while true do end end) end',
@@ -83,9 +87,11 @@ redisTest(
   async ({ redis }) => {
     for (const source of EXPENSIVE_SCRIPTS)
       await assert.rejects(redis.eval(source, 0), OVER_BUDGET, source.slice(0, 99));
-    // Lua hashes only every second byte of strings of this length, so these strings collide.
+    // Lua hashes only every second byte of a 60-byte string. These strings differ only in the other bytes, so they
+    // collide in its string table.
     const colliding = Array.from({ length: 9_000 }, (_, i) => `${[...`${i}`].join('a')}a`.padStart(60, 'a'));
     await assert.rejects(redis.eval('return 1', 0, ...colliding), OVER_BUDGET);
+    // Each published message is recorded together with the script's key, so a long key makes it expensive.
     const publishLoop = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
     await assert.rejects(redis.eval(publishLoop, 1, 'k'.repeat(4_096)), OVER_BUDGET);
     assert.equal(await redis.eval('for i = 1, 1e6 do end return #ARGV[1]', 0, 'x'.repeat(1e6)), 1e6);
@@ -115,11 +121,13 @@ test('a script has the same effect on every replica, regardless of the scripts t
   await cluster.waitForMembership();
   const leader = await cluster.leader();
   const port = Number(/"redis":"[\d.]+:(\d+)/.exec(cluster.log(leader))?.[1]);
+  // `$-1` is the nil reply of a script that returns nothing.
   const run = async (): Promise<void> =>
     assert.equal(await sendInlineCommands(port, `eval ${JSON.stringify(NONDETERMINISM_PROBE)} 0`), '$-1');
   const client = await cluster.client();
   await run();
-  // Restart a follower after a snapshot, so that its interpreter, unlike the others, has not run the script before.
+  // `compact` discards the log so far. A follower that restarts afterwards does not replay the first run, so its
+  // interpreter, unlike the others, has never run the script.
   await client.compact();
   await cluster.kill((leader % 3) + 1);
   await cluster.start((leader % 3) + 1);

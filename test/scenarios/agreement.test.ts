@@ -1,7 +1,10 @@
 // Log replication tests from MIT's distributed systems course 6.824, lab 2B. The lab assumes that the n-th command has
 // index n. In eraft a new leader also appends a no-op entry and a configuration entry, so these tests compare indexes
-// relative to the last entry. `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns
-// its index.
+// relative to the last entry.
+//
+// `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index. With `retry:
+// false`, the first accepted proposal must succeed. `countApplied(index)` counts the replicas that have applied an
+// index. `verify` checks that every store holds exactly the applied proposals, including all acknowledged ones.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Proposal, RaftHarness } from '../support/simulated/raft-harness.js';
@@ -132,7 +135,8 @@ test('Backup2B: logs that diverge by 50 entries converge with at most two reject
   harness.connect(...harness.ids);
   harness.commitOne(5);
   for (const { value } of uncommitted) assert.equal(harness.log.isApplied(value), false);
-  // The bound is three new leaders, times four followers, times two rejections.
+  // The bound is three new leaders, times four followers, times two rejections. `trafficSince()` counts from the start
+  // of the test.
   const { rejectedAppends } = harness.trafficSince();
   assert.ok(
     rejectedAppends <= 3 * 4 * 2,
@@ -141,7 +145,10 @@ test('Backup2B: logs that diverge by 50 entries converge with at most two reject
   harness.verify();
 });
 
-/** Makes `count` proposals, spaced so that most get their own log entry, on a leader that cannot commit them. */
+/**
+ * Makes `count` proposals on a leader that cannot commit them. They are 2 ms apart, so that most get their own log
+ * entry.
+ */
 function proposeSeparately(harness: RaftHarness, leader: number, count: number): Proposal[] {
   const { lastIndex } = harness.raft(leader);
   const proposals: Proposal[] = [];

@@ -18,6 +18,7 @@ class ChurnClient {
 
   constructor(harness: RaftHarness, clientIndex: number) {
     this.#harness = harness;
+    // The wait after no replica has accepted a proposal.
     this.#pauseMs = 79 + 17 * clientIndex; // Different pauses keep the clients out of lockstep.
     this.#propose();
   }
@@ -29,6 +30,7 @@ class ChurnClient {
   #propose(): void {
     if (this.#stopped) return;
     let lastProposal: Proposal | null = null;
+    // `propose` returns null unless the replica considers itself the leader.
     for (const id of this.#harness.ids) lastProposal = this.#harness.propose(id) ?? lastProposal;
     if (lastProposal === null) this.#schedule(this.#pauseMs, () => this.#propose());
     else this.#pollForCommit(lastProposal, 0);
@@ -48,6 +50,7 @@ class ChurnClient {
 }
 
 for (const network of ['reliable', 'unreliable'] as const) {
+  // The names of the original tests. An unreliable network drops, delays and reorders Raft messages.
   const name = network === 'reliable' ? 'ReliableChurn2C' : 'UnreliableChurn2C';
   for (const seed of network === 'reliable' ? seeds(2501, 2502, 2503) : seeds(2504, 2505, 2506)) {
     seededTest(
@@ -76,11 +79,13 @@ for (const network of ['reliable', 'unreliable'] as const) {
         harness.commitOne(5);
         const observedCommits = clients.flatMap(({ committed }) => committed);
         assert.ok(observedCommits.length > 50, `only ${observedCommits.length} values were committed`);
+        // `harness.log` records the values that were applied at each log index.
         const log = new Set(
           Array.from({ length: harness.log.maxAppliedIndex + 1 }, (_, index) => harness.log.valuesAt(index)).flat(),
         );
         for (const value of observedCommits)
           assert.ok(log.has(value), `${value} was committed but is missing from the log`);
+        // Every store must hold exactly the applied writes, including all acknowledged ones.
         harness.verify();
       },
     );

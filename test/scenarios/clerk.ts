@@ -1,6 +1,6 @@
-// The client of the labs in MIT's distributed systems course 6.824, which call it a clerk. It runs one operation at a
-// time, and retries on each node in rotation until it gets a response. It uses only what docs/protocol.md specifies:
-// all attempts of a write share a session and a sequence number, so the write is applied once.
+// A test client modelled on the "clerk" of MIT's distributed systems course 6.824. It runs one operation at a time, and
+// retries on each node in rotation until it gets a response. It uses only what docs/protocol.md specifies: all attempts
+// of a write share a session and a sequence number, so the write is applied once.
 import assert from 'node:assert/strict';
 import type { Requester } from '../../ts/kv/requester.js';
 import { encodeRegisterFrame, stampSession } from '../../ts/proto/command-batch.js';
@@ -21,7 +21,10 @@ export type Operation =
 
 interface PendingRequest {
   readonly encodeFrame: () => Buffer;
-  /** The request id of the first attempt. Responses with a lower id belong to earlier requests. */
+  /**
+   * The request id of the first attempt. Each attempt uses the next id, so responses with a lower id belong to earlier
+   * requests.
+   */
   readonly firstAttempt: number;
   readonly onResponse: (response: DecodedResponse) => void;
 }
@@ -31,11 +34,12 @@ const RETRY_DELAY_MS = 10;
 const REQUEST_ID_OFFSET = 8; // Byte offset in the frame header.
 
 export class Clerk implements Requester {
+  /** Tells the node that this client is still connected, so that it sends responses. */
   alive = true;
   readonly #harness: RaftHarness;
   readonly #nodeIds: readonly number[];
   #nodeIndex: number;
-  #sessionId = 0; // The session id. Zero until the first write registers a session.
+  #sessionId = 0; // Zero until the first write registers a session.
   #sequence = 0;
   #lastAttempt = 0;
   #pending: PendingRequest | null = null;
@@ -54,7 +58,7 @@ export class Clerk implements Requester {
   submit(operation: Operation, onDone: (value: string) => void): void {
     if (operation.op !== 'get' && this.#sessionId === 0) {
       const onRegistered = (response: DecodedResponse): void => {
-        // The revision of the registration is the new session's id.
+        // Each applied command receives a unique number, its revision. The registration's is the new session's id.
         this.#sessionId = response.kind === 'written' ? response.revision : 0;
         this.submit(operation, onDone);
       };
@@ -115,7 +119,7 @@ export class Clerk implements Requester {
     this.#send();
   }
 
-  // Implementation of `Requester`.
+  // A node calls this to deliver a response (see `Requester`).
 
   reply(frame: Uint8Array): void {
     const attempt = new DataView(frame.buffer, frame.byteOffset).getUint32(REQUEST_ID_OFFSET, true);
@@ -135,7 +139,10 @@ export class Clerk implements Requester {
     pending.onResponse(response);
   }
 
-  /** Simulates the network between client and node. An unreliable network delays messages and drops 10% of them. */
+  /**
+   * Simulates the network between client and node, with a latency of 0.2 ms. An unreliable network adds up to 26 ms and
+   * drops 10% of the messages.
+   */
   #transmit(deliver: () => void): void {
     if (this.#harness.unreliable && this.#harness.randomBool(0.1)) return;
     this.#schedule(0.2 + (this.#harness.unreliable ? this.#harness.randomInt(27) : 0), deliver);

@@ -1,5 +1,5 @@
-// The `GenericTest` workload of the MIT's distributed systems course 6.824 labs: clients append to and read their own
-// keys under configurable faults. Each client uses a `Clerk`, which retries an operation until it completes.
+// The `GenericTest` workload from the labs of MIT's distributed systems course 6.824: clients append to and read their
+// own keys under configurable faults. Each client uses a `Clerk`, which retries an operation until it completes.
 import assert from 'node:assert/strict';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { RaftHarness } from '../support/simulated/raft-harness.js';
@@ -9,6 +9,7 @@ export interface WorkloadOptions {
   readonly seed: number;
   readonly clients: number;
   readonly replicas: number;
+  /** If true, Raft messages are dropped, delayed and reordered. */
   readonly unreliable?: boolean;
   /** If true, all nodes crash at the end of each round. */
   readonly crash?: boolean;
@@ -21,6 +22,7 @@ export interface WorkloadOptions {
 
 const ROUNDS = 3;
 const ROUND_MS = 3_000;
+/** The upper bound of the random pause between a client's operations. */
 const THINK_TIME_MS = 20;
 
 /** A client that is the only writer of its key, so it knows the value that each read must return. */
@@ -52,6 +54,7 @@ class OwnKeyClient {
   #nextOperation(): void {
     this.busy = !this.stopped;
     if (this.stopped) return;
+    // Half of the operations append a unique value, in the format of the labs. The others read.
     const appendValue = this.#harness.randomBool(0.5) ? `x ${this.#clientId} ${this.#appends} y` : null;
     const { expected } = this;
     const operation: Operation =
@@ -90,9 +93,11 @@ export async function runOwnKeyWorkload(config: WorkloadOptions): Promise<void> 
   harness.unreliable = false;
   for (const client of clients) client.verify();
   const operations = clients.reduce((sum, client) => sum + client.operations, 0);
-  // A partition lasts about as long as an election, so there is no leader most of the time.
+  // With partitions, fewer operations are expected: each lasts about as long as an election, so there is no leader most
+  // of the time.
   const minOperations = (config.partitions === true ? 15 : 50) * ROUNDS;
   assert.ok(operations >= minOperations, `only ${operations} operations completed`);
+  // Every store must hold exactly the applied writes, including all acknowledged ones.
   harness.verify();
   config.verify?.(harness);
 }

@@ -1,6 +1,9 @@
 // Key-value service tests from MIT's distributed systems course 6.824, lab 3A, and tests of reads on a deposed leader.
+//
 // A `Clerk` is the labs' client, which retries an operation until it completes. Its optional second argument lists the
-// nodes that it can reach.
+// nodes that it can reach. `call` runs the simulation until the operation completes, while `submit` returns at once.
+// `harness.run(ms)` advances virtual time, `harness.connect(...ids)` ends the partition of those nodes, and pausing a
+// node's `clock` freezes its process.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';
@@ -48,6 +51,7 @@ for (const seed of seeds(3201)) {
 }
 
 test('Speed3A: 1,000 sequential appends take less than 5 ms each, so they do not wait for a tick', async () => {
+  // The argument is the seed.
   await appendSequentially(3001);
 });
 
@@ -110,6 +114,7 @@ test('OnePartition3A: during a partition only the majority serves requests, and 
   harness.runUntil(() => written && read !== null, 'both minority requests to complete', 3_000);
   assert.ok(read === '15' || read === '16', `${read}`);
   assert.equal(majorityClerk.call({ op: 'get', key: '1' }), '15');
+  // Asserts that all stores contain exactly the applied writes.
   harness.verify();
 });
 

@@ -1,6 +1,9 @@
 // Distributed locks, tested with the production client and nodes in virtual time. A lock is a key with a TTL that its
-// holder renews. Its `token` is a fencing token, the revision at which it was acquired, and its `lost` signal aborts if
-// the holder loses it. `splits: ''` starts the cluster with one shard, and `textKv` is the default client.
+// holder renews. The lock's `token` is a fencing token, the revision at which it was acquired. `lost` is an AbortSignal
+// that fires if the holder loses the lock.
+//
+// `splits: ''` starts the cluster with one shard, and `textKv` is the harness's own client. `runFor(ms)` advances
+// virtual time, and `runUntilDone` advances it until a promise settles.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -31,6 +34,7 @@ test('lock waiters are served promptly and in FIFO order after a split and a pow
   assert.deepEqual([firstLock.lost.aborted, order], [false, []]);
   await harness.runUntilDone(firstLock.release());
   await harness.runFor(500);
+  // The tokens must be strictly increasing.
   assert.deepEqual([order, tokens], [[0, 1, 2, 3], [...new Set(tokens)].sort((a, b) => a - b)]);
   assert.equal(await harness.runUntilDone(harness.textKv.holder('m')), undefined);
 });
@@ -44,8 +48,10 @@ test('a partitioned holder sees the loss of its lock before the next holder acqu
   await harness.runFor(7_000);
   assert.equal(lost.aborted, false);
   harness.partitionClients(holder, partitionedWaiter);
+  // Wait for the next change of the key, which is the expiry of the lock.
   await harness.runUntilDone(harness.textKv.watch({ key: 'm' })[Symbol.asyncIterator]().next());
   assert.equal(lost.reason?.code, 'ERAFT_LOCK_LOST');
+  // The partitioned waiter is ahead in the queue, but must not block this call.
   await harness.runUntilDone(harness.textKv.lock('m', { ttlMs: 60_000, timeoutMs: 3_000 }));
   const fenced = await harness.runUntilDone(
     harness.textKv.transact([{ put: 'x', value: '' }], { when: [{ key: 'm', revision: lock.token }] }),
@@ -75,6 +81,7 @@ test('a waiter that times out, aborts or closes its client does not block later 
 
 test('a ttlMs that is too short for the network latency fails the call and leaves the lock free', async () => {
   await using harness = await ShardedHarness.open({ seed: 4, nodes: 3, splits: '' });
+  // Delay every network message by 30 ms.
   harness.sim.hub.faultModel = () => ({ delays: [30], inOrder: true });
   await assert.rejects(
     harness.runUntilDone(harness.textKv.lock('m', { ttlMs: 100 })),

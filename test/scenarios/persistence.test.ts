@@ -1,5 +1,9 @@
-// Persistence tests from MIT's distributed systems course 6.824, lab 2C. Each crash is a power failure, which loses
-// unsynced writes. `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index.
+// Persistence tests from MIT's distributed systems course 6.824, lab 2C. Each title starts with the name of the
+// original test. Each crash is a power failure, which loses unsynced writes.
+//
+// `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index. `restart` crashes a
+// replica if it is running, then starts and reconnects it. `nextId(id, k = 1)` is the kth replica after `id`, wrapping
+// around. `verify` asserts that every store holds exactly the applied writes.
 
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
@@ -95,10 +99,13 @@ for (const seed of seeds(2301, 2302)) {
       await using harness = await RaftHarness.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
       harness.commitOne(1);
       for (let iteration = 0; iteration < 1_000; iteration++) {
+        // Only a leader accepts a proposal. 0 means that none did.
         let leader = 0;
         for (const id of harness.ids) if (harness.isUp(id) && harness.propose(id) !== null) leader = id;
+        // Usually crash the leader within 13 ms, so that its entry may be only partly replicated.
         harness.run(harness.randomBool(0.1) ? harness.randomInt(500) : harness.randomInt(13));
         if (leader !== 0) await harness.crash(leader);
+        // Restart a replica only if fewer than a quorum are running.
         if (harness.ids.filter((id) => harness.isUp(id)).length >= 3) continue;
         const id = 1 + harness.randomInt(5);
         if (!harness.isUp(id)) await harness.restart(id);

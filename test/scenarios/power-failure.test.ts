@@ -1,5 +1,9 @@
-// Harder variants of the MIT's distributed systems course 6.824 persistence tests, and the exact scenario of Figure 8
-// in the Raft paper. `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index.
+// Harder variants of the persistence tests of MIT's distributed systems course 6.824, and the exact scenario of Figure
+// 8 in the Raft paper.
+//
+// `commitOne(n)` proposes one write and waits until n replicas have applied it. `crash` simulates a power failure and
+// disconnects the node. `restart` starts and connects a node, and crashes it first if it is running. `verify` checks
+// all stores against the acknowledged writes. `run(ms)` advances virtual time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';
@@ -15,6 +19,7 @@ for (const seed of seeds(2311, 2312, 2313)) {
       for (let round = 0; round < 12; round++) {
         harness.slowDisks = true;
         for (const end = harness.now + harness.randomInt(900); harness.now < end; harness.run(harness.randomInt(10))) {
+          // Only a leader accepts the proposal.
           for (const id of harness.ids) harness.propose(id);
         }
         for (const id of harness.ids) await harness.crash(id);
@@ -46,6 +51,7 @@ test('a vote that is not durable elects no leader, so the voter can safely vote 
   await harness.crash(voter);
   harness.disconnect(secondCandidate);
   await harness.restart(voter);
+  // The voter's disk stalls during the pre-vote, which needs no disk write. Its real vote then cannot become durable.
   await elect(harness, firstCandidate, [voter], 'preCandidate');
   harness.stallDisk(voter);
   await elect(harness, firstCandidate, [], 'candidate');
@@ -96,8 +102,9 @@ test('Figure 8: an entry from an earlier term is not committed by reaching a maj
   assert.equal(newerTerm, harness.raft(s5).term);
   await harness.crash(s5);
 
-  // (c) s1 restarts and is elected. It replicates its old entry to s3, but appends with later entries are dropped.
-  // Appends that do not match the follower's log are delivered, so that the leader can find the point of divergence.
+  // (c) s1 restarts and is elected. It replicates its old entry to s3, but appends whose `last` index is beyond that
+  // entry are dropped. Appends whose preceding entry (`index`, `logTerm`) does not match the follower's log are still
+  // delivered, so that the leader can find the point of divergence.
   harness.shouldDrop = (message) =>
     message.type === 'append' &&
     message.from === s1 &&

@@ -6,11 +6,14 @@ import { RaftHarness } from '../support/simulated/raft-harness.js';
 import { Clerk, type Operation } from './clerk.js';
 import { runRound, type WorkloadClient, type WorkloadOptions } from './generic-workload.js';
 
+/** The upper bound of the random pause between a client's operations. */
 const THINK_TIME_MS = 50;
 
 /** A client that sends appends, gets and occasional puts to random keys. */
 class RandomKeyClient implements WorkloadClient {
+  /** Set by `runRound` to end a round. */
   stopped = true;
+  /** True while an operation is in flight or scheduled. */
   busy = false;
   #writeCount = 0;
   readonly #harness: RaftHarness;
@@ -47,22 +50,27 @@ class RandomKeyClient implements WorkloadClient {
 
   #randomOperation(): Operation {
     const key = `${this.#harness.randomInt(this.#keyCount)}`;
+    // A value that no other write uses, in the format of the MIT 6.824 labs.
     const value = `x ${this.#clientId} ${this.#writeCount} y`;
     if (this.#harness.randomBool(0.5)) return { op: 'append', key, value: this.#countWrite(value) };
     return this.#harness.randomBool(0.1) ? { op: 'put', key, value: this.#countWrite(value) } : { op: 'get', key };
   }
 
+  /** Counts one more write, so that the next value differs, and returns `value` unchanged. */
   #countWrite(value: string): string {
     this.#writeCount++;
     return value;
   }
 }
 
+/** Converts an operation to the form that the history records. */
 function inputOf(operation: Operation): Input {
   return operation.op === 'get' ? { op: 'get', keys: [operation.key] } : operation;
 }
 
-/** Runs three rounds of operations on random keys under faults, and asserts that the recorded history is linearizable. */
+/**
+ * Runs three rounds of operations on random keys under faults, and asserts that the recorded history is linearizable.
+ */
 export async function runRandomKeyWorkload(config: WorkloadOptions): Promise<void> {
   await using harness = await RaftHarness.open({
     seed: config.seed,
@@ -72,6 +80,7 @@ export async function runRandomKeyWorkload(config: WorkloadOptions): Promise<voi
   harness.unreliable = config.unreliable ?? false;
   const history = new HistoryRecorder();
   const setupClerk = new Clerk(harness);
+  // Create one key per client. The history lists these puts under the first unused client id.
   for (let key = 0; key < config.clients; key++) {
     const operation = { op: 'put', key: `${key}`, value: '' } as const;
     const op = history.call(config.clients, operation, harness.now);
@@ -88,6 +97,7 @@ export async function runRandomKeyWorkload(config: WorkloadOptions): Promise<voi
   const verdict = checkHistory(operations);
   assert.ok(verdict.ok, explain(verdict));
   harness.unreliable = false;
+  // Every store must hold exactly the applied writes, including all acknowledged ones.
   harness.verify();
   config.verify?.(harness);
 }

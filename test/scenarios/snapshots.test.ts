@@ -2,10 +2,12 @@
 // the compacted entries receives a snapshot.
 //
 // The labs check the log size after every entry. eraft deletes whole WAL segments, so these tests use larger values and
-// state the bound in terms of `maxLogBytes`.
+// allow twice `maxLogBytes` plus one segment. A segment is as large as `maxLogBytes` here, so the bound is three times
+// the limit.
 //
-// `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index. A `Clerk` is the
-// labs' client, which retries an operation until it completes.
+// `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index. `harness.verify()`
+// checks that every store holds exactly the applied proposals. A `Clerk` is the labs' client, which retries an
+// operation until it completes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
@@ -55,44 +57,40 @@ function logBytes(harness: RaftHarness, id: number): number {
 for (const { name, fault, unreliable } of CASES) {
   for (const seed of seeds(5101)) {
     const faultDescription = fault === 'none' ? 'no faults' : `one replica repeatedly ${fault}`;
-    seededTest(
-      `${name}: with ${faultDescription}, the log stays within twice its limit and all replicas converge`,
-      seed,
-      async () => {
-        await using harness = await RaftHarness.open({ seed, replicas: 3, options: SMALL_LOG });
-        harness.unreliable = unreliable;
-        harness.commitOne(3, { bytes: VALUE_BYTES });
-        for (let round = 0; round < 30; round++) {
-          const leader = harness.waitForLeader();
-          const victim = round % 3 === 1 ? leader : harness.nextId(leader);
-          if (fault === 'partitioned') harness.disconnect(victim);
-          if (fault === 'crashed') await harness.crash(victim);
-          if (fault !== 'none') harness.commitOne(2, { bytes: VALUE_BYTES });
-          const sender = fault === 'none' || victim !== leader ? leader : harness.waitForLeader();
-          for (let i = 0; i < 11; i++) {
-            harness.propose(sender, VALUE_BYTES);
-            harness.run(5);
-          }
-          harness.commitOne(2, { bytes: VALUE_BYTES });
-          harness.run(100); // Let the store flush and the log be compacted.
-          // The extra MiB allows for one WAL segment.
-          for (const id of harness.ids) {
-            if (harness.isUp(id))
-              assert.ok(
-                logBytes(harness, id) <= 2 * MAX_LOG_BYTES + MiB,
-                `${logBytes(harness, id)} bytes of log on node ${id}`,
-              );
-          }
-          if (fault === 'partitioned') harness.connect(victim);
-          if (fault === 'crashed') await harness.restart(victim);
-          if (fault !== 'none') harness.commitOne(3, { bytes: VALUE_BYTES });
+    seededTest(`${name}: with ${faultDescription}, the log stays bounded and all replicas converge`, seed, async () => {
+      await using harness = await RaftHarness.open({ seed, replicas: 3, options: SMALL_LOG });
+      harness.unreliable = unreliable;
+      harness.commitOne(3, { bytes: VALUE_BYTES });
+      for (let round = 0; round < 30; round++) {
+        const leader = harness.waitForLeader();
+        const victim = round % 3 === 1 ? leader : harness.nextId(leader);
+        if (fault === 'partitioned') harness.disconnect(victim);
+        if (fault === 'crashed') await harness.crash(victim);
+        if (fault !== 'none') harness.commitOne(2, { bytes: VALUE_BYTES });
+        const sender = fault === 'none' || victim !== leader ? leader : harness.waitForLeader();
+        for (let i = 0; i < 11; i++) {
+          harness.propose(sender, VALUE_BYTES);
+          harness.run(5);
         }
-        harness.unreliable = false;
-        harness.verify();
-        const installed = harness.ids.map((id) => harness.sim.kvNode(id).metrics().snapshotsInstalled);
-        if (fault === 'partitioned') assert.ok(Math.max(...installed) > 0, 'no snapshot was installed');
-      },
-    );
+        harness.commitOne(2, { bytes: VALUE_BYTES });
+        harness.run(100); // Let the store flush and the log be compacted.
+        // Twice the limit, plus one WAL segment of 1 MiB.
+        for (const id of harness.ids) {
+          if (harness.isUp(id))
+            assert.ok(
+              logBytes(harness, id) <= 2 * MAX_LOG_BYTES + MiB,
+              `${logBytes(harness, id)} bytes of log on node ${id}`,
+            );
+        }
+        if (fault === 'partitioned') harness.connect(victim);
+        if (fault === 'crashed') await harness.restart(victim);
+        if (fault !== 'none') harness.commitOne(3, { bytes: VALUE_BYTES });
+      }
+      harness.unreliable = false;
+      harness.verify();
+      const installed = harness.ids.map((id) => harness.sim.kvNode(id).metrics().snapshotsInstalled);
+      if (fault === 'partitioned') assert.ok(Math.max(...installed) > 0, 'no snapshot was installed');
+    });
   }
 }
 
@@ -102,6 +100,7 @@ test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can t
   clerk.call({ op: 'put', key: 'a', value: 'A' });
   const [nodeA, nodeB, nodeC] = harness.ids as [number, number, number];
   harness.partition([nodeA, nodeB], [nodeC]);
+  // This clerk reaches only the listed nodes.
   const firstClerk = new Clerk(harness, [nodeA, nodeB]);
   for (let i = 0; i < 50; i++) firstClerk.call({ op: 'put', key: `${i}`, value: `${i}${'x'.repeat(VALUE_BYTES)}` });
   harness.run(1_000);
@@ -118,7 +117,6 @@ test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can t
     ['1', '1'],
     ['49', '49'],
   ] as const) {
-    // biome-ignore format: a table
     assert.ok(secondClerk.call({ op: 'get', key }).startsWith(value), key);
   }
   assert.ok(harness.sim.kvNode(nodeC).metrics().snapshotsInstalled > 0, 'no snapshot was installed');
@@ -129,7 +127,6 @@ test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can t
     ['e', 'E'],
     ['1', '1'],
   ] as const) {
-    // biome-ignore format: a table
     assert.ok(clerk.call({ op: 'get', key }).startsWith(value), key);
   }
   harness.verify();
@@ -146,6 +143,7 @@ const RECOVERY_CASES: readonly (Omit<WorkloadOptions, 'seed'> & { readonly name:
   },
 ];
 
+/** Workload options that enable compaction, and add a final check that it happened. */
 const WITH_COMPACTION = {
   options: TINY_LOG,
   verify: (harness: RaftHarness) =>

@@ -1,6 +1,9 @@
 // Bounds on messages and bytes from MIT's distributed systems course 6.824, lab 2B. The labs count RPCs and these tests
-// count messages, so one RPC equals two messages: a request and a response. A *frame* is one network transmission,
-// which can hold several Raft messages. A *turn* is one iteration of a node's event loop.
+// count messages, so one RPC equals two messages: a request and a response. A *frame* is one network transmission, such
+// as a handshake or Raft messages. A *turn* is one iteration of a node's event loop.
+//
+// `trafficSince()` without an argument returns the totals so far. `commitOne(n)` proposes one write, waits until n
+// replicas have applied it, and returns its index.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND_HEADER_BYTES, EMPTY_BATCH_BYTES } from '../../ts/proto/command-batch.js';
@@ -38,6 +41,7 @@ for (const seed of [2601, 2602, 2603]) {
   test(`Count2B: the first election, with handshakes and the leader's initial entries, costs at most 60 messages; seed ${seed}`, async () => {
     await using harness = await RaftHarness.open({ seed, replicas: 3 });
     harness.runUntil(
+      // The initial entries are a no-op at index 1 and a configuration at index 2.
       () => harness.ids.some((id) => harness.isLeader(id)) && harness.countApplied(2) === 3,
       'all replicas to commit the initial entries',
     );
@@ -59,7 +63,8 @@ test('Count2B: after the leader of three replicas crashes, the election costs at
   assert.equal(harness.term(), term + 1, 'the election must take exactly one term');
   const { messages } = harness.trafficSince(before);
   // Six request-response pairs: pre-vote, vote, the new leader's two initial entries, and a commit index update for
-  // each. Both followers detect the crash at once, so one extra pre-vote request is sent.
+  // each. Both followers detect the crash at once, so one extra pre-vote request is sent. The last term of the sum is
+  // the heartbeats to the one remaining follower, with their responses.
   const limit = 6 * 2 + 1 + 2 * (Math.floor((harness.now - electedAt) / HEARTBEAT_MS) + 1);
   assert.ok(messages <= limit, `${messages} messages, at most ${limit}`);
 });
@@ -76,6 +81,7 @@ test('Count2B: twelve proposals in one turn share one entry, and cost at most 8 
   );
   assert.equal(harness.raft(leader).lastIndex, lastIndex + 1);
   const { messages } = harness.trafficSince(before);
+  // One round replicates the entry, and one announces its commit.
   assert.ok(messages <= 2 * MESSAGES_PER_ROUND + heartbeatMessages(harness.now - start), `${messages} messages`);
 });
 
@@ -135,6 +141,7 @@ test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 26
   const { messages, bytes } = harness.trafficSince(before);
   assert.ok(messages <= 10 * 2 * MESSAGES_PER_ROUND + heartbeatMessages(harness.now - start), `${messages} messages`);
   const limit = FOLLOWERS * 10 * (5_000 + ENTRY_OVERHEAD_BYTES) + messages * FRAME_BYTES;
+  // The ten values total 50,000 bytes, so the limit is too low for a third copy of them.
   assert.ok(bytes <= limit && limit < 3 * 50_000, `${bytes} bytes, at most ${limit}`);
   assert.ok(ENTRY_OVERHEAD_BYTES < 260 && FRAME_BYTES === 168);
   harness.verify();

@@ -1,7 +1,8 @@
 // Watches and key expiry while nodes and shards change, tested with the production client and nodes in virtual time.
 // Watches are served from each shard's *change log*, a history of recent changes, and a *cursor* is a position from
 // which a watch can resume. With `initial: true`, a watch first delivers the current values and then a `ready` event.
-// Each character of `splits` is a split key.
+// Each character of `splits` is a split key; the default is '13579'. `DIGIT_KEYS` are '0' to '9', and `textKv` is a
+// client with string keys and values.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
@@ -53,6 +54,7 @@ for (const seed of seeds(1, 2)) {
         for (; isWriting; rounds++)
           await Promise.all([...DIGIT_KEYS.map((key) => harness.textKv.increment(key)), harness.sleep(50)]);
       })();
+      // Injects network faults between nodes, and resets client connections at random.
       harness.unreliable = true;
       for (const key of '51937') await harness.runUntilDone(harness.cluster.split(key));
       harness.unreliable = false;
@@ -63,7 +65,7 @@ for (const seed of seeds(1, 2)) {
         await harness.runUntilDone(harness.cluster.move(id, newNodes));
       isWriting = false;
       await harness.runUntilDone(writing);
-      // The nodes that now serve the shards received their change logs in snapshots.
+      // The nodes that now serve the shards received their change logs in Raft snapshots.
       const replayedEvents = collectEvents(
         (await harness.connect()).as('utf8', 'utf8').watch({ gte: '2', lt: '8', cursor }),
       );
@@ -83,6 +85,7 @@ test('a watch with initial: true misses nothing when keys change and the shard s
   const kv = harness.textKv;
   for (const key of DIGIT_KEYS)
     for (const suffix of 'abcd') await harness.runUntilDone(kv.put(key + suffix, ' '.repeat(50_000)));
+  // The 40 large values make the initial scan take several pages. With the 10 counters, there are 50 keys.
   const batches = kv.watch({ initial: true }).batches()[Symbol.asyncIterator]();
   const valuesByKey = new Map<string, string[]>();
   const splits = [...'8145'];
@@ -96,7 +99,7 @@ test('a watch with initial: true misses nothing when keys change and the shard s
     await harness.runUntilDone(harness.cluster.split(splits[round++] ?? ''));
     await harness.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => kv.increment(key))));
   }
-  // A counter must show consecutive values up to 4. Every other key must appear exactly once.
+  // Each counter (a one-character key) must show consecutive values up to 4. Every other key must appear exactly once.
   for (const [key, values] of valuesByKey)
     assert.ok(key.length === 1 ? '1234'.endsWith(values.join('')) : values.length === 1, `${key}: ${values}`);
 });
@@ -116,6 +119,7 @@ test('an idle watch outlives the change log retention, while an expired cursor g
     harness.sim.run(5_000);
   }
   await harness.runUntilDone(kv.put('k', 'v'));
+  // The cursor has expired. With `initial`, the watch sends `reset` and starts over instead of failing.
   const resumedWatchEvents = [false, true].map((initial) => collectEvents(kv.watch({ key: 'k', cursor, initial })));
   await harness.runFor(2_000);
   assert.deepEqual(
@@ -243,7 +247,7 @@ test('aborted watches promptly stop counting toward watchesMax', async () => {
   await using harness = await ShardedHarness.open({ seed: 9, nodes: 3, splits: '', serverLimits: { watchesMax: 4 } });
   for (let round = 0; round < 5; round++) {
     const abortController = new AbortController();
-    // Use new keys, because a change to an old key would also free its watch slot.
+    // Use new keys, because a change to an old key would end that key's aborted watch and so hide a leak.
     const keys = [...'abcd'].map((letter) => `${letter}${round}`);
     const events = keys.map((key) => collectEvents(harness.textKv.watch({ key, signal: abortController.signal })));
     for (const key of keys) await harness.runUntilDone(harness.textKv.put(key, 'x'));

@@ -58,6 +58,7 @@ for (const backendKind of HTTP_BACKENDS) {
       await withBackend(
         { onRequest: (incoming, response) => response.send(200, {}, String(incoming.path.length)) },
         async (backend) => {
+          // A key has at most 4,096 bytes.
           const path = `/${'%41'.repeat(4_096)}`;
           assert.equal((await http(backend.port, path)).body.toString(), String(path.length));
         },
@@ -164,6 +165,7 @@ for (const backendKind of HTTP_BACKENDS) {
         assert.equal(response.aborted, true);
         response.send(200, {}, 'x');
         response.start(200, {});
+        // True means that the caller need not wait for `drained()`.
         assert.equal(response.write('x'), true);
         await response.drained();
         response.end();
@@ -231,6 +233,7 @@ for (const backendKind of HTTP_BACKENDS) {
             (error) => {
               assert.ok(EraftError.is(error));
               assert.equal(error.code, 'ERAFT_PORT_IN_USE');
+              // The message gives the cause on a `why:` line, and the next step on a `do:` line.
               assert.match(error.message, /why:.*\n.*do:/);
               return true;
             },
@@ -245,6 +248,7 @@ for (const backendKind of HTTP_BACKENDS) {
         checkUpgrade: () => undefined,
         onOpen: () => NOOP_CONNECTION_EVENTS,
       };
+      // This address is reserved for documentation (RFC 5737), so no local interface has it.
       const options = { ...BACKEND_OPTIONS, host: '192.0.2.1' };
       await assert.rejects(openBackend(backendKind, options, handlers, SILENT_LOGGER), { code: 'ERAFT_IO' });
     });

@@ -26,6 +26,7 @@ async function readUntil(socket: Socket, end: RegExp): Promise<string> {
 }
 
 for (const backendKind of HTTP_BACKENDS) {
+  // Runs `body` against a server that passes each HTTP request to `onRequest` and ignores WebSocket messages.
   const withBackend = async (
     onRequest: RequestHandler,
     body: (backend: HttpBackend) => Promise<void>,
@@ -66,6 +67,7 @@ for (const backendKind of HTTP_BACKENDS) {
 
     test('a request that offers an HTTP/2 upgrade is served as HTTP/1.1, including its body', () => {
       const echo: RequestHandler = (request, response) => {
+        // The argument of `body` is a size limit in bytes. The final period marks the end of the response.
         void request.body(100).then((body) => response.send(200, {}, `${request.path} ${Buffer.from(body)}.`));
       };
       return withBackend(echo, async (backend) => {
@@ -107,6 +109,7 @@ for (const backendKind of HTTP_BACKENDS) {
         withBackend(
           RESPOND_OK,
           async ({ port }) => {
+            // More connections than `socketsMax`, so a leaked slot would make a later one fail.
             for (let i = 0; i < 20; i++) {
               const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => undefined);
               socket.write('GET /other HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n');
@@ -131,6 +134,7 @@ for (const backendKind of HTTP_BACKENDS) {
 
     test('when the client disconnects, every pipelined response finishes', async () => {
       const finishedPaths: string[] = [];
+      // A `deferred` is a promise with a function `fire` that resolves it.
       const arrived = deferred();
       const allFinished = deferred();
       const handler: RequestHandler = ({ path }, response) => {
@@ -190,6 +194,7 @@ for (const backendKind of HTTP_BACKENDS) {
             const response = await http(backend.port, '/').catch(() => undefined);
             if (response?.status === 200) break;
           }
+          // Further connections succeed too, now that the slots are free.
           const newSockets = await Promise.all([connectRaw(backend.port), connectRaw(backend.port)]);
           for (const socket of newSockets) socket.destroy();
         },
@@ -204,6 +209,7 @@ for (const backendKind of HTTP_BACKENDS) {
       return withBackend(slow, runClient, { httpIdleMs: 50 });
     });
 
+    // A 'whole' response is sent with one `send` call, and a 'streamed' one with `start` and `write`.
     for (const mode of ['whole', 'streamed'] as const) {
       test(`a ${mode} response that the client does not read is aborted after the idle timeout`, async () => {
         const finished = deferred<boolean>();

@@ -16,6 +16,7 @@ import {
 } from '../support/http.js';
 
 for (const backendKind of HTTP_BACKENDS) {
+  // Starts a backend with the given handlers and options, runs a test body against it, and closes it.
   const withBackend = backendRunner(backendKind);
 
   describe(`backend ${backendKind}: WebSocket`, { timeout: TEST_TIMEOUT_MS }, () => {
@@ -113,6 +114,8 @@ for (const backendKind of HTTP_BACKENDS) {
         await closed.promise;
         client.ws.resume();
         await client.closed();
+        // `queuedCount` counts the frames that the client has received. The frame that `send` refused must not be among
+        // them.
         assert.ok(client.queuedCount <= acceptedFrames);
       };
       await withBackend({ onOpen }, runClient, { bufferedBytesMax: 4 * 1024 * 1024 });
@@ -150,6 +153,7 @@ for (const backendKind of HTTP_BACKENDS) {
     });
 
     test('close sends its code and reason, and later calls are no-ops', async () => {
+      // 1008 ("policy violation") is an arbitrary close code.
       const closed = deferred<BackendSocket>();
       const onOpen = (connection: BackendSocket): ConnectionEvents => ({
         onFrame: (_, binary) => {
@@ -162,6 +166,7 @@ for (const backendKind of HTTP_BACKENDS) {
       });
       await withBackend({ onOpen }, async (backend) => {
         const client = await TestWebSocket.open(backend.port);
+        // A string is sent as a text frame.
         client.send('text');
         assert.equal((await client.next()).toString(), 'last words');
         assert.deepEqual(await client.closed(), { code: 1008, reason: 'because' });

@@ -13,6 +13,7 @@ for (const backend of HTTP_BACKENDS) {
     test('thousands of writes issued in one turn are visible to reads, scans and HTTP', () =>
       withServedNode(backend, async ({ server }) => {
         await using client = await Client.connect(server.address);
+        // A view of the client that uses strings for keys and values.
         const kv = client.as('utf8', 'utf8');
         await Promise.all(Array.from({ length: 5_000 }, (_, i) => kv.put(`k${i}`, `${i}`)));
         const values = await Promise.all(Array.from({ length: 5_000 }, (_, i) => kv.get(`k${i}`)));
@@ -22,6 +23,7 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal(scanned, 5_000);
         assert.equal((await http(server.port, '/v1/kv/k42')).body.toString(), '42');
         const { leader, nodes } = await client.status();
+        // Node 1 leads a cluster of one node.
         assert.deepEqual([leader, nodes.length], [1, 1]);
       }));
 
@@ -45,7 +47,7 @@ for (const backend of HTTP_BACKENDS) {
           for (let n = 1; n <= 20; n += 1) await client.increment('n');
           await stopServedNode(served);
           const pendingWrites = Promise.all(Array.from({ length: 20 }, () => client.increment('n')));
-          served = await startServedNode(backend, dir, {}, port);
+          served = await startServedNode(backend, dir, /* limits */ {}, port);
           await pendingWrites;
           assert.equal(await client.as('utf8', 'utf8').get('n'), '40');
         } finally {

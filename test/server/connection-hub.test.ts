@@ -27,16 +27,17 @@ test('responses of the same turn share one socket write, and those of the next t
   const node = new FakeNode();
   hub.attach(node);
   const connection = hub.open(socket);
-  connection.onFrame(encodeHello(HELLO), true);
-  for (const n of [1, 2, 3, 4]) connection.onFrame(writeFrame(n), true);
+  connection.onFrame(encodeHello(HELLO), /* isBinary */ true);
+  // Send write requests with the ids 1 to 4. They wait in `node.pending` until the test responds.
+  for (const n of [1, 2, 3, 4]) connection.onFrame(writeFrame(n), /* isBinary */ true);
   await new Promise(setImmediate);
   for (const frame of node.pending.slice(0, 3)) frame.respond();
   await new Promise(setImmediate);
   node.pending[3]?.respond();
   await new Promise(setImmediate);
-  // Each write is a list of request ids. The first has the two frames of the handshake, whose id is 0.
+  // Each socket write is a list of request ids. The first has the two frames of the handshake, whose id is 0.
   assert.deepEqual(writes, [[0, 0], [1, 2, 3], [4]]);
-  connection.onClose(1000);
+  connection.onClose(/* code: normal closure */ 1000);
 });
 
 test('when some clients flood the server, a request from another client is still admitted', () => {
@@ -47,7 +48,7 @@ test('when some clients flood the server, a request from another client is still
     const noop = (): undefined => undefined;
     const socket = { remote: '', bufferedBytes: 0, send: () => true, pause: noop, resume: noop };
     const connection = hub.open({ ...socket, close: noop, terminate: noop });
-    connection.onFrame(encodeHello(HELLO), true);
+    connection.onFrame(encodeHello(HELLO), /* isBinary */ true);
     return connection;
   };
   const heavyClients = [connect(), connect(), connect(), connect()];
@@ -60,6 +61,8 @@ test('when some clients flood the server, a request from another client is still
 });
 
 test('invalid or contradictory limits are rejected with an error that names the limit', async () => {
+  // In order: `pauseBytes` is not below the size at which a connection is closed, `idleSeconds` is not a multiple of 4,
+  // no connection is allowed, and `bytesInFlightMax` is smaller than a frame.
   for (const limits of [{ pauseBytes: 64 * MiB }, { idleSeconds: 9 }, { connectionsMax: 0 }, { bytesInFlightMax: 1 }]) {
     await assert.rejects(Server.listen({ limits }), (error) => {
       assert.ok(EraftError.is(error) && error.code === 'ERAFT_CONFIG');

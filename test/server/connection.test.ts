@@ -1,7 +1,10 @@
 // Tests the life cycle of a client's WebSocket connection: handshake, limits, backpressure and shutdown. The server
-// runs in front of a `FakeNode`, on both HTTP backends (`uws` is uWebSockets.js, `ws` is node:http with the ws
-// package). In the handshake, the client sends a hello frame, and the server responds with a welcome frame and a leader
-// frame. A turn is one iteration of the event loop.
+// runs on both HTTP backends (`uws` is uWebSockets.js, `ws` is node:http with the ws package). In the handshake, the
+// client sends a hello frame, and the server responds with a welcome frame and a leader frame. A turn is one iteration
+// of the event loop.
+//
+// Behind the server is a `FakeNode`. It keeps requests in `pending` until the test responds, unless `autoRespond`
+// returns the body size of an immediate response. `writeFrame(requestId, bodyBytes)` builds a write request.
 //
 // WebSocket close codes (RFC 6455): 1001 going away, 1002 protocol error, 1003 unsupported data, 1006 closed without a
 // close frame, 1008 policy violation, 1009 message too big.
@@ -120,7 +123,9 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await early.closed()).code, 1002);
         const invalidFrames: readonly (readonly [Uint8Array | string, number])[] = [
           [encodeHello(HELLO), 1002],
+          // One byte shorter than a frame header.
           [new Uint8Array(15), 1002],
+          // Request id 0 is reserved.
           [writeFrame(0), 1002],
           ['text', 1003],
         ];
@@ -198,7 +203,8 @@ for (const backend of HTTP_BACKENDS) {
       await withServer(limits, async (server, node) => {
         const first = await connectWithHandshake(server);
         const other = await connectWithHandshake(server);
-        // The largest possible frame, whose header takes 16 bytes, leaves 100 bytes of the total limit.
+        // The largest possible frame: its header takes 16 bytes. With the fixed overhead that the server counts per
+        // request, it leaves 100 bytes of the limit that all connections share.
         first.send(writeFrame(1, LIMITS.clientFrameBytesMax - 16));
         await node.waitForPending(1);
         other.send(writeFrame(1, 200));
@@ -371,7 +377,8 @@ async function waitForMetric(server: Server, name: string, value: number, orMore
   }
 }
 
+/** Waits until the server has stopped processing a connection's requests because too many responses are unread. */
 async function waitUntilPaused(server: Server): Promise<void> {
   // A connection can be paused several times before the kernel's socket buffers are full.
-  return waitForMetric(server, 'eraft_connections_paused_total', 1, true);
+  return waitForMetric(server, 'eraft_connections_paused_total', 1, /* orMore */ true);
 }

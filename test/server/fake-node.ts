@@ -18,6 +18,7 @@ import type {
 
 export const CLUSTER_ID = '0123456789abcdef0123456789abcdef';
 
+/** A request that the node has received and not yet responded to. */
 export interface PendingFrame {
   readonly header: FrameHeader;
   readonly requester: Requester;
@@ -27,11 +28,13 @@ export interface PendingFrame {
 
 const SAMPLE_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, count: 4 };
 
+/** Node 7, which initially leads. It also acts as its own key-value service. */
 export class FakeNode implements ServedNode, ServedService {
   readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT_LOGGER, systemClock({ keepAlive: false })));
   readonly clusterId = CLUSTER_ID;
   readonly nodeId = 7;
   leader: LeaderInfo = { id: 7, address: '127.0.0.1:2460' };
+  /** The client addresses of all nodes, separated by commas. */
   endpoints = '127.0.0.1:2460,other:1';
   /** The requests that were left for the test to respond to. */
   readonly pending: PendingFrame[] = [];
@@ -53,7 +56,8 @@ export class FakeNode implements ServedNode, ServedService {
 
   handle(frame: Uint8Array, requester: Requester): void {
     const header = readFrameHeader(frame);
-    // The kinds after hello, up to closeReadSnapshot, are the ordinary requests: write, read, scan and status.
+    // The kinds are numbers. Those after `hello`, up to `closeReadSnapshot`, are the ordinary requests: write, read,
+    // scan and status.
     if (header.kind === FRAME.hello) this.#handleHello(frame, requester);
     else if (header.kind <= FRAME.closeReadSnapshot) this.#handleRequest(header, requester);
     else
@@ -120,6 +124,7 @@ export class FakeNode implements ServedNode, ServedService {
   }
 
   metrics(): MetricsSnapshot {
+    // A placeholder that only satisfies the type. Spreading it copies no fields.
     const numbers = new Proxy({}, { get: () => 3 }) as MetricsSnapshot;
     return {
       ...numbers,
@@ -142,7 +147,7 @@ export class FakeNode implements ServedNode, ServedService {
           ? new EraftError('ERAFT_WRONG_CLUSTER', 'another cluster')
           : undefined;
     if (error !== undefined) {
-      requester.reply(encodeError(error, 1, 0));
+      requester.reply(encodeError(error, /* group */ 1, /* requestId */ 0));
       return;
     }
     requester.reply(
@@ -162,9 +167,10 @@ export class FakeNode implements ServedNode, ServedService {
   }
 }
 
+/** A valid hello, the first frame that a client sends. The node responds with a welcome frame. */
 export const HELLO: Hello = { versionMin: 1, versionMax: 1, features: 0n, cluster: CLUSTER_ID, client: 'test' };
 
 /** Returns a write frame with the request id `request` and a body of `bytes` zeros. */
 export function writeFrame(request: number, bytes = 8): Uint8Array {
-  return encodeFrame(FRAME.write, 1, request, 0, new Uint8Array(bytes));
+  return encodeFrame(FRAME.write, /* group */ 1, request, /* deadlineMs */ 0, new Uint8Array(bytes));
 }

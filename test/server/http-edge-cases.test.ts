@@ -1,6 +1,6 @@
 // Tests malformed, slow and excess HTTP requests against a real node, on both HTTP backends (`uws` is uWebSockets.js,
-// `ws` is node:http with the ws package). The server limits concurrent requests, and separately downloads (scans and
-// snapshots). A slot is one unit of such a limit.
+// `ws` is node:http with the ws package). The server has one limit on concurrent requests, and another on concurrent
+// downloads (scans and snapshots). A slot is one unit of such a limit.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, test } from 'node:test';
@@ -43,6 +43,7 @@ for (const backend of HTTP_BACKENDS) {
         }
         const increment = (body: string) =>
           httpJson<{ value: number }>(port, '/v1/kv/n?op=increment', { method: 'POST', body });
+        // Whitespace around the amount is ignored, and a blank body means 1. But a body over 1,024 bytes is rejected.
         assert.equal((await increment(`${' '.repeat(39)}7`)).json.value, 7);
         assert.equal((await increment(' '.repeat(2_000))).status, 400);
       }));
@@ -55,6 +56,7 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await fetch(dottedUrl, { method: 'PUT', body: 'dotted' })).status, 200);
         assert.equal(await (await fetch(dottedUrl)).text(), 'dotted');
         assert.equal(await (await fetch(`${url}/b`)).text(), 'precious');
+        // 409, because the key exists and its value is not a number.
         assert.equal((await fetch(`${dottedUrl}&op=increment`, { method: 'POST' })).status, 409);
         assert.equal((await fetch(dottedUrl, { method: 'DELETE' })).status, 200);
         assert.equal((await fetch(dottedUrl)).status, 404);
@@ -88,6 +90,7 @@ for (const backend of HTTP_BACKENDS) {
           for (const path of MONITORING_PATHS) assert.equal((await http(port, path)).status, 200, path);
           for (const socket of slowSockets) socket.destroy();
         },
+        // `drainMs` keeps the shutdown from waiting long for the blocked read.
         { httpRequestsMax: 1, drainMs: 50 },
       ));
 
@@ -95,6 +98,7 @@ for (const backend of HTTP_BACKENDS) {
       withServedNode(
         backend,
         async ({ server: { port } }) => {
+          // More data than the socket buffers hold, so that a scan stalls if its client does not read.
           for (let n = 0; n < 24; n += 1)
             await http(port, `/v1/kv/k${n}`, { method: 'PUT', body: Buffer.alloc(MiB, 'x') });
           const stalledReader = await connectRaw(port);

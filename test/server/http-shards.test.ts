@@ -10,6 +10,7 @@ import { goldenFile } from '../support/golden.js';
 import { HTTP_BACKENDS, httpJson } from '../support/http.js';
 import { withServedNode } from '../support/served-node.js';
 
+/** Compares a text with the one stored under the same label in this test's golden file. */
 const assertGolden = goldenFile(import.meta.url);
 
 interface ShardsResponse {
@@ -17,6 +18,7 @@ interface ShardsResponse {
   readonly number: number;
   readonly shards: readonly ShardStatus[];
   readonly code?: string;
+  /** In an error response, whether the request is known not to have been applied. */
   readonly outcome?: string;
 }
 
@@ -33,6 +35,7 @@ for (const backend of HTTP_BACKENDS) {
         const bounds = ({ shards }: ShardsResponse) => shards.map(({ start, end }) => [start, end]);
         assert.deepEqual(bounds(await get()), [['', null]]);
         await post('op=split&key=a%2Fb');
+        // JSON shows a key that is not valid UTF-8 in base64. This one is the bytes ff 00.
         const binary = { base64: '/wA=' };
         const split = await post('op=split&key=%ff%00');
         const threeRanges = [
@@ -66,6 +69,7 @@ for (const backend of HTTP_BACKENDS) {
             [429, 429, 404],
           );
         },
+        // With a single slot each, any request takes more than half of the slots. A scan counts as a download.
         { httpRequestsMax: 1, httpDownloadsMax: 1 },
       ));
 
@@ -80,6 +84,8 @@ for (const backend of HTTP_BACKENDS) {
 
     test('an invalid request gets 400 with an explanation', () =>
       withServedNode(backend, async ({ server: { port } }) => {
+        // Some are well-formed, but invalid here: node 9, shard 9 and layout version 7 do not exist, and a store that
+        // was never split does not support `move` or `lead`.
         const invalidRequests: readonly (readonly [string, string])[] = [
           ['GET', 'at=7'],
           ['GET', 'at=0'],

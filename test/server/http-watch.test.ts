@@ -1,5 +1,5 @@
-// Tests /v1/watch and key expiry against a real node, on both HTTP backends, with a third-party client for server-sent
-// events.
+// Tests /v1/watch and key expiry against a real node, on both HTTP backends (uWebSockets.js and node:http), with a
+// third-party client for server-sent events.
 import assert from 'node:assert/strict';
 import { on } from 'node:events';
 import { describe, test } from 'node:test';
@@ -9,7 +9,10 @@ import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { HTTP_BACKENDS, http, httpJson } from '../support/http.js';
 import { startServedNode, stopServedNode, withServedNode } from '../support/served-node.js';
 
-/** A drain timeout longer than the test timeout, so the test fails if shutdown waits for a watch. */
+/**
+ * `drainMs` is how long shutdown waits for open requests. It exceeds the test timeout here, so the test fails if
+ * shutdown waits for a watch.
+ */
 const LONG_DRAIN = { drainMs: 10 * TEST_TIMEOUT_MS };
 
 /**
@@ -41,6 +44,7 @@ for (const backend of HTTP_BACKENDS) {
           const { port, address } = served.server;
           await http(port, '/v1/kv/a1', { method: 'PUT', body: 'x' });
           await using client = await Client.connect(address);
+          // A second watch, through eraft's own client, must survive the restart too.
           const clientEvent = client.as('utf8', 'utf8').watch({ key: 'a2' })[Symbol.asyncIterator]().next();
           await client.put('b', '');
           using events = openWatch(port, 'prefix=a&initial');
@@ -61,6 +65,7 @@ for (const backend of HTTP_BACKENDS) {
         await events.next(1);
         const post = (path: string, body = '') =>
           httpJson<{ idempotencyKey: string }>(port, path, { method: 'POST', body });
+        // A write with this header is deduplicated through a client session.
         const headers = { 'Idempotency-Key': (await post('/v1/sessions')).json.idempotencyKey };
         for (const write of [
           () => http(port, '/v1/kv/k?ttlMs=1', { method: 'PUT', body: '1' }),
@@ -72,6 +77,7 @@ for (const backend of HTTP_BACKENDS) {
           assert.equal((await write()).status, 200);
           assert.deepEqual(await events.next(2), ['put k 1', 'delete k']);
         }
+        // `touch` changes only the TTL, so it fails now that the key has expired. `append` accepts no TTL.
         assert.equal((await post('/v1/kv/k?op=touch&ttlMs=never')).status, 404);
         assert.equal((await post('/v1/kv/k?op=append&ttlMs=1')).status, 400);
       }));
@@ -79,8 +85,9 @@ for (const backend of HTTP_BACKENDS) {
     test('a malformed cursor or a cursor from another cluster is rejected', () =>
       withServedNode(backend, async ({ server: { port } }) => {
         assert.equal((await http(port, '/v1/watch?cursor=7')).status, 400);
-        // A cursor is `clusterId~endKey~group.position.firstKey.nextKey~...`, with one such part per shard and keys
-        // in base64url ('YQ' is "a", 'Yg' is "b").
+        // A cursor is a watch's resume position: `clusterId~endKey`, then `~group.position.firstKey.nextUnsentKey` for
+        // each shard. Keys are in base64url ('YQ' is "a", 'Yg' is "b"). The cluster id used here, 32 a's, is not this
+        // cluster's.
         const withCursor = async (query: string, positions: string) =>
           (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${positions}` })).status;
         assert.equal(
@@ -88,7 +95,9 @@ for (const backend of HTTP_BACKENDS) {
           400,
           'the cursor extends beyond the watched range',
         );
+        // The cursor lists far more shards than the node knows.
         assert.equal(await withCursor('initial', '~9.0..'.repeat(60_000)), 503);
+        // A well-formed cursor from another cluster gets 410 Gone.
         assert.equal((await http(port, '/v1/watch', { method: 'POST', body: `${'a'.repeat(32)}~~1.0..` })).status, 410);
       }));
 

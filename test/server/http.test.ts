@@ -10,6 +10,7 @@ import { goldenFile } from '../support/golden.js';
 import { HTTP_BACKENDS, http, httpJson } from '../support/http.js';
 import { withServedNode } from '../support/served-node.js';
 
+/** Compares text with the named section of http.golden. */
 const assertGolden = goldenFile(import.meta.url);
 
 interface ErrorBody {
@@ -86,6 +87,7 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await put({ 'If-Match': `${first.headers.etag}` }, '', 'DELETE')).status, 412);
         assert.equal((await http(port, '/v1/kv/k')).body.toString(), 'two');
         assert.equal((await put({ 'If-Match': `${second.headers.etag}` }, '', 'DELETE')).status, 200);
+        // Only a single, strong, quoted revision is a valid ETag here.
         for (const invalid of ['W/"1"', '"a"', '1', '"1", "2"'])
           assert.equal((await put({ 'If-Match': invalid }, 'x')).status, 400);
       }));
@@ -203,6 +205,7 @@ for (const backend of HTTP_BACKENDS) {
           ['zeros-many', 5_000],
         ] as const)
           await http(port, `/v1/kv/${key}`, { method: 'PUT', body: Buffer.alloc(bytes) });
+        // A value with a zero byte is returned as text up to 4 KiB, and in base64 above that.
         const [few, many] = await scanLines('?prefix=zeros');
         assert.deepEqual([few.value, many.value], ['\0\0\0', { base64: Buffer.alloc(5_000).toString('base64') }]);
         for (const invalid of ['?limit=0', '?limt=1', '?limit=1&limit=2', '?consistency=maybe', '?prefix=%4']) {
@@ -218,12 +221,14 @@ for (const backend of HTTP_BACKENDS) {
           ['GET', '/v1/kv/', '', 400, 'ERAFT_KEY_EMPTY'],
           ['PUT', `/v1/kv/${'k'.repeat(LIMITS.keyBytesMax + 1)}`, 'x', 413, 'ERAFT_KEY_TOO_LARGE'],
           ['PUT', '/v1/kv/%zz', 'x', 400, 'ERAFT_BAD_REQUEST'],
+          // An unknown parameter: its real name is `ttlMs`.
           ['PUT', '/v1/kv/a?ttl=1', 'x', 400, 'ERAFT_BAD_REQUEST'],
           ['GET', '/v1/kv/a?timeout=0', '', 400, 'ERAFT_BAD_REQUEST'],
           ['PATCH', '/v1/kv/a', 'x', 405, 'METHOD_NOT_ALLOWED'],
           ['PUT', '/v1/scan', 'x', 405, 'METHOD_NOT_ALLOWED'],
           ['GET', '/v2/kv/a', '', 404, 'PATH_NOT_FOUND'],
           ['PUT', '/v1/kv/a', Buffer.alloc(LIMITS.valueBytesMax + 1), 413, 'ERAFT_FRAME_TOO_LARGE'],
+          // One byte over the limit on a transaction's body.
           ['POST', '/v1/transact', Buffer.alloc(4 * MiB + 1), 413, 'ERAFT_FRAME_TOO_LARGE'],
         ];
         for (const [method, path, body, status, code] of cases) {
@@ -231,6 +236,7 @@ for (const backend of HTTP_BACKENDS) {
           assert.deepEqual([response.status, response.json.code], [status, code], `${method} ${path.slice(0, 40)}`);
           assert.ok('outcome' in response.json && response.json.message.length > 0);
         }
+        // The longest valid key, with every byte percent-encoded (`%6b` is `k`).
         const longestKeyPath = `/v1/kv/${'%6b'.repeat(LIMITS.keyBytesMax)}`;
         assert.equal(
           (await http(port, longestKeyPath, { method: 'PUT', body: Buffer.alloc(LIMITS.valueBytesMax) })).status,
@@ -312,6 +318,7 @@ for (const backend of HTTP_BACKENDS) {
         const put = http(port, '/v1/kv/a', { method: 'PUT', body: 'x' });
         await new Promise(setImmediate);
         const putStatus = put.then((response) => response.status);
+        // A round trip gives the PUT time to reach the server.
         await http(port, '/health');
         await server.close();
         assert.ok([200, 503].includes(await putStatus));

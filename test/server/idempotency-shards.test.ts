@@ -1,6 +1,9 @@
 // Tests idempotency keys in a store with several shards. An idempotency key has the form
 // `[group.]sessionId-secret-sequence`. It names a client session (Raft thesis, §6.3), which is stored in the Raft group
 // of one shard, and the number of a write in that session.
+//
+// `writer.register(dataKey, timeoutMs)` opens a session in the shard of `dataKey`, or in the first shard, and returns
+// the part before `-sequence`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -20,7 +23,7 @@ function setUp(): { cluster: FakeCluster; writer: IdempotentWriter } {
 async function increment(writer: IdempotentWriter, idempotencyKey: string, key = 'k'): Promise<unknown> {
   const parsedKey = parseIdempotencyKey(idempotencyKey);
   assert.ok(parsedKey);
-  return await writer.write(parsedKey, { operations: [{ increment: key, by: 1 }], when: [] }, 1_000);
+  return await writer.write(parsedKey, { operations: [{ increment: key, by: 1 }], when: [] }, /* timeoutMs */ 1_000);
 }
 
 test('a session that is opened for a key belongs to the shard of that key', async () => {
@@ -39,6 +42,7 @@ test('a session that is opened for a key belongs to the shard of that key', asyn
 
 test('a session without a key works before and after the first split', async () => {
   const { cluster, writer } = setUp();
+  // Until the first split, group 1 holds all keys. Its id is omitted from a session's name.
   const before = await writer.register(undefined, 1_000);
   assert.match(before, /^\d+-[0-9a-f]{16}$/);
   await increment(writer, `${before}-1`);

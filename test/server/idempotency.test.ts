@@ -35,6 +35,7 @@ function write(port: number, idempotencyKey: string, method: string, path: strin
   return httpJson<ResponseBody>(port, path, { method, body, headers: { 'Idempotency-Key': idempotencyKey } });
 }
 
+/** Adds 5 to the key `n`. */
 function increment(port: number, idempotencyKey: string): Promise<JsonResponse> {
   return write(port, idempotencyKey, 'POST', '/v1/kv/n?op=increment', '5');
 }
@@ -48,6 +49,7 @@ for (const backend of HTTP_BACKENDS) {
         for (const duplicate of duplicates)
           assert.deepEqual([duplicate.status, duplicate.json], [200, duplicates[0]?.json]);
         assert.equal(duplicates[0]?.json.value, 5);
+        // The header value may also be quoted.
         assert.equal((await increment(port, `"${sessionId}-2"`)).json.value, 10);
         assert.equal((await increment(port, `${sessionId}-1`)).json.value, 5);
         assert.equal((await http(port, '/v1/kv/n')).body.toString(), '10');
@@ -92,6 +94,7 @@ for (const backend of HTTP_BACKENDS) {
         const sessionId = await openSession(port);
         const gap = await increment(port, `${sessionId}-2`);
         assert.deepEqual([gap.status, gap.json.code, gap.json.outcome], [409, 'ERAFT_SEQUENCE_GAP', 'not-applied']);
+        // Prefixing digits changes the session's id to one that does not exist.
         const unknownSession = await increment(port, `1000${sessionId}-1`);
         assert.deepEqual([unknownSession.status, unknownSession.json.code], [409, 'ERAFT_SESSION_EXPIRED']);
         const zeroSecret = '0'.repeat(16);
@@ -108,6 +111,7 @@ for (const backend of HTTP_BACKENDS) {
           assert.deepEqual([refused.status, refused.json.code], [400, 'ERAFT_BAD_REQUEST'], malformedKey);
         }
         assert.equal((await http(port, '/v1/kv/n')).status, 404);
+        // A session keeps only the results of its last 16 writes, so key 1 becomes outdated.
         for (let n = 1; n <= 40; n += 1) assert.equal((await increment(port, `${sessionId}-${n}`)).status, 200);
         const old = await increment(port, `${sessionId}-1`);
         assert.deepEqual([old.status, old.json.code], [409, 'RESULT_FORGOTTEN']);
@@ -117,7 +121,7 @@ for (const backend of HTTP_BACKENDS) {
     test("a guessed session id does not give access to another client's session", () =>
       withServedNode(backend, async ({ server: { port, address } }) => {
         const client = (await Client.connect(address)).as('utf8', 'utf8');
-        // Opens the client's session. The loop below guesses its id, but not its secret.
+        // The first write opens the client's session. The loop below guesses the session's id, but not its secret.
         await client.put('k', 'first');
         for (let id = 1; id <= 4; id++) {
           const guessed = await write(port, `${id}-${'1'.repeat(16)}-2`, 'PUT', '/v1/kv/k', 'theirs');

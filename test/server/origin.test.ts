@@ -6,7 +6,10 @@ import { checkOrigin } from '../../ts/server/http/origin.js';
 const originHeaders = (origin: string, host = origin.replace(/.*\/\//, '')) => ({ origin, host });
 const fetchMetadata = (site: string, dest = 'empty') => ({ 'sec-fetch-site': site, 'sec-fetch-dest': dest });
 
-/** Each case has the source of a request, whether it is allowed, and its headers. The node advertises db1:2460. */
+/**
+ * Each case has the source of a request, whether it is allowed, and its headers. The node's advertised address, at
+ * which it tells clients to reach it, is db1:2460.
+ */
 const CASES: readonly (readonly [string, boolean, Record<string, string>])[] = [
   ['a non-browser client', true, { host: 'any.example' }],
   ['the web console at an IPv4 address', true, originHeaders('http://10.0.0.1:2460')],
@@ -28,16 +31,19 @@ const CASES: readonly (readonly [string, boolean, Record<string, string>])[] = [
   ['a DNS-rebinding page', false, originHeaders('http://evil.example:2460')],
   ['a DNS-rebinding page on HTTPS', false, originHeaders('https://evil.example:2460')],
   [
+    // A network attacker serves a page at the node's own host and port, but over plain HTTP.
     'a forged HTTP page that targets an HTTPS node',
     false,
     { ...originHeaders('http://db1:2460'), ...fetchMetadata('cross-site', 'document') },
   ],
   ['a script tag', false, fetchMetadata('same-site', 'script')],
+  // Even the node's own origin is rejected, because the web console opens no WebSocket.
   ['a WebSocket from any page', false, { ...originHeaders('http://db1:2460'), upgrade: 'websocket' }],
 ];
 
 for (const [description, isAllowed, headers] of CASES) {
   test(`a request from ${description} is ${isAllowed ? 'allowed' : 'rejected'} on a non-loopback listener`, () => {
+    // `checkOrigin` returns the reason for a rejection, or undefined if the request is allowed.
     const isLoopbackOnly = false;
     assert.equal(
       checkOrigin({ header: (name) => headers[name] ?? '' }, isLoopbackOnly, () => 'db1:2460') === undefined,

@@ -1,7 +1,7 @@
 // An independent parser for backup files, written from docs/snapshot-format.md, which lists all offsets.
 //
-// A backup is a sequence of snapshot files, one per shard. A snapshot file has a header with its key range, chunks of
-// rows (RocksDB key-value pairs), and a trailer.
+// A backup is a sequence of Raft snapshot files, one per shard. A snapshot file has a header with its key range, chunks
+// of rows (RocksDB key-value pairs), and a trailer.
 import assert from 'node:assert/strict';
 
 export interface BackupEntry {
@@ -10,8 +10,9 @@ export interface BackupEntry {
   readonly revision: number;
 }
 
+// Offsets within a snapshot's header. The first is that of the field which holds the header's own size.
 const HEADER_BYTES_OFFSET = 12;
-const CONF_LENGTH_OFFSET = 120; // "conf" is the encoded Raft configuration, which the key range follows
+const CONF_LENGTH_OFFSET = 120; // "conf" is the encoded Raft configuration; the start and end keys come after it
 const KEY_LENGTHS_OFFSET = 124;
 const CONF_OFFSET = 128;
 const CHUNK_HEADER_BYTES = 32;
@@ -55,9 +56,9 @@ function readKeyRange(file: Buffer, offset: number): { readonly start: string; r
 }
 
 /**
- * Adds the rows of the snapshot at `snapshotStart` to `entries`. Returns the offset of the snapshot's end.
- *
- * A chunk header has the compression type at byte 8 (1 is LZ4), the raw length at 16 and the stored length at 20.
+ * Adds the rows of the snapshot at `snapshotStart` to `entries`. Returns the offset of the snapshot's end. The header,
+ * each chunk and the trailer start with a magic string. A chunk header has the compression type at byte 8 (1 is LZ4),
+ * the uncompressed length at 16 and the length in the file at 20.
  */
 function readSnapshotFile(file: Buffer, snapshotStart: number, entries: Map<string, BackupEntry>): number {
   assert.equal(file.toString('latin1', snapshotStart, snapshotStart + 8), 'ERAFTSNP');

@@ -38,7 +38,7 @@ export interface ClientNetworkOptions {
 
 export class ClientNetwork {
   readonly options: ClientNetworkOptions;
-  /** The node that most recently had each address. */
+  /** The node that most recently listened at each address. */
   readonly #lastNodeByAddress = new Map<string, SimulatedNode>();
   readonly #partitions = new Map<number, ReadonlySet<number>>(); // node id to the clients that cannot reach it
   /**
@@ -90,7 +90,8 @@ export class ClientNetwork {
 
   #connectionOptions(client: number, clientClock: ProcessClock, address: string): ConnectionOptions {
     const { time, latencyMs, nodes } = this.options;
-    // A machine determines an address. If its node was removed, the dial goes to that stopped node and is refused.
+    // Each address belongs to a machine (a host that a later node can reuse). If the machine has no node now, the
+    // connection goes to its last node, which is stopped and refuses it.
     const node =
       nodes().find(({ machineId }) => clientAddressOf(machineId) === address) ?? this.#lastNodeByAddress.get(address);
     if (node === undefined) throw new Error(`no node has ever listened at ${address}`);
@@ -99,7 +100,7 @@ export class ClientNetwork {
     return { time, latencyMs, isPartitioned, client, clientClock, node };
   }
 
-  /** Returns the listeners of the node's current process, and creates them on first use. */
+  /** Returns the HTTP and WebSocket servers of the node's current process, and creates them on first use. */
   listenersOf({ kvNode, clock }: SimulatedNode): SimulatedListeners {
     if (kvNode === null || clock === null) throw new Error('cannot accept a connection: the node is not running');
     let listeners = this.#listeners.get(clock);
@@ -160,7 +161,10 @@ export class ClientNetwork {
   }
 }
 
-/** Both ends of a simulated WebSocket. The class itself is the client's socket. */
+/**
+ * A simulated WebSocket connection. It is the client's socket, and it owns the server's side, a `ServerEnd`. The
+ * inherited `toServer(run)` and `toClient(run)` run a callback in that side's process after a network latency.
+ */
 class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
   readonly #network: ClientNetwork;
   readonly #events: WebSocketEvents;
@@ -175,7 +179,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
 
   #accept(): void {
     const { hub } = this.#network.listenersOf(this.node);
-    // The server may refuse the HTTP upgrade to a WebSocket.
+    // `hub` is the server's real connection manager. It may refuse the HTTP upgrade to a WebSocket.
     const rejection = hub.checkUpgrade();
     if (rejection !== undefined) {
       this.toClient(() => this.break(`HTTP status ${rejection.status}`));
@@ -215,6 +219,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
     this.#release();
   }
 
+  /** Closes the connection and, unlike `terminate`, tells the client that it was lost. */
   break(reason: string): void {
     if (this.closed) return;
     this.#release();
@@ -242,7 +247,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
     this.toClient(() => this.break(reason));
   }
 
-  /** Runs `run` in the server's process after one network latency. */
+  /** Runs `run` in the server's process after one network latency. Unlike `toServer`, it also crosses a partition. */
   runOnServer(run: () => void): void {
     this.notifyServer(run);
   }
@@ -296,6 +301,7 @@ class ServerEnd implements BackendSocket {
     for (const frame of frames) {
       const { length } = frame;
       this.bufferedBytes += length;
+      // On delivery, `onDrain` tells the server that its send buffer has shrunk.
       this.#connection.sendToClient(frame, () => {
         this.bufferedBytes -= length;
         if (this.#paused || this.bufferedBytes === 0) this.#connection.runOnServer(() => this.#events?.onDrain());

@@ -18,7 +18,7 @@ export interface ClusterOptions {
   readonly sessionsMax?: number;
   /** Returns the speed of a node's clock relative to virtual time. Default: 1. */
   readonly clockRateOf?: (id: number) => number;
-  /** Draws the duration of one unit of disk work on a node. */
+  /** Returns a random duration, in ms, for one unit of disk work on a node. */
   readonly diskMs?: (id: number) => number;
   readonly observer?: NodeObserver;
 }
@@ -59,9 +59,10 @@ export class Cluster implements AsyncDisposable {
   }
 
   /**
-   * Adds a node with an empty disk, which asks to join the cluster when it starts.
+   * Adds a node with an empty disk. It asks to join when it starts, and the cluster then assigns its node id.
    *
-   * @param machineId - The number of an unused machine, which determines the node's addresses. Default: a new machine.
+   * @param join - Sends the join request to the cluster.
+   * @param machineId - An unused id for the node's simulated computer, which determines its addresses.
    */
   addJoiningNode(join: NonNullable<KvNodeOptions['join']>, machineId = this.#lastMachineId + 1): SimulatedNode {
     const node = new SimulatedNode(machineId, ++this.#nodesCreated, this.#environment, join);
@@ -97,7 +98,7 @@ export class Cluster implements AsyncDisposable {
     return found;
   }
 
-  /** Returns the real node that runs in the simulated node's process. Throws if the process is down. */
+  /** Returns the production server object (`KvNode`) that the simulated node runs. Throws if the node is down. */
   kvNode(id: number): KvNode {
     const { kvNode } = this.node(id);
     if (kvNode === null) throw new Error(`node ${id} is not running`);
@@ -132,6 +133,7 @@ export class Cluster implements AsyncDisposable {
     return 0;
   }
 
+  /** Returns each node's status and last log lines, for failure messages. */
   describe(): string {
     return [...this.nodes]
       .map(({ id, kvNode, logLines }) => {

@@ -1,7 +1,8 @@
 // A simulated TCP connection between a client and a node. It delivers in order. Once a partition has dropped some of
 // its data, it delivers nothing more.
 //
-// A `ProcessClock` stands for one process: `clock.poll(run)` runs an I/O callback in it.
+// A `SimulatedNode` outlives restarts. Each start creates a new process, which a `ProcessClock` stands for:
+// `clock.poll(run)` runs an I/O callback in that process.
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { SimulatedNode } from './node.js';
 
@@ -11,6 +12,7 @@ export interface ConnectionOptions {
   readonly latencyMs: () => number;
   /** Returns whether the client is currently partitioned from the node. */
   readonly isPartitioned: (client: number, nodeId: number) => boolean;
+  /** The id of the client. */
   readonly client: number;
   /** The clock of the client's process. */
   readonly clientClock: ProcessClock;
@@ -47,8 +49,10 @@ export abstract class SimulatedConnection {
   }
 
   /**
-   * Breaks the connection if the process that accepted it has been replaced. `currentNode` is the node that now runs on
-   * the same machine.
+   * Breaks the connection if the process that accepted it has been replaced.
+   *
+   * @param currentNode - The node that has just started at the dialed address: either `this.node` after a restart, or a
+   *   new node that reuses its address.
    */
   breakIfRestarted(currentNode: SimulatedNode): void {
     if (this.serverClock !== null && this.serverClock !== currentNode.clock)
@@ -58,7 +62,7 @@ export abstract class SimulatedConnection {
   /** Connects to the node, and runs `accept` in its current process. Breaks the connection if the node is down. */
   protected dial(accept: () => void): void {
     this.#transmitToServer(() => {
-      // `kvNode` is the real node inside the process, and is null while the process is down.
+      // `kvNode` is the eraft server that runs in the process. It is null while the node is down.
       const { kvNode, clock: nodeClock } = this.node;
       if (kvNode === null || nodeClock === null) {
         this.toClient(() => this.break('connection refused'));

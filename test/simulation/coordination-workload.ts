@@ -1,7 +1,7 @@
-// An additional workload of watches, keys with a TTL, and locks. It checks three invariants:
+// A workload of watches, keys with a TTL, and locks, which runs alongside the main one. It checks three invariants:
 //
-// - WatchMatchesLog: a watcher receives a contiguous part of each key's changes in the log, and eventually the last
-//   one.
+// - WatchMatchesLog: for each key, a watcher receives a gapless run of the changes in the log, and eventually the last
+//   change.
 // - NoExpiredRead: a read never returns a key that had expired by the log time of an earlier, completed write.
 // - LockExclusive: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 //
@@ -41,7 +41,10 @@ export interface CoordinationWorkloadDeps {
   readonly onUnexpectedError: (error: unknown) => void;
 }
 
-/** Maps each key to its changes, concatenated as `(revision: value)`. */
+/**
+ * Maps each key to its changes, concatenated as `(revision: value)`. A revision is the number that the store assigns to
+ * a write, and the value of a deletion is `gone`.
+ */
 type ChangesByKey = Map<string, string>;
 
 export class CoordinationWorkload {
@@ -59,7 +62,7 @@ export class CoordinationWorkload {
   readonly #activeWatches = new Map<Store, ChangesByKey>();
   /**
    * The completed reads. Each read follows a write to the neighboring key, so the log time of that write is a lower
-   * bound for the time of the read. A revision is the number that the store assigns to a write.
+   * bound for the time of the read.
    */
   readonly #reads: { readonly key: string; readonly foundRevision: number; readonly neighborRevision: number }[] = [];
   /** The latest lock holder, and the value of `clockJumps` when it requested the lock. */
@@ -67,9 +70,10 @@ export class CoordinationWorkload {
 
   constructor(deps: CoordinationWorkloadDeps) {
     this.#deps = deps;
-    this.#prng = new Prng(deps.options.seed, /* label */ 'services at work');
+    this.#prng = new Prng(deps.options.seed, /* streamName */ 'services at work');
   }
 
+  /** Starts three loops on one client: writing and reading, locking, and watching. */
   start(store: Store, clock: ProcessClock): void {
     if (!this.#deps.options.coordinationWorkload || !this.#isWriting) return;
     const sleepRandom = (meanMs: number): Promise<void> =>
@@ -117,6 +121,7 @@ export class CoordinationWorkload {
       await stepper.runFor(1_000);
     }
     this.stop();
+    // Let the aborted calls settle before virtual time advances.
     stepper.requestMicrotaskDrain();
   }
 
@@ -130,6 +135,7 @@ export class CoordinationWorkload {
     const prng = this.#prng;
     const key = prng.pick(KEYS);
     const ttlMs = 1 + prng.below(TTL_MS_MAX);
+    // `placementEveryMs` is the mean time between shard splits and moves, or 0 for a single shard.
     const hasShards = this.#deps.options.placementEveryMs > 0;
     if (hasShards && prng.chance(0.25))
       await store.transact(
@@ -167,7 +173,10 @@ export class CoordinationWorkload {
     await lock.release();
   }
 
-  /** Watches all keys. At random, it reads slowly, resumes from its cursor, or ends. */
+  /**
+   * Watches all keys. At random, it pauses between batches, closes the watch and reopens it from its cursor (its last
+   * position), or ends.
+   */
   async #watch(store: Store, pause: () => Promise<void>): Promise<void> {
     const changesByKey: ChangesByKey = new Map();
     this.#allWatches.push(changesByKey);
@@ -223,6 +232,7 @@ export class CoordinationWorkload {
   }
 }
 
+/** Faults may cause any EraftError except ERAFT_BAD_REQUEST. Rethrows all other errors. */
 function ignoreExpectedError(error: unknown): void {
   if (!EraftError.is(error) || error.code === 'ERAFT_BAD_REQUEST') throw error;
 }
@@ -234,7 +244,8 @@ function recordChange(changesByKey: ChangesByKey, key: string, revision: number,
 /**
  * Computes the expected changes and the live keys from the log. `putTimes` holds the log time of each put, and
  * `expiryTimes` the latest expiry time that the put's value ever had. Both maps are keyed by `${key} ${revision}`. A
- * command's `number` is its TTL in ms, or 0 for none. A `touch` command changes only the TTL.
+ * command's `number` is its TTL in ms, or 0 for none. A `touch` command changes only the TTL, and an `expire` command
+ * deletes its key if the TTL has run out.
  */
 function replayLog(log: readonly AppliedCommand[]) {
   const changesByKey: ChangesByKey = new Map();

@@ -1,5 +1,9 @@
 // Checks that the simulator really reaches specific situations. Each test guards against a past gap, in which a fault
 // was enabled but never had its intended effect.
+//
+// options.ts describes the settings. `safetyMs` is how long faults are injected. `faultEveryMs`, `membershipEveryMs`
+// and `placementEveryMs` are the mean times between faults, membership changes, and shard splits or moves; 0 disables
+// the last two.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RunEvent } from './faults/context.js';
@@ -13,8 +17,8 @@ interface Run {
 }
 
 /**
- * Runs a seed with these `name=value` options (options.ts), and with a single shard unless they override that. Each
- * error code in the run's log becomes an `error` event.
+ * Runs a seed with these `name=value` settings; the seed determines all others. There is a single shard unless
+ * `placementEveryMs` is set. Each error code in the run's log becomes an `error` event.
  */
 async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
   const lines: string[] = [];
@@ -62,6 +66,7 @@ test('a log with bit rot is repaired, and a node with a wiped disk detects an id
   const settings = ['nodes=5', 'faults=bit-rot,wipe-disk', 'faultEveryMs=300', 'safetyMs=12000'];
   const { events } = await run(2, ...settings);
   assertHappened(events, { event: 'fault', name: 'bit-rot' }, { event: 'log-repaired' });
+  // An identity mismatch: the node's data directory is not the one that the cluster has on record for it.
   assertHappened(events, { event: 'disk-emptied' }, { event: 'identity-mismatch' });
 });
 
@@ -71,12 +76,14 @@ test('after log repair a node counts as intact again, so bit rot can hit further
     'faults=bit-rot',
     'faultEveryMs=300',
     'safetyMs=12000',
+    // Bring back all nodes at the end, not only a quorum.
     'healAll=true',
     'placementEveryMs=0',
   ];
   const simulation = new Simulation(applySettings(drawOptions(2), settings));
   const { violation, faults } = await simulation.run();
   assert.equal(violation, null);
+  // The fault budget limits how many nodes may have lost data at once. The other nodes are intact.
   assert.equal(simulation.faultBudget.intactNodes.length, 3);
   assert.ok(faults > 1, 'bit rot should be injected again after the first repair');
 });
@@ -95,6 +102,7 @@ test('a node whose data directory is rolled back detects it and repairs its log'
 
 test('in a sharded cluster a node with a wiped disk is replaced, both with and without lost shards', async () => {
   const settings = ['nodes=5', 'faults=wipe-disk', 'faultEveryMs=300', 'safetyMs=10000', 'recreateCluster=false'];
+  // Between them, these two seeds produce both cases.
   const runs = [13, 16].map((seed) => run(seed, ...settings, 'membershipEveryMs=0', 'placementEveryMs=500'));
   const events = (await Promise.all(runs)).flatMap((item) => item.events);
   assertHappened(events, { event: 'disk-emptied', lostShards: 0 });
@@ -107,6 +115,7 @@ test('a recreated sharded cluster rejects old clients and splits again', async (
     'nodes=3',
     'faults=crash',
     'safetyMs=5000',
+    // At the end, delete the cluster and create a new one at the same addresses, while the clients keep running.
     'recreateCluster=true',
     'membershipEveryMs=0',
     'placementEveryMs=500',
@@ -125,6 +134,7 @@ test('automatic splits occur under faults and are deterministic', async () => {
     'keys=10',
     'valueBytes=100',
   ];
+  // A shard splits above 300 bytes or 10 operations per second.
   const runOnce = () =>
     run(1, ...settings, 'membershipEveryMs=0', 'placementEveryMs=5000', 'splitSize=300', 'splitLoad=10');
   const { log, events } = await runOnce();
@@ -147,12 +157,14 @@ test('a node detects a full disk and recovers when space is available', async ()
     'readFraction=0.2',
     'clients=3',
     'callersPerClient=2',
+    // No size limit triggers log compaction.
     'maxLogBytes=-1',
     'placementEveryMs=0',
   ];
   const simulation = new Simulation(applySettings(drawOptions(4), [...settings, ...extraSettings]));
   const { checker } = simulation;
   const check = checker.check.bind(checker);
+  // `check` runs after every simulated event, so wrapping it samples the node's state.
   let diskFullChecks = 0;
   checker.check = () => {
     if (simulation.nodes[0]?.multiRaft?.progress.diskFull === true) diskFullChecks++;

@@ -10,6 +10,10 @@ import { keysOf } from './linearizability/tasks.js';
 import type { AppliedCommand } from './outcome-resolver.js';
 import { isCrossShard } from './txn-lock-model.js';
 
+/**
+ * The first five kinds count client calls, and the others count commands in the log. A snapshot scan reads all shards
+ * at one point in time. A cross-shard command is a client's command that the coordinator executes.
+ */
 export const CROSS_SHARD_KINDS = [
   'transactions',
   'transactions over HTTP',
@@ -42,7 +46,7 @@ export function countCall(
   const keys = input.op === 'scan' ? [input.first ?? '', input.end ?? ''] : keysOf(input);
   if (keys.length < 2 || new Set(keys.map(groupOf)).size < 2) return;
   if (input.op === 'transact') addCount(counts, isHttp ? 'transactions over HTTP' : 'transactions');
-  // HTTP clients read many keys at once by downloading a backup.
+  // The history records an HTTP client's backup download as a `get` of many keys.
   else if (input.op === 'get') addCount(counts, isHttp && isBackup(input) ? 'backups' : 'getMany');
   else if (input.op === 'scan' && input.snapshot === true) addCount(counts, 'snapshot scans');
 }

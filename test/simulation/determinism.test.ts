@@ -7,7 +7,10 @@ import { type RunResult, runSeed } from './run-seed.js';
 
 const SEEDS = [3, 7, 12, 19, 31, 44];
 
-/** Returns the fields that must be equal in two runs of one seed. */
+/**
+ * Returns the fields that must be equal in two runs of one seed. The last is a hash of the run's trace (all its
+ * events).
+ */
 const fingerprint = ({ seed, violation, events, operations, elections, faults, hash }: RunResult): unknown[] => [
   seed,
   violation,
@@ -31,6 +34,7 @@ test('a seed produces the same trace in any process, and different seeds produce
   const inWorkers = new Map<number, unknown[]>();
   const remainingSeeds = [...SEEDS];
   const onResult = (result: RunResult): void => void inWorkers.set(result.seed, fingerprint(result));
+  // Runs the seeds in two worker processes, without overriding any of their options.
   await runJobs({ jobs: 2, settings: [], next: () => remainingSeeds.shift() ?? null, onResult });
   assert.deepEqual(
     SEEDS.map((seed) => inWorkers.get(seed)),

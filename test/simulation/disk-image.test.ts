@@ -1,5 +1,7 @@
-// Tests DiskImage, the model of what a disk must and may contain after a crash. Its checks return '' for a legal state,
-// and otherwise a description of the mismatch.
+// Tests DiskImage, the model of what a disk must and may contain after a crash. `checkAndReset` compares it with a
+// recovered state, and returns '' if that state is legal, or else a description of the mismatch. `markDurable(n, m)`
+// makes the submissions up to `walSequence` n durable, and the terms and votes of those up to m. `termRuns` is a flat
+// list of (first index, term) pairs.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -7,6 +9,9 @@ import { DiskImage, type EntryHeader, type HardState, type RecoveredLog } from '
 
 const assertGolden = goldenFile(import.meta.url);
 
+/**
+ * Returns the header of an ordinary log entry (kind 2) with one command. Its checksum is unique to its index and term.
+ */
 const header = (index: number, term: number): EntryHeader => ({
   index,
   term,

@@ -37,8 +37,8 @@ export interface WalSubmission {
   readonly hardState: HardState | null;
   readonly headers: readonly EntryHeader[];
   /**
-   * The ids of the client batches in the entries, as `session/sequence`. A batch is a group of commands that a client
-   * sends together.
+   * The ids of the client batches in the entries, as `session/sequence`. A batch is a list of commands that a client
+   * sends together. The client's session numbers its batches, so that retries are applied once.
    */
   readonly batches: readonly string[];
 }
@@ -46,7 +46,9 @@ export interface WalSubmission {
 /** The log state that recovery found at startup. */
 export interface RecoveredLog extends HardState {
   readonly lastIndex: number;
-  /** A flat list of pairs: the first index of each term, and the term. */
+  /**
+   * The terms of the log, as a flat list: the first index of a term, that term, the first index of the next, and so on.
+   */
   readonly termRuns: Float64Array;
   readonly compactedIndex: number;
   readonly compactedTerm: number;
@@ -87,13 +89,13 @@ function readSplitInfo(payload: Uint8Array): SplitInfo {
 }
 
 const COMMANDS_RECORD_KIND = 2;
+/** Byte offsets in the body of a batch. */
 const SESSION_OFFSET = 24;
 const SEQUENCE_OFFSET = 32;
 
 /**
- * Returns the ids of the batches in these records that belong to a session, which numbers a client's batches to
- * deduplicate retries. A record's payload is a series of batches, each with an 8-byte prefix that starts with its
- * length.
+ * Returns the ids of the batches in these records, except for batches without a session. A record's payload is a series
+ * of batches. Each has an 8-byte prefix, whose first four bytes are the length of the body that follows.
  */
 export function readBatchIds(records: Uint8Array, start: number, end: number): string[] {
   const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
@@ -120,15 +122,15 @@ export function batchId(session: number, sequence: number): string {
 }
 
 export class DiskImage {
-  /** The submitted log, durable or not, with entry `index` at `index - 1`. Compacted entries are kept. */
+  /** The submitted log, durable or not. The entry with log index i is at position i - 1. Compacted entries are kept. */
   log: EntryHeader[] = [];
   hardState: HardState = EMPTY_HARD_STATE;
   /** The durable log, in the same layout as `log`. */
   durable: EntryHeader[] = [];
   durableHardState: HardState = EMPTY_HARD_STATE;
   /**
-   * Every entry ever submitted, keyed by `index/term`. A log that is truncated at a corruption may end with an entry
-   * that a later write had replaced.
+   * Every entry ever submitted, keyed by `index/term`. When recovery truncates a corrupt log, it may discard the write
+   * that replaced an entry, so that the replaced entry reappears.
    */
   #everSubmitted = new Map<string, EntryHeader>();
   /** The submissions that are not durable yet, oldest first. */
@@ -155,8 +157,8 @@ export class DiskImage {
   }
 
   /**
-   * Initializes the replica of a group that a split has created. `prefix` is the parent's log up to the split. Keeps an
-   * existing hard state unless its term is older than that of the split.
+   * Initializes the replica of a group that a split has created. `prefix` is the parent's log up to the split. The hard
+   * state is reset only if its term is older than that of the split entry.
    */
   initFromSplit(prefix: readonly EntryHeader[]): void {
     const hardState = { term: prefix.at(-1)?.term ?? 0, vote: 0, commit: prefix.length };
@@ -177,8 +179,9 @@ export class DiskImage {
   }
 
   /**
-   * Marks the submissions up to `walSequence` as durable. Terms and votes can become durable earlier than entries, so
-   * terms and votes are marked up to `voteSequence`, which may be higher.
+   * Marks the submissions up to `walSequence` as durable. A term and a vote can become durable before the entries that
+   * were submitted with them. `voteSequence` is the last submission whose term and vote are durable, and may be higher
+   * than `walSequence`.
    */
   markDurable(walSequence: number, voteSequence: number): void {
     while (this.#pending.length > 0 && (this.#pending[0] as WalSubmission).walSequence <= walSequence) {
@@ -270,12 +273,12 @@ export class DiskImage {
   }
 
   /**
-   * Checks whether the disk may contain this term, vote and last entry. Returns a description of the mismatch, or '' if
-   * there is none.
+   * Checks that recovery could legitimately find this term, vote and last entry. Returns a description of the mismatch,
+   * or '' if there is none.
    */
   checkDurableState(term: number, vote: number, lastIndex: number, lastTerm: number): string {
     const allowedHardStates = [this.durableHardState, ...this.#pending.flatMap(({ hardState }) => hardState ?? [])];
-    // A crash may erase a new split child entirely, unless it has durably voted.
+    // A crash may erase a replica that a split has just created, unless the replica has durably voted.
     if (this.#isUnsyncedSplitChild && this.durableHardState.vote === 0) allowedHardStates.push(EMPTY_HARD_STATE);
     if (!allowedHardStates.some((expected) => expected.term === term && expected.vote === vote)) {
       const expected = `a vote for ${this.durableHardState.vote} in term ${this.durableHardState.term} was durable`;

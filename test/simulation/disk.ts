@@ -2,8 +2,8 @@
 //
 // - Bit rot flips bits in the log. The node must detect that, and get the lost entries back from its peers (log
 //   repair).
-// - A rollback replaces the data directory with an older copy. Each start of a directory has a random id, its
-//   incarnation. Peers remember these ids, and so notice when the latest one is missing.
+// - A rollback replaces the data directory with an older copy. Each start of a node has a random id, its incarnation,
+//   which is saved in the directory. Peers remember these ids, so the node can notice that its directory lacks one.
 // - A wipe replaces the disk with an empty one.
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
 import {
@@ -65,8 +65,7 @@ export abstract class SimulatedDisk {
 
   /**
    * Called when a process has opened the storage. Works out whether the node has detected injected bit rot or a
-   * rollback. The membership record is a JSON text in which the node saves what it knows about incarnations. After a
-   * detected rollback, it mentions one of the lost incarnations.
+   * rollback.
    */
   protected onOpened(storage: Storage): void {
     const { identity, incarnations } = storage;
@@ -80,6 +79,8 @@ export abstract class SimulatedDisk {
     }
     this.#directoryId = identity.directoryId;
     this.#incarnations.push(incarnations.current);
+    // The membership record is a JSON text in which the node saves what it knows about incarnations. After a detected
+    // rollback, it mentions one of the lost incarnations.
     const membershipRecordText = new TextDecoder().decode(incarnations.membershipRecord());
     const rollbackRecorded =
       this.#lostIncarnations.length === 0 ||
@@ -143,7 +144,8 @@ export abstract class SimulatedDisk {
     this.#savedCopy = null;
     this.#lostIncarnations = this.#incarnations.slice(incarnationCount);
     this.#currentDisk = disk;
-    this.repairing = true; // Set first, because the copy may bring back replicas that were removed after it was made.
+    // Set before `replace`, which may report a replica as newly created: one that is in the copy but was removed since.
+    this.repairing = true;
     this.tracker.replace(replicas);
     this.limitCapacity(this.isCapacityLimited ? /* full */ 1 : /* unlimited */ -1);
   }

@@ -1,15 +1,21 @@
-// A brute-force linearizability checker that tries every order of the operations, and every revision that a write
-// without a reported one may have had. (A revision is the number that the store assigns to each write.) Tests compare
-// the real checker (linearizability/) against it, so it has its own model of the store and shares only the history
-// types.
+// A brute-force linearizability checker that tries every order of the operations. The store assigns each write an
+// increasing number, its *revision*. If the history does not report a write's revision, every possible one is tried.
+// Tests compare the real checker (linearizability/) against this one, which therefore has its own model of the store
+// and shares only the history types.
 import type { Change, Condition, Input, ObservedEntry, Operation, Output } from './linearizability/index.js';
 
-/** Small enough that unseen revisions never add up to the next integer in the short histories that are checked. */
+/**
+ * The increment for a write whose revision no client saw. Such writes get fractional revisions, which equal no observed
+ * one. The histories are too short for these steps to add up to 1.
+ */
 const UNSEEN_REVISION_STEP = 1 / 1024;
 
 export type Store = ReadonlyMap<string, { readonly value: string; readonly revision: number }>;
 
-/** Executes one operation. Returns its complete output and the resulting store. */
+/**
+ * Executes one operation, with `revision` as its revision if it writes. Returns its complete output and the resulting
+ * store.
+ */
 export function execute(
   store: Store,
   input: Input,
@@ -90,7 +96,10 @@ function keysInRange(store: Store, range: Input & { op: 'scan' | 'deleteRange' }
   return keys.slice(0, range.limit ?? keys.length);
 }
 
-/** Returns whether the history is linearizable. Does not support stale reads or partial scan pages. */
+/**
+ * Returns whether the history is linearizable. Does not support stale reads, or scans that returned only one page of
+ * their range.
+ */
 export function isLinearizable(history: readonly Operation[]): boolean {
   return hasLegalOrder(history, new Map(), /* lastRevision */ 0, new Set(revisionsIn(history)));
 }
@@ -110,6 +119,7 @@ function hasLegalOrder(
   // placed in the order.
   const completed = remaining.filter((op) => typeof op.outcome !== 'string');
   if (completed.length === 0) return true;
+  // An operation can come next only if it was called before any remaining operation returned.
   const earliestReturn = Math.min(...completed.map((op) => op.return));
   for (const op of remaining) {
     if (op.call > earliestReturn || op.outcome === 'not-applied') continue;

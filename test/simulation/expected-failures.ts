@@ -4,20 +4,23 @@ import type { DiskFault } from '../../ts/storage/index.js';
 import type { SimulatedNode } from './node.js';
 
 /**
- * `store` means that writes or flushes of the store (RocksDB) fail. The other faults affect operations on WAL and
- * snapshot files.
+ * `store` means that writes or flushes of the store (RocksDB) fail. A `DiskFault` (I/O error, full disk, short write or
+ * power loss) affects operations on WAL and snapshot files.
  */
 export type InjectedFault = DiskFault | 'store';
 
 /** The errors with which a node may fail to start while it has an injected disk fault. */
 const EXPECTED_OPEN_ERRORS: ReadonlySet<string> = new Set(['ERAFT_IO', 'ERAFT_FAILED', 'ERAFT_DISK_FULL']);
 
-/** `snapshot` stands for installing a snapshot or removing a replica, which use both the store and files. */
+/**
+ * `snapshot` stands for installing a snapshot or removing a replica. Both use RocksDB as well as WAL or snapshot files.
+ * `other` operations use only those files.
+ */
 export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'other';
 
 /**
  * Classifies a failure of the storage. The storage engine reports every failure as ERAFT_FAILED, so only the message
- * tells them apart. expected-failures.test.ts fails if a pattern no longer matches.
+ * tells them apart. expected-failures.test.ts checks these patterns against the engine's real messages.
  */
 export function failedOperation({ message }: Error): FailedOperation {
   if (/cannot write the store of /.test(message)) return 'store-write';
@@ -33,7 +36,7 @@ export class ExpectedFailures {
     this.#faults.set(node, faults.add(fault));
   }
 
-  /** Returns whether the node's disk simulates a power loss, after which it works again only after a crash. */
+  /** Returns whether a power loss was injected into the node's disk. The disk then fails until the node is crashed. */
   needsCrash(node: SimulatedNode): boolean {
     return this.#faults.get(node)?.has('power-loss') === true;
   }

@@ -21,8 +21,8 @@ interface LostShard {
   /** The nodes that had its voters. */
   readonly nodes: readonly number[];
   /**
-   * The groups that existed at the time of the loss. A child that splits off from the shard later is on the same nodes,
-   * so it is lost too.
+   * The groups that existed at the time of the loss. Children of the shard that are not listed here split off later, on
+   * the same nodes, and so are lost too.
    */
   readonly existingGroups: readonly number[];
 }
@@ -67,7 +67,7 @@ export class FaultBudget {
     );
   }
 
-  /** Returns whether this node's disk may be wiped if losing shards is acceptable. At least one shard must survive. */
+  /** Like `canLoseDisk`, but allows shards to be lost, as long as one survives and all configurations are stable. */
   canWipeDisk(node: SimulatedNode): boolean {
     if (!this.#canMetaGroupLoseDisk(node)) return false;
     const survivals = this.#liveShards.map((shard) => this.#survivesWithout(shard, node.id));
@@ -81,7 +81,7 @@ export class FaultBudget {
     const intactNodes = members.filter((member) => !this.isLost(member));
     const lostCount = conf.allVoters.length + conf.learners.length - intactNodes.length;
     // A new node has its identity confirmed by its peers, and may need any one of them for that. No disk may therefore
-    // be lost until every node has become a member.
+    // be lost until every node in the configuration has completed that step (`hasBeenMember`).
     return lostCount < maxLostDisks(conf.allVoters.length) && members.every((member) => member.hasBeenMember);
   }
 
@@ -127,6 +127,7 @@ export class FaultBudget {
   /** Returns whether the shard is permanently lost. */
   isShardLost(group: number): boolean {
     if (this.#lostShards.has(group)) return true;
+    // The shard from which this one split off, or 0 if there is none.
     const parent = this.#groups().find((checker) => checker.group === group)?.origin?.parent ?? 0;
     return (
       parent !== 0 && this.isShardLost(parent) && this.#lostShards.get(parent)?.existingGroups.includes(group) !== true
@@ -154,6 +155,7 @@ export class FaultBudget {
     return !this.#cluster.nodes.some(({ id, wiped }) => id === nodeId && !wiped);
   }
 
+  /** Records that the node's disk no longer has everything that the node acknowledged. */
   markLost(node: SimulatedNode): void {
     this.#lostNodes.add(node);
   }
@@ -173,8 +175,9 @@ export class FaultBudget {
 }
 
 /**
- * Returns how many disks may be lost at once. They must be a minority. The check that recognizes a node with a wiped
- * disk (ts/multiraft/membership/membership.ts) sets a second limit: two for an odd number of voters, otherwise one.
+ * Returns how many disks may be lost at once. They must be a minority. A node with a wiped disk is recognized by peers
+ * that remember its old one (ts/multiraft/membership/membership.ts), and that check tolerates at most two lost disks
+ * with an odd number of voters, otherwise one.
  */
 function maxLostDisks(voters: number): number {
   return Math.min(Math.ceil(voters / 2) - 1, voters % 2 === 1 ? 2 : 1);

@@ -1,5 +1,6 @@
-// Checks the invariants (invariants/) of one Raft group. A cluster starts with one group, the meta group. Every other
-// group is a child: a split entry in its parent's log created it and gave it part of the parent's key range.
+// Checks the invariants of one Raft group, which are defined in the directory invariants/. A cluster starts with one
+// group, the meta group. Every other group is a child: a split entry in its parent's log created the child and gave it
+// part of the parent's key range.
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Message } from '../../ts/raft/messages.js';
 import type { SplitChild } from '../../ts/storage/index.js';
@@ -21,7 +22,7 @@ export interface GroupContext {
   readonly origin: SplitOrigin | null;
   /** Every replica that the group has ever had. */
   readonly replicas: readonly TrackedReplica[];
-  /** All entries that any replica has committed, with entry `index` at `index - 1`. */
+  /** All entries that any replica has committed. The entry with log index i is at position i - 1. */
   readonly committed: readonly CommittedEntry[];
   /** Appends an entry to `committed`. */
   commit(entry: EntryHeader): void;
@@ -32,7 +33,7 @@ export interface GroupContext {
 
 /**
  * An invariant, as a set of optional hooks. A hook does not throw and does not affect the run. An invariant keeps its
- * state across node restarts, because votes and acknowledgements outlive a process.
+ * state across node restarts, because a replica's votes and acknowledgements still bind it after a restart.
  */
 export interface Invariant {
   /** Called when a replica first appears on a node. */
@@ -50,11 +51,11 @@ export interface Invariant {
   /** Called when a node sends a frame to a client, whether or not it arrives. */
   onResponse?(connection: object, frame: Uint8Array): void;
   /**
-   * Called at the end of a run with several shards, once for each applied command. `batch` identifies the client's
-   * batch of commands that contained it, as `group/session/sequence number`.
+   * Called only in runs with several shards, at the end, once for each applied command. `batch` is the id of the client
+   * batch that contained the command, as `group/session/sequence number`.
    */
   onBatchApplied?(batch: string): void;
-  /** Called after every event on the replica's node, while the node is up. */
+  /** Called after every simulator event (a timer or an I/O callback) on the replica's node, while the node is up. */
   afterEvent?(replica: TrackedReplica): void;
   /**
    * Called periodically while the node's storage is healthy, for checks that are too expensive to run after every
@@ -66,7 +67,10 @@ export interface Invariant {
 type HookName = keyof Invariant;
 type WithHook<Hook extends HookName> = Invariant & Required<Pick<Invariant, Hook>>;
 
-/** Returns the invariants that implement `hook`. Callers filter once, because some hooks run after every event. */
+/**
+ * Returns the invariants that implement `hook`. Callers keep the result, because some hooks run too often to filter
+ * each time.
+ */
 export function withHook<Hook extends HookName>(
   invariants: readonly Invariant[],
   hook: Hook,
@@ -81,7 +85,7 @@ export class GroupChecker implements GroupContext {
   readonly replicas: TrackedReplica[] = [];
   readonly committed: CommittedEntry[];
   readonly #fail: GroupContext['fail'];
-  /** The group's key ranges over time, each with the index from which it applies. */
+  /** The group's key ranges over time, each with the log index at which it takes effect. */
   readonly #ranges: { readonly from: number; readonly range: ShardRange }[];
   readonly #childRanges = new Map<number, ShardRange>();
   readonly #invariants: readonly Invariant[];

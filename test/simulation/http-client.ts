@@ -1,5 +1,5 @@
-// Simulates an application that uses the HTTP API. It sends to any node, and retries writes with the same idempotency
-// key.
+// Simulates an application that uses the HTTP API. It sends requests to random nodes, and retries a write with the same
+// idempotency key.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
@@ -19,14 +19,14 @@ export interface HttpClientOptions {
 }
 
 const RETRY_DELAY_MS = 20;
-/** Longer than most responses take, and shorter than an election. */
+/** Longer than most responses take, but short enough to give up on a node before a leader election would finish. */
 const ATTEMPT_TIMEOUT_MS = 250;
 
 export class HttpClient {
   readonly #options: HttpClientOptions;
   /**
-   * Sessions that are not in use. The server applies each idempotency key, `<session name>-<sequence>`, only once. A
-   * session carries one write at a time.
+   * Sessions that are not in use. A session is a series of idempotency keys, `<session name>-<sequence>`, and the
+   * server applies each key only once. A session carries one write at a time.
    */
   readonly #idleSessions: Session[] = [];
   #address: string;
@@ -44,6 +44,8 @@ export class HttpClient {
     const request = toHttpRequest(input);
     if (request === null) throw new Error(`cannot express this ${input.op} as an HTTP request`);
     const deadline = this.#options.clock.now() + this.#options.timeoutMs;
+    // Reads need no session. A get of many keys is made by downloading a backup, so one attempt may take the whole
+    // timeout.
     if (input.op === 'get' || input.op === 'scan')
       return parseHttpResponse(
         input,
@@ -63,13 +65,14 @@ export class HttpClient {
       const { status, body } = await this.#sendWithRetries(request, deadline);
       if (status !== 201) throw new Error(`status ${status}`);
       const { idempotencyKey } = JSON.parse(body.toString()) as { idempotencyKey: string };
+      // The server returns the session's first key. Its name is the part before the sequence number.
       return { name: idempotencyKey.slice(0, idempotencyKey.lastIndexOf('-')), nextSequence: 1 };
     } catch (cause) {
       throw new EraftError('ERAFT_UNAVAILABLE', 'cannot open a session', { cause });
     }
   }
 
-  /** Retries the request on random nodes until the response is final or the deadline passes. */
+  /** Sends the request, and retries on random nodes until a response is not retryable or the deadline passes. */
   async #sendWithRetries(
     request: HttpRequest,
     deadline: number,
@@ -80,6 +83,7 @@ export class HttpClient {
       const remainingMs = deadline - clock.now();
       const response = remainingMs <= 0 ? null : await this.#attempt(request, Math.min(remainingMs, attemptMs));
       if (response !== null && !isRetryable(response)) return response;
+      // An attempt that was sent may have been applied, unless its error response says "not-applied".
       mayBeApplied ||= remainingMs > 0 && (response === null || !response.body.includes('"not-applied"'));
       if (clock.now() >= deadline) {
         const code = mayBeApplied ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE';

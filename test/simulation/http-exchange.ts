@@ -1,5 +1,5 @@
-// One simulated HTTP request and its response, on a dedicated connection. A clock stands for one process:
-// `clock.poll(run)` runs an I/O callback in it.
+// One simulated HTTP request and its response, on a dedicated connection. Each simulated process has its own clock
+// object, and `clock.poll(run)` runs `run` in that process as an I/O callback.
 import { EraftError } from '../../ts/base/errors.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from '../../ts/server/backends/backend.js';
 import { type ConnectionOptions, SimulatedConnection } from './connection.js';
@@ -20,12 +20,11 @@ export interface HttpResponse {
   readonly body: Buffer;
 }
 
-/** The part of the client network that an exchange uses. */
+/** The part of the simulated network between clients and nodes that an `HttpExchange` uses. */
 export interface HttpNetwork {
+  /** Passes the request to the node's HTTP API. */
   serve(node: SimulatedNode, request: BackendRequest, response: BackendResponse): void;
-  /**
-   * Adds delivered bytes to the trace, the run's event log. Nodes have positive ids in it, and clients negative ones.
-   */
+  /** Adds delivered bytes to the trace, the run's event log. `from` and `to` are node ids or negated client ids. */
   traceBytes(from: number, to: number, bytes: Uint8Array): void;
   unregister(connection: SimulatedConnection): void;
   /**
@@ -50,6 +49,7 @@ export class HttpExchange extends SimulatedConnection {
     super(options);
     this.#network = network;
     this.#done = done;
+    // The callback runs in the node's process, once the connection is established.
     this.dial(() => {
       network.traceBytes(-this.client, this.node.id, Buffer.from(JSON.stringify(request)));
       this.#response = new SimulatedResponse((response) => this.#respond(response));
@@ -63,6 +63,7 @@ export class HttpExchange extends SimulatedConnection {
     if (this.closed) return;
     this.closed = true;
     this.#network.unregister(this);
+    // The callback runs in the node's process, even across a network partition.
     this.notifyServer(() => {
       this.#response?.onClientClosed();
       this.#network.requestMicrotaskDrain();
@@ -145,7 +146,7 @@ class SimulatedResponse implements BackendResponse {
     return true;
   }
 
-  // There is no backpressure, so these two never wait.
+  // `drained` and `finished` wait for buffered data to be sent. There is no backpressure here, so both return at once.
   async drained(): Promise<void> {}
 
   async finished(): Promise<void> {}

@@ -34,11 +34,12 @@ export function toHttpRequest(input: Input): HttpRequest | null {
 }
 
 /**
- * HTTP cannot read several keys in one atomic get. A get of more keys than this is therefore simulated by downloading a
- * backup and looking the keys up in it. Smaller gets of several keys are not supported.
+ * The HTTP API has no atomic get of several keys. A get of more keys than this is emulated by downloading a backup
+ * (`/v1/snapshot`) and looking the keys up in it. A get of 2 to 8 keys cannot be sent over HTTP.
  */
 const BACKUP_KEYS_THRESHOLD = 8;
 
+/** Returns whether `input` is a get that is emulated with a backup. */
 export function isBackup(input: Input): boolean {
   return input.op === 'get' && input.keys.length > BACKUP_KEYS_THRESHOLD;
 }
@@ -69,6 +70,7 @@ function readModeParameters({
  * Expresses a transaction as a PUT with an `If-Match` or `If-None-Match` header. Returns null if that is not possible.
  */
 function conditionalPut(when: readonly Condition[], changes: readonly Change[]): HttpRequest | null {
+  // Requires exactly one condition and one put, both on the same key.
   const [condition, change] = [when[0], changes[0]];
   if (condition === undefined || change === undefined || when.length + changes.length !== 2) return null;
   if (!('put' in change) || change.put !== condition.key) return null;
@@ -103,7 +105,7 @@ export function parseHttpResponse(input: Input, { status, headers, body }: HttpR
     return { entries: [{ value: body.toString(), revision: Number(headers.ETag?.slice(1, -1)) }] };
   if (input.op === 'scan' && status === 200) {
     const lines = body.toString().split('\n').slice(0, -1); // every line ends with a newline
-    // The range may also contain keys of coordination-workload.ts, which are not part of the history.
+    // Drop the keys that another workload (coordination-workload.ts) writes. They are not part of the checked history.
     return { entries: lines.map((line) => JSON.parse(line) as ObservedEntry).filter(isWorkloadEntry) };
   }
   const parsed = JSON.parse(body.toString()) as ResponseBody & Output;
@@ -114,7 +116,9 @@ export function parseHttpResponse(input: Input, { status, headers, body }: HttpR
   return { revision, length, value };
 }
 
-/** Converts an error response. A code that only the HTTP API uses is mapped to a client error with the same outcome. */
+/**
+ * Converts an error response. A code that only the HTTP API uses becomes an `EraftError` code with the same outcome.
+ */
 function toError({ code, message = '', outcome }: ResponseBody): EraftError {
   if (isErrorCode(code)) return new EraftError(code, message, outcome == null ? {} : { outcome });
   return new EraftError(

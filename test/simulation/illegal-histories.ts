@@ -1,6 +1,6 @@
-// Helpers for tests which check that an illegal (non-linearizable) history is rejected for the right reason. An entry
-// is written as `value@revision`, where the revision is the number that the store assigned to the write (see
-// history-builders.ts).
+// Helpers for tests which check that an illegal (non-linearizable) history is rejected for the right reason. An *entry*
+// is a key's value and revision, written as `value@revision`, or null for an absent key. The revision is the number
+// that the store assigned to the write (see history-builders.ts).
 import assert from 'node:assert/strict';
 import { describe as suite, test } from 'node:test';
 import type { AssertGolden } from '../support/golden.js';
@@ -11,7 +11,7 @@ export interface IllegalHistory {
   readonly name: string;
   readonly history: readonly Operation[];
   readonly options?: CheckOptions;
-  /** Whether the history becomes legal when its revisions are removed. */
+  /** Whether only the revisions reveal the violation. The check without revisions is then skipped. */
   readonly needsRevisions?: true;
 }
 

@@ -1,6 +1,7 @@
-// Dispatches the events of a run to the invariants (invariants/), and records the first violation. Each Raft group has
-// its own GroupChecker. The cluster starts with one group, the meta group, which also stores the cluster's metadata.
-// Each shard split adds a child group.
+// Dispatches the events of a simulator run to the invariants (invariants/), and records the first violation. Each Raft
+// group has its own GroupChecker; *cluster invariants* span all groups. The cluster starts with one group, the meta
+// group, which also stores the cluster's metadata. Each shard split adds a child group. A node's `tracker` holds the
+// simulator's view of its replicas.
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { SplitChild } from '../../ts/storage/index.js';
@@ -23,9 +24,7 @@ export class Violation extends Error {
   }
 }
 
-/**
- * The deep checks, which are expensive because they read the storage, run once per this many ordinary checks of a node.
- */
+/** The *deep checks* read the storage, so they are expensive. Only one in this many node checks includes them. */
 const DEEP_CHECK_INTERVAL = 64;
 
 export class InvariantChecker implements ReplicaObserver {
@@ -36,6 +35,7 @@ export class InvariantChecker implements ReplicaObserver {
   readonly #metaGroup: GroupChecker;
   readonly #groups = new Map<number, GroupChecker>();
   readonly #clusterInvariants: readonly Invariant[];
+  /** The cluster invariants that implement `afterEvent`. */
   readonly #afterEventHooks: ReturnType<typeof withHook<'afterEvent'>>;
   /** The nodes that ran since the last check, without duplicates. There is nearly always only one. */
   readonly #activeNodes: SimulatedNode[] = [];
@@ -67,7 +67,10 @@ export class InvariantChecker implements ReplicaObserver {
     return [...this.#groups.values()];
   }
 
-  /** Returns the group that owns the key. If a split child has no replica yet, returns its parent. */
+  /**
+   * Returns the group that owns the key, by following the splits down from the meta group. If a split child has no
+   * replica yet, returns its parent.
+   */
   groupOf(key: string): number {
     const hexKey = Buffer.from(key).toString('hex');
     let groupChecker: GroupChecker | undefined = this.#metaGroup;
@@ -89,6 +92,7 @@ export class InvariantChecker implements ReplicaObserver {
     groupChecker.onReplicaCreated(replica);
   }
 
+  /** Called when a node has applied a split. `replica` is that node's replica of the child. */
   onSplit(replica: TrackedReplica, child: SplitChild): void {
     for (const invariant of this.#clusterInvariants) invariant.onSplit?.(replica, child);
     this.#groups.get(child.parent)?.deepCheck(replica.node.tracker.find(child.parent) ?? replica);
@@ -112,7 +116,10 @@ export class InvariantChecker implements ReplicaObserver {
     this.#groups.get(replica.group)?.onRecovered(replica, recovered);
   }
 
-  /** Returns the entries that a snapshot at this index and term covers, from any disk that has had them. */
+  /**
+   * Returns the entries that a snapshot at this index and term covers. They come from any replica's disk that holds
+   * them, or held them before it lost data.
+   */
   entriesUpTo(group: number, index: number, term: number): readonly EntryHeader[] {
     // `image` models the replica's disk, and `lostImage` the disk before a wipe, a rollback or corruption.
     for (const { image, lostImage } of this.#groups.get(group)?.replicas ?? []) {
@@ -141,6 +148,7 @@ export class InvariantChecker implements ReplicaObserver {
     for (const invariant of this.#clusterInvariants) invariant.onResponse?.(connection, frame);
   }
 
+  /** `batch` identifies a client's batch of commands, as `group/session/sequence number`. */
   onBatchApplied(batch: string): void {
     for (const invariant of this.#clusterInvariants) invariant.onBatchApplied?.(batch);
   }
@@ -206,6 +214,7 @@ export class InvariantChecker implements ReplicaObserver {
 /** Decodes a peer frame, which consists of a prefix, a header with the messages, and a tail with their log entries. */
 export function decodeRaftMessages(frame: Uint8Array): readonly IncomingMessage[] {
   const view = new DataView(frame.buffer, frame.byteOffset);
+  // The prefix has the header's length at offset 4.
   const headerLength = view.getUint32(4, true);
   const headerEnd = PEER_PREFIX_BYTES + headerLength;
   return decodeRaftFrame(frame.subarray(PEER_PREFIX_BYTES, headerEnd), /* tailLength */ frame.length - headerEnd);

@@ -1,5 +1,5 @@
 // Checks that the simulator's invariants detect violations. Each case feeds the checker legal events from three fake
-// replicas, and then an illegal one. The case's name is a pattern that the violation must match.
+// replicas, and then an illegal one. The case's name is a regular expression that the violation's message must match.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
@@ -37,9 +37,11 @@ class FakeReplica {
   readonly id: number;
   readonly group = 1;
   readonly isRemoved = false;
+  /** The checker's model of the replica's disk. */
   image = new DiskImage();
+  /** The disk's contents before it lost data. */
   lostImage: DiskImage | null = null;
-  /** The reads that its Raft core reports as ready. */
+  /** The linearizable reads that the fake Raft core reports in its next Ready. `context` identifies the read. */
   reads: { readonly context: number; readonly index: number }[] = [];
   readonly raft: RaftState & RaftMethods = {
     role: 'follower',
@@ -53,6 +55,7 @@ class FakeReplica {
     readIndex: () => true,
     ready: () => ({ reads: this.reads }),
   };
+  /** `target` is the index up to which the replica has been told to apply entries. */
   readonly applier = { applied: 0, target: 0 };
   readonly runningReplica = { raft: this.raft, applier: this.applier };
   readonly multiRaft = { membership: { clusterId: '' }, isRepairingLog: false };
@@ -96,8 +99,9 @@ class Fixture {
   }
 
   /**
-   * Writes entries, given as `index/term[/crc]`, to the disks of the replicas `ids`. The write stays pending if
-   * `durable` is false. `batches` lists the client batches in the entries, as `session/sequence`.
+   * Writes entries, given as `index/term` or `index/term/checksum`, to the disks of the replicas `ids`. The write stays
+   * pending if `durable` is false. `batches` lists the client write batches in the entries, each as `session/sequence`:
+   * the client's session id and the batch's number in that session.
    */
   write(
     ids: readonly number[],
@@ -125,16 +129,16 @@ class Fixture {
     this.checker.check();
   }
 
-  /** Sends batch 1 of session 7 on a connection, with the given request id. */
+  /** Sends a write request with the given id on a connection. It always carries batch 1 of client session 7. */
   sendWrite(connection: object, requestId: number): void {
-    const frame = allocateWriteFrame(0, 0);
-    stampSession(frame, { id: 7, secret: new Uint8Array(8) }, 1, 0);
-    stampRequest(frame, FRAME.write, requestId, 1_000);
+    const frame = allocateWriteFrame(/* headerCount */ 0, /* dataBytes */ 0);
+    stampSession(frame, { id: 7, secret: new Uint8Array(8) }, /* sequence */ 1, /* acknowledged */ 0);
+    stampRequest(frame, FRAME.write, requestId, /* deadlineMs */ 1_000);
     this.checker.onRequest(connection, frame);
   }
 
   rejectWrite(connection: object, requestId: number, code: ErrorCode): void {
-    this.checker.onResponse(connection, encodeError(new EraftError(code, 'no'), 1, requestId));
+    this.checker.onResponse(connection, encodeError(new EraftError(code, 'no'), /* group */ 1, requestId));
     this.checker.check();
   }
 
@@ -147,12 +151,14 @@ class Fixture {
 
 /** Returns the recovered state of a log that ends with entry `lastIndex` of term 1. */
 function recoveredUpTo(lastIndex: number): RecoveredLog {
+  // Pairs of first index and term.
   const termRuns = Float64Array.of(1, 1);
   return { term: 0, vote: 0, commit: 0, lastIndex, termRuns, compactedIndex: 0, compactedTerm: 0 };
 }
 
 function parseHeader(text: string): EntryHeader {
   const [index = 0, term = 0, crc = 7] = text.split('/').map(Number);
+  // Kind 2 is an entry with client commands.
   return { index, term, kind: 2, firstRevision: 0, count: 1, crc };
 }
 
@@ -176,6 +182,7 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     fixture.write([1, 2], ['1/1', '2/1']);
     fixture.updateAndCheck(1, { commit: 2 });
     const fake = fixture.fake(2);
+    // Replica 2 loses entry 2 twice. The first repair restores it, and the second ends without it.
     for (const restored of [['2/1'], []]) {
       fake.lostImage = fake.image;
       fake.image = fake.lostImage.truncatedAtCorruption(recoveredUpTo(1));
@@ -192,7 +199,7 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     fixture.write([1, 2], ['1/1']);
     fixture.updateAndCheck(1, { commit: 1 });
     fixture.write([1], ['2/1']);
-    fixture.write([2], ['2/1'], false);
+    fixture.write([2], ['2/1'], /* durable */ false);
     fixture.updateAndCheck(1, { commit: 2 });
   },
   CommittedImmutable: (fixture) => {
@@ -239,12 +246,12 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
   },
   'StateMachineSafety: replica 1 applies entry 3, which is not committed': (fixture) => {
     fixture.write([1, 2], ['1/1', '2/1']);
-    fixture.updateAndCheck(1, { commit: 1 }, 1);
-    fixture.updateAndCheck(1, { commit: 2, lastIndex: 2 }, 2);
+    fixture.updateAndCheck(1, { commit: 1 }, /* applied */ 1);
+    fixture.updateAndCheck(1, { commit: 2, lastIndex: 2 }, /* applied */ 2);
     fixture.write([3], ['1/1']);
     fixture.fake(3).raft.commit = 1;
-    fixture.updateAndCheck(3, {}, 1);
-    fixture.write([1, 2], ['3/1'], false);
+    fixture.updateAndCheck(3, {}, /* applied */ 1);
+    fixture.write([1, 2], ['3/1'], /* durable */ false);
     fixture.fake(1).applier.target = 3;
     fixture.updateAndCheck(1, {});
   },
@@ -259,41 +266,41 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
   },
   IndexOrder: (fixture) => {
     fixture.write([1, 2], ['1/1', '2/1']);
-    fixture.updateAndCheck(1, { commit: 2, firstIndex: 2 }, 1);
-    fixture.updateAndCheck(1, { firstIndex: 3 }, 1);
+    fixture.updateAndCheck(1, { commit: 2, firstIndex: 2 }, /* applied */ 1);
+    fixture.updateAndCheck(1, { firstIndex: 3 }, /* applied */ 1);
   },
   'OneVote: replica 1 sends vote': (fixture) => {
-    fixture.write([1], [], false, { term: 2, vote: 1, commit: 0 });
+    fixture.write([1], [], /* durable */ false, { term: 2, vote: 1, commit: 0 });
     fixture.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
     fixture.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
   },
   'OneVote: replica 1 votes for both 2 and 3': (fixture) => {
-    fixture.write([1], [], true, { term: 2, vote: 2, commit: 0 });
+    fixture.write([1], [], /* durable */ true, { term: 2, vote: 2, commit: 0 });
     fixture.send({ type: 'voteReply', from: 1, to: 2, term: 2, granted: true });
     fixture.fake(1).image.durableHardState = { term: 2, vote: 3, commit: 0 };
     fixture.send({ type: 'voteReply', from: 1, to: 3, term: 2, granted: true });
   },
   'AckIsDurable: appendReply from 2': (fixture) => {
-    fixture.write([2], ['1/1'], true, { term: 1, vote: 1, commit: 0 });
+    fixture.write([2], ['1/1'], /* durable */ true, { term: 1, vote: 1, commit: 0 });
     fixture.send({ ...APPEND_REPLY, from: 2, to: 1, term: 1, index: 1 });
-    fixture.write([2], ['2/1'], false);
+    fixture.write([2], ['2/1'], /* durable */ false);
     fixture.send({ ...APPEND_REPLY, from: 2, to: 1, term: 1, index: 2 });
   },
   'AckIsDurable: appendReply from 3 to 1 in term 2 acknowledges entry 1 of term 1': (fixture) => {
-    fixture.write([1], ['1/2'], true, { term: 2, vote: 1, commit: 0 });
-    fixture.write([3], ['1/1'], true, { term: 2, vote: 1, commit: 0 });
+    fixture.write([1], ['1/2'], /* durable */ true, { term: 2, vote: 1, commit: 0 });
+    fixture.write([3], ['1/1'], /* durable */ true, { term: 2, vote: 1, commit: 0 });
     fixture.updateAndCheck(1, { role: 'leader', term: 2 });
     fixture.send({ ...APPEND_REPLY, from: 3, to: 1, term: 2, index: 1 });
   },
   'WipedNodeIsSilent: replica 1 sends vote': (fixture) => {
-    fixture.write([1], [], true, { term: 2, vote: 1, commit: 0 });
+    fixture.write([1], [], /* durable */ true, { term: 2, vote: 1, commit: 0 });
     fixture.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
     fixture.fake(1).node.wiped = true;
     fixture.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
   },
   'RollbackDetected: replica 1 sends voteReply to 2': (fixture) => {
     fixture.fake(1).node.hasUndetectedRollback = true;
-    fixture.write([1], [], true, { term: 2, vote: 2, commit: 0 });
+    fixture.write([1], [], /* durable */ true, { term: 2, vote: 2, commit: 0 });
     fixture.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
     fixture.send({ type: 'voteReply', from: 1, to: 2, term: 2, granted: true });
   },
@@ -314,16 +321,19 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
   'RejectedNotApplied: batch 1/7/1 was rejected with ERAFT_UNAVAILABLE': (fixture) => {
     const connections = [{}, {}] as const;
     fixture.sendWrite(connections[0], 1);
-    fixture.write([1], ['1/1'], true, null, ['7/1']);
+    fixture.write([1], ['1/1'], /* durable */ true, null, ['7/1']);
     fixture.rejectWrite(connections[0], 1, 'ERAFT_OUTCOME_UNKNOWN');
     fixture.sendWrite(connections[1], 1);
-    fixture.rejectWrite(connections[1], 1, 'ERAFT_UNAVAILABLE'); // not checked: the batch was sent more than once
+    // Legal, because batches that were sent more than once are exempt.
+    fixture.rejectWrite(connections[1], 1, 'ERAFT_UNAVAILABLE');
     fixture.sendWrite(connections[0], 1);
     fixture.rejectWrite(connections[0], 1, 'ERAFT_UNAVAILABLE');
+    // The violation: a batch is sent once, rejected as not applied, and logged anyway. Its id is
+    // group/session/sequence.
     const other = new Fixture();
     other.sendWrite(connections[0], 1);
     other.rejectWrite(connections[0], 1, 'ERAFT_UNAVAILABLE');
-    other.write([1], ['1/1'], true, null, ['7/1']);
+    other.write([1], ['1/1'], /* durable */ true, null, ['7/1']);
     other.checker.check();
   },
   OneCluster: (fixture) => {

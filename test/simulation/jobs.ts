@@ -1,4 +1,5 @@
-// Runs many seeds in parallel worker processes. If a worker dies, its current seed is reported as failed.
+// Runs the simulator for many seeds in parallel worker processes. If a worker dies, its current seed is reported as
+// failed.
 import { type ChildProcess, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { applySettings, describeOptions, drawOptions } from './options.js';
@@ -6,20 +7,20 @@ import { type RunResult, replayCommand } from './run-seed.js';
 
 const WORKER_PATH = fileURLToPath(new URL('./job.js', import.meta.url));
 /**
- * Catches code that loops without returning to the simulator. A run that keeps producing events is ended by the event
- * limit in time-stepper.ts instead.
+ * The real time after which a run is aborted. Catches code that loops without returning to the simulator. A run that
+ * keeps producing events is ended by the event limit in time-stepper.ts instead.
  */
 const WATCHDOG_MS = 15 * 60_000;
 /**
- * Most objects are short-lived, so the young generation is large. GC is single-threaded because every core has a
- * worker.
+ * The Node.js flags of a worker. Most objects are short-lived, so the young generation (semi-space) is large. GC is
+ * single-threaded because every core has a worker.
  */
 const NODE_OPTIONS = ['--enable-source-maps', '--no-warnings', '--max-semi-space-size=64', '--single-threaded-gc'];
 
 export interface JobsOptions {
   /** The number of worker processes. */
   readonly jobs: number;
-  /** `name=value` overrides of the options that a seed determines. */
+  /** `name=value` overrides of the run options, which are otherwise drawn at random from the seed. */
   readonly settings: readonly string[];
   /** Returns the next seed, or null if there are no more. */
   readonly next: () => number | null;
@@ -35,7 +36,8 @@ async function runWorker({ settings, next, onResult }: JobsOptions): Promise<voi
   for (let seed = next(); seed !== null; seed = next()) {
     child ??= fork(WORKER_PATH, { execArgv: NODE_OPTIONS });
     const result = await runInWorker(child, seed, settings);
-    // Only `workerFailure` produces a result without a hash of the run's events.
+    // An empty hash (of the run's events) comes only from `workerFailure`: the worker hung or died, and must be
+    // replaced.
     if (result.hash === '') {
       child.kill('SIGKILL');
       child = null;

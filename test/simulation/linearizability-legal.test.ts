@@ -1,8 +1,10 @@
 // Histories that the linearizability checker must accept (unknown outcomes, concurrency, stale reads), and its cost on
 // long histories.
 //
-// `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
-// of a write with revision n. An "unknown write" has no result: the client never learned its outcome.
+// `by(client, callTime, returnTime)` builds an operation, whose last argument is its result. In a read's result,
+// `'a@1'` is value 'a' at revision 1, `'a'` leaves the revision open, and null is an absent key. `ok(n)` is the result
+// of a write with revision n, and `{}` is a success without a revision. An "unknown write" has no result: the client
+// never learned its outcome.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by, notApplied, withoutRevisions } from './history-builders.js';
@@ -148,7 +150,7 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
     ],
   },
   'a scan page that ends before its range does': {
-    history: [PUT_A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({}, { k: 'a@1' }, true)],
+    history: [PUT_A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({}, { k: 'a@1' }, /* more */ true)],
   },
   'a scan that returns only keys': {
     history: [PUT_A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({}, { k: '', l: '' })],
@@ -187,6 +189,7 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(1, 4, 5).put('k', 'b', ok(2)),
       by(2, 6, 7).get('k', 'a@1', { stale: true }),
     ],
+    // `sessions` requires a stale read to be at least as new as all that its own client has observed.
     options: { sessions: true },
   },
 };
@@ -210,6 +213,8 @@ test('a recorded history parses back unchanged, and a torn last line is ignored'
   recorder.failed(rejectedWrite, 'not-applied', 14);
   recorder.failed(unknownWrite, 'unknown', 15);
   recorder.call(3, { op: 'get', keys: ['k', 'l'], stale: true }, 16);
+  // One line for each of the four calls and the three completions. In an operation, `return` is a position in the order
+  // of events instead of a time, and is infinite if the outcome is unknown.
   assert.equal(lines.length, 7);
   assert.deepEqual(
     recorder.operations().map((op) => op.return),
@@ -220,14 +225,16 @@ test('a recorded history parses back unchanged, and a torn last line is ignored'
     parseHistory(lines.slice(0, 2).join('')).map((op) => op.outcome),
     ['unknown', 'unknown'],
   );
+  // The error must give the line number, 1.
   const namesFirstLine = /^Error: \D*1\b/;
   assert.throws(() => parseHistory('{"ev":"ret","op":4,"t":1,"out":{}}\n'), namesFirstLine);
   assert.throws(() => parseHistory('junk\n'), namesFirstLine);
 });
 
 /**
- * Builds a legal history of `count` operations on one key, with all clients always busy. One in `unknownEvery`
- * operations is a write with unknown outcome, and half of those are applied.
+ * Builds a legal history of `count` operations on one key, with all clients always busy. Operation i is called at time
+ * 10 * i. It is a read if i is even, and otherwise writes `v<i>`. One in `unknownEvery` operations is a write with
+ * unknown outcome, and half of those are applied.
  */
 function busyHistory(clients: number, count: number, unknownEvery: number): Operation[] {
   const history: Operation[] = [];
@@ -263,6 +270,7 @@ test('a single wrong result in a long history is found', () => {
   const index = 4_002;
   const read = history[index];
   assert.ok(read !== undefined);
+  // This read now returns a value that was overwritten long before.
   history[index] = { ...read, outcome: { entries: [{ value: 'v3001' }] } };
   const verdict = checkHistory(history);
   assert.ok(!verdict.ok && verdict.kind === 'illegal', explain(verdict));
@@ -272,6 +280,7 @@ test('a single wrong result in a long history is found', () => {
     !verdictWithoutRevisions.ok && verdictWithoutRevisions.kind === 'illegal',
     explain(verdictWithoutRevisions),
   );
+  // `prefix` is the longest legal order that the search found.
   assert.ok(verdictWithoutRevisions.prefix.length > 2_900);
 });
 
@@ -279,6 +288,7 @@ test('a search that exceeds its step limit fails as unfinished', () => {
   const verdict = checkHistory(busyHistory(8, 1_000, 20), { stepsMax: 500 });
   assert.ok(!verdict.ok);
   assert.equal(verdict.kind, 'unfinished');
+  // The message names the number of steps taken, about 500, and the key.
   assert.match(verdict.violation, /\b50\d\b.*\bk\b/);
 });
 

@@ -21,13 +21,16 @@ import { keysOf } from './linearizability/tasks.js';
 
 type Random = () => number;
 
+/** The parameters from which random histories are generated. */
 interface HistoryProfile {
   readonly keys: readonly string[];
+  /** The operations to choose from. Listing one twice doubles its probability. */
   readonly kinds: readonly Input['op'][];
   /** Whether all written values are unique. If not, only two values are used. */
   readonly uniqueValues: boolean;
   /** Whether conditions may compare revisions. */
   readonly revisionConditions?: boolean;
+  /** The number of operations in a history. */
   readonly operations: number;
   /** The fraction of writes with unknown outcome. Default: 0.2. */
   readonly unknownFraction?: number;
@@ -45,7 +48,9 @@ function randomInput(random: Random, profile: HistoryProfile, uniqueNumber: numb
   const op = pick(random, profile.kinds);
   const key = pick(random, profile.keys);
   const text = profile.uniqueValues ? `${uniqueNumber}` : pick(random, ['1', '2']);
+  // The checker can split an appended value into its writes if each of them ends with ';'.
   const value = profile.kinds.includes('append') ? `${text};` : text;
+  // Empty bounds select all keys.
   const range = { first: '', end: '', ...(random() < 0.5 ? { limit: 1 } : {}), reverse: random() < 0.5 };
   if (op === 'get') return { op, keys: random() < 0.5 ? [key] : [...profile.keys] };
   if (op === 'scan') return { op, ...range };
@@ -62,14 +67,15 @@ function randomInput(random: Random, profile: HistoryProfile, uniqueNumber: numb
   const change = pick(random, [{ put: other, value }, { delete: other }, { append: other, value }]);
   return {
     op,
+    // The transaction's conditions.
     when: random() < 0.7 ? [condition] : [],
     changes: [change, ...(random() < 0.3 ? [{ put: key, value }] : [])],
   };
 }
 
 /**
- * Generates a legal history by executing each of several overlapping calls at a random time between its call and
- * return.
+ * Generates a legal history. Gives each operation a random call time and return time, so that they overlap, and
+ * executes it on a model store at a random time in between.
  */
 function legalHistory(random: Random, profile: HistoryProfile): Operation[] {
   const planned = Array.from({ length: profile.operations }, (_, i) => {
@@ -77,9 +83,11 @@ function legalHistory(random: Random, profile: HistoryProfile): Operation[] {
     const end = call + random() * 4;
     const input = randomInput(random, profile, i + 1);
     const isRead = input.op === 'get' || input.op === 'scan';
+    // A negative roll makes the outcome unknown. Another 5% of the operations fail without effect.
     const roll = random() - (isRead ? 0.1 : (profile.unknownFraction ?? 0.2));
     const outcome = roll < 0 ? 'unknown' : roll < 0.05 ? 'not-applied' : 'ok';
     const isApplied = outcome === 'ok' || (outcome === 'unknown' && random() < 0.6);
+    // An operation with unknown outcome may take effect at any time after its call, here up to time 12.
     const effectTime = outcome === 'ok' ? call + random() * (end - call) : call + random() * (12 - call);
     return { input, client: i, call, end, outcome, isApplied, effectTime };
   });
@@ -87,6 +95,8 @@ function legalHistory(random: Random, profile: HistoryProfile): Operation[] {
   const lastRevisions = new Map<string, number>();
   const outputs = new Map<object, Output>();
   for (const plan of planned.filter((plan) => plan.isApplied).sort((a, b) => a.effectTime - b.effectTime)) {
+    // A sharded store has one revision counter per key here. Otherwise all keys share the counter ''. Revisions
+    // sometimes skip a number.
     const revisionScopes = profile.isSharded === true ? keysOf(plan.input) : [''];
     const revision =
       Math.max(0, ...revisionScopes.map((key) => lastRevisions.get(key) ?? 0)) + (random() < 0.2 ? 2 : 1);
@@ -105,6 +115,7 @@ function legalHistory(random: Random, profile: HistoryProfile): Operation[] {
 
 /** Changes the result or the time of one operation. The history may still be legal afterwards. */
 function mutateHistory(random: Random, history: readonly Operation[]): Operation[] {
+  // `outcome` is either the operation's output, or one of the strings 'unknown' and 'not-applied'.
   const completed = history.filter((op) => typeof op.outcome !== 'string');
   if (completed.length === 0) return [...history];
   const victim = pick(random, completed);
@@ -121,6 +132,7 @@ function mutateHistory(random: Random, history: readonly Operation[]): Operation
   });
 }
 
+/** Falsifies one part of `output`, for example by substituting one of the entries `seen` elsewhere in the history. */
 function mutateOutput(random: Random, op: Operation, output: Output, seen: readonly (ObservedEntry | null)[]): Output {
   const entry = random() < 0.3 || seen.length === 0 ? null : pick(random, seen);
   const replaceEntry = (old: ObservedEntry | null): ObservedEntry | null => {
@@ -134,6 +146,7 @@ function mutateOutput(random: Random, op: Operation, output: Output, seen: reado
     return { ...output, entries: op.input.op === 'scan' && random() < 0.5 ? entries.slice(1) : entries };
   }
   if (output.previous !== undefined && random() < 0.7) return { ...output, previous: replaceEntry(output.previous) };
+  // Turn a failed transaction into a successful one.
   if (output.failed !== undefined) return { revision: 1 + Math.floor(random() * 8) };
   if (output.length !== undefined && random() < 0.5) return { ...output, length: output.length + 2 };
   if (output.value !== undefined && random() < 0.5) return { ...output, value: output.value + 1 };
@@ -197,7 +210,8 @@ for (const [name, profile] of Object.entries(PROFILES)) {
     for (let round = 0; round < ROUNDS; round++) {
       const legal = legalHistory(random, profile);
       const candidate = random() < 0.4 ? legal : mutateHistory(random, legal);
-      // Keep the revisions if conditions refer to them. Otherwise the exhaustive search would have to guess them all.
+      // Keep the revisions if conditions refer to them, because without them the exhaustive search would have to guess
+      // them all.
       const omitRevisions = profile.revisionConditions !== true && random() < 0.5;
       const history = omitRevisions ? withoutRevisions(candidate) : candidate;
       const verdict = checkHistory(history);
@@ -211,6 +225,7 @@ for (const [name, profile] of Object.entries(PROFILES)) {
       if (verdict.ok !== expected && (expectsExactVerdict || expected))
         assert.fail(`${expected ? 'legal' : 'illegal'}, but: ${describeCase()}`);
     }
+    // Both verdicts must be common enough for the comparison to mean something.
     assert.ok(counts.legal > ROUNDS / 20 && counts.illegal > ROUNDS / 20, JSON.stringify(counts));
   });
 }
@@ -233,6 +248,7 @@ test(`the sharded checker accepts legal histories and agrees with an exhaustive 
     const stripped = withoutRevisions(candidate);
     const expected = isLinearizable(stripped);
     assert.equal(checkShardedHistory(stripped).ok, expected, describeCase(stripped));
+    // A history that is illegal without its revisions must also be rejected with them.
     assert.ok(expected || !checkShardedHistory(candidate).ok, describeCase(candidate));
   }
 });

@@ -1,8 +1,13 @@
-// Tests the linearizability checks that rely on revisions, the numbers that the store assigns to writes in order. Only
-// these checks cover stale reads, which may return an older state.
+// Tests the linearizability checks that rely on revisions, the numbers that the store assigns to writes in order. Stale
+// reads, which may return an older state, are verified by these checks alone. A read with `minRevision` must reflect
+// all writes up to that revision. With the `sessions` option, a stale read must also reflect every revision that its
+// client has seen.
 //
 // `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
 // of a write with revision n. An "unknown write" has no result: the client never learned its outcome.
+//
+// The imported operations: `PUT_XY_n` atomically sets x and y to n, at revision n. `PUT_PA` and `PUT_PB` write pa =
+// '1@1' and pb = '2@2'. `PREFIX_P` is the range of the keys that start with p.
 
 import { goldenFile } from '../support/golden.js';
 import { by } from './history-builders.js';
@@ -115,5 +120,6 @@ const STALE_READ_CASES: readonly IllegalHistory[] = [
   },
 ];
 
+// Defines one test per history, which asserts that the checker rejects it.
 testRejected('by revision', REVISION_CASES, { alsoWithoutRevisions: false, assertGolden });
 testRejected('stale', STALE_READ_CASES, { alsoWithoutRevisions: false, assertGolden });

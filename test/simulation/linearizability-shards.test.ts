@@ -1,7 +1,11 @@
 // Tests the linearizability checker for sharded histories, which can be legal for each key but illegal as a whole.
 //
-// `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
-// of a write with revision n. An "unknown write" has no result: the client never learned its outcome.
+// `by(client, callTime, returnTime)` builds an operation, and `transact` takes conditions and then changes. A revision
+// is the number that a shard assigns to a write: `'a@1'` is value 'a' at revision 1, and `ok(n)` is the result of a
+// write with revision n. An "unknown write" has no return time and no result: the client never learned its outcome.
+//
+// `PUT_XY_1` is a transaction that sets x and y to '1' at revision 1, from time 0 to 1. `PUT_XY_2` sets them to '2' at
+// revision 2, from time 2 to 9.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by } from './history-builders.js';
@@ -58,6 +62,7 @@ for (const [name, history] of Object.entries(ILLEGAL_ACROSS_KEYS)) {
   test(`rejected although each key's history is legal: ${name}`, () => {
     for (const keyHistory of historiesByKey(history).values()) assert.ok(checkHistory(keyHistory).ok);
     const verdict = checkShardedHistory(history);
+    // `kind` exists only if `ok` is false.
     assert.equal(verdict.ok || verdict.kind, 'illegal');
   });
 }
@@ -94,6 +99,7 @@ for (const [name, history] of Object.entries(LEGAL)) {
 }
 
 test('a stale read must include the completed writes to its key up to minRevision', () => {
+  // The read returns the old value. At call time 8, `PUT_XY_2` is still running; at 10, it has completed.
   const isLegal = (call: number, minRevision: number): boolean =>
     checkShardedHistory([PUT_XY_1, PUT_XY_2, by(2, call, 11).get('y', '1@1', { stale: true, minRevision })]).ok;
   assert.deepEqual([isLegal(10, 1), isLegal(8, 2), isLegal(10, 2), isLegal(10, 7)], [true, true, false, false]);

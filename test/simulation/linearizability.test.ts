@@ -2,8 +2,12 @@
 // that the store assigns to writes).
 //
 // `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
-// of a write with revision n. A write without a result has an unknown outcome. `has()` appears as a get whose result is
+// of a write with revision n, and `failed(entry)` that of a write whose first condition failed because it found
+// `entry`. A write without a result has an unknown outcome. The client's `has()` is recorded as a get whose result is
 // `''` if the key exists.
+//
+// The imported operations: `PUT_XY_n` atomically sets x and y to n, at revision n; the second one runs from time 2 to
+// 9. `PUT_PA` and `PUT_PB` write pa = '1@1' and pb = '2@2'. `PREFIX_P` is the range of the keys that start with p.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -227,7 +231,7 @@ const MULTI_KEY: readonly IllegalHistory[] = [
   },
   {
     name: 'the last page of a scan claims that more entries follow',
-    history: [PUT_PA, by(2, 4, 5).scan(PREFIX_P, { pa: '1@1' }, true)],
+    history: [PUT_PA, by(2, 4, 5).scan(PREFIX_P, { pa: '1@1' }, /* more */ true)],
   },
   {
     name: 'a scan mixes two points in time',
@@ -280,6 +284,7 @@ const UNKNOWN_OUTCOME: readonly IllegalHistory[] = [
     name: 'one compare-and-swap enables more successes than it can explain',
     history: [
       PUT_A,
+      // This can reset the key to 'a' only once, so at most two of the next three swaps can succeed.
       by(2, 2).compareAndSwap({ key: 'k', value: 'b' }, 'a'),
       by(3, 3, 4).compareAndSwap({ key: 'k', value: 'a' }, 'b', ok(2)),
       by(3, 5, 6).compareAndSwap({ key: 'k', value: 'a' }, 'b', ok(4)),
@@ -307,6 +312,7 @@ test('a violation includes the related operations and the longest legal prefix',
     [0, 2, 200],
   );
   assert.deepEqual(
+    // The longest legal order of operations that the checker found. `op.call` is an operation's call time.
     verdict.prefix.map((op) => op.call),
     [0, 2],
   );

@@ -20,7 +20,7 @@ export interface ListenersDeps {
   readonly limits: ServerLimits;
   /** Observes the frames between the HTTP API and the key-value service. */
   readonly checker: Pick<InvariantChecker, 'onRequest' | 'onResponse'>;
-  /** Makes the simulator run pending promise continuations before virtual time advances. */
+  /** Makes the simulator run pending promise continuations (drain the microtask queue) before virtual time advances. */
   readonly requestMicrotaskDrain: () => void;
 }
 
@@ -40,12 +40,14 @@ export class SimulatedListeners {
     this.hub = new ConnectionHub(limits, SILENT_LOGGER, { clock, defer });
     this.hub.attach(service);
     const { responseMemory } = this.hub;
-    // When a client has consumed responses, resume the key-value reads that were postponed for lack of memory.
+    // A node postpones key-value reads while unconsumed responses use too much memory. `onRead` is called when a client
+    // has consumed some.
     responseMemory.onRead = () => service.resumeReads();
     this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, /* isLoopbackOnly */ true);
     const clientClock = drainingClock(clock, requestMicrotaskDrain);
     const checkedService = observedService(deps);
-    // The HTTP API reaches the service through an in-process client.
+    // The HTTP API reaches the service through an in-process client. `sendCapacityFor` tells the service what size of
+    // response the client can accept now.
     const kv = new KeyValueClient({
       transport: new LocalTransport(checkedService, () => responseMemory.sendCapacityFor(/* unreadBytes */ 0)),
       clock: clientClock,
@@ -60,7 +62,7 @@ export class SimulatedListeners {
       write: keyValueWriter(kv),
       idempotentWriter: new IdempotentWriter(checkedService, random, clock),
       status: () => service.clusterStatus(),
-      trend: () => [], // no history of metrics
+      trend: () => [], // The metrics history is empty in the simulator.
       metrics: async () => ({ type: 'text/plain', text: '' }),
     });
   }
@@ -73,7 +75,7 @@ export class SimulatedListeners {
 
   /**
    * Lets promise continuations run every virtual millisecond until no request is in flight. A backup needs this,
-   * because it advances through a chain of promises that no simulated event signals.
+   * because it is a chain of promises, and no simulated event requests a drain between its steps.
    */
   #drainMicrotasksUntilIdle(): void {
     this.#deps.requestMicrotaskDrain();
@@ -108,8 +110,8 @@ function drainingClock(clock: Clock, requestMicrotaskDrain: () => void): Clock {
 }
 
 /**
- * Wraps the service to report each request and response to the checker. A response may resolve a promise, so it also
- * requests a microtask drain.
+ * Wraps the service to report each request and response to the checker. The wrapper also requests a microtask drain
+ * after each response, because a response may resolve a promise.
  */
 function observedService({ service, checker, requestMicrotaskDrain }: ListenersDeps): FrameService {
   return {

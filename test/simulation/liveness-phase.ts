@@ -1,11 +1,12 @@
 // The second phase of a simulated run: heals the faults, then checks that the cluster converges and serves requests
 // again.
 //
-// Data loss cannot always be healed. The fault budget (fault-budget.ts) tracks it: a "lost" node has lost data that it
-// had acknowledged, the others are "intact", and a "lost" shard has permanently lost its quorum. A lost shard's keys
-// stay unavailable. So do keys that are locked for a cross-shard transaction which a lost shard coordinates.
+// Data loss cannot always be healed, and the fault budget (fault-budget.ts) tracks it. A *lost node* has lost data that
+// it had acknowledged; the other nodes are *intact*. A *lost shard* has permanently lost its quorum. Its keys stay
+// unavailable, and so do keys that are locked for a cross-shard transaction which it coordinates.
 //
-// "The leader" is that of the meta group, the Raft group that stores the cluster's metadata.
+// "The leader" is that of the meta group, the Raft group that stores the cluster's metadata. `cluster.leader()` returns
+// its node id, or 0 if there is none.
 
 import { toLatin1 } from '../../ts/base/bytes.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
@@ -44,6 +45,7 @@ export interface LivenessPhaseDeps {
   readonly nodeReplacer: NodeReplacer;
   readonly placementChanger: PlacementChanger;
   readonly stepper: TimeStepper;
+  /** The workload that exercises key expiry and watches. */
   readonly coordination: CoordinationWorkload;
   readonly trace: Trace;
   /** Returns the fault budget of the current cluster. */
@@ -61,7 +63,7 @@ export class LivenessPhase {
     this.#deps = deps;
   }
 
-  /** Heals all transient faults. Unless `healAll` is set, a minority of the voters may stay down. */
+  /** Heals all transient faults. Unless `options.healAll` is set, a minority of the voters may stay down. */
   healFaults(): void {
     const { networkFaults, clientNetwork, cluster, supervisor, membershipChanger, placementChanger, trace } =
       this.#deps;
@@ -80,7 +82,7 @@ export class LivenessPhase {
     const { options, prng, faultBudget, membershipChanger } = this.#deps;
     const intactNodes = prng.shuffled(faultBudget().intactNodes);
     const conf = faultBudget().stableConf;
-    // With shards, any node may be needed for some shard's quorum.
+    // With shards, any node may be needed for some shard's quorum. `conf` is null while the membership may be changing.
     if (options.healAll || this.#hasShards || conf === null || !membershipChanger.isIdle) return [];
     if (
       !faultBudget()
@@ -88,6 +90,7 @@ export class LivenessPhase {
         .every((node) => node.hasBeenMember)
     )
       return [];
+    // Every member has finished joining at this point. The first `quorumSize` intact voters stay up.
     const quorumSize = Math.floor(conf.allVoters.length / 2) + 1;
     return intactNodes.filter(({ id }) => conf.isVoter(id)).slice(quorumSize);
   }
@@ -101,11 +104,12 @@ export class LivenessPhase {
     node.resume();
     if (supervisor.keptDown.includes(node)) this.#deps.stepper.enqueueTask(() => node.crash());
     else if (node.kvNode === null) supervisor.start(node);
-    // A simulated power loss disables the disk until the next crash. During a snapshot operation it does not fail the
-    // node, so nothing else would restart the node.
+    // After a simulated power loss, the disk fails all calls until the node is crashed. If the loss hit a snapshot
+    // operation, the node keeps running, so nothing else would restart it.
     else if (supervisor.expectedFailures.needsCrash(node)) supervisor.killAndRestart(node, 'power', RESTART_MS);
   }
 
+  /** Waits for each sign of recovery in turn. `runUntil` reports a liveness violation if one takes too long. */
   async awaitRecovery(): Promise<void> {
     const { workloadRunner, cluster, stepper, membershipChanger, nodeReplacer, placementChanger, keys } = this.#deps;
     await stepper.runUntil('a leader', () => cluster.leader() !== 0);
@@ -137,9 +141,11 @@ export class LivenessPhase {
       this.#txnLocks.every((lock) => this.#isUnresolvable(lock)),
     );
     // A client keeps retrying a write with unknown outcome (ts/client/writes/pipeline.ts). If the write's shard is
-    // lost, the retries wait for a leader forever, so such requests are then ignored.
+    // lost, the retries wait for a leader forever. So if any key is unavailable, requests that wait for a leader are
+    // ignored.
     const isIdle = keys.every(this.#isServed) ? hasNoPendingRequests : hasNoInflightRequests;
     await stepper.runUntil('all nodes to have no pending requests', () => this.#healthyMembers.every(isIdle));
+    // The invariant checks that are too expensive to run after every event.
     this.#deps.checker().runDeepChecks(this.#healthyMembers);
     let readsDone = false;
     workloadRunner.readAll(this.#isServed).then(
@@ -163,7 +169,10 @@ export class LivenessPhase {
     return this.#deps.faultBudget().isShardLost(this.#deps.checker().groupOf(key));
   }
 
-  /** The open transaction locks of all live groups, according to their leaders. */
+  /**
+   * The open transaction locks of all groups that are not lost, according to their leaders. Each covers keys from
+   * `first` to `last`, inclusive.
+   */
   get #txnLocks(): readonly TransactionLockInfo[] {
     return this.#deps
       .checker()
@@ -190,6 +199,9 @@ export class LivenessPhase {
     return conf === null ? [] : faultBudget().membersOf(conf);
   }
 
+  /**
+   * Whether the run splits and moves shards. `placementEveryMs` is the mean time between such changes, or 0 for none.
+   */
   get #hasShards(): boolean {
     return this.#deps.options.placementEveryMs > 0;
   }
@@ -200,7 +212,7 @@ export class LivenessPhase {
   }
 
   /**
-   * Whether the run may expect log repair to finish, in which a node with a damaged log receives its entries again.
+   * Whether log repair must finish in this run. (In log repair, a node with a damaged log receives its entries again.)
    * Repair may need all other members to be up, and two damaged nodes may wait for each other forever.
    */
   get #canRepair(): boolean {
@@ -245,8 +257,8 @@ export class LivenessPhase {
 }
 
 /**
- * Returns whether the node holds no requests. Requests that it forwarded to a leader are ignored, because their
- * bookkeeping is not cleaned up one request at a time.
+ * Returns whether the node holds no requests. Ignores those that it forwarded to a leader, because the node does not
+ * drop its record of each one as soon as it ends.
  */
 function hasNoPendingRequests(node: SimulatedNode): boolean {
   return hasNoInflightRequests(node) && (node.kvNode?.service.gauges.framesWaitingForLeader ?? 0) === 0;

@@ -63,6 +63,7 @@ function print(text: string): void {
 }
 
 async function runOne(args: MainOptions, seed: number): Promise<number> {
+  // The seed determines the simulation's options, and `--set` overrides some of them.
   const options = applySettings(drawOptions(seed), args.set);
   print(describeOptions(options));
   const files: number[] = [];
@@ -80,7 +81,7 @@ async function runOne(args: MainOptions, seed: number): Promise<number> {
   const summary = new Summary();
   summary.add(result);
   print(summary.line);
-  print(`trace ${result.hash}`); // equal hashes show that two runs were identical
+  print(`trace ${result.hash}`); // a hash of all events, so equal for identical runs
   if (result.violation === null) return 0;
   printFailure(result);
   if (args.shrink === true) {
@@ -92,6 +93,7 @@ async function runOne(args: MainOptions, seed: number): Promise<number> {
   return 1;
 }
 
+/** Prints the violation, the run's options as text, and the command that replays the run. */
 function printFailure({ seed, violation, details, options, replay }: RunResult): void {
   print(`\nseed ${seed} failed: ${violation}\n${options}\n${details}\nreplay: ${replay}`);
 }

@@ -2,7 +2,7 @@ import { MiB } from '../../ts/base/limits.js';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
 import type { RunOptions } from './options.js';
 
-/** Converts the options of a run to those with which its nodes are opened. */
+/** Converts the options of a simulator run to the options with which its nodes are opened. */
 export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
   return {
     electionTimeoutMs: options.electionTimeoutMs,
@@ -19,8 +19,8 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       readSnapshotsMax: options.readSnapshotsMax,
       readSnapshotIdleMs: options.readSnapshotIdleMs,
       cacheBytes: 1 * MiB,
-      // Large enough that eraft's own flush, after `flushLogBytes` of log, always comes before the memtable is full.
-      // Flushes that RocksDB starts by itself are not deterministic.
+      // Large enough that the flush which eraft requests after every `flushLogBytes` of applied log always comes before
+      // the memtable is full. Flushes that RocksDB starts by itself are not deterministic.
       memtableBytes: 4 * MiB,
       directIo: false,
     },
@@ -37,7 +37,7 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       applyLagBytesMax: options.applyLagBytesMax,
       applyIdleMs: options.applyIdleMs,
       replaceAfterMs: options.replaceAfterMs,
-      splitAfterMs: 3_000, // how long high load must last before a shard splits; the default exceeds a run
+      splitAfterMs: 3_000, // how long high load must last before a shard splits; the default is longer than a whole run
       proposalFramesMax: options.proposalFramesMax,
       readFramesMax: options.readFramesMax,
       waitingFramesMax: options.waitingFramesMax,

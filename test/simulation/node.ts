@@ -40,7 +40,7 @@ export interface NodeEnvironment {
   readonly sessionsMax?: number | undefined;
   /** Returns the speed of a node's clock relative to virtual time. */
   readonly clockRateOf: (id: number) => number;
-  /** Draws the duration of one unit of disk work. */
+  /** Returns a random duration for one step of the storage engine's work on node `id`. */
   readonly diskMs: (id: number) => number;
   /** Receives the nodes' events. */
   readonly observer: NodeObserver;
@@ -62,7 +62,7 @@ export interface NodeObserver extends ReplicaObserver {
 const LOG_LINES_MAX = 200;
 
 export class SimulatedNode extends SimulatedDisk {
-  /** The machine that the node runs on, which determines its addresses. A later node may reuse the machine. */
+  /** The simulated host that the node runs on, which determines its addresses. A later node may reuse the host. */
   readonly machineId: number;
   kvNode: KvNode | null = null;
   storage: Storage | null = null;
@@ -82,11 +82,12 @@ export class SimulatedNode extends SimulatedDisk {
    * cluster's response.
    */
   startup: Promise<void> | null = null;
-  /** Whether the node has ever been a full member of the cluster, and so may have voted or acknowledged entries. */
+  /** Whether the node has ever finished joining the cluster, and so may have voted or acknowledged entries. */
   hasBeenMember = false;
   readonly logLines: string[] = [];
+  /** Follows this node's replicas for the invariant checks. */
   override readonly tracker: ReplicaTracker;
-  /** The limits in effect, for the QueuesBounded invariant. */
+  /** The limits in effect. The QueuesBounded invariant checks the node's queues against them. */
   readonly limits: NodeLimits & StorageTuning;
   readonly #environment: NodeEnvironment;
   readonly #join: KvNodeOptions['join'];
@@ -95,7 +96,8 @@ export class SimulatedNode extends SimulatedDisk {
   #storageDriver: StorageDriver | null = null;
 
   /**
-   * @param serial - The number of nodes that the cluster has created, including this one.
+   * @param serial - The number of nodes that the cluster has created, including this one. It makes the disk's name
+   *   unique.
    * @param join - Set for a joining node, which receives its id from the cluster. An initial node's id is `machineId`.
    */
   constructor(machineId: number, serial: number, nodeEnvironment: NodeEnvironment, join?: KvNodeOptions['join']) {
@@ -134,7 +136,9 @@ export class SimulatedNode extends SimulatedDisk {
     return this.peerEvents?.multiRaft ?? null;
   }
 
-  /** The receiver of the node's peer network events. */
+  /**
+   * The object to which the network delivers this node's messages and connection events. Null while the node is down.
+   */
   get peerEvents(): PeerEvents<PendingRequest> | null {
     return (this.endpoint?.handler ?? null) as PeerEvents<PendingRequest> | null;
   }
@@ -216,6 +220,7 @@ export class SimulatedNode extends SimulatedDisk {
     return storage;
   }
 
+  /** Makes the simulated disk resume the storage engine's queued work. */
   #wakeDisk(): void {
     this.#storageDriver?.runPendingSteps();
   }
@@ -253,7 +258,10 @@ export class SimulatedNode extends SimulatedDisk {
     this.#wakeDisk();
   }
 
-  /** Returns whether each of `others` would notice if this node's data directory were replaced with its saved copy. */
+  /**
+   * Returns whether each of `others` would notice a rollback: replacing this node's data directory with the older copy
+   * that `SimulatedDisk` has saved.
+   */
   isRollbackDetectableBy(others: readonly SimulatedNode[]): boolean {
     return this.wouldPeersDetectRollback(this.id, others);
   }
@@ -268,12 +276,13 @@ export class SimulatedNode extends SimulatedDisk {
   }
 
   /**
-   * Tracks log repair, in which a node receives its entries again after its log was corrupted or replaced with an older
-   * copy (a rollback). Returns true if the repair has just finished.
+   * Updates the inherited flags that track log repair, in which a node receives its entries again after its log was
+   * corrupted or rolled back. Returns true if the repair has just finished.
    */
   pollRepair(): boolean {
     // Undefined while the node is down.
     const isRepairingLog = this.multiRaft?.isRepairingLog;
+    // A node that repairs its log has detected the rollback.
     if (isRepairingLog === true) this.hasUndetectedRollback = false;
     if (!this.repairing || this.hasUndetectedRollback || isRepairingLog !== false) return false;
     this.onRepaired();

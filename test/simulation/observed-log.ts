@@ -8,7 +8,8 @@ const GROUP_OFFSET = 12;
 
 /**
  * Wraps the write-ahead log (WAL) for the simulator. Reports each submission to the tracker, which models the disk's
- * contents, and wakes the simulated disk when a call queues work. `LogStore` documents the methods.
+ * contents. Also tells the observer when a call has queued work, so that it can schedule the simulated disk. `LogStore`
+ * documents the methods.
  */
 export class ObservedLog implements LogStore {
   readonly #inner: LogStore;
@@ -34,8 +35,9 @@ export class ObservedLog implements LogStore {
   }
 
   /**
-   * Submits the encoded entries in `records[start..end)` and the hard states, each as four numbers: group, term, vote
-   * and commit index. Returns the submission's WAL sequence number. Assumes that a submission concerns only one group.
+   * Submits the encoded entries in `records[start..end)` and `hardStateCount` hard states. A hard state is four numbers
+   * in `hardStates`: group, term, vote and commit index. Returns the submission's WAL sequence number. Assumes that a
+   * submission concerns only one group, and so has at most one hard state.
    */
   submit(records: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number {
     const walSequence = this.#inner.submit(records, start, end, hardStates, hardStateCount);
@@ -50,6 +52,7 @@ export class ObservedLog implements LogStore {
       walSequence,
       hardState,
       headers: readEntryHeaders(records, start, end),
+      // Identifies the client batches in the entries, by session and sequence number.
       batches: readBatchIds(records, start, end),
     });
     return walSequence;

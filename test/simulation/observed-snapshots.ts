@@ -4,21 +4,22 @@ import type { ResponseCallbacks } from './response-callbacks.js';
 import type { StorageObserver } from './storage-observer.js';
 
 /**
- * Wraps the store of Raft snapshots for the simulator. Reports installations to the tracker, which models the disk's
- * contents, and wakes the simulated disk when a call queues work. A `tag` matches an asynchronous call to its response,
- * in which status 0 means success.
+ * Wraps a node's store of Raft snapshots for the simulator. Reports each snapshot installation to the `ReplicaTracker`,
+ * which models the disk's contents. Calls `onWorkQueued` after each call that queues disk work, so that the simulator
+ * schedules that work. Such calls are asynchronous: their response carries the same `tag`, and status 0 on success.
  */
 export class ObservedSnapshots implements SnapshotStore {
   /**
-   * Set by a simulated crash, which destroys all streams and snapshot references. Later attempts to release them are
-   * ignored.
+   * Set by a simulated crash, which destroys all open streams and all references taken with `retain`. `closeStream` and
+   * `release` then do nothing.
    */
   crashed = false;
   readonly #inner: SnapshotStore;
   readonly #tracker: ReplicaTracker;
   readonly #callbacks: ResponseCallbacks;
   readonly #observer: StorageObserver;
-  readonly #installing = new Map<number, number>(); // group id to snapshot index
+  // For each group that is installing a snapshot, that snapshot's index.
+  readonly #installing = new Map<number, number>();
 
   constructor(inner: SnapshotStore, tracker: ReplicaTracker, callbacks: ResponseCallbacks, observer: StorageObserver) {
     this.#inner = inner;

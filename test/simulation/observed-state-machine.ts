@@ -2,10 +2,10 @@ import type { GroupRange, StateMachine, TransactionLockInfo } from '../../ts/sto
 import type { StorageObserver } from './storage-observer.js';
 
 /**
- * Wraps the storage engine's state machine for the simulator. In the simulator the engine has no threads, and the
- * simulated disk performs its background work. Each call that queues such work must therefore wake the disk. All calls
- * are passed through unchanged, and `StateMachine` documents them. A `tag` matches an asynchronous call to its
- * response.
+ * Wraps the storage engine's state machine for the simulator. There the engine has no threads, and its background work
+ * runs only when the simulated disk is told about it. Each call that may queue such work therefore calls
+ * `onWorkQueued`. All calls are passed through unchanged, and `StateMachine` documents them. A `tag` matches an
+ * asynchronous call to its response.
  */
 export class ObservedStateMachine implements StateMachine {
   readonly #inner: StateMachine;
@@ -32,7 +32,7 @@ export class ObservedStateMachine implements StateMachine {
   }
 
   startDeferredApply(): void {
-    // No wake-up is needed here, because `apply` woke the disk when it queued the work.
+    // Starts the work that a non-urgent `apply` has queued. That call has already called `onWorkQueued`.
     this.#inner.startDeferredApply();
   }
 

@@ -1,6 +1,6 @@
-// Wraps a node's storage engine for the simulator. Reports every write to the tracker, which models the disk's
-// contents, and wakes the simulated disk when a call queues work. A `tag` matches an asynchronous call to its response,
-// in which status 0 means success. `Storage` documents the methods.
+// Wraps a node's storage engine for the simulator. Reports every write to the `tracker`, which models the disk's
+// contents. Tells the `observer` when a call queues background work, so that the simulator runs that work. A `tag`
+// matches an asynchronous call to its response, in which status 0 means success. `Storage` documents the methods.
 
 import type { EraftError } from '../../ts/base/errors.js';
 import type {
@@ -47,7 +47,7 @@ export class ObservedStorage implements Storage {
     return this.#inner.identity;
   }
 
-  /** Identifies the storage within the process. */
+  /** A number that identifies this storage engine within the process. */
   get token(): number {
     return this.#inner.token;
   }
@@ -83,7 +83,9 @@ export class ObservedStorage implements Storage {
 
   poll(): StorageProgress {
     const progress = this.#inner.poll();
+    // The sequence numbers of the last durable WAL write, and of the last write whose term and vote are durable.
     this.#tracker.onDurable(progress.durableSeq, progress.durableHardStateSeq);
+    // Detects snapshot installations that have finished.
     this.snapshots.pollInstalls(this.#inner.stateMachine);
     return progress;
   }
@@ -98,15 +100,17 @@ export class ObservedStorage implements Storage {
     return bytes;
   }
 
-  /** The record of each start (incarnation) of the data directory. */
+  /** The random ids (incarnations) that the node has stored in its data directory, one for each time it started. */
   get incarnations(): IncarnationStore {
     return this.#inner.incarnations;
   }
 
+  /** Records durably that the node is about to vote or acknowledge entries for the first time. */
   markInitialized(): void {
     this.#inner.markInitialized();
   }
 
+  /** Records that the group's log has regained the entries that it lost to disk damage. */
   setRepaired(group: number): void {
     this.#inner.setRepaired(group);
   }
@@ -136,6 +140,7 @@ export class ObservedStorage implements Storage {
     this.#inner.setNow(ms);
   }
 
+  /** Simulates a power failure. `seed` selects the unsynced writes that survive. */
   crash(seed: number): void {
     this.snapshots.crashed = true;
     this.#inner.crash(seed);

@@ -31,12 +31,13 @@ export interface RunOptions {
   /** Whether the cluster is finally deleted and recreated at the same addresses, while the clients keep running. */
   readonly recreateCluster: boolean;
 
+  /** The number of clients that use eraft's client library. */
   readonly clients: number;
   /** The number of HTTP clients, in addition to `clients`. */
   readonly httpClients: number;
   /** The number of concurrent callers per client. */
   readonly callersPerClient: number;
-  /** The number of keys of each kind that the workload uses. */
+  /** The number of keys of each of the workload's three kinds: those that it overwrites, appends to and increments. */
   readonly keys: number;
   /** The mean pause between a caller's calls. */
   readonly thinkMs: number;
@@ -48,6 +49,7 @@ export interface RunOptions {
 
   readonly electionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
+  /** The latency between nodes. `jitterMs` is its random variation. */
   readonly latencyMs: number;
   readonly jitterMs: number;
   /** The probability that a message between nodes is lost. `duplication` and `reordering` are probabilities too. */
@@ -57,10 +59,10 @@ export interface RunOptions {
   readonly clientLatencyMs: number;
   /** The maximum deviation of a clock's rate, as a fraction. */
   readonly drift: number;
-  /** The typical duration of one unit of disk work. */
+  /** The typical duration of one step of the storage engine, such as a WAL write. */
   readonly diskMs: number;
 
-  /** This option and the following ones are passed to the storage engine. See ts/storage/options.ts. */
+  /** The options from here to `readSnapshotIdleMs` are passed to the storage engine. See ts/storage/options.ts. */
   readonly segmentBytes: number;
   readonly tailBytes: number;
   readonly frameBytesMax: number;
@@ -73,7 +75,7 @@ export interface RunOptions {
 
   /**
    * The size of the table of client sessions, which deduplicate retried writes. A full table evicts the least recently
-   * used session. Clients need at least 2 to make progress.
+   * used session. With a size below 2, clients make no progress.
    */
   readonly sessionsMax: number;
   /**
@@ -100,7 +102,7 @@ export interface RunOptions {
   readonly readFramesMax: number;
   readonly waitingFramesMax: number;
   readonly forwardFramesMax: number;
-  /** The limit on pending write requests per client connection. It applies separately to reads. */
+  /** The limit on pending write requests per client connection. The same limit applies separately to read requests. */
   readonly inflightBatchesMax: number;
   /** The number of commands that a client may queue. */
   readonly clientQueueCommandsMax: number;
@@ -186,8 +188,8 @@ function drawNetwork(prng: Prng) {
 }
 
 /**
- * Draws the storage options. A log entry may fill at most half a WAL segment. Even the smallest segment allows that,
- * because an entry holds at most 15 concurrent calls (5 clients with 3 callers) of 3 KB each.
+ * Draws the storage options. A log entry may fill at most half a WAL segment. Entries fit even with the smallest
+ * `segmentBytes`, because one holds at most 15 concurrent calls (5 clients with 3 callers) of 3 KB each.
  */
 function drawStorage(prng: Prng) {
   const useSmallLimits = prng.chance(0.7);

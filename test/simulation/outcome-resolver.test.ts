@@ -6,6 +6,10 @@ import { checkHistory, type History } from './linearizability/index.js';
 import { applySettings, drawOptions } from './options.js';
 import { type ClusterHistory, Simulation } from './simulation.js';
 
+/**
+ * Overrides of the seed's random options: 9 s of frequent faults (`safetyMs`) on a single shard (`placementEveryMs=0`),
+ * with timeouts short enough to leave outcomes unknown.
+ */
 const SETTINGS = [
   'nodes=3',
   'clients=5',
@@ -19,11 +23,15 @@ const SETTINGS = [
   'placementEveryMs=0',
 ];
 
+/** Returns the positions in `history` of the appends whose outcome is unknown. */
 function unknownAppendsIn(history: History): number[] {
   return history.flatMap((op, i) => (op.outcome === 'unknown' && op.input.op === 'append' ? [i] : []));
 }
 
-/** Returns the histories of the first seed that leaves some append with an unknown outcome. */
+/**
+ * Tries seeds until a run leaves some append with an unknown outcome. Returns that run's `history`, as the clients saw
+ * it, and `resolved`, the same history with the unknown outcomes filled in from the log.
+ */
 async function runWithUnknownAppends(): Promise<ClusterHistory> {
   for (let seed = 1; seed <= 20; seed++) {
     const outcome = await new Simulation(applySettings(drawOptions(seed), SETTINGS)).run();
@@ -37,6 +45,7 @@ async function runWithUnknownAppends(): Promise<ClusterHistory> {
 test('a write with unknown outcome resolves to its revision in the log, or to not applied', async () => {
   const { history, resolved } = await runWithUnknownAppends();
   for (const i of unknownAppendsIn(history)) {
+    // The outcome of an applied operation is an object with its result.
     const { outcome = 'unknown' } = resolved[i] ?? {};
     assert.ok(outcome === 'not-applied' || (typeof outcome === 'object' && (outcome.revision ?? 0) > 0));
   }

@@ -28,6 +28,7 @@ import { type ApplyContext, isCrossShard, TxnLockModel } from './txn-lock-model.
 /** A group's committed log, as the invariant checker has recorded it. */
 export interface CommittedLog {
   readonly group: number;
+  /** The term and the checksum of each committed entry, starting at index 1. */
   readonly committed: readonly { readonly term: number; readonly crc: number }[];
   /** The split that created the group. The entries up to it are also in the parent's log. */
   readonly origin: { readonly parent: number; readonly index: number } | null;
@@ -44,6 +45,7 @@ export interface AppliedCommand extends DecodedCommand {
 }
 
 const COMMANDS_RECORD_KIND = 2;
+/** Within a record, each batch follows a prefix that starts with the batch's length as a u32. */
 const BATCH_PREFIX_BYTES = 8;
 
 /** Collects the records that any node submits to its WAL, and replays the committed ones. */
@@ -71,9 +73,12 @@ export class OutcomeResolver {
   }
 
   /**
-   * Returns the history with each identifiable unknown write resolved, to its revision in the log or to not applied.
+   * Returns the history with the unknown writes resolved: each gets its revision if the log has it, and the outcome
+   * 'not-applied' otherwise. Writes without a fingerprint (see `fingerprintOf`) stay unknown.
    */
   resolve(history: History, logs: readonly CommittedLog[]): History {
+    // `call` and `return` are positions in the history's order of events. A resolved write returns after all other
+    // events, so it may still take effect at any time after its call.
     const lastPosition =
       history.length === 0 ? 0 : Math.max(...history.map((op) => Math.max(op.call, returnPositionOf(op))));
     const hasUnknownWrites = history.some((op) => op.outcome === 'unknown' && fingerprintOf(op.input) !== null);
@@ -98,11 +103,13 @@ export class OutcomeResolver {
   }
 
   /**
-   * Yields the commands that were executed, including the parts of transactions.
+   * Yields the commands that were executed, including the parts (conditions and operations) of transactions.
    *
-   * @param logs - Ordered so that each parent precedes its children.
+   * @param logs - Ordered so that each parent group precedes the groups that were split from it.
    */
   *appliedCommands(logs: readonly CommittedLog[]): Generator<AppliedCommand> {
+    // Cross-shard transactions lock keys, and a batch that touches a locked key is rejected. A split's child starts
+    // with its parent's locks.
     const inheritedLocks = new Map<number, TxnLockModel>();
     for (const { group, committed, origin, rangeAt } of logs) {
       const sessions = new SessionModel(this.#sessionsMax);
@@ -161,7 +168,9 @@ function* replayRecord(
 interface Session {
   /** Proves that a batch comes from the client that registered the session. */
   readonly secret: string;
+  /** The sequence number of the last applied batch. */
   sequence: number;
+  /** The revision at which the session was last used. */
   lastUsed: number;
 }
 
@@ -186,7 +195,10 @@ class SessionModel {
     return true;
   }
 
-  /** Adds a session. If the table is full, evicts the least recently used one. */
+  /**
+   * Adds a session, whose id is the revision of its registration. If the table is full, evicts the least recently used
+   * one.
+   */
   register(revision: number, secret: string): void {
     if (this.#sessions.size >= this.#max) {
       const [oldest] = [...this.#sessions].sort(([, a], [, b]) => a.lastUsed - b.lastUsed);
@@ -213,9 +225,9 @@ function u64(view: DataView, offset: number): number {
 }
 
 /**
- * Returns a string that identifies a write, which works because the workload never reuses a value or an increment.
- * Returns null for deletions and conditional writes, whose presence in the log does not identify them or show their
- * result.
+ * Returns a string that identifies a write. It is unique because the workload never reuses a value or an increment's
+ * amount. Returns null for a deletion, which has nothing unique, and for a conditional write, because the log does not
+ * show whether its conditions held.
  */
 function fingerprintOf(input: Input): string | null {
   if (input.op === 'put' || input.op === 'append') return `${input.key} ${input.value}`;

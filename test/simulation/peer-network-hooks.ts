@@ -19,13 +19,15 @@ export function installPeerNetworkHooks(
 ): void {
   // The hub is the in-memory network between the nodes.
   const { hub } = cluster;
+  // Decides whether and when each frame is delivered.
   hub.faultModel = (from, to, frame) => networkFaults.planDelivery(from, to, frame);
   hub.onSend = (from, _, frame) => checker().onSend(cluster.node(from), frame);
-  // The bit flip in the frame being delivered, if any. The transport's checksum must catch the flip. The exception is a
-  // flip in the frame's tail: the log entries or snapshot data there have their own checksums, which are verified
-  // later.
+  // The bit flip in the frame being delivered, if any. The transport's checksum must catch the flip, unless it is in
+  // the log entries or snapshot data at the end of the frame (its *tail*). Those have their own checksums, which are
+  // verified later.
   let bitFlip: BitFlip | null = null;
-  // Returns a function that corrupts the frame's bytes, or null to leave them intact. `bit` is a mask.
+  // Returns a function that corrupts the frame's bytes, or null to leave them intact. `byte` is an offset, and `bit` is
+  // an XOR mask.
   hub.corrupt = (from, to, frame) => {
     bitFlip = networkFaults.nextBitFlip(from, to, frame);
     if (bitFlip === null) return null;

@@ -15,11 +15,13 @@ export const RESTART_MS = 200;
 export interface ProcessSupervisorDeps {
   readonly cluster: Cluster;
   readonly clientNetwork: () => ClientNetwork;
+  /** Manages the nodes that ask to be added to the running cluster. */
   readonly joiningNodes: () => JoiningNodes;
   readonly prng: Prng;
   readonly trace: Trace;
   /** Queues an asynchronous task, which completes before virtual time advances. */
   readonly enqueueTask: (run: () => Promise<void>) => void;
+  /** Reports a violation of the named invariant. */
   readonly fail: (invariant: string, message: string) => void;
 }
 
@@ -42,7 +44,7 @@ export class ProcessSupervisor {
     const { trace, enqueueTask, joiningNodes } = this.#deps;
     if (!this.#mayStart(node)) return;
     if (node.isJoiningNode && node.wiped) {
-      // With an empty disk it would join as a new node. Free its machine for a regular join instead.
+      // The node's disk was wiped, so it would join as a new node. Remove it, so that a later join can use its machine.
       enqueueTask(() => this.decommission(node));
       return;
     }
@@ -50,7 +52,7 @@ export class ProcessSupervisor {
     enqueueTask(async () => {
       if (!this.#mayStart(node)) return;
       node.startup = this.#open(node);
-      // A joining node finishes its startup only after virtual time advances, so wait just until it has sent its
+      // A joining node finishes its startup only after virtual time advances, so wait only until it has sent its join
       // request.
       await joiningNodes().untilStartedOrJoining(node.startup);
     });
@@ -82,7 +84,7 @@ export class ProcessSupervisor {
     const { trace, fail } = this.#deps;
     const code = EraftError.is(error) ? error.code : '';
     trace.recordEvent(`the node on machine ${node.machineId} fails to start: ${code}`);
-    // Refusing to start is a correct reaction to injected bit rot. The node stays down.
+    // Refusing to start is a correct reaction to injected bit rot, which `bitRot` describes. The node stays down.
     if (node.bitRot !== '' && code === 'ERAFT_DATA_DAMAGED') return;
     // The join was cancelled, or the node was removed before it learned that it had joined.
     if (node.isJoiningNode && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {
@@ -98,7 +100,7 @@ export class ProcessSupervisor {
 
   /**
    * Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. If an
-   * injected fault has disabled the disk until the next crash, it is always a power failure.
+   * injected power loss has already disabled the disk, `mode` is ignored and the node crashes.
    */
   killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void {
     if (node.kvNode === null) return;

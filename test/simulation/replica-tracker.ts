@@ -1,6 +1,6 @@
 // Keeps a model (DiskImage) of what each replica of a simulated node should have on disk. A replica appears when its
-// node applies a shard split, which creates a child group, or when a shard moves to the node. Replica id 0 means that
-// the node is not a member of the group.
+// node applies a shard split, which creates a child group, or when a shard moves to the node. `replicaOnNode` returns
+// the node's replica id in a group, or 0 if the node is not a member.
 import { replicaOnNode } from '../../ts/multiraft/shards/shard-members.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeGroupConf } from '../../ts/proto/group-conf.js';
@@ -45,7 +45,7 @@ export class ReplicaTracker {
   constructor(node: SimulatedNode, observer: ReplicaObserver) {
     this.#node = node;
     this.#observer = observer;
-    this.meta = new TrackedReplica(node, META_GROUP, /* id: same as the node id */ 0);
+    this.meta = new TrackedReplica(node, META_GROUP, /* id: 0 selects the node's id */ 0);
     this.#replicas.set(META_GROUP, this.meta);
   }
 
@@ -68,7 +68,7 @@ export class ReplicaTracker {
     for (const recovered of groups) {
       const replica = this.#replicas.get(recovered.group) ?? this.#addRecoveredChild(recovered);
       if (replica === null) continue;
-      replica.isRemoved = false; // if a removal had started, the node crashed before it was durable
+      replica.isRemoved = false; // any removal that had started was lost in the crash
       if (recovered.damaged !== undefined && foundBitRot) {
         replica.lostImage = replica.image;
         replica.image = replica.lostImage.truncatedAtCorruption(recovered);
@@ -94,7 +94,8 @@ export class ReplicaTracker {
     const id = replicaOnNode(members, this.#node.id);
     if (id === 0) return null;
     const replica = this.#add(group, id, { parent: members.parent, index, term });
-    // `parent` is 0 unless this is still the group's first configuration. The group's own log then has the entries.
+    // The child starts with the parent's entries up to `index`. After the child's first configuration change, `parent`
+    // is 0, and the entries are looked up under the child's own group id.
     replica.image.initFromSplit(this.#observer.entriesUpTo?.(members.parent || group, index, term) ?? []);
     return replica;
   }
@@ -139,6 +140,7 @@ export class ReplicaTracker {
     for (const { image } of this.#replicas.values()) image.markDurable(walSequence, voteSequence);
   }
 
+  /** Called when a replica starts to install a snapshot that ends at this index and term. */
   onInstallStarted(group: number, index: number, term: number): void {
     this.#replicas.get(group)?.image.beginInstall(this.#observer.entriesUpTo?.(group, index, term) ?? []);
   }

@@ -7,7 +7,7 @@ import { checkShardedHistory } from './linearizability/shards.js';
 import { describeOptions, overridesOf, type RunOptions } from './options.js';
 import { type ClusterHistory, Simulation, type SimulationOutcome } from './simulation.js';
 
-/** The report of a run, which a worker can send to its parent process. */
+/** The report of a run. It is plain data, so that a worker can send it to its parent process. */
 export interface RunResult {
   readonly seed: number;
   /** One line that starts with the name of the violated invariant. Null if the run passed. */
@@ -23,9 +23,12 @@ export interface RunResult {
   readonly simulatedMs: number;
   readonly realMs: number;
   readonly cpuMs: number;
+  /** The number of client operations. */
   readonly operations: number;
   readonly elections: number;
+  /** The number of injected faults. */
   readonly faults: number;
+  /** Counts of the run's cross-shard activity. */
   readonly crossShardCounts: CrossShardCounts;
   /** A hash of all events of the run, which is equal for identical runs. */
   readonly hash: string;
@@ -34,7 +37,7 @@ export interface RunResult {
 export interface RunHooks {
   /** Receives the lines of a human-readable log. */
   readonly write?: ((line: string) => void) | null;
-  /** Receives the lines of the client history. */
+  /** Receives each call and result of a client operation, as a line of JSON. */
   readonly onHistory?: ((line: string) => void) | null;
   readonly onEvent?: (event: RunEvent) => void;
 }
@@ -78,9 +81,9 @@ function checkOutcome({ violation, histories }: SimulationOutcome): Verdict {
 }
 
 /**
- * Checks `resolved` first: the history in which the unknown outcomes of writes were filled in from the log. It is much
- * cheaper to check. The filled-in outcomes may be wrong, so a violation counts only if the original history has one
- * too.
+ * Checks `resolved` first. It is a copy of `history` in which each write with an unknown outcome has the outcome that
+ * the Raft log implies, which makes it much cheaper to check. Those outcomes may be wrong, so a violation counts only
+ * if `history` has one too.
  */
 function checkLinearizability({ history, resolved, isSharded }: ClusterHistory): Verdict {
   const check = isSharded ? checkShardedHistory : checkHistory;
@@ -93,6 +96,7 @@ function checkLinearizability({ history, resolved, isSharded }: ClusterHistory):
 
 /** Returns the command that replays the run. */
 export function replayCommand(options: RunOptions): string {
+  // The options that differ from those that the seed generates.
   const settings = overridesOf(options).map((setting) => ` --set '${setting}'`);
   return `npm run test:simulate -- --seed ${options.seed}${settings.join('')}`;
 }

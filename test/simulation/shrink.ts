@@ -1,8 +1,9 @@
-// Searches for simpler options with which a seed still violates the same invariant.
+// Searches for simpler options with which a simulation of the same seed still violates the same invariant.
 import type { FaultName } from './faults/names.js';
 import type { RunOptions } from './options.js';
 import { type RunResult, runSeed } from './run-seed.js';
 
+/** Returns the name of the violated invariant, or '' if the run passed. A violation reads `Name: details`. */
 function violatedInvariant(result: RunResult): string {
   return result.violation?.split(':', 1)[0] ?? '';
 }
@@ -15,9 +16,11 @@ function* simplerOptions(options: RunOptions): Generator<RunOptions> {
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs / 2) };
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs * 0.8) };
   if (options.clients > 1) yield { ...options, clients: options.clients - 1 };
+  // A caller is a loop within a client that makes one call at a time.
   if (options.callersPerClient > 1) yield { ...options, callersPerClient: options.callersPerClient - 1 };
   if (options.keys > 1) yield { ...options, keys: Math.ceil(options.keys / 2) };
   if (options.nodes > 1) yield { ...options, nodes: options.nodes - 1 };
+  // `drift` is the error of the clocks' rates. The others are network faults.
   for (const name of ['loss', 'duplication', 'reordering', 'drift', 'jitterMs'] as const) {
     if (options[name] > 0) yield { ...options, [name]: 0 };
   }

@@ -53,13 +53,16 @@ import { WorkloadRunner } from './workload-runner.js';
 
 export interface SimulationOutcome {
   readonly seed: number;
-  /** The first violation or error. Null if there was none. */
+  /** The first invariant violation or unexpected error. Null if there was none. */
   readonly violation: Error | null;
+  /** The number of scheduled events that ran in virtual time. */
   readonly events: number;
   readonly simulatedMs: number;
+  /** The number of client operations that succeeded. */
   readonly operations: number;
   readonly elections: number;
   readonly faults: number;
+  /** Statistics on the operations that involved several shards. */
   readonly crossShardCounts: CrossShardCounts;
   /** A hash of the run's trace, which is equal for identical runs. */
   readonly hash: string;
@@ -75,23 +78,28 @@ export interface ClusterHistory {
    * only per key.
    */
   readonly isSharded: boolean;
-  /** The same history, with the unknown outcomes of writes filled in from the log. */
+  /**
+   * The same history, in which the committed log was used to decide whether each write with unknown outcome took
+   * effect.
+   */
   readonly resolved: History;
 }
 
 /** The nodes start at random times within this interval. */
 const START_SPREAD_MS = 300;
-/** How long splits and moves of shards continue after the cluster was recreated. */
+/** How long the simulator keeps splitting and moving shards in a recreated cluster. */
 const RECREATED_PLACEMENT_MS = 5_000;
 
 export class Simulation implements SimulationContext {
   readonly options: RunOptions;
+  /** The random generator for faults. */
   readonly prng: Prng;
   readonly cluster: Cluster;
   readonly networkFaults: NetworkFaults;
   readonly clientNetwork: ClientNetwork;
   readonly workloadRunner: WorkloadRunner;
   readonly trace: Trace;
+  /** Receives notable events of the run, such as injected faults and the nodes' log events. */
   onEvent: ((event: RunEvent) => void) | undefined;
   // The next four fields are replaced when the cluster is recreated.
   faultBudget: FaultBudget;
@@ -100,17 +108,21 @@ export class Simulation implements SimulationContext {
   #outcomeResolver: OutcomeResolver;
   readonly #histories: ClusterHistory[] = [];
   readonly #workload: Workload;
+  /** Advances virtual time, and checks the invariants after each event. */
   readonly #stepper: TimeStepper;
   readonly #supervisor: ProcessSupervisor;
+  // The next three fields are the simulated administrators.
   readonly #membershipChanger: MembershipChanger;
   readonly #nodeReplacer: NodeReplacer;
   readonly #placementChanger: PlacementChanger;
   readonly #livenessPhase: LivenessPhase;
+  /** The workload of watches, locks and TTLs. */
   readonly #coordination: CoordinationWorkload;
   /** The terms in which the meta group (the Raft group with the cluster's metadata) had a leader. */
   readonly #leaderTerms = new Set<number>();
   readonly #crossShardCounts: CrossShardCounts = {};
   #faultCount = 0;
+  /** True once the safety phase has ended. No more faults are injected then. */
   #isHealed = false;
 
   constructor(
@@ -125,6 +137,7 @@ export class Simulation implements SimulationContext {
     const clockPrng = new Prng(options.seed, 'clocks');
     const diskPrng = new Prng(options.seed, 'disks');
     const ids = Array.from({ length: options.nodes }, (_, i) => i + 1);
+    // Each node's clock runs fast or slow by up to the fraction `drift`.
     const clockRates = new Map(ids.map((id) => [id, 1 + options.drift * (2 * clockPrng.next() - 1)]));
     this.cluster = new Cluster({
       ids,
@@ -132,6 +145,7 @@ export class Simulation implements SimulationContext {
       options: nodeOptions(options),
       sessionsMax: options.sessionsMax,
       clockRateOf: (id) => clockRates.get(id) ?? 1,
+      // The latency of a disk operation: 0.2 to 1.2 times the configured value.
       diskMs: () => options.diskMs * (0.2 + diskPrng.next()),
       observer: {
         onActivity: (node) => this.checker.onActivity(node),
@@ -150,7 +164,7 @@ export class Simulation implements SimulationContext {
     });
     const { time } = this.cluster;
     this.trace = new Trace(() => time.now(), writeLogLine);
-    // A generous bound: some slack, many elections, and one client timeout.
+    // A generous bound on recovery in the liveness phase: 20 s of slack, 30 elections, and one client timeout.
     const livenessTimeoutMs = 20_000 + 30 * options.electionTimeoutMs + options.timeoutMs;
     this.#stepper = new TimeStepper(time, () => this.checker.check(), livenessTimeoutMs);
     this.#attachChecker();
@@ -323,6 +337,10 @@ export class Simulation implements SimulationContext {
     };
   }
 
+  /**
+   * Adds the current cluster's history to `#histories`. In a sharded run, also passes the applied batches to the
+   * checker.
+   */
   #finishHistory(): void {
     const history = this.history.operations();
     const isSharded = this.#isSharded;
@@ -366,6 +384,7 @@ export class Simulation implements SimulationContext {
     this.#attachChecker();
     this.#outcomeResolver = new OutcomeResolver(this.options.sessionsMax);
     this.faultBudget = this.#createFaultBudget();
+    // The liveness phase may have left a minority down. In the new cluster, all nodes start.
     this.#supervisor.keptDown = [];
     this.#startAll();
     this.workloadRunner.startCallers();
@@ -375,7 +394,10 @@ export class Simulation implements SimulationContext {
     this.#placementChanger.stop();
   }
 
-  /** Shuts everything down. Advances virtual time briefly, so that the clients' and nodes' closing timers can fire. */
+  /**
+   * Shuts everything down. Advances virtual time briefly, so that the timers which clients and nodes need for closing
+   * can fire.
+   */
   async #close(): Promise<void> {
     this.workloadRunner.stopped = true;
     this.#coordination.stop();
@@ -388,8 +410,12 @@ export class Simulation implements SimulationContext {
     await closing;
   }
 
-  /** Updates the simulator's bookkeeping after a node has processed an event, and handles the node's failure. */
+  /**
+   * Updates the simulator's bookkeeping after a node has processed an event. If the node has failed, tells the
+   * supervisor.
+   */
   #updateNodeState(node: SimulatedNode): void {
+    // `raft` is the node's Raft core for the meta group. It is null while the node is down or has failed.
     const { multiRaft, raft } = node;
     if (raft !== null) node.conf = raft.conf;
     if (!node.hasBeenMember && multiRaft?.membership.state === 'member') node.hasBeenMember = true;
@@ -433,6 +459,7 @@ export class Simulation implements SimulationContext {
       if (this.#isHealed) return;
       const name = this.prng.pick(this.options.faults);
       const description = FAULT_INJECTORS[name](this);
+      // Null means that the injector did nothing.
       if (description !== null) {
         this.#faultCount++;
         if (name === 'clock-jump') this.#coordination.clockJumps++;

@@ -4,13 +4,19 @@ import type { RunResult } from './run-seed.js';
 /** The minimum number of cross-shard operations of each kind, over all runs. */
 const CROSS_SHARD_COUNT_MIN = 10;
 
-/** Aggregates the statistics of many runs, and detects runs that did too little to be meaningful. */
+/**
+ * Aggregates the statistics of many simulator runs, one per seed, and detects whether they did too little to be
+ * meaningful.
+ */
 export class Summary {
+  /** The number of runs added. */
   seeds = 0;
+  /** The number of simulator events that ran, over all runs. */
   #events = 0;
   #simulatedMs = 0;
   #realMs = 0;
   #cpuMs = 0;
+  // These four arrays have one element per run.
   readonly #operations: number[] = [];
   readonly #elections: number[] = [];
   readonly #faults: number[] = [];
@@ -27,8 +33,8 @@ export class Summary {
     this.#simulatedMs += simulatedMs;
     this.#realMs += realMs;
     this.#cpuMs += cpuMs;
-    // Runs with cross-shard transactions (which have prepare commands) are shorter. They are left out of the median
-    // number of operations, and judged by their cross-shard counts instead.
+    // Runs with cross-shard transactions are shorter, so they are left out of the median number of operations and
+    // judged by their cross-shard counts instead. Only such runs have `prepares`, the first phase of two-phase commit.
     if (!crossShardCounts.prepares) this.#operations.push(operations);
     this.#elections.push(elections);
     this.#faults.push(faults);

@@ -1,8 +1,12 @@
 import type { VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { Violation } from './invariant-checker.js';
 
+/** The longest virtual time between two checks of the condition in `runUntil`. */
 const POLL_MS = 20;
-/** Ends a run that makes no progress in virtual time. It is far above the number of events in any correct run. */
+/**
+ * The limit on the events (timer callbacks) of a run, which ends one that would never finish. It is far above the
+ * number in any correct run.
+ */
 const EVENTS_MAX = 20_000_000;
 
 /** Advances virtual time, and runs promise continuations between its events. */
@@ -21,7 +25,8 @@ export class TimeStepper {
   }
 
   /**
-   * Makes pending promise continuations run before the next event. Code that may have resolved a promise must call it.
+   * Makes pending promise continuations run before the next event. Code that may have resolved a promise must call this
+   * function.
    */
   readonly requestMicrotaskDrain = (): void => {
     this.#isDrainRequested = true;
@@ -37,7 +42,10 @@ export class TimeStepper {
     while (this.#time.nextDueAt <= end) await this.#stepTo(end);
   }
 
-  /** Advances time until `condition` holds. Rejects with a Violation after the liveness timeout. */
+  /**
+   * Advances time until `condition` holds. Call it only while no faults are injected: if `livenessTimeoutMs` passes
+   * first, it rejects with a liveness `Violation`.
+   */
   async runUntil(description: string, condition: () => boolean): Promise<void> {
     const end = this.#time.now() + this.#livenessTimeoutMs;
     while (!condition()) {
@@ -51,8 +59,9 @@ export class TimeStepper {
   }
 
   /**
-   * Runs events up to `end`, but stops after one that requests a microtask drain or queues a task, and then runs those.
-   * Draining after every event would be slow, and most events resolve no promise.
+   * Runs events up to the time `end`, but stops early after an event that requests a microtask drain or queues a task.
+   * Then runs the queued tasks and drains the microtasks. Draining after every event would be slow, and most events
+   * resolve no promise.
    */
   async #stepTo(end: number): Promise<void> {
     const time = this.#time;

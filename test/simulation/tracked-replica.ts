@@ -6,8 +6,8 @@ import { DiskImage } from './disk-image.js';
 import type { SimulatedNode } from './node.js';
 
 /**
- * The simulator's view of one replica, a Raft group's copy on one node: its live Raft state, and a model of what its
- * disk should contain. It outlives the node's processes.
+ * The simulator's view of one replica (one node's member of a Raft group): its live Raft state, and a model of what its
+ * disk should contain. This object is kept across restarts of the node.
  */
 export class TrackedReplica {
   readonly node: SimulatedNode;
@@ -16,7 +16,7 @@ export class TrackedReplica {
   image = new DiskImage();
   /**
    * The disk's contents before it was wiped, rolled back to an older copy or corrupted. Null if none of that happened.
-   * Votes and acknowledgements that were sent earlier are checked against these contents.
+   * Votes and acknowledgements that were sent before that loss are checked against these contents.
    */
   lostImage: DiskImage | null = null;
   /** Whether the replica's removal has started. It must not send or write anything from then on. */
@@ -25,15 +25,15 @@ export class TrackedReplica {
   isRemovalDurable = false;
   readonly #id: ReplicaId;
   /**
-   * The multi-Raft layer in which `#runningReplica` was looked up. A restart replaces it, which invalidates that cached
-   * value.
+   * The node's `MultiRaft` (which runs all its replicas) at the time when `#runningReplica` was cached. A restart
+   * creates a new `MultiRaft`, which invalidates the cache.
    */
   #multiRaft: object | null = null;
   #runningReplica: Replica<PendingRequest> | null = null;
 
   /**
-   * @param id - The replica id, or 0 to use the node's id. The meta group (which stores the cluster's metadata) passes
-   *   0: its replica ids are node ids, and a joining node receives its id only later.
+   * @param id - The replica id, or 0 to use the node's id. It is 0 for the meta group (which stores the cluster's
+   *   metadata): there, replica ids are node ids, and a joining node has no id yet when this is constructed.
    */
   constructor(node: SimulatedNode, group: number, id: ReplicaId) {
     this.node = node;

@@ -18,7 +18,10 @@ import { containsKey, hex, type ShardRange } from './shard-range.js';
 const LOCK_ID_BYTES = 16;
 const READ_SET_HEADER_BYTES = 28;
 const ITEM_HEADER_BYTES = 24;
-/** The kinds of command whose batch is accepted even if their key is locked. */
+/**
+ * The kinds of command whose batch is accepted even if their key is locked. `retainChanges` makes a shard record its
+ * changes for watches.
+ */
 const NEVER_BLOCKED_KINDS: readonly number[] = [COMMAND.expire, COMMAND.retainChanges, COMMAND.resolve];
 
 /** The group's state at a batch's position in the log. */
@@ -28,6 +31,7 @@ export interface ApplyContext {
   readonly term: number;
 }
 
+/** Returns whether the command is part of a cross-shard transaction, so that its key may belong to another shard. */
 export function isCrossShard({ flags }: DecodedCommand): boolean {
   return (flags & COMMAND_FLAG.crossShard) !== 0;
 }
@@ -38,7 +42,9 @@ export function isCrossShard({ flags }: DecodedCommand): boolean {
  */
 export class TxnLockModel {
   readonly #group: number;
+  /** The locked keys, by lock id. */
   readonly #locked: Map<string, readonly string[]>;
+  /** The keys of each imported read set and the term of the import, by lock id. */
   readonly #imported = new Map<string, { readonly keys: readonly string[]; readonly term: number }>();
 
   /** @param parent - The parent's model at the split. The child inherits its locks. */
@@ -47,7 +53,10 @@ export class TxnLockModel {
     this.#locked = new Map(parent === undefined ? [] : parent.#locked);
   }
 
-  /** Returns whether all keys of the command are in the group's range and unlocked, or are imported. */
+  /**
+   * Returns whether the command may access its keys. Keys in the group's range must be unlocked. A key outside it must
+   * have been imported in this term, and only a batch with a cross-shard command may use it.
+   */
   canAccessKeys(command: DecodedCommand, inCrossShardBatch: boolean, { range, term }: ApplyContext): boolean {
     if (command.key.length === 0) return true; // the command has no key
     const [{ kind }, key] = [command, hex(command.key)];
@@ -79,11 +88,11 @@ export class TxnLockModel {
       this.#imported.set(lockId(), { keys: number === term ? keysOfReadSet(value) : [], term });
     else if (kind === COMMAND.decide) this.#imported.delete(lockId());
     else if (kind === COMMAND.resolve) {
-      // The store refuses a write set with a revision that this group has not passed yet. The header's `count` is the
+      // The write set's revisions must be below this command's, or the store refuses it. The header's `count` is the
       // number of parts of the write set that are still to come.
       if (number < revision && decodeTxnPayloadHeader(value).count === 0) this.#locked.delete(lockId());
     }
-    // A locked key does not expire.
+    // Expiring a locked key has no effect.
     return kind !== COMMAND.expire || !this.#lockedKeys.includes(hex(key));
   }
 

@@ -1,5 +1,6 @@
 // Runs the workload on simulated clients: instances of the real client, and HTTP clients. Each client has several
-// callers, and each caller makes one call at a time.
+// callers, which are loops that make one call at a time. Every call is recorded in a history for the linearizability
+// check.
 import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
 import type { Prng } from '../../ts/simulation/prng.js';
@@ -27,7 +28,10 @@ export interface WorkloadRunnerDeps {
   readonly prng: Prng;
   readonly network: ClientNetwork;
   readonly workload: Workload;
-  /** Returns the history of the current cluster. It changes when the cluster is recreated. */
+  /**
+   * Returns the history of the current cluster. A run may delete the cluster and create a new one at the same
+   * addresses, which starts a new history.
+   */
   readonly history: () => HistoryRecorder;
   readonly trace: Trace;
   readonly nodeIds: readonly number[];
@@ -46,12 +50,15 @@ const RETRY_MS = 50;
  */
 const BACKOFF_FACTOR = 5;
 /**
- * Once the run has this many writes with unknown outcome, a caller whose last call failed sends only reads, until one
- * of them succeeds.
+ * Once the run has this many writes with unknown outcome, a caller whose last call failed sends only reads, until a
+ * read succeeds.
  */
 const UNKNOWN_WRITES_MAX = 48;
 
-/** The time that a client has to move from a node without a leader to one that can serve it. */
+/**
+ * In the reads at the end of a run, the time that a client has to move from a node without a leader to one that can
+ * serve it.
+ */
 const FIND_LEADER_TIMEOUT_MS = 10_000;
 
 /** A caller's id in the history is `clientId * CALLER_IDS_PER_CLIENT + callerIndex`. */
@@ -105,7 +112,10 @@ export class WorkloadRunner {
     this.startCallers();
   }
 
-  /** Starts the callers of all clients, each with fresh state. */
+  /**
+   * Starts the callers of all clients. Each caller's state, the highest revision (write number) that it has seen,
+   * starts at 0.
+   */
   startCallers(): void {
     this.stopped = false;
     for (const client of this.#clients) {
@@ -149,6 +159,7 @@ export class WorkloadRunner {
   /** Schedules a caller's next call after a random pause, which is longer if the previous call failed. */
   #scheduleNextCall(client: WorkloadClient, caller: number, state: CallerState, succeeded = true): void {
     const { options, workload, prng } = this.#deps;
+    // `thinkMs` is the mean pause between a caller's calls.
     client.clock.after(prng.exponential(options.thinkMs * (succeeded ? 1 : BACKOFF_FACTOR)), () => {
       if (this.stopped) return;
       if (!client.ready) {
@@ -193,12 +204,14 @@ export class WorkloadRunner {
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       this.failed++;
+      // `recordFailure` returns true if the outcome is unknown.
       if (recordFailure(history, operationId, request, error, time.now())) this.#unknownWrites++;
       if (trace.write !== null)
         trace.log(`client ${caller} fails operation ${operationId}: ${error.code} ${error.message}`);
       return false;
     } finally {
       this.inFlight--;
+      // Unlike `trace.log`, this adds to the hash that identifies the run.
       trace.recordEvent(`${operationId} answered`);
     }
   }
@@ -262,6 +275,7 @@ class SimulatedClient implements WorkloadClient {
       queueCommandsMax: options.clientQueueCommandsMax,
     };
     const { clock } = this;
+    // Replaces the client's timers, randomness and sockets with simulated ones.
     const environment = { clock, keepAliveClock: clock, random: prng.next, dial: network.dialerFor(this.id, clock) };
     Client.connect(endpoints, clientOptions, environment).then(
       (client) => {
@@ -317,7 +331,10 @@ function isWrongCluster(error: unknown): boolean {
   return EraftError.is(error) && error.code === 'ERAFT_WRONG_CLUSTER';
 }
 
-/** Creates the clock of a client process, with a random drift. Any of its callbacks may resolve a promise. */
+/**
+ * Creates the clock of a client process, whose rate is off by a random fraction of up to `options.drift`. A timer
+ * callback may resolve a promise, so each one requests a microtask drain.
+ */
 function createClientClock({ time, prng, options, requestMicrotaskDrain }: WorkloadRunnerDeps): ProcessClock {
   const clock = new ProcessClock(time, 1 + options.drift * (2 * prng.next() - 1));
   clock.beforeCallback = requestMicrotaskDrain;

@@ -1,5 +1,5 @@
-// Generates client requests: operations of every kind on a few keys, in which every written value is unique. A revision
-// is the number that the store assigns to a write. `~` sorts after all digits, so ranges use it as an upper bound.
+// Generates client requests: operations of every kind on a few keys. Every written value is unique. A revision is the
+// number that the store assigns to a write. `~` sorts after all digits, so ranges use it as an upper bound.
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
 import type { Prng } from '../../ts/simulation/prng.js';
@@ -25,11 +25,12 @@ export interface WorkloadOptions {
   readonly keys: number;
   /** The fraction of calls that are reads. */
   readonly readFraction: number;
+  /** The upper bound of the random size to which a put's value is padded. */
   readonly valueBytes: number;
   /**
-   * The mean time between shard splits and moves. A positive value means that there may be several shards. Range
-   * deletions then have no limit: with shards, each key is checked separately, and whether a limit spares a key depends
-   * on the other keys.
+   * The mean time between changes to the shards (splits and moves). A positive value means that there may be several
+   * shards. Range deletions are then generated without a limit: the checker then verifies each key separately, but
+   * whether a limit spares a key depends on the other keys.
    */
   readonly placementEveryMs?: number;
 }
@@ -48,10 +49,11 @@ export function isWorkloadEntry({ key }: ObservedEntry): boolean {
 export class Workload {
   readonly #options: WorkloadOptions;
   readonly #prng: Prng;
+  /** The source of unique values and increments. It also roughly tracks the number of writes. */
   #counter = 0;
   /** The most recent successful transaction. */
   #lastTransaction: { readonly keys: readonly string[]; readonly revision: number } | null = null;
-  /** Transaction conditions which hold if the keys of the most recent cross-shard read have not changed since. */
+  /** Conditions built from the most recent cross-shard read. They hold if its keys have not changed since. */
   #lastReadConditions: readonly Condition[] = [];
 
   constructor(options: WorkloadOptions, prng: Prng) {
@@ -107,10 +109,13 @@ export class Workload {
     return (this.#options.placementEveryMs ?? 0) > 0;
   }
 
-  /** Returns a cross-shard read. It often reads the keys of the last transaction, which may still be locked. */
+  /**
+   * Returns a read that is likely to span shards. It often reads the keys of the last transaction, which a two-phase
+   * commit may still have locked.
+   */
   #crossShardRead(): WorkloadRequest {
     const prng = this.#prng;
-    // A point-in-time scan over all three kinds of key, in small pages.
+    // A point-in-time scan in small pages. Keys sort as l, n, r, so it covers all three kinds.
     if (prng.chance(0.1))
       return scan({
         first: this.#randomKey('l'),
@@ -199,7 +204,8 @@ export class Workload {
   }
 
   #increment(): WorkloadRequest {
-    const [key, by] = [this.#randomKey('n'), ++this.#counter]; // unique, so a sum usually shows which increments it has
+    // the amount is unique, so a key's value usually shows which increments were applied
+    const [key, by] = [this.#randomKey('n'), ++this.#counter];
     return { input: { op: 'increment', key, by }, call: (store) => store.increment(key, by) };
   }
 

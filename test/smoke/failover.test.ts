@@ -37,7 +37,7 @@ function overCli(endpoints: readonly string[]): KvInterface {
   return { put: (key, value) => command('put', key, value), get: (key) => command('get', key) };
 }
 
-/** Asserts that every interface reads the values that were written to `keys` in `phase`. */
+/** Asserts that every interface reads each key with the value that `writeAndReadBack` wrote in `phase`. */
 async function assertVisible(
   interfaces: Readonly<Record<string, KvInterface>>,
   keys: readonly string[],
@@ -53,6 +53,7 @@ async function assertVisible(
   }
 }
 
+/** Writes one key through each interface, using the interface's name as the key, and reads it through all. */
 async function writeAndReadBack(interfaces: Readonly<Record<string, KvInterface>>, phase: string): Promise<void> {
   await Promise.all(Object.entries(interfaces).map(([key, { put }]) => put(key, `${key} ${phase}`)));
   await assertVisible(interfaces, Object.keys(interfaces), phase);
@@ -84,6 +85,7 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
   const returnedValues: number[] = [];
   let hasFailedOver = false;
   const increment = async (): Promise<void> => {
+    // Each writer stops after one increment that started after the failover.
     for (let isLast = false; !isLast; ) {
       isLast = hasFailedOver;
       returnedValues.push((await client.increment('counter')).value);
@@ -92,7 +94,7 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
   const failOver = async (): Promise<void> => {
     while (returnedValues.length < 100) await client.get('counter');
     await cluster.kill(leader);
-    await cluster.leader(leader);
+    await cluster.leader(/* excludedId */ leader);
     hasFailedOver = true;
   };
   await Promise.all([failOver(), ...Array.from({ length: WRITERS }, increment)]);

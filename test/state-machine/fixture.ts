@@ -7,8 +7,16 @@ import { ReplicatedStateMachine, type ReplicatedStateMachineOptions } from '../.
 import { freePort } from '../support/ports.js';
 import { ListStateMachine } from './state-machines.js';
 
+/**
+ * A replicated `ListStateMachine`. A command is appended to the list and returns its position, and a query returns the
+ * list.
+ */
 export type ReplicatedList = ReplicatedStateMachine<number, unknown, string[]>;
 
+/**
+ * Quick elections and small WAL segments. `timeoutMs`, the timeout of each call, is long so that a busy machine does
+ * not fail a test.
+ */
 export const FAST_OPTIONS = {
   electionTimeoutMs: 500,
   heartbeatIntervalMs: 50,
@@ -24,7 +32,7 @@ export async function threePeers(): Promise<Record<1 | 2 | 3, string>> {
   return { 1: await freeAddress(), 2: await freeAddress(), 3: await freeAddress() };
 }
 
-/** Owns the data directories and the nodes of one test, and removes them when it is disposed. */
+/** Owns the nodes and data directories of one test. Disposing of it closes the nodes and deletes the directories. */
 export class Fixture implements AsyncDisposable {
   readonly #root = mkdtempSync(join(tmpdir(), 'eraft-engine-'));
   readonly #opened: ReplicatedList[] = [];
@@ -33,6 +41,7 @@ export class Fixture implements AsyncDisposable {
     return join(this.#root, String(name));
   }
 
+  /** Opens a node on the data directory called `name`. Using a name again reopens its data. */
   async open(
     name: string | number,
     options: Partial<ReplicatedStateMachineOptions<number, unknown, string[]>> = {},
@@ -47,7 +56,9 @@ export class Fixture implements AsyncDisposable {
     return node;
   }
 
-  /** Opens a cluster of three nodes, with node 1 as the leader. */
+  /**
+   * Opens a cluster of three nodes, with node 1 as the leader. `stateMachines` overrides the state machine by node id.
+   */
   async openCluster(stateMachines: Readonly<Record<number, ListStateMachine>> = {}) {
     const peers = await threePeers();
     const open = (id: number) =>

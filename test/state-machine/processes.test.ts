@@ -1,4 +1,5 @@
-// Tests replicated state machines in child processes that are killed, including the ledger in examples/.
+// Tests applications' own state machines (`ReplicatedStateMachine`) by running them in child processes and killing
+// those. One of them is the ledger in examples/.
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -14,6 +15,7 @@ const IDS = [1, 2, 3];
 
 /** Node.js child processes, indexed by node id. */
 class ChildProcesses implements AsyncDisposable {
+  /** The output lines of all processes. */
   readonly lines: string[] = [];
   readonly #stops = new Map<number, (signal: NodeJS.Signals) => Promise<unknown[]>>();
 
@@ -35,6 +37,7 @@ class ChildProcesses implements AsyncDisposable {
     });
   }
 
+  /** Resolves with the `[exit code, signal]` of each process. */
   stop(ids: readonly number[], signal: NodeJS.Signals = 'SIGKILL'): Promise<unknown[]> {
     return Promise.all(ids.map((id) => this.#stops.get(id)?.(signal)));
   }
@@ -48,6 +51,7 @@ test('when nodes are killed under load, singly or together, no acknowledged comm
   await using fixture = new Fixture();
   await using children = new ChildProcesses();
   const peers = await threePeers();
+  // The script proposes commands to a replicated list, and prints `<position> <command>` for each acknowledged one.
   const child = join(import.meta.dirname, 'child.js');
   for (const ids of [IDS, [1], [2], [3], IDS]) {
     // Kills and restarts these nodes, and waits until each has had 300 commands acknowledged.
@@ -58,6 +62,7 @@ test('when nodes are killed under load, singly or together, no acknowledged comm
   }
   await children.stop(IDS);
   const nodes = await Promise.all(IDS.map((id) => fixture.open(id, { id, peers })));
+  // A query returns the whole list.
   const [items = [], ...others] = await Promise.all(nodes.map((node) => node.query(null)));
   assert.deepEqual(others, [items, items]);
   assert.equal(new Set(items).size, items.length);
@@ -69,6 +74,7 @@ test('the ledger example behaves as its README describes, and survives the loss 
   await using fixture = new Fixture();
   await using children = new ChildProcesses();
   const args = [join(LEDGER, 'main.mjs'), '--port=0', `--peers=${Object.values(await threePeers())}`];
+  // Resolves with the process's first output line, which is its URL.
   const start = (id: number) => children.start(id, 1, ...args, `--id=${id}`, `--dir=${fixture.dir(id)}`);
   const request = async (url: string, method = 'POST') => (await fetch(url, { method })).json();
   const [one, two, three] = await Promise.all(IDS.map(start));
@@ -81,6 +87,7 @@ test('the ledger example behaves as its README describes, and survives the loss 
 });
 
 test('the simulation tests of the ledger example pass', async () => {
+  // Without NODE_TEST_CONTEXT, the child acts as an independent test runner and prints its own report.
   const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SEED: undefined };
   const { stdout } = await promisify(execFile)(process.execPath, ['--test', '--test-reporter=tap'], {
     cwd: LEDGER,

@@ -1,6 +1,8 @@
 // Tests the public API of `ReplicatedStateMachine` with real directories and sockets.
 //
 // The journal is the stored sequence of committed commands, which is replayed on top of the latest snapshot.
+// `fixture.open(name)` opens a node in the directory `name`, by default with a `ListStateMachine`: it appends each
+// command to a list, `propose` returns the command's position in the list, and `query` returns the list.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type EraftError, ReplicatedStateMachine, Store } from '../../ts/index.js';
@@ -26,12 +28,13 @@ test('commands are applied in order, close() waits for them, and a reopen restor
   await using fixture = new Fixture();
   const node = await fixture.open('a');
   const items = [...Array.from({ length: 9_000 }, (_, i) => `é${i}`), '', 'x'.repeat(COMMAND_BYTES_MAX)];
-  // A few commands have their own options, and the others use the defaults.
+  // Commands 7 and 5,007 have their own options, which must not change the order.
   const results = items.map((item, i) => node.propose(item, i % 5_000 === 7 ? { timeoutMs: 50_000 } : undefined));
   assert.deepEqual(await Promise.all(results), [...items.keys()]);
   await node.snapshot();
   const bytes = Buffer.from('last');
   const last = node.propose(bytes);
+  // `propose` must have copied the buffer.
   bytes.fill(0);
   await node.close();
   assert.equal(await last, items.length);
@@ -40,6 +43,7 @@ test('commands are applied in order, close() waits for them, and a reopen restor
   const stateMachine = new ListStateMachine();
   const reopened = await fixture.open('a', { stateMachine });
   assert.deepEqual(await reopened.query(null), [...items, 'last']);
+  // One snapshot was restored, and only the command 'last' was replayed.
   assert.deepEqual([stateMachine.restores, stateMachine.applied], [1, 1]);
 });
 
@@ -71,6 +75,7 @@ test('a rejected call changes no state and does not affect other calls', async (
 
 test('a leader whose apply() throws fails while the others continue, and rejoins after the bug is fixed', async () => {
   await using fixture = new Fixture();
+  // Node 1 is the leader.
   const { one, two, peers } = await fixture.openCluster({ 1: new ThrowingStateMachine() });
   const failed = new Promise<EraftError>((resolve) => one.once('failed', resolve));
   await assert.rejects(one.propose('poison'), { code: 'ERAFT_FAILED', outcome: 'unknown', message: /ouch/ });
@@ -98,6 +103,7 @@ test('a joining node receives the state, replaces a member and can lead; unsafe 
   await four.ready();
   assert.deepEqual(await four.query(null, STALE), ['from 1', 'from 2', 'from 3']);
   await two.cluster.replace(1, four.id);
+  // Transfer leadership to node 4.
   await two.cluster.lead(four.id);
   const nodes = await four.cluster.remove(3);
   assert.deepEqual(

@@ -11,6 +11,10 @@ import {
 } from '../../ts/simulation.js';
 import { ChecksumStateMachine, textOf } from './state-machines.js';
 
+/**
+ * `command` and `query` generate the simulated clients' requests. A command is a number below 100, padded to a random
+ * length. The state machine's query takes no argument.
+ */
 const CORRECT_SETUP = {
   stateMachine: () => new ChecksumStateMachine(),
   command: (prng: SeededRandom) => String(prng.below(100)).padEnd(prng.below(300)),
@@ -36,11 +40,15 @@ test('a correct state machine passes runs that cover every fault, snapshots and 
 test('the same seed gives the same run, even concurrently with other runs', async () => {
   const [a, b, c] = await Promise.all([7, 7, 8].map((seed) => simulate({ ...CORRECT_SETUP, seed, durationMs: 4_000 })));
   assert.deepEqual(a, b);
+  // `trace` is a hash of the run's events.
   assert.notEqual(a?.trace, c?.trace);
 });
 
 const { apply } = ChecksumStateMachine.prototype;
-/** For each bug, the check that must detect it, and the members that introduce it into the state machine. */
+/**
+ * For each bug, the simulator's check that must detect it, and the methods or properties that override those of a
+ * correct state machine.
+ */
 const BUGS: Record<
   string,
   [SimulationCheck, Partial<ChecksumStateMachine> & ThisType<ChecksumStateMachine> & { concurrentSnapshot?: true }]
@@ -90,9 +98,12 @@ for (const [name, [check, bug]] of Object.entries(BUGS)) {
 }
 
 test('the simulator detects a violated invariant, and diverging states whose results are equal', async () => {
+  // An arbitrary condition that the checksum soon violates.
   await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, invariant: ({ sum }) => sum % 8 !== 1 }), {
     check: 'invariant',
   });
+  // `createdAt` differs between nodes, but affects no result. `state` selects the data to compare, here the whole
+  // object.
   const stateMachine = () => Object.assign(new ChecksumStateMachine(), { createdAt: Math.random() });
   await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, stateMachine, state: (all) => all }), {
     check: 'determinism',

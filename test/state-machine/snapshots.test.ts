@@ -2,6 +2,9 @@
 //
 // Snapshots and the journal (the sequence of committed commands) are stored as keys of a private key-value store, which
 // `JournalStore` accesses.
+//
+// `ListStateMachine` appends each command to a list, and any query returns that list. `fixture.open(name)` opens a node
+// on the data directory with that name.
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { test } from 'node:test';
@@ -13,10 +16,14 @@ import { fc } from '../support/fast-check.js';
 import { FAST_OPTIONS, Fixture, threePeers } from './fixture.js';
 import { createGate, ListStateMachine } from './state-machines.js';
 
-/** A state machine whose snapshot blocks until the test opens `resume`. */
+/**
+ * A state machine whose snapshot blocks until the test calls `resume.open()`. A gate is a promise (`opened`) with the
+ * function that resolves it (`open`).
+ */
 class SlowSnapshotStateMachine extends ListStateMachine {
   readonly snapshotStarted = createGate();
   readonly resume = createGate();
+  /** If true, commands are applied while a snapshot is being read, so the snapshot must work on a copy. */
   concurrentSnapshot = false;
 
   override snapshot(): AsyncIterable<string> {
@@ -33,7 +40,8 @@ class SlowSnapshotStateMachine extends ListStateMachine {
 test('the parts of a snapshot are restored unchanged for any chunk size', async () => {
   const property = fc.asyncProperty(fc.array(fc.uint8Array()), fc.integer({ min: 1, max: 20 }), async (pieces, size) =>
     assert.deepEqual(
-      // Each piece has a 4-byte length prefix.
+      // Pieces are the parts that a state machine's snapshot yields. They are stored in fixed-size chunks, each piece
+      // with a 4-byte length prefix.
       await Readable.from(
         unpackPieces(packChunks(pieces, size), 4 * pieces.length + Buffer.concat(pieces).length),
       ).toArray(),
@@ -107,13 +115,15 @@ test('only the latest snapshot and the commands since the previous snapshot are 
   await using journalStore = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
   let keyPrefixes = '';
   for await (const { key } of journalStore.scan()) keyPrefixes += String.fromCharCode(key[0] ?? 0);
-  // One snapshot chunk, the snapshot's head (metadata), the last journal position, one batch of commands, and the
-  // fencing key. See journal-store.ts.
+  // The first letters of the keys: c is a snapshot chunk, h the snapshot's head (metadata), j the last journal
+  // position, j again one batch of commands, and w the key that says which snapshot may be written.
   assert.equal(keyPrefixes, 'chjjw');
 
   const head = await journalStore.readCurrentSnapshot('stale');
-  await journalStore.dropChunks(0, head.id + 1, 1);
-  await journalStore.readCurrentSnapshot('linearizable'); // Chunks are read from the applied state, so wait until the deletion is applied.
+  // Deletes the chunks of all snapshots up to the current one.
+  await journalStore.dropChunks(0, head.id + 1, /* chunkBytes */ 1);
+  // Chunks are read from the applied state, so wait until the deletion is applied.
+  await journalStore.readCurrentSnapshot('linearizable');
   await assert.rejects(
     journalStore.chunks(head).next(),
     { code: 'ERAFT_SNAPSHOT_LOST' },
@@ -125,7 +135,9 @@ test('a journal append fails if its key would belong to another shard', async ()
   await using fixture = new Fixture();
   await using kvNode = await KvNode.open({ dir: fixture.dir('a'), ...FAST_OPTIONS });
   await using journalStore = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
+  // `add` returns the position of the appended batch.
   assert.equal(await journalStore.add(new Uint8Array(1), {}), 1);
+  // Separates the key `j` (the last position) from the keys `j<position>` (the batches).
   await journalStore.cluster.split('j\0');
   await assert.rejects(journalStore.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });
   assert.equal(await journalStore.lastPosition({}), 1);

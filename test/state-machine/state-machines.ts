@@ -7,7 +7,9 @@ export const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString
 /** Appends every command to a list. The result of a command is its position in the list. */
 export class ListStateMachine implements StateMachine<number, unknown, string[]> {
   items: string[] = [];
+  /** The number of commands that this instance has applied. */
   applied = 0;
+  /** The number of calls of `restore`. */
   restores = 0;
 
   apply(commands: readonly Uint8Array[]): number[] {
@@ -19,6 +21,7 @@ export class ListStateMachine implements StateMachine<number, unknown, string[]>
     return [...this.items];
   }
 
+  /** Each item becomes one piece of the snapshot. `restore` receives the same pieces, as bytes. */
   snapshot(): Iterable<string> | AsyncIterable<string> {
     return this.items;
   }
@@ -45,7 +48,7 @@ export class ChecksumStateMachine implements StateMachine<number, unknown, numbe
     return this.sum;
   }
 
-  /** The snapshot is padded so that it spans several chunks in a simulation. */
+  /** The snapshot is padded with spaces, so that a simulated node needs several messages to send it. */
   *snapshot(): Iterable<string> {
     yield String(this.sum).padEnd(3_000);
   }

@@ -11,11 +11,13 @@ function printLine(line: string): void {
 
 /** Opens the storage engine and starts work on every thread: WAL writes, apply, reads and a flush. */
 async function openBusyStorage(): Promise<StorageDriver> {
+  // `inlineBytesMax: 0` makes a background thread apply all entries.
   const driver = await StorageDriver.open({ dir, inlineBytesMax: 0 });
   for (let n = 0; n < 200; n++) driver.submit(putBatch({ [`key-${n}`]: 'x'.repeat(1000) }));
+  // Wait until the first WAL write is durable.
   await driver.waitUntil(() => driver.storage.poll().durableSeq > 0);
-  driver.storage.stateMachine.apply(GROUP, 1, true, true);
-  driver.storage.log.fetch(GROUP, 1, 100, 1 << 20, 1);
+  driver.storage.stateMachine.apply(GROUP, /* to */ 1, /* wantResults */ true, /* isUrgent */ true);
+  driver.storage.log.fetch(GROUP, /* from */ 1, /* to */ 100, /* maxBytes */ 1 << 20, /* tag */ 1);
   driver.storage.stateMachine.flush();
   return driver;
 }
@@ -55,6 +57,7 @@ switch (scenario) {
     });
     break;
   }
+  // In its 'stay' scenario, the worker opens the storage, posts a message and keeps running.
   case 'worker-terminated': {
     const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData: { dir, scenario: 'stay' } });
     worker.once('message', async () => {
@@ -73,6 +76,7 @@ switch (scenario) {
     });
     break;
   }
+  // Holds the directory lock until the parent writes to stdin.
   case 'hold': {
     const driver = await StorageDriver.open({ dir });
     printLine(`held ${process.pid}`);

@@ -10,13 +10,18 @@ import { u32At } from '../../ts/proto/integers.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { encodePart, putBatch, StorageDriver } from '../support/storage.js';
 
-/** Enough keys to overflow the block cache. */
+/** With values of about 1 KB, this many keys overflow RocksDB's block cache. */
 const KEYS = 3_000;
 const KEYS_PER_BATCH = 100;
 
 const valueFor = (key: number): string => createHash('sha512').update(`${key}`).digest('base64').repeat(11);
 
-/** Runs a fixed sequence of random reads, and returns for each one whether it was served from memory. */
+/**
+ * Writes and flushes all keys, and then runs a fixed sequence of random reads. Returns one word per read: "hit" if it
+ * was served from memory, and otherwise "miss".
+ *
+ * @param memoryDisk - The name of the in-memory disk to use.
+ */
 async function cacheHitPattern(memoryDisk: string): Promise<string> {
   const driver = await StorageDriver.open({ dir: '/data', memoryDisk, mode: 'stepped', memtableBytes: 32 << 20 });
   const { storage } = driver;
@@ -28,7 +33,7 @@ async function cacheHitPattern(memoryDisk: string): Promise<string> {
     const keys = Array.from({ length: KEYS_PER_BATCH }, (_, i) => first + i);
     driver.submit(putBatch(Object.fromEntries(keys.map((key) => [`k${key}`, valueFor(key)]))));
     runUntilIdle();
-    storage.stateMachine.apply(1, driver.lastIndex, false, true);
+    storage.stateMachine.apply(/* group */ 1, driver.lastIndex, /* wantResults */ false, /* isUrgent */ true);
     runUntilIdle();
   }
   storage.stateMachine.flush();
@@ -39,11 +44,16 @@ async function cacheHitPattern(memoryDisk: string): Promise<string> {
   while (pattern.length < 10_000) {
     const keyBuffer = new ReadKeyBuffer();
     keyBuffer.add(`k${Math.floor(random() * KEYS)}`);
-    const request = encodePart(1, keyBuffer.encodeFrame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
-    storage.stateMachine.read(1, request, 0, request.length, out, 0);
+    // The engine takes the body of a read frame, prefixed with its length and a request id (`tag`).
+    const request = encodePart(
+      /* tag */ 1,
+      keyBuffer.encodeFrame(CONSISTENCY.stale, /* flags */ 0, /* minRevision */ 0).subarray(FRAME_HEADER_BYTES),
+    );
+    storage.stateMachine.read(/* group */ 1, request, 0, request.length, out, 0);
     // The output starts with the length of the result, which is zero if the read needs the disk.
     pattern += u32At(out, 0) > 0 ? 'hit ' : 'miss ';
     runUntilIdle();
+    // Discard the asynchronous response that follows a miss.
     storage.takeResponses(out, 0);
   }
   await driver.close();

@@ -1,9 +1,12 @@
 // Tests corrupt files, I/O errors and power loss. The storage engine must either recover or report an error, and never
 // return wrong data.
 //
-// In stepped mode the storage engine has no threads, and works only when `step()` is called. Tests in that mode use an
-// in-memory disk that can inject faults. The store is the RocksDB state machine, and a frame is a checksummed unit of
-// the WAL.
+// In stepped mode the storage engine has no threads, and works only when `step()` is called. Tests in that mode use a
+// named in-memory disk that can inject faults. `crash(seed)` cuts its power, and the seed decides which unsynced writes
+// survive.
+//
+// The store is the RocksDB state machine, and a frame is a checksummed unit of the WAL. `goldenError(label, code)`
+// returns a matcher that checks an error's code, and compares its message with a golden file.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -30,6 +33,7 @@ const inMemoryOptions = (
   dir: '/data',
   mode: 'stepped',
   memoryDisk,
+  // The engine's source of randomness: 32 bytes in hexadecimal.
   entropy: (seed + 1).toString(16).padStart(16, '0').repeat(4),
   segmentBytes: 64 * 1024,
 });
@@ -67,6 +71,7 @@ test('a bit flip in acknowledged entries fails the open and leaves the file unch
   assert.deepEqual(readFileSync(segment), damaged, 'a failed open must not modify the segment');
   writeFileSync(segment, before);
   const driver = await StorageDriver.open({ dir });
+  // The undamaged file opens again. The read may find nothing in memory, but must not return a wrong value.
   assert.equal(driver.getCached('key-7') ?? 'value-7', 'value-7');
   await driver.close();
 });
@@ -97,6 +102,7 @@ test('after a power loss, every entry that was reported as durable is recovered'
   for (let seed = 0; seed < 20; seed++) {
     const name = `power-${seed}`;
     const driver = await StorageDriver.open(inMemoryOptions(name, seed));
+    // The seed is also the number of entries to write.
     let durable = 0;
     for (let n = 0; n < seed; n++) {
       driver.submit(putBatch({ [`key-${n}`]: `value-${n}` }));
@@ -111,7 +117,7 @@ test('after a power loss, every entry that was reported as durable is recovered'
       reopened.lastIndex >= durable && reopened.lastIndex <= seed,
       `${durable} <= ${reopened.lastIndex} <= ${seed}, seed ${seed}`,
     );
-    reopened.storage.stateMachine.apply(GROUP, reopened.lastIndex, false, true);
+    reopened.storage.stateMachine.apply(GROUP, reopened.lastIndex, /* wantResults */ false, /* isUrgent */ true);
     runUntilIdle(reopened.storage);
     for (let n = 0; n < reopened.lastIndex; n++)
       assert.equal(reopened.getCached(`key-${n}`), `value-${n}`, `seed ${seed}`);
@@ -127,7 +133,8 @@ test('a frame that is torn by a power loss before its fsync is dropped, not repo
     const driver = await StorageDriver.open(inMemoryOptions(name, seed));
     driver.submit(putBatch({ synced: '1' }));
     runUntilIdle(driver.storage);
-    driver.submit(putBatch({ torn: 'x'.repeat(2_000) })); // Spans several sectors, any subset of which may reach the disk.
+    // Spans several sectors, any subset of which may reach the disk.
+    driver.submit(putBatch({ torn: 'x'.repeat(2_000) }));
     driver.storage.failOperation(2, 'power-loss'); // Operation 1 is the write, and operation 2 is the fsync.
     runUntilIdle(driver.storage);
     assert.equal(driver.storage.poll().durableSeq, 1);
@@ -137,6 +144,7 @@ test('a frame that is torn by a power loss before its fsync is dropped, not repo
     await reopened.close();
     deleteMemoryDisk(name);
   }
+  // The synced entry always survives, and at least one seed loses the torn one.
   assert.equal(Math.min(...lastIndexes), 1);
 });
 
@@ -151,7 +159,10 @@ test('a failed WAL write fails the storage engine with its cause, and is never r
   assert.equal(driver.storage.poll().durableSeq, 1);
   goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(driver.storage.failure());
   assert.throws(() => driver.submit(putBatch({ a: '3' })), errorWithCode('ERAFT_FAILED'));
-  assert.throws(() => driver.storage.stateMachine.apply(GROUP, 1, true, true), errorWithCode('ERAFT_FAILED'));
+  assert.throws(
+    () => driver.storage.stateMachine.apply(GROUP, 1, /* wantResults */ true, /* isUrgent */ true),
+    errorWithCode('ERAFT_FAILED'),
+  );
   driver.storage.crash(1);
   const reopened = await StorageDriver.open(inMemoryOptions('failing', 2));
   assert.ok(reopened.lastIndex >= 1);
@@ -169,7 +180,13 @@ async function trace(seed: number): Promise<string> {
     for (let n = 0; n < 30; n++) {
       driver.submit(putBatch({ [`key-${(n * seed) % 7}`]: `${restarts}-${n}` }));
       if ((n * seed) % 3 === 0) lines.push(`step ${driver.storage.step()}`);
-      if (n % 5 === 0) driver.storage.stateMachine.apply(GROUP, driver.storage.poll().durableSeq, true, true);
+      if (n % 5 === 0)
+        driver.storage.stateMachine.apply(
+          GROUP,
+          driver.storage.poll().durableSeq,
+          /* wantResults */ true,
+          /* isUrgent */ true,
+        );
       if (n % 11 === 0) driver.storage.stateMachine.flush();
       lines.push(
         JSON.stringify([
@@ -199,11 +216,11 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
   assert.deepEqual(storage.durableLog(GROUP), { term: 0, vote: 0, commit: 0, first: 1, last: 0, lastTerm: 0 });
   runUntilIdle(storage);
   assert.equal(storage.durableLog(GROUP).last, 5);
-  storage.stateMachine.apply(GROUP, 4, false, true);
+  storage.stateMachine.apply(GROUP, 4, /* wantResults */ false, /* isUrgent */ true);
   const before = storage.digest(GROUP);
   assert.equal(before.applied, 4);
   assert.match(before.digest, /^[0-9a-f]{24}$/);
-  storage.stateMachine.apply(GROUP, 5, false, true);
+  storage.stateMachine.apply(GROUP, 5, /* wantResults */ false, /* isUrgent */ true);
   assert.notEqual(storage.digest(GROUP).digest, before.digest);
 
   storage.setCapacity(0);
@@ -215,15 +232,19 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
   runUntilIdle(storage);
   assert.equal(storage.stateMachine.flushedIndex(GROUP), 5);
 
-  assert.throws(() => corruptMemoryDisk('controls', 1), goldenError('bit rot on an open disk', 'ERAFT_DATA_LOCKED'));
+  assert.throws(
+    () => corruptMemoryDisk('controls', /* seed */ 1),
+    goldenError('bit rot on an open disk', 'ERAFT_DATA_LOCKED'),
+  );
   await driver.close();
-  assert.match(corruptMemoryDisk('controls', 1), /\/data\/log\/0000000000000001\.log/);
+  assert.match(corruptMemoryDisk('controls', /* seed */ 1), /\/data\/log\/0000000000000001\.log/);
   await assert.rejects(
     StorageDriver.open(inMemoryOptions('controls', 2)),
     goldenError('damaged log in memory', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
   );
   deleteMemoryDisk('controls');
-  assert.equal(corruptMemoryDisk('controls', 1), '');
+  // The result describes the damage. It is empty, because the disk no longer exists.
+  assert.equal(corruptMemoryDisk('controls', /* seed */ 1), '');
 });
 
 test('a corrupt WAL opens with the repair option, and is reported as damaged until setRepaired() is called', async (t) => {
@@ -238,6 +259,7 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
   const offset = damaged.indexOf('value-7');
   damaged[offset] = (damaged[offset] ?? 0) ^ 1;
   writeFileSync(join(logDir, name), damaged);
+  // The first open repairs the WAL. The second, without the option, must still report the damage.
   for (const repair of [true, false]) {
     const driver = await StorageDriver.open({ dir, repair });
     const [group] = driver.storage.recoveredGroups();
@@ -245,7 +267,9 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
     const { description, ...damageInfo } = group.damaged;
     assertMentions(description, name);
     assertGolden('description of the damage', maskNumbers(description));
-    // `highestIndex`, `highestTerm` and `highestTermVote` describe the latest state that the lost part may have held.
+    // `highestIndex`, `highestTerm` and `highestTermVote` describe the latest state that the lost part may have held,
+    // and `known` says that they are exact. `storeAhead` says that the store had applied more than the log still held,
+    // which is true only at the first open.
     assert.deepEqual(damageInfo, {
       highestIndex: 20,
       highestTerm: 0,

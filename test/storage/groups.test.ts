@@ -10,40 +10,59 @@ import { encodeSplit, type Split } from '../../ts/proto/split-record.js';
 import { CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { encodePart, GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 
-/** An encoded membership, which the storage engine treats as opaque bytes. */
+/** An encoded Raft configuration, which the storage engine treats as opaque bytes. */
 const CONF = Uint8Array.from([1, 2, 3, 4]);
-/** A node id that needs more than 32 bits. */
+/** A node id that needs more than 32 bits, to check that it is not truncated. */
 const NODE_ID = 7 * 2 ** 32 + 1;
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 
-/** Appends a split entry, and waits until it is applied. */
+/**
+ * Appends a split entry in term 1 at log time 5, and waits until it is applied. Log time is the leader's clock as
+ * stored in the log.
+ */
 async function split(driver: StorageDriver, splitRecord: Split): Promise<void> {
   const payload = encodeSplit(splitRecord);
   const end = RECORD_HEADER_BYTES + payload.length;
+  // A record is an encoded log entry, padded to a multiple of 8 bytes. `sealRecord` writes its header and checksum.
   const record = new Uint8Array(Math.ceil(end / 8) * 8);
   record.set(payload, RECORD_HEADER_BYTES);
   const index = ++driver.lastIndex;
-  driver.storage.log.sealRecord(record, 0, end, RECORD_KINDS.split, GROUP, index, 1, 5, driver.nextRevision, 0);
-  // The child's group id, term, vote and commit index.
+  driver.storage.log.sealRecord(
+    record,
+    0,
+    end,
+    RECORD_KINDS.split,
+    GROUP,
+    index,
+    /* term */ 1,
+    /* time */ 5,
+    driver.nextRevision,
+    /* count */ 0,
+  );
+  // The child's initial hard state: group id, term, vote and commit index.
   const hardStates = new Float64Array([splitRecord.group, 3, NODE_ID, 0]);
-  const walSequence = driver.storage.log.submit(record, 0, record.length, hardStates, 1);
+  const walSequence = driver.storage.log.submit(record, 0, record.length, hardStates, /* hardStateCount */ 1);
   driver.storage.log.startWrite();
   await driver.waitUntil(() => driver.storage.poll().durableSeq >= walSequence);
-  driver.storage.stateMachine.apply(GROUP, index, false, true);
+  driver.storage.stateMachine.apply(GROUP, index, /* wantResults */ false, /* isUrgent */ true);
   await driver.waitUntil(() => driver.storage.stateMachine.appliedIndex(GROUP) >= index);
 }
 
 /**
- * Reads `key` from `group`. Returns undefined if the read is served from memory, and otherwise the error code of its
- * response.
+ * Reads `key` from `group`. Returns undefined if the read succeeds immediately, from memory. Otherwise returns the
+ * error code of the asynchronous response.
  */
 async function readErrorCode(driver: StorageDriver, group: number, key: string): Promise<string | undefined> {
   const keyBuffer = new ReadKeyBuffer();
   keyBuffer.add(key);
-  const request = encodePart(3, keyBuffer.encodeFrame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
+  const request = encodePart(
+    /* tag */ 3,
+    keyBuffer.encodeFrame(CONSISTENCY.stale, /* flags */ 0, /* minRevision */ 0).subarray(FRAME_HEADER_BYTES),
+  );
   const out = new Uint8Array(4096);
   driver.storage.stateMachine.read(group, request, 0, request.length, out, 0);
+  // The output starts with the length of the result, which is zero if the response comes later.
   if (new DataView(out.buffer).getUint32(0, true) > 0) return undefined;
   const [response] = await driver.waitForResponses();
   return errorCodeFromWire(response?.status ?? 0);
@@ -58,6 +77,7 @@ test('a split creates a child group with its own key range, which survives a reo
   assert.equal(driver.storage.poll().splitCount, 0);
   await split(driver, { group: 2, key: bytes('m'), conf: CONF });
   assert.equal(driver.storage.poll().splitCount, 1);
+  // A child is unreported until `takeSplitChildren` returns it.
   assert.ok(driver.storage.hasUnreportedSplitChild());
   const [child] = driver.storage.takeSplitChildren();
   assert.deepEqual(child, { group: 2, parent: GROUP, index: 2, term: 1, time: 5, revision: 2, conf: CONF });
@@ -65,9 +85,11 @@ test('a split creates a child group with its own key range, which survives a reo
   assert.ok(!driver.storage.hasUnreportedSplitChild());
 
   const { stateMachine } = driver.storage;
+  // `system` is true only for the group that holds the cluster's metadata keys.
   const range = stateMachine.keyRange(GROUP);
   assert.deepEqual([range?.start, range?.end, range?.system], [bytes(''), bytes('m'), false]);
   assert.deepEqual(stateMachine.keyRange(2)?.start, bytes('m'));
+  // 'z' now belongs to the child, so a cached read from the parent misses.
   assert.equal(stateMachine.getCached(GROUP, bytes('z'), new Uint8Array(8)), CACHED_READ.notInMemory);
   // A non-negative result is the length of the value.
   assert.equal(stateMachine.getCached(2, bytes('z'), new Uint8Array(8)), 1);
@@ -84,9 +106,10 @@ test('a split creates a child group with its own key range, which survives a reo
   const groups = driver.storage
     .recoveredGroups()
     .map((state) => [state.group, state.vote, state.compactedIndex, state.conf]);
+  // The child's log starts after index 2, the index of the split entry.
   assert.deepEqual(groups.at(-1), [2, NODE_ID, 2, CONF]);
 
-  // 9 is the tag, a request id that is returned with the response.
+  // Remove group 2. 9 is the tag, a request id that is returned with the response. Status 0 means success.
   driver.storage.removeReplica(2, NODE_ID, 9);
   const [response] = await driver.waitForResponses();
   assert.deepEqual([response?.tag, response?.status, response?.bytes.length], [9, 0, 0]);

@@ -1,7 +1,8 @@
 // Tests opening and closing the storage engine. A data directory can be open only once at a time, and no kind of
 // process exit may hang or crash.
 //
-// A directory's identity consists of its node id, its own random id (`uid`), and the bootstrap id of its cluster.
+// A directory's identity consists of its node id, its own random `directoryId`, and the `bootstrapId` of its cluster.
+// An empty `bootstrapId` option accepts the stored one, or generates one for a new directory.
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -16,6 +17,9 @@ import { goldenErrors, maskNumbers } from '../support/messages.js';
 import { makeTempDir, putBatch, SMALL_STORAGE_OPTIONS, StorageDriver } from '../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 
+/**
+ * Returns a validator that checks an error's code, and compares its message with the named section of lifecycle.golden.
+ */
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
@@ -23,7 +27,10 @@ const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
 const open = (dir: string, nodeId = 1, bootstrapId = ''): Promise<Storage> =>
   openStorage({ dir, nodeId, bootstrapId, ...SMALL_STORAGE_OPTIONS, onProgress: () => undefined });
 
-/** Runs child.js until it exits. Returns its exit code, signal and output. */
+/**
+ * Runs child.js, which opens the storage engine and then exits as `scenario` says. Returns its exit code, signal and
+ * output.
+ */
 async function runChild(dir: string, scenario: string): Promise<[number | null, string | null, string]> {
   const child = spawn(process.execPath, [CHILD, dir, scenario], { stdio: ['ignore', 'pipe', 'inherit'] });
   let output = '';
@@ -49,6 +56,7 @@ test('storage opens with default options, close() is idempotent, and later calls
   await storage.close();
   assert.equal(storage.poll().failureCode, 12); // ERAFT_CLOSED
   assert.equal(storage.failure()?.code, 'ERAFT_CLOSED');
+  // The arguments of these calls do not matter.
   assert.throws(() => storage.stateMachine.appliedIndex(1), errorWithCode('ERAFT_CLOSED'));
   assert.throws(
     () => storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array(0), 0),
@@ -111,18 +119,22 @@ test('opening fails for the directory of another node or cluster, and for a regu
   assert.equal(withoutBootstrapId.identity.bootstrapId, bootstrapId);
   await withoutBootstrapId.close();
   writeFileSync(join(dir, 'a file'), '');
+  // The message must have a `why:` line with the cause and a `do:` line with advice.
   await assert.rejects(open(join(dir, 'a file')), errorWithCode('ERAFT_IO', /why: {2}.*\n {2}do: /));
 });
 
 test('invalid options are rejected with the reason', async (t) => {
   const dir = makeTempDir(t);
   const options = { dir, nodeId: 1, bootstrapId: '', ...SMALL_STORAGE_OPTIONS, onProgress: () => undefined };
+  // A bootstrap id has 32 hex digits, and a WAL segment's size is a multiple of 4096.
   await assert.rejects(openStorage({ ...options, bootstrapId: 'abc' }), errorWithCode('ERAFT_CONFIG', /\b32\b/));
   await assert.rejects(openStorage({ ...options, segmentBytes: 5000 }), errorWithCode('ERAFT_CONFIG', /4096/));
   await assert.rejects(openStorage({ ...options, entropy: 'x' }), errorWithCode('ERAFT_CONFIG', /entropy/));
   await assert.rejects(openStorage({ ...options, tailBytes: -1 }), errorWithCode('ERAFT_BAD_REQUEST', /tailBytes/));
 });
 
+// The scenarios of child.ts. It prints `open` just before it exits, the exit code of its worker thread (7), or whether
+// it found the entries of a terminated worker after reopening.
 for (const [scenario, expectedOutput] of [
   ['exit', 'open'],
   ['exit-opening', 'open'],
@@ -135,6 +147,7 @@ for (const [scenario, expectedOutput] of [
   test(`a process exits cleanly while its storage engine is busy: ${scenario}`, async (t) => {
     const dir = makeTempDir(t);
     assert.deepEqual(await runChild(dir, scenario), [0, null, expectedOutput]);
+    // `worker-exit` uses only subdirectories of `dir`, and `exit-opening` writes no entries.
     if (scenario === 'worker-exit') return;
     if (scenario === 'exit-opening') return await (await open(dir)).close();
     const driver = await StorageDriver.open({ dir });

@@ -1,8 +1,11 @@
 // Tests each call from TypeScript into the Rust storage engine, with the bytes that a node would pass.
 //
-// A record is an encoded log entry, which holds batches of commands. Sealing a record writes its header and checksum. A
-// hard state is passed as four numbers: group, term, vote and commit index. An asynchronous call takes a tag, a request
-// id that is returned with its response.
+// A record is an encoded log entry, which holds batches of commands. Sealing a record writes its header and checksum.
+// Each command gets the next revision, a counter of its group. An asynchronous call takes a tag, a request id that is
+// returned with its response. Status 0 means success.
+//
+// `log.submit(buffer, start, end, hardStates, hardStateCount)` queues records and hard states for the WAL. A hard state
+// is passed as four numbers: group, term, vote and commit index.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -28,7 +31,9 @@ const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 function encodeReadBatch(...keys: string[]): Uint8Array {
   const keyBuffer = new ReadKeyBuffer();
   for (const key of keys) keyBuffer.add(key);
-  return keyBuffer.encodeFrame(CONSISTENCY.linearizable, 0, 0).subarray(FRAME_HEADER_BYTES);
+  return keyBuffer
+    .encodeFrame(CONSISTENCY.linearizable, /* flags */ 0, /* minRevision */ 0)
+    .subarray(FRAME_HEADER_BYTES);
 }
 
 test('a sealed and submitted record becomes durable, is applied, and yields one result per batch', async (t) => {
@@ -45,10 +50,11 @@ test('a sealed and submitted record becomes durable, is applied, and yields one 
     [out[RECORD_INFO.bytes], out[RECORD_INFO.kind], out[RECORD_INFO.group]],
     [record.length, RECORD_KINDS.commands, GROUP],
   );
+  // The submission is durable once `poll()` reports its WAL sequence number.
   const walSequence = log.submit(record, 0, record.length, new Float64Array([GROUP, 1, 1, 0]), 1);
   await driver.waitUntil(() => driver.storage.poll().durableSeq >= walSequence);
   assert.ok(driver.storage.poll().durableHardStateSeq >= walSequence);
-  assert.equal(stateMachine.apply(GROUP, 1, true, true), true);
+  assert.equal(stateMachine.apply(GROUP, 1, /* wantResults */ true, /* isUrgent */ true), true);
   assert.deepEqual([stateMachine.appliedIndex(GROUP), stateMachine.revision(GROUP)], [1, 3]);
   const [result] = driver.takeResults();
   assert.ok(result);
@@ -74,6 +80,7 @@ test('inspect reports the offset of the first invalid record, and rejects an out
   const lastRecordOffset = records.length - driver.buildRecord(putBatch({ b: '2' })).length;
   const out = new Float64Array(3 * RECORD_INFO_LENGTH);
   assert.equal(driver.storage.log.inspectRecords(records, 0, records.length, out), 3);
+  // Flip a bit at the start of the last record, further inside it, and at its end.
   for (const offset of [lastRecordOffset, lastRecordOffset + 30, records.length - 1]) {
     const damaged = Uint8Array.from(records);
     damaged[offset] = (damaged[offset] ?? 0) ^ 4;
@@ -100,6 +107,7 @@ test('verifyBatch returns the command count of a valid batch, and an error code 
   const batch = putBatch({ a: '1', b: '2' });
   const buffer = Buffer.concat([Buffer.from('before--'), batch, Buffer.from('behind')]);
   assert.equal(log.verifyBatch(buffer, 8, 8 + batch.length), 2);
+  // This range includes the surrounding bytes, so it is invalid. Errors are returned as negated numeric codes.
   const errorStatus = log.verifyBatch(buffer, 0, buffer.length);
   assert.equal(errorCodeFromWire(-errorStatus), 'ERAFT_BAD_REQUEST');
   const large = putBatch({ ['k'.repeat(5000)]: 'v' });
@@ -113,13 +121,14 @@ test('invalid arguments are rejected without side effects', async (t) => {
   const record = driver.buildRecord(putBatch({ a: '1' }));
   const noHardStates = new Float64Array(0);
   const badRequest = errorWithCode('ERAFT_BAD_REQUEST');
+  // In order: an end past the buffer, a start inside the record, a missing hard state, and two invalid terms.
   assert.throws(() => log.submit(record, 0, record.length + 1, noHardStates, 0), badRequest);
   assert.throws(() => log.submit(record, 8, record.length, noHardStates, 0), badRequest);
   assert.throws(() => log.submit(record, 0, record.length, noHardStates, 1), badRequest);
   assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 2 ** 53, 0, 0]), 1), badRequest);
   assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 1.5, 0, 0]), 1), badRequest);
   assert.throws(() => log.compact(GROUP, Number.NaN), badRequest);
-  assert.throws(() => stateMachine.apply(GROUP, -1, true, true), badRequest);
+  assert.throws(() => stateMachine.apply(GROUP, -1, /* wantResults */ true, /* isUrgent */ true), badRequest);
   assert.throws(
     () => stateMachine.read(GROUP, record, 0, 8, record, 8),
     badRequest,
@@ -135,6 +144,7 @@ test('reads from memory return synchronously, and scans and log fetches return a
   const driver = await StorageDriver.open({ dir: makeTempDir(t) });
   const { log, stateMachine } = driver.storage;
   await driver.writeAndApply(putBatch({ a: '1', b: '2', c: '3' }));
+  // Two read batches, with the tags 7 and 8.
   const requests = Buffer.concat([encodePart(7, encodeReadBatch('b', 'x')), encodePart(8, encodeReadBatch('a'))]);
   const out = new Uint8Array(4096);
   // If the output is too small, read() returns the required size, negated.
@@ -155,25 +165,27 @@ test('reads from memory return synchronously, and scans and log fetches return a
   assert.deepEqual([text(read.entries.copyValue()), read.entries.revision], ['2', 2]);
   assert.ok(read.entries.next() && !read.entries.present);
 
-  const first = fullScanRequest(2, SNAPSHOT.open);
-  stateMachine.scan(GROUP, 21, first, 0, first.length);
+  // The first page opens a read snapshot. The request for the second page fails, because that snapshot was closed.
+  const first = fullScanRequest(/* limit */ 2, SNAPSHOT.open);
+  stateMachine.scan(GROUP, /* tag */ 21, first, 0, first.length);
   const [response] = await driver.waitForResponses();
   assert.ok(response);
   assert.deepEqual([response.tag, response.status], [21, 0]);
   const page = decodeScanPage(response.bytes);
   assert.deepEqual([page.entries.count, page.more], [2, true]);
   stateMachine.closeReadSnapshot(page.snapshot);
-  const second = fullScanRequest(2, page.snapshot);
-  stateMachine.scan(GROUP, 22, second, 0, second.length);
+  const second = fullScanRequest(/* limit */ 2, page.snapshot);
+  stateMachine.scan(GROUP, /* tag */ 22, second, 0, second.length);
   const [lost] = await driver.waitForResponses();
   assert.equal(errorCodeFromWire(lost?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');
 
-  log.fetch(GROUP, 1, 1, MiB, 23);
+  // `fetch` reads log entries from disk, and `readTail` from memory. Both take (group, from, to, maxBytes, ...).
+  log.fetch(GROUP, 1, 1, MiB, /* tag */ 23);
   const [fetched] = await driver.waitForResponses();
   const tail = new Uint8Array(4096);
   const bytes = log.readTail(GROUP, 1, 1, MiB, tail, 0);
   assert.deepEqual(fetched?.bytes, tail.slice(0, bytes));
-  log.fetch(GROUP, 2, 2, MiB, 24);
+  log.fetch(GROUP, 2, 2, MiB, /* tag */ 24);
   const [outOfRange] = await driver.waitForResponses();
   assert.equal(errorCodeFromWire(outOfRange?.status ?? 0), 'ERAFT_BAD_REQUEST');
   await driver.close();
@@ -185,6 +197,7 @@ test('a cached read synchronously returns the value, reports a missing key, or r
   const { stateMachine } = driver.storage;
   assert.equal(driver.getCached('a'), '12345');
   assert.equal(stateMachine.getCached(GROUP, Buffer.from('b'), new Uint8Array(9)), CACHED_READ.absent);
+  // The required size, 5 bytes, is subtracted from the status.
   assert.equal(stateMachine.getCached(GROUP, Buffer.from('a'), new Uint8Array(4)), CACHED_READ.bufferTooSmall - 5);
   await driver.close();
 });
@@ -193,11 +206,12 @@ test('hard state, configuration, entries and the applied index survive a reopen'
   const dir = makeTempDir(t);
   const driver = await StorageDriver.open({ dir });
   const directoryId = driver.storage.identity.directoryId;
+  // A node is uninitialized until it first votes or acknowledges an entry.
   assert.equal(driver.storage.identity.uninitialized, true);
   driver.storage.markInitialized();
   assert.equal(driver.storage.identity.uninitialized, false);
   await driver.writeAndApply(putBatch({ a: '1' }));
-  driver.storage.log.saveConf(GROUP, 1, Buffer.from('members'));
+  driver.storage.log.saveConf(GROUP, /* index */ 1, Buffer.from('members'));
   const walSequence = driver.storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array([GROUP, 5, 2, 1]), 1);
   await driver.waitUntil(() => driver.storage.poll().durableSeq >= walSequence);
   await driver.close();
@@ -210,6 +224,7 @@ test('hard state, configuration, entries and the applied index survive a reopen'
   assert.ok(group);
   assert.deepEqual([group.term, group.vote, group.commit, group.lastIndex], [5, 2, 1, 1]);
   assert.deepEqual([group.confIndex, text(group.conf ?? new Uint8Array(0))], [1, 'members']);
+  // `termRuns` has a (first index, term) pair for each term in the log, and `sizes` has the size of each entry.
   assert.deepEqual([[...group.termRuns], group.sizes.length, group.nextRevision], [[1, 1], 1, 2]);
   assert.deepEqual([group.appliedIndex, group.appliedRevision, group.flushedIndex], [1, 1, 1]);
   await reopened.close();
@@ -226,6 +241,7 @@ test('a flush advances the flushed index, up to which the log may be compacted',
   log.compact(GROUP, 1);
   assert.equal(log.compactedIndex(GROUP), 0, 'compaction deletes only whole segments');
   const stats = driver.storage.stats();
+  // The histogram of fsync latencies has one more bucket than it has boundaries.
   assert.ok(stats.syncCount > 0 && stats.syncBuckets.length === stats.syncBucketMicros.length + 1);
   await driver.close();
 });

@@ -30,7 +30,7 @@ import { errorWithCode } from './error-matcher.js';
 
 /** Identifies the cluster to which a data directory belongs. */
 const BOOTSTRAP_ID = '0123456789abcdef0123456789abcdef';
-/** An encoded membership, which the storage engine treats as opaque bytes. */
+/** An encoded Raft configuration (a group's members), which the storage engine treats as opaque bytes. */
 const CONF = Uint8Array.from([1, 2, 3, 4]);
 
 const open = (dir: string, nodeId: number): Promise<StorageDriver> =>
@@ -38,8 +38,8 @@ const open = (dir: string, nodeId: number): Promise<StorageDriver> =>
 
 /** Scans the store and returns its entries as `key=value`. */
 async function entriesOf(driver: StorageDriver): Promise<string[]> {
-  const request = fullScanRequest(100, SNAPSHOT.none);
-  driver.storage.stateMachine.scan(GROUP, 1, request, 0, request.length);
+  const request = fullScanRequest(/* limit */ 100, SNAPSHOT.none);
+  driver.storage.stateMachine.scan(GROUP, /* tag */ 1, request, 0, request.length);
   const { entries } = decodeScanPage(await expectResponse(driver, 1));
   const pairs: string[] = [];
   while (entries.next()) pairs.push(`${Buffer.from(entries.copyKey())}=${Buffer.from(entries.copyValue())}`);
@@ -60,6 +60,7 @@ async function nextErrorCode(driver: StorageDriver): Promise<string | undefined>
   return errorCodeFromWire(response?.status ?? 0);
 }
 
+/** Decodes a receiver's response: the index of the chunk that it needs next. */
 const nextChunkIndex = (bytes: Uint8Array): number => new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
 
 async function createSnapshot(driver: StorageDriver): Promise<Snapshot> {
@@ -85,6 +86,7 @@ async function sendChunks(
   for (let sent = 0; sent < chunksMax && next < snapshot.chunks; sent++) {
     from.storage.snapshots.readChunk(snapshot.id, next, 3);
     const chunk = await expectResponse(from, 3);
+    // Put 6 other bytes first, to test a chunk that does not start at offset 0.
     const buffer = Buffer.concat([Buffer.from('before'), chunk]);
     to.storage.snapshots.receiveChunk(GROUP, next, buffer, 6, buffer.length, 4);
     next = nextChunkIndex(await expectResponse(to, 4));
@@ -92,7 +94,10 @@ async function sendChunks(
   return next;
 }
 
-/** Opens a storage engine and writes `entries` entries with large values that compress poorly. */
+/**
+ * Opens a storage engine and writes `entries` entries with large values that compress poorly. Then saves `CONF` as of
+ * the last index.
+ */
 async function openWithEntries(dir: string, entries: number): Promise<StorageDriver> {
   const driver = await open(dir, 1);
   for (let n = 0; n < entries; n++) {
@@ -109,6 +114,7 @@ test('a snapshot transfer resumes after the receiver restarts, and the installed
   const snapshot = await createSnapshot(leader);
   assert.deepEqual([snapshot.index, snapshot.term, snapshot.confIndex], [40, 1, 40]);
   assert.ok(snapshot.chunks >= 3, `the test needs at least 3 chunks, but got ${snapshot.chunks}`);
+  // Each of the 40 puts has used one revision.
   assert.equal(snapshot.nextRevision, 41);
   assert.deepEqual(snapshot.conf, CONF);
 
@@ -121,6 +127,7 @@ test('a snapshot transfer resumes after the receiver restarts, and the installed
   assert.equal(await sendChunks(leader, snapshot, follower), snapshot.chunks);
   follower.storage.snapshots.install(GROUP, snapshot.index, snapshot.term, 5);
   assert.equal((await expectResponse(follower, 5)).length, 0);
+  // `digest` hashes the group's state, and `getCached` reads a key from memory.
   assert.deepEqual(follower.storage.digest(GROUP), leader.storage.digest(GROUP));
   assert.equal(follower.getCached('old'), undefined);
   assert.deepEqual(
@@ -128,6 +135,7 @@ test('a snapshot transfer resumes after the receiver restarts, and the installed
     [40, 40],
   );
 
+  // The test driver numbers the entries that it writes, so it must continue after the snapshot.
   follower.lastIndex = 40;
   follower.nextRevision = snapshot.nextRevision;
   await follower.writeAndApply(putBatch({ next: 'y' }));
@@ -145,10 +153,12 @@ test('invalid snapshot calls and corrupt chunks are rejected, and the transfer c
   const snapshot = await createSnapshot(leader);
   const { snapshots } = leader.storage;
   const badRequest = errorWithCode('ERAFT_BAD_REQUEST');
+  // Two malformed ids, a negative index, and a chunk that ends beyond its buffer.
   assert.throws(() => snapshots.readChunk('no id', 0, 1), badRequest);
   assert.throws(() => snapshots.retain(`${snapshot.id}0`), badRequest);
   assert.throws(() => snapshots.beginReceive(GROUP, { ...snapshot, index: -1 }, 1), badRequest);
   assert.throws(() => snapshots.receiveChunk(GROUP, 0, new Uint8Array(8), 0, 9, 1), badRequest);
+  // An unknown snapshot, a chunk past the end, and an install of a snapshot that was not received.
   snapshots.readChunk('f'.repeat(32), 0, 1);
   assert.equal(await nextErrorCode(leader), 'ERAFT_SNAPSHOT_LOST');
   snapshots.readChunk(snapshot.id, snapshot.chunks, 1);
@@ -181,6 +191,7 @@ test('a held snapshot is kept after newer ones are created, until it is released
   assert.equal(files().length, 2);
   driver.storage.snapshots.release(first.id);
   await createSnapshot(driver); // Requests run in order, so the release has completed after this call.
+  // The name is group-index-term.
   assert.deepEqual(files(), ['00000001-0000000000000003-0000000000000001.snap']);
   assert.equal(driver.storage.snapshots.retain(first.id), false);
   await driver.close();
@@ -221,9 +232,11 @@ test('the concatenated chunks are a backup that can be inspected and restored in
   const conf = Uint8Array.from([9, 9]);
   const options = { dir, nodeId: 5, bootstrapId: 'f'.repeat(32), ...SMALL_STORAGE_OPTIONS };
   await restoreDataDir(file, conf, options);
+  // A second restore fails, because the directory is no longer empty.
   await assert.rejects(restoreDataDir(file, conf, options), errorWithCode('ERAFT_CONFIG'));
   const dirInfo = await inspectFiles(dir);
   assert.ok(dirInfo.kind === 'data');
+  // The directory records the id of the backup from which it was restored.
   assert.deepEqual([dirInfo.backup, dirInfo.nodeId], [backupInfo.id, 5]);
   assert.ok(
     ![BOOTSTRAP_ID, options.bootstrapId].includes(dirInfo.bootstrapId),
@@ -259,6 +272,7 @@ test('restoring a truncated or missing backup fails and creates no directory', a
 
 /** Opens an in-memory storage engine in stepped mode, and applies `entries` no-op entries. */
 async function openStepped(name: string, entries: number): Promise<Storage> {
+  // Fixed bytes in place of random ones make the snapshot ids repeatable.
   const entropy = '5a'.repeat(32);
   const options = {
     dir: '/data',
@@ -275,11 +289,13 @@ async function openStepped(name: string, entries: number): Promise<Storage> {
   });
   const buffer = new Uint8Array(RECORD_HEADER_BYTES);
   for (let index = 1; index <= entries; index++) {
+    // Write a record header. The arguments after the index are the term, the time, the first revision and the command
+    // count.
     storage.log.sealRecord(buffer, 0, buffer.length, RECORD_KINDS.noop, GROUP, index, 1, index * 10, 1, 0);
     storage.log.submit(buffer, 0, buffer.length, new Float64Array(0), 0);
   }
   while (storage.step());
-  storage.stateMachine.apply(GROUP, entries, false, true);
+  storage.stateMachine.apply(GROUP, entries, /* wantResults */ false, /* isUrgent */ true);
   while (storage.step());
   return storage;
 }
@@ -300,5 +316,6 @@ test('in stepped mode, the same calls give the same snapshot in the same number 
     t.after(() => deleteMemoryDisk(name));
   }
   assert.deepEqual(runs[0], runs[1]);
+  // The snapshot has the time of its last entry, which `openStepped` sets to 10 times the index.
   assert.equal((runs[0] as [number, Snapshot])[1].time, 50);
 });

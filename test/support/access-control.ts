@@ -7,15 +7,17 @@ import { type HttpResponse, http } from './http.js';
 import { freePort } from './ports.js';
 import { type OpenStore, storeTest } from './stores.js';
 
+// Error matchers for `assert.rejects`.
 export const UNAUTHENTICATED = { code: 'ERAFT_UNAUTHENTICATED' };
 export const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
 export const ROOT_TOKEN = 'the-root-token-of-all-these-tests';
 export const HOUR_MS = 3_600_000;
-/** Store options with small WAL segments, because the tests open many stores. */
+/** Store options with small WAL segments, which save disk space because the tests open many stores. */
 export const SMALL_STORE_OPTIONS = { storage: { segmentBytes: 16 * 1024 * 1024 } };
 
 export interface AuthNode {
   readonly store: Store;
+  /** The port for HTTP and WebSocket clients. `address` is the same endpoint as host:port. */
   readonly port: number;
   readonly redisPort: number;
   readonly address: string;
@@ -47,7 +49,10 @@ export async function createUserWithToken(
   return (await users.issue(name, { ttlMs })).token;
 }
 
-/** Registers a test that runs `body` against a new node with access control enabled. */
+/**
+ * Registers a test that runs `body` against a new node with access control enabled. `body` also receives a function
+ * that opens further stores, and the test's temporary directory.
+ */
 export function authNodeTest(
   name: string,
   body: (node: AuthNode, open: OpenStore, dir: string) => Promise<void>,

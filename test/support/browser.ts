@@ -37,6 +37,7 @@ export function createPageVisitor(): VisitPage {
     const page = await browser.newPage(options);
     const violations: string[] = [];
     page.on('pageerror', (error) => violations.push(String(error.stack)));
+    // Chromium reports violations of the Content Security Policy and of Trusted Types as console messages.
     page.on('console', (message) => /Security Policy|Trusted/.test(message.text()) && violations.push(message.text()));
     page.on(
       'request',
@@ -77,8 +78,10 @@ export async function assertAccessible(page: Page): Promise<void> {
   const findViolations = `axe.run({ runOnly: ['wcag2a', 'wcag2aa'], preload: false, resultTypes: ['violations'] })
     .then(({ violations }) => violations.map(({ nodes: [node] }) => node.html + node.failureSummary))`;
   assert.deepEqual(await page.evaluate(findViolations), []);
+  // Checks the page, its dialogs and its cards. Charts are exempt because they clip their content.
   const countOverflowing = `[...document.querySelectorAll('html, dialog, .card:not(.chart)')].filter((e) => e.scrollWidth > e.clientWidth).length`;
   assert.equal(await page.evaluate(countOverflowing), 0);
 }
 
+/** Browser context options that emulate a phone. */
 export const PHONE_CONTEXT = { viewport: { width: 375, height: 740 }, hasTouch: true, isMobile: true };

@@ -8,15 +8,17 @@ import { connect } from 'node:tls';
 import { type CertificateSubject, createAuthority, issueCertificate } from '../../ts/cli/certificate-authority.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 
+/** A CA certificate, a certificate and its private key: as PEM text, or as the paths of PEM files. */
 export type Pems = Readonly<Record<'ca' | 'cert' | 'key', string>>;
 
 export const [TRUSTED_CA, UNTRUSTED_CA] = await Promise.all([createAuthority(), createAuthority()]);
-/** The certificate of the trusted CA, named like the TLS option that it is passed as. */
+/** The certificate of the trusted CA. The name matches the TLS option, so that `{ ca }` can be passed. */
 export const ca = TRUSTED_CA.cert;
 /** Overrides for a certificate that expired half a day ago. */
 export const EXPIRED = { days: -0.5 };
 export const ANY_LOCAL_PORT = '127.0.0.1:0';
 
+/** Issues a certificate that is valid for one day. The returned `ca` is the trusted CA, whichever `authority` signs. */
 export async function issueClientCert(
   name: string,
   overrides: Partial<CertificateSubject> = {},

@@ -6,7 +6,10 @@ import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { ROOT } from './sources.js';
 
-/** Set by `npm test -- --update`: golden files and Raft transcripts are rewritten instead of compared. */
+/**
+ * Set by `npm test -- --update`. Golden files, and the expected output in Raft transcript tests, are then rewritten
+ * instead of compared.
+ */
 export const UPDATE_GOLDEN = process.env.ERAFT_UPDATE_GOLDEN === '1';
 
 /** Asserts that `text` equals the section called `label`. Labels are single lines, and unique within a test file. */
@@ -15,7 +18,7 @@ export type AssertGolden = (label: string, text: string) => void;
 /**
  * Returns the assertion for the golden file of a test file: `foo.golden`, next to `foo.test.ts`.
  *
- * Updating keeps sections that are no longer used: delete the file first to drop them.
+ * An update does not remove unused sections. To drop them, delete the golden file first.
  *
  * Use golden text only where no error code or value identifies the behaviour. If there is an error code, assert it as
  * well. Temporary directories and the ports of addresses are masked; the caller masks any other part of the text that
@@ -53,6 +56,7 @@ export function maskTemporaryDirectories(text: string): string {
   return text.replaceAll(new RegExp(`(${parents.join('|')})/eraft-[\\w-]+`, 'g'), '<tmp>');
 }
 
+/** Masks what varies between runs and platforms: temporary directories, the wording of OS errors, and ports. */
 function mask(text: string): string {
   return maskTemporaryDirectories(text)
     .replaceAll(/[^:\n]+(?= \(os error \w+\))/g, ' <text of the C library>')

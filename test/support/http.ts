@@ -19,11 +19,12 @@ import { openBackend } from '../../ts/server/backends/open-backend.js';
 import { RequestMemory } from '../../ts/server/request-memory.js';
 
 /**
- * Every server test runs on both backends: uWebSockets.js, and `node:http` with `ws`. uWebSockets.js is optional for
- * users, but it is a dev dependency, so the tests can rely on it.
+ * Every server test runs on both backends: `uws` is uWebSockets.js, and `ws` is `node:http` with the `ws` package.
+ * uWebSockets.js is optional for users, but it is a dev dependency, so the tests can rely on it.
  */
 export const HTTP_BACKENDS: readonly BackendKind[] = ['uws', 'ws'];
 
+/** The defaults for `backendRunner`. `BackendOptions` describes each field. */
 export const BACKEND_OPTIONS: BackendOptions = {
   host: '127.0.0.1',
   port: 0,
@@ -154,6 +155,7 @@ export class TestWebSocket {
     return this.#queue.length;
   }
 
+  /** Resolves with the WebSocket close code and reason once the connection has closed. */
   closed(): Promise<{ code: number; reason: string }> {
     return this.#closed;
   }
@@ -191,6 +193,7 @@ export function backendRunner(kind: BackendKind) {
     body: (backend: HttpBackend) => Promise<void>,
     options: Partial<BackendOptions> = {},
   ): Promise<void> => {
+    // By default, accept every WebSocket upgrade and answer every HTTP request with 404.
     const checkUpgrade = (): undefined => undefined;
     const onRequest = (_: BackendRequest, response: BackendResponse): void => response.send(404, {}, '');
     const allHandlers = { onRequest, checkUpgrade, onOpen: () => NOOP_CONNECTION_EVENTS, ...handlers };

@@ -33,13 +33,18 @@ export class LinkProxy {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  /** Acts like a firewall that drops packets: open connections stay open, but neither data nor a close gets through. */
+  /**
+   * Acts like a firewall that drops packets: open connections stay open, but neither data nor a close gets through. New
+   * connections are rejected.
+   */
   blackhole(): void {
     this.#isPartitioned = true;
     this.#isBlackholed = true;
+    // Stop forwarding, but keep reading and discarding the data.
     for (const socket of this.#sockets) socket.unpipe().resume();
   }
 
+  /** Accepts new connections again. Connections that were blackholed do not resume. */
   heal(): void {
     this.#isPartitioned = false;
     this.#isBlackholed = false;

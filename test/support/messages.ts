@@ -84,7 +84,9 @@ export function goldenErrors(assertGolden: AssertGolden) {
     };
 }
 
-/** Like {@link goldenErrors}, for the errors of a Redis client. `prefix` is the first word of the reply, such as `ERR`. */
+/**
+ * Like {@link goldenErrors}, for the errors of a Redis client. `prefix` is the first word of the reply, such as `ERR`.
+ */
 export function goldenReplies(assertGolden: AssertGolden) {
   return (label: string, prefix: string) =>
     ({ message }: Error): true => {

@@ -21,6 +21,10 @@ const START_ATTEMPTS_MAX = 20;
 /** The delay between status requests, so that polling does not take CPU time from the nodes. */
 const POLL_MS = 20;
 
+/**
+ * `stall` blocks fsync, and `fail` makes it return EIO. `full` and `quota` make allocations fail with ENOSPC and
+ * EDQUOT.
+ */
 type DiskFault = 'stall' | 'full' | 'quota' | 'fail';
 
 interface NodeProcess {
@@ -31,6 +35,7 @@ interface NodeProcess {
   executable: string;
   process: ChildProcess | undefined;
   log: string;
+  /** Emits 'log' whenever `log`, the process's stdout and stderr, has grown. */
   readonly output: EventEmitter;
 }
 
@@ -100,7 +105,10 @@ export class ProcessCluster {
     throw failed.reason;
   }
 
-  /** Returns the value of `--peers` for node `from`. With the default of 0, the addresses bypass the proxies. */
+  /**
+   * Returns the value of `--peers` for node `from`. The default of 0 stands for no node, and gives the real addresses
+   * instead of those of the proxies.
+   */
   peersFlag(from = 0): string {
     return this.#nodes.map((peer) => `${peer.id}=127.0.0.1:${this.#portFrom(from, peer)}`).join(',');
   }
@@ -129,8 +137,8 @@ export class ProcessCluster {
   }
 
   /**
-   * Resolves when every node knows the `directoryId` of every peer: the random id of the peer's data directory, by which a
-   * wiped or swapped directory is detected.
+   * Resolves when every node has learned the `directoryId` of every peer. This is a random id in the peer's data
+   * directory, with which a node detects that the directory was wiped or swapped.
    */
   async waitForMembership(): Promise<void> {
     for (;;) {
@@ -239,6 +247,7 @@ export class ProcessCluster {
     else rmSync(path, { force: true });
   }
 
+  /** Connects a client, which `stop` closes. */
   async client(endpoints = this.endpoints, options: ClientOptions = {}): Promise<Client> {
     const client = await Client.connect(endpoints, options);
     this.#clients.push(client);
@@ -269,6 +278,7 @@ export class ProcessCluster {
     return join(this.#rootDir, 'disk-faults.so');
   }
 
+  /** The fault library injects a fault while the file `<prefix>.<fault>` exists. */
   #faultFilePrefix(id: number): string {
     return join(this.#rootDir, `faults-${id}`);
   }
@@ -280,7 +290,8 @@ export class ProcessCluster {
 
   /** Returns the port under which `peer` appears in the `--peers` flag of node `id`. */
   #portFrom(id: number, peer: NodeProcess): number {
-    // If the node advertised its real port, its peers would bypass the proxies.
+    // A node advertises the address that its own `--peers` flag lists for it. With the real port there, its peers would
+    // bypass the proxies.
     if (this.#links.size > 0 && id === peer.id) return UNUSED_PORT;
     return this.#links.get(`${id}-${peer.id}`)?.port ?? peer.peerPort;
   }

@@ -11,13 +11,17 @@ import { storeTest } from './stores.js';
 export const HOST = '127.0.0.1';
 
 export interface RedisFixture {
+  /** The node, embedded in the test's process. */
   readonly store: Store;
+  /** The port of the Redis listener. */
   readonly port: number;
   readonly redis: Redis;
   newClient(): Redis;
+  /** Returns the text of the node's Prometheus endpoint. */
   metrics(): Promise<string>;
 }
 
+/** Registers a test that runs `body` against a new node. `environment` overrides the node's internal dependencies. */
 export function redisTest(
   name: string,
   body: (fixture: RedisFixture) => Promise<void>,
@@ -57,6 +61,7 @@ export async function sendInlineCommands(port: number, ...lines: string[]): Prom
 export function collectMessages(subscriber: Redis, count: number): Promise<string[]> {
   return new Promise((resolve) => {
     const messages: string[] = [];
+    // The channel and the message are the last two arguments of both events; 'pmessage' has the pattern before them.
     const onMessage = (...args: string[]): void => {
       if (messages.push(args.slice(-2).join(' ')) === count) resolve([...messages]);
     };

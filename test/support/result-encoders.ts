@@ -1,10 +1,11 @@
-// Builds the bodies of write, read and scan responses. It uses the generated FlatBuffers code, so that the bytes do not
-// depend on the hand-written decoders under test. proto/command.fbs describes the fields. FlatBuffers vectors are built
-// back to front.
+// Builds the bodies of write, read and scan responses. The encoders use the generated FlatBuffers code, so that the
+// bytes do not depend on the hand-written decoders under test. proto/command.fbs describes the fields. FlatBuffers
+// vectors are built back to front.
 import { Builder } from 'flatbuffers';
 import { EntryHeader } from '../../ts/proto/generated/command/entry-header.js';
 import * as wire from '../../ts/proto/generated/command.js';
 
+/** The result of one command. Omitted fields are zero, and `valueLength` defaults to the length of `value`. */
 export interface CommandResultFields {
   readonly status?: number;
   readonly flags?: number;
@@ -12,6 +13,7 @@ export interface CommandResultFields {
   readonly value?: Uint8Array;
   readonly valueLength?: number;
   readonly revision?: number;
+  /** The numeric result, such as the new value after an increment. */
   readonly number?: number;
 }
 
@@ -19,6 +21,7 @@ export interface ResultBatchFields {
   readonly status?: number;
   readonly firstRevision?: number;
   readonly count?: number;
+  /** The sequence number of the last batch that was applied in the client's session. */
   readonly lastSequence?: number;
   readonly results?: readonly CommandResultFields[];
 }
@@ -59,15 +62,20 @@ export function buildResultBatch(batch: ResultBatchFields): Uint8Array {
 }
 
 export interface EntryFields {
+  /** Whether the key exists. */
   readonly present: boolean;
   readonly key?: Uint8Array;
   readonly value?: Uint8Array;
   readonly valueLength?: number;
+  /** Whether the value was left out because the response would be too large. */
   readonly valueOmitted?: boolean;
   readonly revision?: number;
 }
 
-/** Writes the entries to `builder`, and returns the offsets of the header vector and the data vector. */
+/**
+ * Writes the entries to `builder`. Returns the offsets of two vectors: the entries' headers, and their concatenated
+ * keys and values.
+ */
 function buildEntryVectors(
   builder: Builder,
   entries: readonly EntryFields[],
@@ -79,7 +87,7 @@ function buildEntryVectors(
   const data = builder.endVector();
   startVector(builder, entries.length);
   for (const entry of [...entries].reverse()) {
-    // The two flags are stored in the top bits of the key length.
+    // The two flags are stored in the top bits of the 32-bit key length.
     const flags = (entry.present ? 0x8000_0000 : 0) + (entry.valueOmitted ? 0x4000_0000 : 0);
     const length = entry.valueLength ?? entry.value?.length ?? 0;
     EntryHeader.createEntryHeader(builder, length, (entry.key?.length ?? 0) + flags, BigInt(entry.revision ?? 0));
@@ -100,7 +108,9 @@ export function buildReadResult(revision: number, entries: readonly EntryFields[
 
 export interface ScanPageFields {
   readonly revision: number;
+  /** Whether another page follows. */
   readonly more: boolean;
+  /** The id of the read snapshot from which the scan reads its pages. */
   readonly snapshot: number;
   readonly entries: readonly EntryFields[];
 }

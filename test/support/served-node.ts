@@ -1,4 +1,5 @@
-// Test fixture: a real node behind a real server, in a temporary data directory.
+// Test fixture: a real node and its HTTP and WebSocket server, in a temporary data directory. `backend` selects the
+// library that the server uses.
 import { KvNode } from '../../ts/kv/kv-node.js';
 import type { BackendKind } from '../../ts/server/backends/backend.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
@@ -36,7 +37,7 @@ export async function startServedNode(
   const server = await Server.listen({ server: backend, limits, port });
   const node = await KvNode.open({ dir, clientAddress: server.address });
   server.serve(node);
-  await node.ready(10_000);
+  await node.ready(/* timeoutMs */ 10_000);
   return { dir, server, node };
 }
 

@@ -4,7 +4,7 @@ import { EventEmitter, once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { CLI_PATH, cleanEnvironment } from './cli.js';
 
-/** The CLI to run, and additional environment variables for it. */
+/** The path of the CLI script that Node.js runs, and additional environment variables for it. */
 export interface LaunchOptions {
   readonly executable: string;
   readonly env: Readonly<Record<string, string>>;
@@ -25,14 +25,16 @@ export class ServerProcess {
         this.#events.emit('line');
       });
     }
+    // Also wake `waitForLog` when the process exits, so that it fails instead of hanging.
     child.once('exit', () => this.#events.emit('line'));
   }
 
-  /** Starts the current build, and resolves when it is serving clients. */
+  /** Starts a server from this checkout's build, and resolves when it is serving clients on `port`. */
   static start(dir: string, port: number, peerPort: number, ...extraArgs: string[]): Promise<ServerProcess> {
     return ServerProcess.launch({ executable: CLI_PATH, env: {} }, dir, port, peerPort, ...extraArgs);
   }
 
+  /** Like `start`, but with a chosen CLI script and environment. */
   static async launch(
     options: LaunchOptions,
     dir: string,
@@ -46,7 +48,8 @@ export class ServerProcess {
       [options.executable, 'serve', '--until-input-ends', '--data-dir', dir, ...addresses, ...extraArgs],
       {
         env: cleanEnvironment(options.env),
-        stdio: ['pipe', 'pipe', 'pipe'], // with --until-input-ends, the child exits when this process does
+        // --until-input-ends stops the child when its stdin closes, that is, when this process exits.
+        stdio: ['pipe', 'pipe', 'pipe'],
       },
     );
     const server = new ServerProcess(child);

@@ -6,13 +6,14 @@ import { fileURLToPath } from 'node:url';
 /** The repository root. This file runs from build/test/support. */
 export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
+/** Reads a file, given its path relative to the repository root. */
 export function readText(path: string): string {
   return readFileSync(join(ROOT, path), 'utf8');
 }
 
 /**
- * Returns the sorted paths, relative to the repository root, of all files under `directory` that end with one of
- * `suffixes`.
+ * Returns the files under `directory` whose names end with one of `suffixes`. The paths are sorted, and relative to the
+ * repository root.
  */
 export function listFiles(directory: string, suffixes: readonly string[]): string[] {
   const entries = readdirSync(join(ROOT, directory), { recursive: true, withFileTypes: true });
@@ -29,7 +30,8 @@ export interface Import {
 }
 
 /**
- * Returns the static imports of a TypeScript file, and its `import()` and `require()` calls with a literal argument.
+ * Returns the imports in TypeScript source text: `import` and `export ... from` statements, and `import()` and
+ * `require()` calls with a literal argument.
  */
 export function importsOf(text: string): Import[] {
   const code = text.replaceAll(/\/\*[\s\S]*?\*\//g, '').replaceAll(/^\s*\/\/.*$/gm, '');
@@ -50,7 +52,10 @@ export function importsOf(text: string): Import[] {
   return imports;
 }
 
-/** Returns the source path of a relative import. Returns undefined for packages and built-in modules. */
+/**
+ * Resolves a relative import in the file `from` to a source file. Both paths are relative to the repository root.
+ * Returns undefined for packages and built-in modules.
+ */
 export function resolveImport(from: string, specifier: string): string | undefined {
   if (!specifier.startsWith('.')) return undefined;
   const path = resolve(ROOT, dirname(from), specifier);

@@ -50,7 +50,8 @@ export function makeTempDir(t: TestContext): string {
 /** Encodes a `CommandBatch` with one put per entry. */
 export function putBatch(entries: Readonly<Record<string, string>>): Uint8Array {
   const commands = new CommandBuffer();
-  for (const [key, value] of Object.entries(entries)) commands.add(COMMAND.put, 0, 0, key, value);
+  for (const [key, value] of Object.entries(entries))
+    commands.add(COMMAND.put, /* flags */ 0, /* subcommandCount */ 0, key, value);
   const frame = allocateWriteFrame(commands.headerCount, commands.dataBytes);
   commands.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, commands.headerCount);
   commands.copyData(frame, writeFrameDataOffset(commands.headerCount), 0, commands.dataBytes);
@@ -59,7 +60,10 @@ export function putBatch(entries: Readonly<Record<string, string>>): Uint8Array 
 
 const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
 
-/** Encodes one batch as it is framed inside a record: length, tag, bytes and padding to a multiple of 8. */
+/**
+ * Encodes one batch as it is framed inside a record: length, tag (an id that the caller chooses), bytes and padding to
+ * a multiple of 8.
+ */
 export function encodePart(tag: number, bytes: Uint8Array): Uint8Array {
   const out = new Uint8Array(padded(BATCH_HEADER_BYTES + bytes.length));
   const view = new DataView(out.buffer);
@@ -72,12 +76,14 @@ export function encodePart(tag: number, bytes: Uint8Array): Uint8Array {
 /** The response to an asynchronous request, such as a read or a scan. `tag` identifies the request. */
 export interface StorageResponse {
   readonly tag: number;
+  /** Zero for success, otherwise an error number. */
   readonly status: number;
   readonly bytes: Uint8Array;
 }
 
 /** The results of one executed log entry: one encoded `ResultBatch` per client batch. */
 export interface EntryResult {
+  /** The log index of the entry. */
   readonly lastIndex: number;
   readonly term: number;
   readonly group: number;
@@ -91,6 +97,7 @@ export interface EntryResult {
 export class StorageDriver {
   readonly storage: Storage;
   lastIndex = 0;
+  /** The revision of the next command. Revisions number a group's commands consecutively. */
   nextRevision = 1;
   #wake: () => void = () => undefined;
 
@@ -114,7 +121,10 @@ export class StorageDriver {
     return driver;
   }
 
-  /** Wraps the handle that `open` returns, such as one from `attachStorage`. */
+  /**
+   * Wraps a second handle on an engine that is already open. The `open` callback returns that handle, for example from
+   * `attachStorage`.
+   */
   static attach(open: (onProgress: () => void) => Storage): StorageDriver {
     let driver: StorageDriver | undefined;
     driver = new StorageDriver(open(() => driver?.onProgress()));
@@ -143,7 +153,7 @@ export class StorageDriver {
     let offset = RECORD_HEADER_BYTES;
     let count = 0;
     for (const batch of batches) {
-      record.set(encodePart(0, batch), offset);
+      record.set(encodePart(/* tag */ 0, batch), offset);
       offset += BATCH_HEADER_BYTES + padded(batch.length);
       const commandCount = this.storage.log.verifyBatch(batch, 0, batch.length);
       assert.ok(commandCount > 0, `verifyBatch rejected the batch with code ${commandCount}`);
@@ -151,6 +161,7 @@ export class StorageDriver {
     }
     this.lastIndex++;
     const kind = batches.length === 0 ? RECORD_KINDS.noop : RECORD_KINDS.commands;
+    // `sealRecord` writes the header and the checksum.
     const end = this.storage.log.sealRecord(
       record,
       0,
@@ -168,7 +179,7 @@ export class StorageDriver {
     return record;
   }
 
-  /** Submits the next record to the WAL, and returns its WAL sequence number. */
+  /** Submits the next record to the WAL, and returns its WAL sequence number, which numbers the submissions. */
   submit(...batches: readonly Uint8Array[]): number {
     const record = this.buildRecord(...batches);
     return this.storage.log.submit(record, 0, record.length, NO_HARD_STATES, 0);

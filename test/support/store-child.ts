@@ -25,7 +25,10 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
     printLine('closed');
   },
 
-  /** Calls `process.exit` with an open store and writes in flight. */
+  /**
+   * Calls `process.exit` with an open store and writes in flight. The arbitrary exit code shows that this call ended
+   * the process.
+   */
   async exits() {
     const store = await Store.open({ dir });
     for (let n = 0; n < 100; n += 1) void store.put(`exit${n}`, 'x'.repeat(1000));
@@ -34,7 +37,7 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
     process.exit(7);
   },
 
-  /** Writes until the process is killed, and prints the number of each acknowledged round. */
+  /** Writes until the process is killed. Prints `n` once the three writes of iteration `n` are acknowledged. */
   async writes() {
     const store = await Store.open({ dir });
     for (let n = 1; ; n += 1) {
@@ -51,7 +54,7 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
     setInterval(() => undefined, 1000);
   },
 
-  /** Opens the data directory, then runs the scenario `tries` on it in a worker thread. */
+  /** Opens the data directory, then lets a worker thread try to open it too (the scenario `tries`). */
   async threads() {
     const store = await Store.open({ dir });
     const worker = new Worker(new URL(import.meta.url), { argv: ['tries', dir], stdout: false });

@@ -14,6 +14,7 @@ import { storeTest } from '../support/stores.js';
 const assertGolden = goldenFile(import.meta.url);
 
 storeTest('a node rejects its own certificate chain if its peers would reject it', async (_, dir) => {
+  // Writes `name`.crt and `name`.key, and returns the certificate. An empty `issuer` makes it self-signed.
   const issueCertificate = (name: string, issuer: string, ...extensions: string[]): string => {
     const baseArgs = `req -config /dev/null -x509 -newkey ed25519 -nodes -subj /CN=${name} -keyout ${name}.key -out ${name}.crt`;
     const issuerArgs = issuer === '' ? [] : ['-CA', `${issuer}.crt`, '-CAkey', `${issuer}.key`];
@@ -33,9 +34,11 @@ storeTest('a node rejects its own certificate chain if its peers would reject it
     const cert = issueCertificate('eraft-node-1', 'middle', 'subjectAltName=DNS:db.test') + intermediate;
     return loadTls({ ca, cert, key: join(dir, 'eraft-node-1.key') }, { hasPeers: true });
   };
+  // An unconstrained intermediate CA is accepted.
   await loadWithIntermediate();
   assertGolden(
     'wrong key usage',
+    // A node also connects to its peers as a TLS client, which this intermediate CA forbids.
     await rejectionMessage(loadWithIntermediate('extendedKeyUsage=serverAuth'), 'ERAFT_TLS'),
   );
   const nameConstraintError = await rejectionMessage(
@@ -49,6 +52,7 @@ storeTest('a node rejects its own certificate chain if its peers would reject it
 });
 
 storeTest('a renewal that omits a host of the old certificate is rejected', async (_, dir) => {
+  // Issues node 1 a certificate for two hosts: a name and an IP address.
   await eraft(['cert', 'init', 'db1,10.0.0.1', '--dir', dir]);
   const renew = (hosts: string) => eraft(['cert', 'node', '1', hosts, '--force', '--dir', dir]);
   const withoutAddress = await renew('db1');

@@ -33,6 +33,7 @@ import { storeTest } from '../support/stores.js';
 import { clientRejectionReason, maskDates } from './rejections.js';
 
 const assertGolden = goldenFile(import.meta.url);
+/** `listen` is the address for HTTP and WebSocket, and `redis` the address for the Redis protocol. */
 const LISTENERS = { listen: ANY_LOCAL_PORT, redis: ANY_LOCAL_PORT };
 const timeoutMs = 30_000;
 const getRequest = (path: string, extraHeaders = ''): string =>
@@ -42,7 +43,10 @@ const UPGRADE_REQUEST = getRequest(
   'Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n',
 );
 
-/** Asserts that connecting fails with ERAFT_TLS, and with the message that the golden file has under `label`. */
+/**
+ * Asserts that connecting fails with ERAFT_TLS, and with the message that client-ports.golden has under `label`. There,
+ * a label with `client:` is an error of the client library, and one with `port:` is a server's response.
+ */
 async function assertConnectRejected(address: string, tls: ClientTlsOptions | undefined, label: string): Promise<void> {
   assertGolden(label, maskDates(await rejectionMessage(Client.connect(address, { tls, timeoutMs }), 'ERAFT_TLS')));
 }
@@ -110,6 +114,8 @@ storeTest(
   async (open) => {
     const store = await open({ tls: { ...(await issueNodeCert(1)), requireClientCert: true } });
     const { address, redisAddress = '' } = await store.serve(LISTENERS);
+    // Each caller's TLS settings, with the label of the expected rejection. A node's certificate does not count as a
+    // client certificate.
     const callers = [
       [undefined, 'port: no TLS'],
       [{ ca }, 'port: no client certificate'],
@@ -158,6 +164,7 @@ storeTest('with access control, a client certificate authenticates its user on e
 
 storeTest('while TLS is optional, plaintext clients are served and counted', async (open) => {
   const store = await open({ tls: { ...(await issueNodeCert(1)), optional: true } });
+  // Only the `ws` backend can serve TLS and plaintext on one port.
   await assert.rejects(store.serve({ ...LISTENERS, server: 'uws' }), /--server ws/);
   const { address, redisAddress = '' } = await store.serve(LISTENERS);
   const client = await Client.connect(address, { timeoutMs });
@@ -183,6 +190,8 @@ test('a client that disconnects during the handshake frees its slot without wait
   const server = createServer({ allowHalfOpen: true }, (socket) => acceptor.accept(socket));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
+  // Send nothing, the first bytes of a TLS handshake, and plaintext. The clock's timers never fire, so a leaked
+  // connection would keep `server.close` from completing.
   for (const bytes of ['', '\x16\x03\x01', 'plain'])
     await once(connect(port, '127.0.0.1').end(bytes).resume(), 'close');
   await sendAndReadReply(`127.0.0.1:${port}`, { ca: UNTRUSTED_CA.cert }, 'hello');
@@ -211,6 +220,8 @@ test('when too many handshakes are pending, an idle one is evicted for the new c
 
 storeTest('a port on a non-loopback address does not open without TLS and authentication', async (open) => {
   const tls = await issueNodeCert(1);
+  // An address that is reserved for documentation. It is not loopback, and binding to it fails with ERAFT_IO. The
+  // earlier rejections name the command or flag that would make the port safe.
   const listen = '192.0.2.1:2470';
   await assert.rejects(open({ listen }), /eraft cert init/);
   await assert.rejects(open({ id: 1, peers: { 1: listen }, tls: { ...tls, optional: true } }), /--tls-optional/);

@@ -45,6 +45,7 @@ async function impostorsOf(id: number) {
     [await issueClientCert(`eraft-node-${id}`), 'client certificate with the name of a node'],
   ] as const;
 }
+/** TLS settings that present no certificate, in the same form as `impostorsOf`. */
 const WITHOUT_CERTIFICATE = [
   [undefined, 'no TLS'],
   [{ ca }, 'no certificate'],
@@ -65,6 +66,7 @@ storeTest('a node starts only with its own certificate, and errors do not reveal
   await assert.rejects(open({ listen, tls: { ...tls, ca: undefined } }), { code: 'ERAFT_CONFIG', message: /--tls-ca/ });
   assertGolden('start: key of another certificate', await rejectionOf({ ...tls, key: UNTRUSTED_CA.key }));
   assertGolden('start: missing key file', await rejectionOf({ ...tls, key: 'absent.key' }));
+  // A base64-encoded key is not PEM, so it is taken for a file name.
   const encodedKeyError = await rejectionOf({ ...tls, key: btoa(tls.key) });
   assert.ok(!encodedKeyError.includes(btoa(tls.key).slice(0, 60)), 'the message contains the key');
   // The rest of the message varies: depending on its random bytes, the key may also be too long for a file name.
@@ -76,6 +78,7 @@ storeTest("a peer must present its own node's certificate, on both outgoing and 
   const peers = { 1: await freeAddress(), 2: await freeAddress(), 3: await freeAddress() };
   const [impostors, genuine] = [await impostorsOf(2), await issueNodeCert(2)];
   const received: Buffer[] = [];
+  // Poses as node 2, and records what node 1 sends to it.
   const server = createServer({}, (socket) =>
     socket.on('error', () => undefined).on('data', (bytes) => received.push(bytes)),
   );
@@ -111,6 +114,8 @@ storeTest("a peer must present its own node's certificate, on both outgoing and 
   );
   for (const [tls, label] of [...WITHOUT_CERTIFICATE, ...impostors])
     assertGolden(`incoming: ${label}`, peerRejectionReason(await sendAndReadReply(peers[1], tls, hello)));
+  // Idle connections must not lock out a genuine peer. A reply with the cluster's bootstrap id is node 1's hello, so
+  // the peer was accepted.
   const idleSockets = Array.from({ length: 100 }, () => connect(parseHostPort(peers[1])).on('error', () => undefined));
   await Promise.all(idleSockets.map((socket) => once(socket, 'connect')));
   assert.ok((await sendAndReadReply(peers[1], genuine, hello)).includes(node1Hello.bootstrapId));
@@ -118,6 +123,7 @@ storeTest("a peer must present its own node's certificate, on both outgoing and 
 
 storeTest('a node joins under the id in its certificate, and that id cannot join again', async (open, dir) => {
   const peers = { 1: await freeAddress(), 2: await freeAddress() };
+  // Node 2 has access control. A valid certificate must suffice to join at its peer port, without a token.
   const bootstrap = async (id: number) =>
     open({ dir: join(dir, `${id}`), id, peers, auth: id === 2, tls: await issueNodeCert(id) });
   const [store] = await Promise.all([bootstrap(1), bootstrap(2)]);
@@ -147,6 +153,7 @@ storeTest('a node joins under the id in its certificate, and that id cannot join
   for (const [port, endpoint] of ports)
     assertGolden(`join at the ${port}: no TLS`, await rejectionOf(endpoint, undefined));
   const idInUseError = await rejectionOf(address, await issueNodeCert(2));
+  // The error suggests the command that issues a certificate for the next free id.
   assertMentions(idInUseError, 'eraft cert node 3');
   assertGolden('join: certificate of a member', idInUseError);
   assert.deepEqual(await nodeIds(), [1, 2]);

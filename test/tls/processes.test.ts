@@ -41,6 +41,7 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
   withTempDir(async (dir) => {
     const certs = join(dir, 'certs');
     const cert = (...args: string[]) => eraft(['cert', ...args, '--dir', certs]);
+    // Creates a CA and three node certificates. Each argument lists the hosts of one node.
     const initResult = await cert('init', 'a.example', 'b.example,10.0.0.2', '::2');
     assert.equal(initResult.code, 0, initResult.stderr);
     const [alice, secondInit, clientNamedAsNode] = await Promise.all([
@@ -48,6 +49,7 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
       cert('init', 'a'),
       cert('client', 'eraft-node-1'),
     ]);
+    // Exit code 2 is a usage error: the CA exists already, and a client may not have a node's name.
     assert.deepEqual([alice.code, secondInit.code, clientNamedAsNode.code], [0, 2, 2]);
     // Each line that `eraft cert` prints has the name of a certificate, followed by the flags that use it.
     const flagsIn = (text: string, line = 0): string[] => text.split('\n')[line]?.split(' ').slice(1) ?? [];
@@ -75,6 +77,7 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
     };
     const restartAll = async (client: Client, ...extraFlags: string[]): Promise<void> => {
       for (const id of IDS) {
+        // Node 2 is killed, so that both a crash and a graceful stop are covered.
         await servers.get(id)?.stop(id === 2 ? 'SIGKILL' : 'SIGTERM');
         await start(id, ...flagsIn(initResult.stdout, id - 1), ...extraFlags);
         await pollUntil(async () =>
@@ -108,6 +111,7 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
     } finally {
       await Promise.all([...servers.values()].map((server) => server.stop('SIGKILL')));
     }
+    // Only the owner may access the files, including keys and the backup.
     for (const name of await readdir(dir, { recursive: true }))
       assert.equal((await stat(join(dir, name))).mode & 0o077, 0, name);
   }),

@@ -31,10 +31,12 @@ import { storeTest } from '../support/stores.js';
 import { clientRejectionReason, maskDates, peerRejectionReason } from './rejections.js';
 
 const assertGolden = goldenFile(import.meta.url);
+/** `ca` is the certificate of the CA that issues test certificates by default. */
 const BOTH_CAS = ca + UNTRUSTED_CA.cert;
 
 describe('renewal', { concurrency: true }, () => {
   storeTest('invalid TLS files are reported, and the previous ones stay in use', async (_, dir) => {
+    // A fake timer captures the polling callback, so that the test can call it directly.
     let poll = (): unknown => undefined;
     const after = (_ms: number, callback: () => void) => {
       poll = callback;
@@ -46,6 +48,7 @@ describe('renewal', { concurrency: true }, () => {
       clock: { ...systemClock({ keepAlive: false }), after },
     });
     tls.watch();
+    // Polls twice, which triggers a reload, and returns the reported problem, or '' if there is none.
     const reloadProblem = async (): Promise<string> => {
       await poll();
       await poll();
@@ -67,7 +70,8 @@ describe('renewal', { concurrency: true }, () => {
     }
     await rm(pemPathsIn(dir).key);
     assertGolden('missing key file', await reloadProblem());
-    await writePemFiles(dir, { ...old, ca }); // Simulates a partly written file that still lacks the second CA.
+    // A partly written file that lacks the second CA. One poll must not load it.
+    await writePemFiles(dir, { ...old, ca });
     await poll();
     assert.deepEqual(tls.credentials.pems, old);
     await writePemFiles(dir, next);
@@ -100,12 +104,14 @@ describe('renewal', { concurrency: true }, () => {
         assert.equal(await fetchServerCert(address), cert);
         await client.put('a', version);
       }
+      // The client never reconnected.
       assert.deepEqual(states, []);
     });
   }
 
   storeTest('a process can take over a shared directory while the TLS files are invalid', async (open, dir) => {
     const options = { dir: join(dir, 'data'), shared: true, tls: await writePemFiles(dir, await issueNodeCert(1)) };
+    // The first store to open a shared directory runs the node. The second takes over when the first closes.
     const [owner, ipcClient] = [await open(options), await open(options)];
     await writePemFiles(dir, { key: '' });
     await owner.close();
@@ -152,6 +158,7 @@ describe('renewal', { concurrency: true }, () => {
         assert.equal(thief.destroyed, false);
         renewals = 0;
         for (const id of [0, 1, 2]) await writePemFiles(join(dir, `${id}`), await step(id));
+        // Keeps writing until both nodes have reloaded their files.
         await pollUntil(async () => (await client.put('a', 'b').then(() => renewals)) === 2);
       }
       await client.put('a', 'c');

@@ -1,8 +1,9 @@
-// Helpers for transport tests: networks on real sockets, each with a handler that records its callbacks.
+// Helpers for transport tests: a `TcpNetwork` (one node's connections to its peers) on real sockets, with a handler
+// that records its callbacks.
 //
-// Peers start a connection by exchanging hellos, which identify the sender. A uid is the random id of a node's data
-// directory, and the bootstrap id is a hash of the cluster's initial configuration. An incarnation is a random id for
-// one start of a node.
+// Peers start a connection by exchanging hellos, which identify the sender. A directory id is the random id of a node's
+// data directory, and an incarnation is a random id for one start of a node. The bootstrap id is a hash of the
+// cluster's initial configuration, and the cluster id is chosen at random after the first election.
 import { EventEmitter, once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { systemClock } from '../../ts/base/clock.js';
@@ -23,6 +24,7 @@ export const directoryIdOf = (id: number): string => `00000000000000a${id}`;
 
 export interface RecordedEvent {
   readonly kind: 'hello' | 'connected' | 'peerError' | 'listening' | 'frame';
+  /** The peer's node id. For `listening`, the id of this node. */
   readonly id: number;
   readonly value: unknown;
 }
@@ -30,11 +32,12 @@ export interface RecordedEvent {
 /** A handler that validates hellos as a real node does, and records every callback. */
 export class RecordingHandler implements NetworkHandler {
   readonly events: RecordedEvent[] = [];
-  /** The uid on record for each member, or null if none is known yet. */
+  /** Maps each member's node id to its recorded directory id, or to null if none is known yet. */
   readonly members = new Map<number, string | null>();
   readonly #emitter = new EventEmitter();
   readonly ownHello: PeerHello;
 
+  /** @param overrides - Replaces fields of this node's hello. ts/proto/peer-hello.ts describes them. */
   constructor(id: number, overrides: Partial<PeerHello> = {}) {
     this.ownHello = {
       version: '1.2.3',
@@ -70,6 +73,7 @@ export class RecordingHandler implements NetworkHandler {
     return { ...this.ownHello, to };
   }
 
+  /** Returns null to accept the peer. `dialledId` is the node that was dialled, or null for an incoming connection. */
   validateHello(peerHello: PeerHello, dialled: number | null): Refusal | null {
     const { bootstrapId, cluster: clusterId, node, directoryId } = this.ownHello;
     return validateHello(
@@ -80,6 +84,7 @@ export class RecordingHandler implements NetworkHandler {
           nodeId: node,
           directoryId,
           highestNodeId: 0xffff_ffff,
+          // The feature level (version of replicated behaviour) that peers must support, and its first release.
           level: { number: 1, since: '1.0.0' },
         },
         memberDirectoryId: (id) => this.members.get(id),
@@ -101,10 +106,12 @@ export class RecordingHandler implements NetworkHandler {
     this.#record({ kind: 'peerError', id, value: error });
   }
 
+  /** `problem` says why the port is not listening, and is empty once it is. */
   onListenStatus(problem: string): void {
     this.#record({ kind: 'listening', id: this.ownHello.node, value: problem });
   }
 
+  /** `head` is the frame's message, and `tail` is the bulk data that follows it. */
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
     this.#record({ kind: 'frame', id: from, value: { kind, head: head.slice(), tail: Buffer.from(tail).toString() } });
   }
@@ -138,6 +145,7 @@ export class RecordingHandler implements NetworkHandler {
 }
 
 export class RecordingLogger implements Logger {
+  /** The messages of warnings and errors. */
   readonly lines: string[] = [];
   /** The `event` fields of warnings. */
   readonly events: unknown[] = [];
@@ -212,8 +220,8 @@ export async function startFakePeer(onSocket: (socket: Socket) => void): Promise
 }
 
 /**
- * Returns the bytes of a new connection that carries `frames`, numbered from zero. Each frame must already include its
- * tail, the bulk data that follows the message.
+ * Stamps `frames` with the sequence numbers of a new connection, from zero, and concatenates them. Each frame must
+ * already include its tail, the bulk data that follows the message.
  */
 export function toWireBytes(...frames: readonly Uint8Array[]): Buffer {
   for (const [i, frame] of frames.entries()) stampPeerFrameSequence(frame, i);

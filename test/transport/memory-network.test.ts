@@ -1,7 +1,7 @@
 // Tests the in-memory network in virtual time. It must behave like the TCP network.
 //
-// A hello is the frame that opens a connection between peers. It carries the sender's term, and `announce()` sends it
-// again.
+// A hello is the frame that opens a connection between peers. It carries the sender's Raft term, and `announce()` sends
+// a new one to all connected peers.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
@@ -19,6 +19,7 @@ class TermRecorder implements NetworkHandler {
     this.#id = id;
   }
 
+  /** Builds a hello for node `to`. Only `term` matters to the test; the other fields are valid placeholders. */
   hello(to: number): PeerHello {
     const clusterAndAddresses = { bootstrapId: 'f', cluster: 'c', clientAddress: '', peerAddress: '' };
     const incarnations = {
@@ -48,6 +49,7 @@ class TermRecorder implements NetworkHandler {
     };
   }
 
+  /** Accepts every hello: null means that there is no reason to refuse it. */
   validateHello(): null {
     return null;
   }
@@ -80,11 +82,13 @@ for (const healAll of [false, true]) {
     await hub.endpoint(2).start(two);
     assert.deepEqual(two.receivedTerms, [0, 0], 'a second hello must follow the initial exchange');
     hub.partitionOneWay(1, 2);
+    // Announces terms 1 and 2. The loop leaves the term at 3, which is never announced.
     for (one.term = 1; one.term < 3; one.term++) network.announce();
     time.runTo(10);
     assert.deepEqual(two.receivedTerms, [0, 0], 'no hello may arrive during the partition');
     if (healAll) hub.heal();
     else hub.healOneWay(1, 2);
+    // Healing a second time must not deliver another hello.
     hub.heal();
     time.runTo(20);
     assert.deepEqual(two.receivedTerms, [0, 0, 3], 'the hello must carry the current term');

@@ -1,9 +1,8 @@
 // Tests the TCP network between peers over real sockets: delivery, handshake rejections, invalid input and
-// reconnection.
-//
-// Peers start a connection by exchanging hellos, which identify the sender. A uid is the random id of a node's data
-// directory, and the bootstrap id is a hash of the cluster's initial configuration. A frame consists of a prefix, a
-// message and an optional tail of bulk data.
+// reconnection. Each pair of nodes has two connections: a node receives on the one that it dialled, and sends on the
+// one that it accepted. Each connection starts with an exchange of hellos, which identify the sender. A hello has a
+// directory id, the random id of the node's data directory, and a bootstrap id, a hash of the cluster's initial
+// configuration.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
@@ -22,6 +21,10 @@ import {
   toWireBytes,
 } from './harness.js';
 
+/**
+ * Returns the start of a frame that forwards a client request. The frame's *tail*, its bulk data, is not included and
+ * must be passed to `send` separately.
+ */
 const forwardFrame = (requestId: number, tail: string): Uint8Array =>
   encodeForward(PEER_FRAME.forwardRequest, { requestId, deadlineMs: 1 }, Buffer.from(tail));
 
@@ -72,7 +75,7 @@ test('the send callback runs once, when the frame has been written or when it is
 });
 
 test('frames of every size up to the limit arrive intact', async () => {
-  const [a, b] = [createTestNode(1, undefined, 1 << 26), createTestNode(2)];
+  const [a, b] = [createTestNode(1, undefined, /* queueBytesMax */ 1 << 26), createTestNode(2)];
   await startAndConnect(a, b);
   await Promise.all([a.handler.waitForConnected(2), b.handler.waitForConnected(1)]);
   const sizes = [0, 1, 100, 65_519, 65_520, 262_144, 300_000, 1_500_000, 15_000_000, 10];
@@ -93,6 +96,7 @@ test('frames of every size up to the limit arrive intact', async () => {
   await closeAll(a, b);
 });
 
+/** Each case has the handler of the remote node, whose hello node 1 must reject, and the expected error code. */
 const rejections: readonly [name: string, handler: RecordingHandler, code: string][] = [
   [
     'a different bootstrap id',
@@ -136,10 +140,14 @@ for (const [name, handler, code] of rejections) {
   });
 }
 
+/** Returns a hello frame from node 2 to node 1. */
 const hello = (overrides: object = {}): Uint8Array =>
   encodePeerHello({ ...new RecordingHandler(2).hello(1), ...overrides });
 
-/** Returns the frame with one byte overwritten. ts/proto/peer-frames.ts shows the field at each offset. */
+/**
+ * Returns the frame with one byte overwritten. Bytes 0-3 are the frame's length, 4-7 its header's length, 12 its kind
+ * and 13 its version. The body starts at byte 24.
+ */
 function patched(frame: Uint8Array, offset: number, value: number): Uint8Array {
   const copy = toWireBytes(frame);
   copy[offset] = value;
@@ -176,6 +184,7 @@ for (const [name, bytes] of invalidInputs) {
   });
 }
 
+/** Returns a rejection of node 1. It arrives without a hello, so node 1 must not report it as a peer's error. */
 function forgedRejection(): Uint8Array {
   return encodePeerRefusal({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 1, reason: 'forged' });
 }
@@ -225,12 +234,13 @@ test('if a peer stops reading, its queue stays within the limit and further fram
   const [a, b] = [createTestNode(1, undefined, queueBytesMax), createTestNode(2)];
   await startAndConnect(a, b);
   await Promise.all([a.handler.waitForConnected(2), b.handler.waitForConnected(1)]);
-  const stalledSocket = await dial(a.network); // A second connection as node 2, which never reads.
+  const stalledSocket = await dial(a.network); // Poses as node 2, and never reads.
   stalledSocket.pause();
   stalledSocket.write(toWireBytes(hello()));
   await a.handler.waitFor(
     (event) =>
       event.kind === 'hello' &&
+      // Two hellos come from the connections with the real node 2, and the third from `stalledSocket`.
       a.handler.events.filter((other) => other.kind === 'hello' && other.id === 2).length >= 3,
   );
   const tail = Buffer.alloc(100_000);

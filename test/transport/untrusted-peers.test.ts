@@ -1,8 +1,13 @@
 // Tests incoming connections that cannot be trusted: unauthenticated clients, and a second process with the id of a
 // peer.
 //
-// Peers start a connection by exchanging hellos, which identify the sender. A uid is the random id of a node's data
-// directory, and an incarnation is a random id for one start of a node.
+// Peers start a connection by exchanging hellos, which identify the sender. A directory id is the random id of a node's
+// data directory, and an incarnation is a random id for one start of a node. A hello's `knownDirectoryId` is the one
+// that the sender has on record for the receiver. The client address of test node n is `client-n`.
+//
+// `new RecordingHandler(id, overrides)` records the network events of node `id`, and overrides fields of its hello. Its
+// `members` maps node ids to their expected directory ids. The `value` of a `connected` event is false for a
+// disconnect.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
@@ -155,6 +160,7 @@ test('a connection that delivers a frame too slowly is closed, even though bytes
   let connections = 0;
   const { server, address } = await startFakePeer((socket) => {
     connections++;
+    // The fake peer sends a frame's header, and then its 10,000-byte body at one byte every 10 ms.
     const tail = Buffer.alloc(10_000);
     socket.once('data', () => {
       const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: 1, deadlineMs: 1 }, tail);
@@ -165,6 +171,7 @@ test('a connection that delivers a frame too slowly is closed, even though bytes
   });
   await a.network.start(a.handler);
   a.network.setAddress(2, address);
+  // The node dials again only after it has closed the previous connection.
   while (connections < 3) await once(server, 'connection');
   await closeAll(a);
   server.close();

@@ -13,6 +13,7 @@ export interface DeployedNode {
   readonly probes: readonly string[];
 }
 
+/** The CLI flags for connecting over TLS as the root user. */
 export const ROOT_AUTH_FLAGS = '--tls-ca eraft-certs/ca.crt --token-file eraft-certs/root.token';
 
 export function shellQuote(words: readonly string[]): string {
@@ -20,7 +21,8 @@ export function shellQuote(words: readonly string[]): string {
 }
 
 /**
- * Starts the machine 10.0.0.`number` with an empty /run, in a working directory that contains deploy/.
+ * Starts the emulated machine whose IP address is 10.0.0.`number`. It has an empty /run, and its working directory
+ * contains deploy/.
  *
  * @param hostsEntries - Lines for /etc/hosts.
  */
@@ -66,6 +68,7 @@ export async function testDeployedCluster(
   await operator.run(`eraft put greeting hello --timeout 60000 --endpoints ${first.name}:2460 ${ROOT_AUTH_FLAGS}`);
   const curl = 'curl --cacert eraft-certs/ca.crt';
   const token = '--oauth2-bearer $(cat eraft-certs/root.token)';
+  // A leading `!` means that the command must fail: first without a token, then without TLS.
   for (const { name } of deployed) {
     await operator.run(`! ${curl} https://${name}:2460/v1/kv/greeting`, /401/);
     await operator.run(`! ${curl} ${token} http://${name}:2460/v1/kv/greeting`);
@@ -74,6 +77,7 @@ export async function testDeployedCluster(
   await processes[0]?.waitForOutput(/"event":"stopped"/);
   for (const command of first.probes) await first.machine.run(`! ${command}`);
   processes[0] = await startNode(first);
+  // `isNew` is false when the node has found its existing data directory.
   await processes[0].waitForOutput(/"event":"serving".*"isNew":false/);
   await waitUntilHealthy(first);
   await operator.retryUntil(`${curl} ${token} https://${first.name}:2460/v1/kv/greeting`, /^hello$/);

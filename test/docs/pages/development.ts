@@ -1,7 +1,12 @@
 // Doc tests of the pages for application developers. Each one runs the code snippets of its page on emulated machines.
+// Machine n has the address 10.0.0.n.
 //
 // `takeSnippet(fragment)` returns the page's next unused snippet that contains `fragment`, so read each test next to
-// its page. The regular expression after a command is the output that the command must print.
+// its page. The regular expression after a command is the output that the command must print. `run` waits for the
+// command to exit. `start` leaves it running, and waits only for that output or, by default, until a server is up.
+//
+// `sandbox.programCommand(...sources)` joins TypeScript sources into one program, and returns the command that runs it.
+// A `…_PRELUDE` defines `store` and `kv` for snippets that assume them.
 import assert from 'node:assert/strict';
 import {
   CONNECT_PRELUDE,
@@ -49,6 +54,7 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine1.run(takeSnippet('eraft status'), /shard/);
     await machine1.run(takeSnippet('shard move'));
     await machine1.run(takeSnippet('set replicas'));
+    // The number of replicas of each of the eight shards: the moved shard keeps three, and the others get five.
     await machine1.retryUntil(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[3(,5){7}\]/);
     await bench.waitForOutput(/p99/);
   },
@@ -134,6 +140,7 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine2.run(sandbox.programCommand(takeSnippet('billing'), 'await client.close()'), /closed/);
 
     const calls = ['getMany', 'minRevision', 'kv.scan', 'deleteRange', 'Promise.all', 'compareAndSwap'];
+    // Each snippet gets its own block, so that their variable names cannot clash.
     const blocks = [...calls, 'AbortSignal'].map((fragment) => `{\n${takeSnippet(fragment)}}`);
     const combinedProgram = sandbox.programCommand(
       OPEN_STORE_PRELUDE,
@@ -160,7 +167,10 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await first.stop();
     await machine1.run(sandbox.programCommand(remote, takeSnippet('cluster.split')), /^3 m /m);
     await stopAll(servers);
-    await machine1.run(sandbox.programCommand(takeSnippet('Store.recover'), 'console.log(kept)'), /before-recovery/);
+    await machine1.run(
+      sandbox.programCommand(takeSnippet('Store.recover'), 'console.log(oldDataDir)'),
+      /before-recovery/,
+    );
   },
 
   async 'docs/http.md'(sandbox, takeSnippet) {
@@ -174,6 +184,7 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine1.run('eraft get a/../b', /hello/);
     await machine1.start(takeSnippet('v1/watch'), /^id: .*\ndata: .*"ready"/m);
     await machine1.run(takeSnippet('v1/sessions'));
+    // The page sends the same request twice with one idempotency key, so both responses must be equal.
     assert.equal(await machine1.run(takeSnippet('$KEY'), /"value":10/), await machine1.run(takeSnippet('$KEY')));
   },
 
@@ -187,6 +198,7 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine1.start(takeSnippet('eraft cluster'));
     await machine1.run(set, /^OK/);
     const imports = `import { Redis } from 'ioredis'; import { createSentinel } from 'redis';`;
+    // Assign the snippet's two clients to `a` and `b`. `$&` is the matched text.
     const clients = takeSnippet('sentinels')
       .replace('new Redis', 'const a = $&')
       .replace('createSentinel', 'const b = $&');

@@ -1,5 +1,8 @@
-// Tests deploy/docker. A sandbox machine emulates each container, with its environment, secrets, command and health
-// check.
+// Tests the files and instructions in deploy/docker, without Docker. A sandbox machine emulates each container, with
+// its environment, secrets, command and health check. Containers have the addresses 10.0.0.11 and up, and the
+// operator's machine has 10.0.0.19.
+//
+// `takeSnippet(fragment)` returns the next unused code snippet of the instructions that contains `fragment`.
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import { readText } from '../../support/sources.js';
@@ -13,7 +16,9 @@ import {
 } from './deployed-cluster.js';
 import { stopAll, type TakeSnippet } from './doc-test.js';
 
+/** The Dockerfile, with continuation lines joined. */
 const DOCKERFILE = readText('deploy/docker/Dockerfile').replaceAll('\\\n', '');
+/** Returns the rest of each line that starts with `instruction`, which is a regular expression. */
 const instructionArgs = (instruction: string): string[] =>
   DOCKERFILE.match(new RegExp(`(?<=^${instruction} ).*`, 'gm')) ?? [];
 /** Parses the arguments of a Dockerfile instruction in exec form, which is a JSON array. */
@@ -27,9 +32,11 @@ export async function testDocker(sandbox: Sandbox, takeSnippet: TakeSnippet): Pr
   const hostsEntries = serviceNames.map((name, i) => `10.0.0.${11 + i} ${name}`);
   const operator = await addDeployMachine(sandbox, 'docker', 19, hostsEntries);
   await operator.run(
+    // Without a configuration, the image's default command must fail, and name the two ways to proceed.
     `! env ${shellQuote([...IMAGE.variables, ...IMAGE.entrypoint, ...execFormArgs('CMD')])}`,
     /--insecure.*ERAFT_CONFIG/s,
   );
+  // Create the certificates and other secrets that compose.yaml mounts.
   await operator.run(['cert init eraft-1', 'openssl', 'chmod'].map(takeSnippet).join(' && '));
   const deployed: DeployedNode[] = [];
   for (const [i, name] of serviceNames.entries()) {
@@ -51,7 +58,8 @@ export async function testDocker(sandbox: Sandbox, takeSnippet: TakeSnippet): Pr
   assert.ok(deployed[0]);
   const { machine } = deployed[0];
   await machine.run(takeSnippet('compose exec').replace('docker compose exec eraft-1', ''), /leader/);
-  // Emulate a client on the Docker host: 127.0.0.1 reaches one node, and the other nodes' names do not resolve.
+  // Emulate a client on the Docker host by hiding /etc/hosts: 127.0.0.1 reaches one node, and the other nodes' names do
+  // not resolve.
   await machine.run(`unshare -m sh -c 'mount --bind /dev/null /etc/hosts && eraft put a b ${ROOT_AUTH_FLAGS}'`);
   await stopAll(processes);
 }

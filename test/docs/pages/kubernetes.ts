@@ -1,4 +1,5 @@
-// Tests deploy/kubernetes. A sandbox machine emulates each pod, with its environment, mounts, arguments and probes.
+// Tests deploy/kubernetes with the commands of docs/deployment.md. A sandbox machine emulates each pod, with its
+// environment, mounts, arguments and probes.
 import assert from 'node:assert/strict';
 import { parseAllDocuments } from 'yaml';
 import { readText } from '../../support/sources.js';
@@ -23,6 +24,10 @@ const [CONTAINER] = StatefulSet.spec.template.spec.containers;
 const findByName = (list: any[], name: string): any => list.find((item) => item.name === name);
 const mountPathOf = (volume: string): string => findByName(CONTAINER.volumeMounts, volume).mountPath;
 
+/**
+ * Emulates the pod's volumes. `files` maps the ConfigMap's file names to their contents, and `secretFiles` lists the
+ * paths of the Secret's files as shell words.
+ */
 async function installMounts(machine: Machine, files: Record<string, string>, secretFiles: string): Promise<void> {
   await machine.run(
     `mkdir -p ${mountPathOf('nodes')} && install -D -m 440 -t ${mountPathOf('secrets')} ${secretFiles}`,
@@ -46,6 +51,7 @@ async function setUpPod(machine: Machine, pod: string, address: string): Promise
   return { machine, name: `${pod}.${Service.metadata.name}.default.svc`, command, probes };
 }
 
+/** `takeSnippet(fragment)` returns the documentation's first unused code snippet that contains `fragment`. */
 export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const { replicas, ordinals, serviceName } = StatefulSet.spec;
   const pods = Array.from({ length: replicas }, (_, i) => `${StatefulSet.metadata.name}-${ordinals.start + i}`);
@@ -54,6 +60,7 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
       (suffix) => `10.0.0.${21 + i} ${pod}.${serviceName}${suffix}`,
     ),
   );
+  // The administrator's machine is 10.0.0.29. The pods start at 10.0.0.21.
   const operator = await addDeployMachine(sandbox, 'kubernetes', 29, hostsEntries);
   await operator.run(`${takeSnippet('cert init eraft-{')} && ${takeSnippet('openssl')}`);
   const [, secretFiles = ''] = /--from-file=(.*)/.exec(readText('docs/deployment.md')) ?? [];
@@ -69,6 +76,7 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
   const takePodCommand = (fragment: string): string => takeSnippet(fragment).replace('kubectl exec eraft-1 --', '');
   await first.machine.run(takePodCommand('-- eraft status'), /leader/);
 
+  // The third pod loses its volume, and rejoins as node 4 to replace node 3.
   await processes[2]?.stop('KILL');
   await third.machine.run(`rm -r ${mountPathOf('data')}`);
   await operator.run(takeSnippet('cert node 4'));
@@ -77,8 +85,8 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
   await waitUntilHealthy(third);
   await first.machine.run(takePodCommand('node replace'));
 
-  // The replacement node is a voter. Without a quorum it fails its readiness probe, but still passes its liveness
-  // probe.
+  // The replacement is a voter, so it forms a quorum with node 2 when node 1 stops. When node 2 stops too, it still
+  // passes its liveness probe (`probes[0]`), but fails its readiness probe (`probes[1]`).
   await processes[0]?.stop();
   await third.machine.retryUntil(`eraft get greeting --token-file ${mountPathOf('secrets')}/root.token`, /^hello/);
   await processes[1]?.stop('KILL');

@@ -1,7 +1,9 @@
 // Doc tests of the pages about operating a cluster. Each one runs the code snippets of its page on emulated machines.
+// Machine n has the address 10.0.0.n.
 //
 // `takeSnippet(fragment)` returns the page's next unused snippet that contains `fragment`, so read each test next to
-// its page. The regular expression after a command is the output that the command must print.
+// its page. The regular expression after a command is the output that the command must print. `forMachine(n, command)`
+// rewrites the node id and addresses in a command for machine n.
 import type { Machine, Sandbox } from '../sandbox.js';
 import {
   type DocTests,
@@ -34,14 +36,17 @@ async function testShardCommands(machine1: Machine, takeSnippet: TakeSnippet): P
   await machine1.run(takeSnippet('shard split'));
   await machine1.run(takeSnippet('shard list'), /user\/m/);
   await machine1.run(takeSnippet('eraft status'), /shards/);
-  // Look up the shard id, because ids may have gaps: a retried split request allocates another one.
+  // The page's commands name shard 3. Look up the real id, because ids may have gaps: a retried split request allocates
+  // another one.
   const secondShardId = `$(eraft shard list --json | jq '.shards[1].id')`;
   for (const subcommand of ['shard move', 'shard lead', 'shard release'])
     await machine1.run(takeSnippet(subcommand).replace(`${subcommand} 3`, () => `${subcommand} ${secondShardId}`));
   await machine1.run(takeSnippet('set replicas'));
   await machine1.run(takeSnippet('--at'));
+  // Both commands print the split limits. The load limit, a rate ("/s"), disappears when the second turns it off.
   await machine1.run(takeSnippet('set split-size'), /2\.0 GiB.*\/s\b/);
   await machine1.run(takeSnippet('set split-load'), /^(?!.*\/s\b).*2\.0 GiB/s);
+  // Both shards end up with five replicas.
   await machine1.retryUntil(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[5,5\]/);
 }
 
@@ -53,10 +58,12 @@ async function testOperationsPage(sandbox: Sandbox, takeSnippet: TakeSnippet): P
   const restore = takeSnippet('restore all.snap');
   await Promise.all(machines.map((machine, i) => machine.run(forMachine(i + 1, restore))));
   const servers = await startOnEach(machines, SERVE);
+  // Below, `/^2 \*/` matches a node list in which node 2 is marked as the leader.
   await machine1.run(takeSnippet('export ERAFT_ENDPOINTS'));
   await machine1.retryUntil('eraft get greeting', /^hello/);
   await machine1.run(takeSnippet('node lead'), /^2 \*/m);
 
+  // Kill node 3, and replace it with node 4.
   await servers.pop()?.stop('KILL');
   const join = takeSnippet('--listen 10.0.0.4');
   servers.push(await (await sandbox.addMachine(4)).start(join));
@@ -71,6 +78,7 @@ async function testOperationsPage(sandbox: Sandbox, takeSnippet: TakeSnippet): P
 
   await stopAll(servers);
   await machine1.run(takeSnippet('--dry-run'), /\/var\/lib\/eraft.*\b[0-9a-f]{32}\b/s);
+  // `eraft recover` asks for confirmation, so script(1) runs it in a pseudo-terminal.
   sandbox.writeFile('recover.sh', takeSnippet('eraft recover'));
   await machine1.run(
     `echo yes | script -qec 'bash recover.sh' /dev/null`,
@@ -127,8 +135,10 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await stopAll([
       await machine1.start('eraft serve --config eraft.toml', /"event":"serving","address":"10.0.0.1:2460"/),
     ]);
+    // The startup message mentions the 5 nodes and 8 shards of the page's command.
     await machine1.start(takeSnippet('eraft cluster'), /^eraft: (?=.*\b5\b)(?=.*\b8\b)[\s\S]*npx eraft status/m);
     await machine1.retryUntil(READY_CHECK);
+    // The page's put and get use "--json" as a value and as a key, although it is also the name of an option.
     await machine1.run(takeSnippet('eraft put'));
     await machine1.run('curl 127.0.0.1:2460/v1/kv/note', /^--json$/);
     await machine1.run('curl -X PUT --data odd 127.0.0.1:2460/v1/kv/--json');

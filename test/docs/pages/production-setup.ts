@@ -15,10 +15,12 @@ export const PRODUCTION_SETUP_DOC_TESTS: DocTests = {
     const serve = takeSnippet('eraft serve');
     await startOnEach(machines, serve);
     await machine1.run(takeSnippet('export'));
+    // Waits until three voters are connected.
     await machine1.retryUntil('eraft node list', votersPattern(3));
     await machine1.run(takeSnippet('eraft status'), /leader/);
 
     await machine1.run(takeSnippet('cert node 4'));
+    // Adapts the `serve` command for a fourth machine, which joins the running cluster and is assigned an id.
     const join = forMachine(4, serve)
       .replace('--id 4', '')
       .replace(/--peers \S+/, '--peer-listen 10.0.0.4:2470 --join 10.0.0.1:2470');
@@ -26,10 +28,12 @@ export const PRODUCTION_SETUP_DOC_TESTS: DocTests = {
 
     await machine1.run(takeSnippet('cert client'));
     await machine1.run(takeSnippet('user add'));
+    // From here on, the client certificate alone must authenticate the user.
     await machine1.run('unset ERAFT_TOKEN_FILE');
     const alice = '--tls-cert eraft-certs/client-alice.crt --tls-key eraft-certs/client-alice.key';
     await machine1.retryUntil(`eraft node list ${alice}`, /^4 +learner +yes/m);
 
+    // Replaces the certificate of node 1, which must start to serve the new one without a restart.
     await machine1.run(takeSnippet('--force'));
     const serial = await machine1.run('openssl x509 -noout -serial -in eraft-certs/node-1.crt');
     await machine1.retryUntil(
@@ -52,6 +56,7 @@ export const PRODUCTION_SETUP_DOC_TESTS: DocTests = {
     await machine1.run(takeSnippet('user set'));
     await machine1.run(read, /^yes$/);
     await machine1.run(takeSnippet('user revoke'));
+    // The shell's `!` inverts the exit code: the read must now fail.
     await machine1.run(`! ${read}`, /401/);
     await machine1.run(takeSnippet('user remove'));
   },
@@ -64,6 +69,7 @@ export const PRODUCTION_SETUP_DOC_TESTS: DocTests = {
     assert.match((await machine1.tryRun(takeSnippet('eraft doctor'))).output, /disks.*clocks/s);
     const { code, output } = await machine1.tryRun(takeSnippet('--json'));
     assert.equal(code, JSON.parse(output).state === 'ok' ? 0 : 1);
+    // The code of the finding that a one-node cluster always gets.
     assert.match(output, /few-voters/);
   },
 };

@@ -17,6 +17,7 @@ interface Sample {
   readonly value: [time: number, value: string];
 }
 
+/** Runs a PromQL query, after substituting the Grafana variables in it. */
 async function query(machine: Machine, expr: string): Promise<Sample[]> {
   const expanded = expr.replaceAll('$job', 'eraft').replaceAll('$instance', '.*').replaceAll('$__rate_interval', '5m');
   return JSON.parse(await machine.run(`curl ${API}/query --data-urlencode ${shellQuote([`query=${expanded}`])}`)).data
@@ -33,12 +34,15 @@ function waitForData(machine: Machine, expr: string): Promise<void> {
 }
 
 /**
- * Waits until exactly these alerts are pending or firing. Ignores alerts about latency and disk space, which depend on
- * the test machine.
+ * Waits until exactly the `expected` alerts are pending or firing. Their names must be sorted, and omit the `Eraft`
+ * prefix. Ignores the alerts on latency, elections and disk space, which depend on the test machine.
  */
 function waitForAlerts(machine: Machine, expected: readonly string[]): Promise<void> {
   return eventually(async () => {
-    const active = await query(machine, 'count by (alertname) (ALERTS{alertname!~".*(Slow|Often|FillsUp)"})');
+    const active = await query(
+      machine,
+      'count by (alertname) (ALERTS{alertname!~".*(Slow|FrequentLeaderChanges|DiskSpaceLow)"})',
+    );
     assert.deepEqual(
       active.map(({ metric }) => metric.alertname).sort(),
       expected.map((name) => `Eraft${name}`),
@@ -58,9 +62,11 @@ async function startNode(sandbox: Sandbox, id: number): Promise<BackgroundProces
 async function checkQueries(machine: Machine): Promise<void> {
   const { panels, templating } = JSON.parse(readText('deploy/grafana/eraft.json'));
   for (const { title, targets = [] } of panels) {
+    // The test's own requests must make these panels nonzero.
     const isUnderLoad = ['Writes', 'Reads', 'Event loop'].includes(title);
     for (const { expr } of targets) await waitForData(machine, isUnderLoad ? `${expr} > 0` : expr);
   }
+  // Also check the queries of the dashboard's variables. The first variable only selects the data source.
   for (const { query: variableQuery } of templating.list.slice(1)) {
     const [, series = '', label = ''] = /^label_values\((.*), (\w+)\)$/.exec(variableQuery) ?? [];
     assert.ok((await query(machine, series))[0]?.metric[label], variableQuery);
@@ -70,7 +76,9 @@ async function checkQueries(machine: Machine): Promise<void> {
     for (const [series] of expr.matchAll(/\b(eraft|process)_\w+(\{.*?\})?/g)) await waitForData(machine, series);
 }
 
+/** @param takeSnippet - Returns the first unused command on the documentation page that contains the given text. */
 export async function testPrometheus(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  // Prometheus runs on the machine 10.0.0.9, in the working directory `prometheus`.
   const machine = await addDeployMachine(sandbox, 'prometheus', 9);
   await machine.run('eraft cert init 10.0.0.{1,2,3} && openssl rand -hex 32 > eraft-certs/root.token');
   const nodes = await Promise.all([1, 2, 3].map((id) => startNode(sandbox, id)));
@@ -79,17 +87,20 @@ export async function testPrometheus(sandbox: Sandbox, takeSnippet: TakeSnippet)
     ['install', 'cp deploy', 'cp eraft-certs', 'export', 'user add', 'promtool'].map(takeSnippet).join(' && '),
   );
   await machine.run('export ERAFT_ENDPOINTS=10.0.0.1:2460');
+  // Shorten Prometheus's 15 s intervals, to speed up the test.
   await machine.run(`sed -i 's/15s/1s/' monitoring/prometheus.yml`);
   await machine.start(takeSnippet('--config.file'), /ready to receive/);
   await machine.run('eraft shard split m');
   await waitForData(machine, 'sum(up) == 3');
 
   const asRoot = `${CURL} --oauth2-bearer $(cat $ERAFT_TOKEN_FILE) https://10.0.0.1:2460/v1`;
+  // Generate writes, reads and a scan. curl expands `[a-z]` to one request per letter.
   await machine.retryUntil(`${asRoot}/kv/[a-z] -X PUT -d value && ${asRoot}/kv/[a-z] && ${asRoot}/scan`);
   const metricsText = await machine.run(
     `${CURL} --oauth2-bearer $(cat monitoring/eraft.token) https://10.0.0.1:2460/metrics | tee metrics`,
   );
   await machine.run('promtool check metrics < metrics', /^$/);
+  // Every metric that the documentation names must be exported.
   for (const page of ['monitoring', 'operations', 'encryption', 'configuration']) {
     for (const [name] of readText(`docs/${page}.md`).matchAll(/(?<=`)eraft_\w+(?=`)/g))
       assert.ok(metricsText.includes(`# TYPE ${name} `), name);
@@ -97,6 +108,7 @@ export async function testPrometheus(sandbox: Sandbox, takeSnippet: TakeSnippet)
   await checkQueries(machine);
   await waitForAlerts(machine, []);
 
+  // Inject faults: give node 1 a certificate that expires in 7 days, and kill the other two nodes.
   await machine.run('eraft cert node 1 10.0.0.1 --force --days 7');
   for (const node of nodes.slice(1)) await node.stop('KILL');
   await waitForAlerts(machine, [

@@ -1,4 +1,6 @@
-// Fuzz targets for access control: users, permissions, tokens and node names in certificates.
+// Fuzz targets for access control: users, permissions, tokens and node names in certificates. Each entry has valid
+// `samples` to mutate, a `decode` function under test, and a `check` of the values that it accepts. `jsonInTable`
+// builds an entry for a message that is a FlatBuffers table with one JSON string.
 import assert from 'node:assert/strict';
 import type { PeerCertificate } from 'node:tls';
 import { validateToken } from '../../../ts/base/token.js';
@@ -15,6 +17,7 @@ const USER_TABLE: UserTable = {
   users: [{ name: 'ann', rights: NO_RIGHTS, tokens: [{ hash: HEX_ID + HEX_ID, createdAt: 1, expiresAt: 9 }] }],
   changes: [],
 };
+/** `change` is a random id that deduplicates retries. It is not a directory id, but has the same format. */
 const REQUEST_BASE = { name: 'ann', change: DIRECTORY_ID };
 
 export const ACCESS: Target = {
@@ -23,6 +26,7 @@ export const ACCESS: Target = {
       decodeUsersRequest,
       { ...REQUEST_BASE, type: 'update', rights: RIGHTS },
       { ...REQUEST_BASE, type: 'add', name: 'bob', rights: {} },
+      // Issues a token. `retireMs` is how long the user's other tokens remain valid.
       { ...REQUEST_BASE, type: 'issue', hash: 'f'.repeat(64), ttlMs: 5, retireMs: 0 },
       { ...REQUEST_BASE, type: 'revoke', id: HEX_ID.slice(0, 12) },
     ),
@@ -30,7 +34,7 @@ export const ACCESS: Target = {
     // A user table that cannot be decoded again would lock out all users.
     check(request) {
       try {
-        const table = 'change' in request ? applyUserChange(USER_TABLE, request, 2) : USER_TABLE;
+        const table = 'change' in request ? applyUserChange(USER_TABLE, request, /* now */ 2) : USER_TABLE;
         assert.deepEqual(decodeUserTable(bufferOf(jsonOf(table))), table);
       } catch (error) {
         if (!hasErrorCode('ERAFT_BAD_REQUEST')(error)) throw error;
@@ -40,6 +44,7 @@ export const ACCESS: Target = {
   'user-table': decoder({
     samples: [jsonOf(USER_TABLE)],
     decode: decodeUserTable,
+    // The decoder must never throw.
     isExpectedError: () => false,
     // A token with an expiry time of NaN would never expire.
     check: ({ users }) =>
@@ -65,6 +70,7 @@ export const ACCESS: Target = {
   }),
   'node-name': decoder({
     samples: [nodeCommonName(12)],
+    // Node id 0 means "not a node's name", and returning undefined rejects the input.
     decode: (name) => certificateNodeId({ subject: { CN: textOf(name) } } as PeerCertificate) || undefined,
     check: (node, name) => assert.equal(nodeCommonName(node), textOf(name)),
   }),

@@ -1,5 +1,8 @@
 // Fuzz targets for the requests that a client sends to a node. Each entry pairs a decoder with valid samples, which the
-// fuzzer mutates; see `Decoder`. The numbers in the samples are arbitrary.
+// fuzzer mutates; see `Decoder`.
+//
+// `clientFrameDecoder` takes a decoder, its encoder and the values to encode as samples. `jsonInTable` takes a decoder
+// and samples for a frame whose body is JSON. The numbers in the samples are arbitrary.
 import assert from 'node:assert/strict';
 import { framePermissions } from '../../../ts/kv/auth/frame-permissions.js';
 import {
@@ -56,6 +59,7 @@ const LIST_MEMBERS = encodeMembersRequest({ type: 'list' });
 function encodeReadFrame(keys: readonly Uint8Array[]): Buffer {
   const keyBuffer = new ReadKeyBuffer();
   for (const key of keys) keyBuffer.add(key);
+  // `encodeFrame` leaves the header unwritten, so set its first byte, the frame kind.
   return keyBuffer.encodeFrame(1, 1, 5).fill(FRAME.read, 0, 1);
 }
 
@@ -70,17 +74,23 @@ export const CLIENT_FRAMES: Target = {
       encodeSystemScan('a', 'b', 1),
     ],
     decode: framePermissions,
+    // A request for system keys, which hold cluster metadata, must require the admin right.
     check(permissions, frame) {
       if (isSystemRequest(readFrameHeader(frame).kind, frameBody(frame)))
         assert.ok(permissions.some(({ right }) => right === 'admin'));
     },
   }),
+  // Exercises the generic FlatBuffers reader. The first argument of each accessor is a field number.
   table: decoder({
     samples: WRITES.map(frameBody),
     decode(body) {
       const table = new TableReader(body);
-      const { start, count } = table.vector(4, 8);
-      return [table.u64Halves(3), table.string(5, 64), count > 0 && [readU64(body, start), readI64(body, start)]];
+      const { start, count } = table.vector(4, /* element size */ 8);
+      return [
+        table.u64Halves(3),
+        table.string(5, /* bytesMax */ 64),
+        count > 0 && [readU64(body, start), readI64(body, start)],
+      ];
     },
   }),
   hello: clientFrameDecoder(decodeHello, encodeHello, {
@@ -93,6 +103,7 @@ export const CLIENT_FRAMES: Target = {
   commands: decoder({
     samples: WRITES.map(frameBody),
     decode: (body) => ({ head: decodeBatchSummary(body), secret: decodeSecret(body), commands: decodeCommands(body) }),
+    // Each command has one header.
     check: ({ head, commands }) => assert.equal(commands.length, head.headerCount),
   }),
   'batch-keys': {
@@ -104,7 +115,7 @@ export const CLIENT_FRAMES: Target = {
   'read-summary': { samples: [frameBody(encodeReadFrame([KEY_A]))], decode: decodeReadSummary },
   'read-keys': clientFrameDecoder(decodeReadKeys, encodeReadFrame, [KEY_A, KEY_M, Buffer.from(HEX_ID)]),
   'scan-request': clientFrameDecoder(decodeScanRequest, encodeScanRequest, SCAN),
-  'change-request': clientFrameDecoder((body) => decodeChangeRequest(body, 1), encodeChangeRequest, WATCH),
+  'change-request': clientFrameDecoder((body) => decodeChangeRequest(body, /* group */ 1), encodeChangeRequest, WATCH),
   'close-read-snapshot': clientFrameDecoder(
     decodeCloseReadSnapshot,
     (snapshotId) => encodeCloseReadSnapshot(snapshotId, 1, 1),
@@ -119,10 +130,11 @@ export const CLIENT_FRAMES: Target = {
   'compact-request': clientFrameDecoder(decodeCompactRequest, encodeCompactRequest, 7),
   'json-frame': {
     samples: [frameBody(LIST_MEMBERS)],
-    decode: (body) => decodeJson(body, 64),
+    decode: (body) => decodeJson(body, /* bytesMax */ 64),
+    // Arbitrary JSON may contain numbers that are not safe integers.
     allowsUnsafeNumbers: true,
   },
-  // The request for a cross-shard snapshot (a consistent cut across shards).
+  // The request for a cross-shard snapshot, a point-in-time view of several shards. Its keys are in hex.
   'cross-shard-snapshot-request': {
     ...jsonInTable(
       decodeCrossShardSnapshotRequest,

@@ -1,4 +1,5 @@
-// Sample values and decoder wrappers that several targets share.
+// Sample values and helpers that several fuzz targets share. A `Decoder` is what the fuzzer tests: a `decode` function
+// with valid sample inputs to mutate.
 import { Builder } from 'flatbuffers';
 import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
 import { JsonBody } from '../../../ts/proto/generated/client/json-body.js';
@@ -15,8 +16,9 @@ export const textOf = (input: Buffer): string => input.toString('latin1');
 export const jsonOf = (value: unknown): string => textOf(Buffer.from(JSON.stringify(value)));
 
 /**
- * Returns a wrapper for decoders whose encoder prepends a header of `headerBytes` bytes. The samples are the encoded
- * `values` without that header.
+ * Returns a function that builds a `Decoder` for the body of a frame. `decode` takes only the body, whereas `frameOf`
+ * encodes a whole frame, so the first `headerBytes` bytes are cut from its output. The encoded `values` become the
+ * samples.
  */
 export function afterHeader(headerBytes: number) {
   return <T>(decode: (body: Uint8Array) => T, frameOf: (value: T) => Uint8Array, ...values: NoInfer<T>[]): Decoder => {
@@ -25,19 +27,20 @@ export function afterHeader(headerBytes: number) {
   };
 }
 
-/** Builds a fuzzable decoder for the body of a client frame from `decode`, its encoder and sample values. */
+/** Builds a `Decoder` for the body of a frame of the client protocol. See `afterHeader` for the parameters. */
 export const clientFrameDecoder = afterHeader(FRAME_HEADER_BYTES);
 
-/** The bytes of a FlatBuffers table up to the start of its only string. */
+/** The bytes of a FlatBuffers table up to the contents of its only string. They end with the string's 4-byte length. */
 const TABLE_PREFIX = (() => {
   const builder = new Builder(32);
   builder.finish(JsonBody.createJsonBody(builder, builder.createString('')));
+  // Drop the empty string's terminator and padding.
   return builder.asUint8Array().subarray(0, -4);
 })();
 
 /**
- * Wraps a decoder whose body is a FlatBuffers table with one JSON string. Only the JSON is fuzzed, and the table around
- * it is always valid.
+ * Builds a `Decoder` from a `decode` function that takes a FlatBuffers table with one JSON string. Only the JSON is
+ * fuzzed, and the table around it is always valid.
  */
 export function jsonInTable<T>(decode: (body: Uint8Array) => T, ...values: NoInfer<T>[]): Decoder<T> {
   return {

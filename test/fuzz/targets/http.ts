@@ -1,5 +1,6 @@
 // Fuzz targets for the paths, headers and bodies of HTTP requests. HTTP itself is parsed by node:http or
-// uWebSockets.js.
+// uWebSockets.js. Each entry pairs a decoder with valid samples, which the fuzzer mutates; see `Decoder` in
+// ../decoder.ts.
 import assert from 'node:assert/strict';
 import { toJsonBytes } from '../../../ts/base/bytes.js';
 import { countCursorShards, decodeCursor, encodeCursor } from '../../../ts/client/watch/cursor.js';
@@ -13,7 +14,11 @@ import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, hasErrorCode, type Target } from '../decoder.js';
 import { DIRECTORY_ID, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, KEY_Z, textOf } from './helpers.js';
 
-/** One shard's part of a watch cursor, the token with which a client resumes a watch. */
+/**
+ * One shard's part of a watch cursor, the token with which a client resumes a watch. It covers the keys [first, end),
+ * at `position` in the shard's log of changes. `nextUnsentKey` is where the initial scan of existing keys continues, or
+ * empty if no scan is in progress. `decodeCursor` also takes this object as the expected key range.
+ */
 const SHARD_CURSOR = { cluster: HEX_ID, group: 2, position: 5, first: KEY_A, end: KEY_Z, nextUnsentKey: EMPTY };
 
 /**
@@ -29,6 +34,7 @@ const EXPECTED_CURSOR_ERRORS = ['', encodeCursor([{ ...SHARD_CURSOR, end: KEY_M 
   return assert.fail(`decodeCursor accepted "${cursor}"`);
 });
 
+/** Returns a copy of `fields` in which each byte array has its JSON representation. */
 function withJsonBytes(fields: object): object {
   return Object.fromEntries(
     Object.entries(fields).map(([name, value]) => [name, value instanceof Uint8Array ? toJsonBytes(value) : value]),
@@ -81,6 +87,7 @@ export const HTTP: Target = {
     encode: (revision) => `"${revision}"`,
   }),
   'idempotency-key': decoder({
+    // The format is `[group.]sessionId-secret-sequence`. `DIRECTORY_ID` only supplies the secret's 16 hex digits.
     samples: [`7-${DIRECTORY_ID}-1`, `"2.7-${DIRECTORY_ID}-30"`],
     decode: (text) => parseIdempotencyKey(textOf(text)),
     encode: ({ group, session, sequence }) =>
@@ -88,10 +95,12 @@ export const HTTP: Target = {
   }),
   authorization: { samples: ['Bearer token', 'basic  dXNlcjphOmI='], decode: (text) => parseCredentials(textOf(text)) },
   origin: decoder({
+    // Each sample is a Host header, optionally followed by a space and an Origin header.
     samples: ['localhost:2460 http://localhost:2460', '[::1]:1 http://[::1]:1', '127.0.0.1'],
     decode(text) {
       const [host = '', origin = ''] = textOf(text).split(' ');
       const headers: Record<string, string> = { host, origin };
+      // `checkOrigin` returns the reason for a rejection, or undefined if the request is allowed.
       return checkOrigin({ header: (name) => headers[name] ?? '' }, /* isLoopbackOnly */ true, () => 'node:1')
         ? undefined
         : headers;
@@ -111,7 +120,7 @@ export const HTTP: Target = {
     encode: encodeCursor,
     check(shardCursors, text) {
       assert.equal(countCursorShards(textOf(text)), shardCursors.length);
-      // Access is checked for the watched range, so a cursor must not contain keys outside it.
+      // Permissions are checked only for the watched range, so a cursor must not contain keys outside it.
       const keys = shardCursors.flatMap(({ first, end, nextUnsentKey }) =>
         nextUnsentKey.length > 0 ? [first, end, nextUnsentKey] : [first, end],
       );

@@ -1,6 +1,7 @@
 // Fuzz targets for frames between nodes, IPC messages between processes that share a data directory, and the payloads
-// of log entries. Each entry pairs a decoder with valid samples, which the fuzzer mutates; see `Decoder`.
-// ts/proto/peer-frames.ts describes the layout of a peer frame: a prefix, a head (the message) and a tail (bulk data).
+// of log entries. Each item of `PEERS` pairs a decoder with valid samples, which the fuzzer mutates; see `Decoder`. The
+// values in the samples are arbitrary. ts/proto/peer-frames.ts describes the layout of a peer frame: a prefix, a head
+// (the message) and a tail (bulk data).
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { crc32 } from 'node:zlib';
@@ -41,9 +42,15 @@ import { FrameReader } from '../../../ts/transport/frame-reader.js';
 import { bufferOf, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
 import { afterHeader, DIRECTORY_ID, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M } from './helpers.js';
 
+/**
+ * Builds a target from `(decode, encode, ...sampleValues)`. The frame prefix is stripped from what `encode` returns.
+ */
 const peerFrameDecoder = afterHeader(PEER_PREFIX_BYTES);
+/** The same, for an encoding without a prefix. */
 const payloadDecoder = afterHeader(0);
+/** The size limit that the frame reader is given. */
 const FRAME_BYTES_MAX = 40;
+/** The size of the tail that the Raft frame decoder is told to assume. */
 const TAIL_BYTES = 64;
 const FORWARD = { requestId: 1, deadlineMs: 2 };
 const OFFER = { transferId: 1, group: 2, term: 4, index: 5, logTerm: 3, id: HEX_ID, chunkCount: 6, bytes: 7 };
@@ -75,6 +82,7 @@ const CONTROL_MESSAGES: ControlMessage[] = [
 /** Rewrites the sequence number and checksum of every frame in place, so that mutated frames get past those checks. */
 function repairFrames(bytes: Buffer): Buffer {
   for (let offset = 0, sequence = 0; offset + PEER_PREFIX_BYTES <= bytes.length; sequence++) {
+    // The prefix has the length of head and tail at offset 0, and their checksum at offset 8.
     const end = offset + PEER_PREFIX_BYTES + bytes.readUInt32LE(offset);
     bytes.writeUInt32LE(crc32(bytes.subarray(offset + PEER_PREFIX_BYTES, end)), offset + 8);
     stampPeerFrameSequence(bytes.subarray(offset), sequence);
@@ -87,10 +95,12 @@ function readFrames(chunks: readonly Buffer[]): unknown[] {
   const [reader, results] = [new FrameReader(FRAME_BYTES_MAX), [] as unknown[]];
   for (const chunk of chunks)
     reader.push(chunk, (kind, head, tail) => results.push([kind, head.slice(), tail.slice()]));
+  // No input may make the reader allocate more than one frame of the maximum size.
   assert.ok(reader.freeSpace().buffer.byteLength <= PEER_PREFIX_BYTES + FRAME_BYTES_MAX);
   return results;
 }
 
+/** Feeds the chunks to an IpcChannel through a fake socket. Returns undefined if the channel rejects them. */
 function readIpcMessages(chunks: readonly Buffer[]): unknown[] | undefined {
   const listeners = new Map<string, (chunk: Buffer) => void>();
   const socket = {
@@ -119,6 +129,7 @@ async function readSnapshotParts(chunks: readonly Buffer[]): Promise<Uint8Array[
   const [results, bytes] = [[] as Uint8Array[], Buffer.concat(chunks).length];
   for await (const part of unpackPieces(source(), bytes)) results.push(part);
   assert.equal(
+    // Each part is preceded by a 4-byte length.
     4 * results.length + Buffer.concat(results).length,
     bytes,
     'the decoded parts must account for all input bytes',
@@ -196,6 +207,7 @@ export const PEERS: Target = {
   }),
   'snapshot-frame': {
     samples: [encodeSnapshotOffer(OFFER)],
+    // Byte 12 of the prefix is the frame's kind.
     decode: (frame) => decodeSnapshotFrame(frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES)),
   },
   'control-messages': {
@@ -211,6 +223,7 @@ export const PEERS: Target = {
   }),
   'split-record': payloadDecoder(decodeSplit, encodeSplit, { group: 2, key: KEY_M, conf: Buffer.from(DIRECTORY_ID) }),
   'ipc-stream': {
+    // Two messages, each after a u32 length: a client frame, and a zero byte followed by JSON.
     samples: [bufferOf('\x03\0\0\0abc\x16\0\0\0\0{"kind":"getMetrics"}')],
     ...streamDecoder(readIpcMessages),
     allowsUnsafeNumbers: true,

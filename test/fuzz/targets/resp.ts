@@ -1,4 +1,5 @@
-// Fuzz targets for the Redis protocol. The semantics of Redis commands are fuzzed in Rust.
+// Fuzz targets for the Redis protocol (RESP). The fuzzer mutates each decoder's `samples`. `decode` rejects an input by
+// returning undefined or by throwing an expected error. The semantics of Redis commands are fuzzed in Rust.
 import assert from 'node:assert/strict';
 import { literalPrefix, matchesGlob, validatePattern } from '../../../ts/server/redis/glob.js';
 import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/server/redis/replies.js';
@@ -6,10 +7,14 @@ import { RequestReader } from '../../../ts/server/redis/request-reader.js';
 import { decoder, streamDecoder, type Target } from '../decoder.js';
 import { textOf } from './helpers.js';
 
-/** A rejection must be a single-line error reply, so that quoted input cannot inject a second reply. */
+/**
+ * A rejection must be a single-line error reply, so that client input quoted in the message cannot inject a second
+ * reply.
+ */
 const isExpectedError = (error: unknown): boolean =>
   error instanceof RedisError && /^-ERR [^\r\n]*\r\n$/.test(errorReply(error) ?? '');
 
+/** Returns the arguments of each complete command in the byte stream, or undefined if there is none. */
 function readRequests(chunks: readonly Buffer[]): string[][] | undefined {
   const reader = new RequestReader();
   const results = [];
@@ -29,7 +34,8 @@ export const RESP: Target = {
   'resp-arrays': decoder({
     samples: [encode([['SET', '', 'a\r\nb']]), `*-1\r\n${encode([['PING'], ['GET', 'key']])}`],
     ...streamDecoder(readRequests),
-    // Accepts only arrays. Otherwise most mutation sequences would end up as inline commands.
+    // Overrides the `decode` of `streamDecoder` to accept only RESP arrays. Otherwise most mutated inputs would be read
+    // as inline (plain text) commands.
     decode: (input) => (input.indexOf('*') === 0 ? readRequests([input]) : undefined),
     encode,
     isExpectedError,
@@ -44,10 +50,12 @@ export const RESP: Target = {
   'resp-glob': decoder({
     samples: ['user:*:[a-c]? user:12:bx', '\\*[^x\\]]* *ab'],
     decode(input) {
+      // The input is a glob pattern and a key, separated by a space.
       const [pattern = '', text = ''] = textOf(input).split(' ');
       return matchesGlob(validatePattern(pattern), text) ? { pattern, text } : undefined;
     },
-    // Only keys with this prefix are scanned and access-checked, so every match must have it.
+    // The server scans, and checks access to, only the keys that start with the pattern's literal prefix (the part
+    // before its first wildcard). Every matching key must therefore start with it.
     check: ({ pattern, text }) => assert.ok(text.startsWith(literalPrefix(pattern))),
     isExpectedError,
   }),

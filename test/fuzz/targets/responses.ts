@@ -1,5 +1,7 @@
-// Fuzz targets for the responses that a node sends to a client or to a joining node. Each entry pairs a decoder with
-// valid samples, which the fuzzer mutates; see `Decoder`.
+// Fuzz targets for the responses that a node sends to a client, or to a node that asks to join the cluster. Each entry
+// pairs a decoder with valid samples, which the fuzzer mutates; see `Decoder` in ../decoder.ts.
+// `clientFrameDecoder(decode, encode, sample)` builds an entry for the body of a frame, and `jsonInTable(decode,
+// sample)` one for JSON inside a FlatBuffers table.
 import assert from 'node:assert/strict';
 import { Builder } from 'flatbuffers';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -53,17 +55,20 @@ function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) =
 
 const entries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
 
-/** Builds a page of a watch with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
+/** Builds a watch response with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
 function buildChangePage(): Uint8Array {
+  // The header starts with the kind (1 is a put), the cause, the key length (u16) and the value length (u32).
   const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), KEY_A, KEY_Z]);
   const builder = new Builder(128);
   const changes = ChangePage.createChangesVector(builder, Buffer.concat([change, change]));
+  // 52 is the position at which the watch continues, and 99 is the end of the shard's change log.
   builder.finish(
     ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createNextUnsentKeyVector(builder, KEY_M), changes),
   );
   return builder.asUint8Array();
 }
 
+/** Feeds the chunks to a WebSocket reader with a message limit of 256 bytes, and returns its events. */
 function readMessages(chunks: readonly Buffer[]): unknown[] {
   const results: unknown[] = [];
   const reader = new MessageReader(256, {
@@ -88,11 +93,13 @@ export const RESPONSES: Target = {
     ],
     decode: (head) => [
       rejectionBodyBytes(textOf(head)),
-      validateUpgradeResponse(textOf(head), 'why', 'dGhlIHNhbXBsZSBub25jZQ=='),
+      validateUpgradeResponse(textOf(head), /* body */ 'why', /* key */ 'dGhlIHNhbXBsZSBub25jZQ=='),
     ],
     isExpectedError: isWebSocketProtocolError,
   },
   'web-socket': {
+    // First sample: a binary message in two fragments with a ping between them, then a close frame. Second sample: a
+    // binary message with a 64-bit length, then an empty text message.
     samples: ['\x02\x01a\x89\x01p\x80\x7e\0\x02bc\x88\x04\x03\xe8ok', '\x82\x7f\0\0\0\0\0\0\0\x03abc\x81\0'].map(
       bufferOf,
     ),
@@ -103,7 +110,7 @@ export const RESPONSES: Target = {
     ...{ version: 1, features: 1n, cluster: HEX_ID, node: 2, server: 'eraft' },
     ...{ keyBytesMax: 3, valueBytesMax: 4, frameBytesMax: 5, batchCommandsMax: 6, inflightBatchesMax: 7 },
   }),
-  leader: clientFrameDecoder(decodeLeader, (leader) => encodeLeader(leader, leader.endpoints, 1), {
+  leader: clientFrameDecoder(decodeLeader, (leader) => encodeLeader(leader, leader.endpoints, /* group */ 1), {
     id: 1,
     address: 'a:1',
     endpoints: 'a:1,b:2',
@@ -119,8 +126,8 @@ export const RESPONSES: Target = {
             bytes: 2,
             bytesMax: 1,
           }),
-          1,
-          1,
+          /* group */ 1,
+          /* requestId */ 1,
         ),
       ),
     ],
@@ -133,6 +140,8 @@ export const RESPONSES: Target = {
       buildResultBatch({
         firstRevision: 4,
         count: 2,
+        // A transaction with one failed condition (status 1), that condition's current entry (flags 3: present, and is
+        // a condition), and a numeric result.
         results: [{ status: 1, count: 1 }, { status: 1, flags: 3, value: KEY_A, revision: 1 }, { number: -5 }],
       }),
     ],
@@ -192,6 +201,7 @@ export const RESPONSES: Target = {
       index: 1,
       nextId: 2,
       voters: 3,
+      // The cluster's feature level, and the release that introduced it.
       level: { number: 1, since: '0.1.0' },
       nodes: [
         {
@@ -205,6 +215,7 @@ export const RESPONSES: Target = {
         },
       ],
     }),
+    // Uses the fields as callers do, which throws if one has the wrong type or format.
     check: ({ level, nodes }) => [
       level.since.length,
       nodes.map(({ id, directoryId }) => [BigInt(id), BigInt(`0x${directoryId ?? 0}`)]),
@@ -224,6 +235,7 @@ export const RESPONSES: Target = {
           leader: 1,
           bytes: 9,
           pinned: true,
+          // The nodes to which an operator has pinned the shard.
           wanted: [1],
         },
       ],

@@ -17,8 +17,10 @@ import { freePort } from '../../support/ports.js';
 import { readText } from '../../support/sources.js';
 import { DIFFERENCES } from './differences.js';
 
+/** The files to run, in Redis's tests/unit directory. */
 const UNITS = ['type/string', 'type/incr', 'expire', 'keyspace', 'scan', 'multi', 'pubsub', 'scripting', 'protocol'];
 const KEYRING = '/usr/share/keyrings/debian-archive-keyring.gpg';
+/** In Redis's test runner, a leading `-` excludes the tests with that tag. */
 const EXCLUDED_TAGS = '-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat';
 
 /** Returns the URL of the Debian 12 mirror that apt is configured to use. */
@@ -54,8 +56,11 @@ function prepare(source: string, directory: string): void {
     const path = join(directory, 'tests', file);
     writeFileSync(path, readFileSync(path, 'latin1').replace(from, to), 'latin1');
   };
+  // Removes the runner's FUNCTION FLUSH call, because eraft does not support FUNCTION.
   edit('support/server.tcl', 'r function flush', '');
   edit('unit/scripting.tcl', 'is_eval {0 1}', 'is_eval {1}'); // Skip the second pass, which uses FUNCTION.
+  // A subcommand is named `config|get` in `COMMANDS`, and config-get.json in the Redis sources. Both become `config
+  // get`.
   const supportedCommands = new Set(
     [...COMMANDS.keys()].flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]),
   );
@@ -65,6 +70,8 @@ function prepare(source: string, directory: string): void {
   const differences = Object.values(DIFFERENCES)
     .flat()
     .map((name) => `{${name}}`);
+  // The Tcl variables that filter.tcl reads: a pattern of the unsupported commands, and substrings of the names of the
+  // tests to skip.
   const lists = `set ::absent {${redisCommands.filter((name) => !supportedCommands.has(name)).join('|')}}\nset ::differences {${differences.join(' ')}}`;
   appendFileSync(join(directory, 'tests/support/test.tcl'), `\n${lists}\n${readText('test/redis/suite/filter.tcl')}`);
 }
@@ -80,6 +87,7 @@ try {
   const port = await freePort();
   await store.serve({ listen: '127.0.0.1:0', redis: `127.0.0.1:${port}` });
   for (const unit of UNITS) {
+    // `--durable` continues after a failed test. The `--ignore` flags skip checks of Redis's internals.
     const flags = `--host 127.0.0.1 --port ${port} --single unit/${unit} --singledb --ignore-encoding --ignore-digest --durable --timeout 60`;
     const options = { cwd: workspace.dir, env: { ...process.env, TERM: 'dumb' } };
     const runner = workspace.start(
@@ -88,6 +96,8 @@ try {
       options,
     );
     const hasFailed = (await runner.exited) !== 0;
+    // Counts the output lines of each kind. filter.tcl reports a known difference as `skip`, and an unsupported command
+    // as `ignore`.
     const [ok, err, skip, ignore] = ['ok', 'err', 'skip', 'ignore'].map(
       (kind) => runner.stdout.split(`\n[${kind}]`).length - 1,
     );

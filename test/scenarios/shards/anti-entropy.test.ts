@@ -1,7 +1,7 @@
 // Anti-entropy. Each node keeps a *shard map* with the key range, members and leader of every shard, and shard leaders
-// broadcast changes to it. Nodes compare digests of their maps to recover broadcasts that they missed, because a send
-// queue was full or the node was under repair. The *meta leader* leads the group that stores cluster metadata, and
-// directs splits and moves. A quiesced shard is idle and sends no heartbeats.
+// broadcast their changes to all nodes. A node can miss a broadcast, because a send queue was full or because it was
+// repairing its log. Nodes compare digests of their maps to recover those. The *meta leader* leads the group that
+// stores cluster metadata, and directs splits and moves. A quiesced shard is idle and sends no heartbeats.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
@@ -15,6 +15,7 @@ import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
+/** Each character is a split key, so there are four shards. */
 const SPLITS = '369';
 
 /**
@@ -28,11 +29,14 @@ function fillQueues({ sim: { hub } }: ShardedHarness, node: number): () => void 
   };
 }
 
+/** Returns the node among `candidates` that leads `group`, or 0 if there is none. */
 function leaderOf({ sim }: ShardedHarness, group: number, candidates = sim.ids): number {
   return candidates.find((id) => sim.node(id).multiRaft?.find(group)?.raft.role === 'leader') ?? 0;
 }
 
-/** Returns a shard that has no replica on the meta leader. `digit` is the shard's first key. */
+/**
+ * Returns a shard that has no replica on the meta leader. `digit` is the shard's start key, or '0' for the first shard.
+ */
 async function remoteShard(harness: ShardedHarness): Promise<{ id: number; digit: string; metaLeader: number }> {
   const { shards } = await harness.fetchShards();
   const metaLeader = harness.sim.leader();
@@ -79,6 +83,7 @@ test('when the meta leader misses the leader change of a quiesced shard, the sha
 test('a node learns of the shards that were created while it waited for its recovery quorum', async () => {
   await using harness = await ShardedHarness.open({ seed: 2, nodes: 5, splits: SPLITS });
   const { sim, cluster } = harness;
+  // One node restarts from an old copy of its data directory while another node is down.
   const [rolledBack = 0, crashedNode = 0] = sim.ids.filter((id) => id !== sim.leader());
   const node = sim.node(rolledBack);
   await harness.crash(rolledBack);
@@ -86,11 +91,13 @@ test('a node learns of the shards that were created while it waited for its reco
   await harness.start(rolledBack);
   for (const digit of '0369') await harness.runUntilDone(harness.textKv.put(digit, 'x'));
   await harness.crash(rolledBack, crashedNode);
-  node.rollBack(); // Restore the old copy. The node then waits for all its peers (its recovery quorum).
+  node.rollBack(); // Restore the old copy. The node must then hear from all its peers (its recovery quorum).
+  // The node's warning for the operator, or '' if it has none.
   const problem = (): string => sim.node(rolledBack).multiRaft?.problem ?? '';
   await harness.start(rolledBack);
   await harness.runUntil(() => problem() !== '', 'the node to detect the rollback');
   const { shards } = await harness.fetchShards();
+  // A shard keeps its quorum unless both affected nodes are among its three replicas.
   const hasQuorum = ({ nodes }: { nodes: readonly number[] }): boolean =>
     !nodes.includes(rolledBack) || !nodes.includes(crashedNode);
   const starts = shards.filter(hasQuorum).map(({ start }) => Buffer.from(start).toString() || '0');
@@ -122,7 +129,8 @@ test('after half of all control messages are lost, the shard maps converge and n
   // Control messages, such as broadcasts and digests, are outside the Raft protocol. Byte 12 is a peer frame's kind.
   const isControlFrame = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.controlMessages;
   hub.faultModel = (_from, _to, frame) => ({
-    delays: isControlFrame(frame) && random() < 0.5 ? [] : [0.3], // An empty list drops the frame.
+    // The delay in ms of each delivered copy. An empty list drops the frame.
+    delays: isControlFrame(frame) && random() < 0.5 ? [] : [0.3],
     inOrder: true,
   });
   for (const key of ['1', '2', '4', '5', '7', '8']) await harness.runUntilDone(cluster.split(key));
@@ -144,7 +152,7 @@ test('after half of all control messages are lost, the shard maps converge and n
     if (isControlFrame(frame)) messages.push(...decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES)));
   };
   await harness.runFor(20_000);
-  // Every message must be a digest of the whole map, and all digests must be equal.
+  // Every message must be a digest with a single hash, which covers the whole map, and all those hashes must be equal.
   const sums = messages.map((message) =>
     message.type === 'digest' && message.sums.length === 1 ? message.sums[0] : message,
   );

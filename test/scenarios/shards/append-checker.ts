@@ -5,6 +5,7 @@ import type { Store } from '../../simulation/workload.js';
 import { DIGIT_KEYS, LONG_TIMEOUT_MS, type ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 const OPTIONS = { timeoutMs: LONG_TIMEOUT_MS };
+/** The upper bound of a background writer's random pause between appends. */
 const THINK_TIME_MS = 100;
 
 /** Appends to a set of keys, and checks that each key contains every append exactly once and in order. */
@@ -16,7 +17,10 @@ export class AppendChecker {
   #writers: Promise<void> | null = null;
   #isStopped = false;
 
-  /** @param client - The client that sends the reads and appends. */
+  /**
+   * @param keys - Default: '0' to '9', which cover all shards.
+   * @param client - The client that sends the reads and appends.
+   */
   constructor(harness: ShardedHarness, keys = DIGIT_KEYS, client = harness.textKv) {
     this.#harness = harness;
     this.#client = client;
@@ -27,7 +31,7 @@ export class AppendChecker {
     return this.#appends;
   }
 
-  /** Appends once to each key. */
+  /** Appends once to each key. Each value has `paddingBytes` of pseudo-random padding. */
   async append(bytes = 20): Promise<void> {
     await this.#harness.runUntilDone(Promise.all([...this.#expected.keys()].map((key) => this.#append(key, bytes))));
   }
@@ -64,6 +68,7 @@ export class AppendChecker {
   }
 
   async #append(key: string, bytes: number): Promise<void> {
+    // `x` and `y` mark the start and end of each appended value, and the counter makes it unique.
     const prefix = `x ${key} ${this.#appends++} `;
     const padding = createHash('shake256', { outputLength: bytes }).update(prefix).digest('base64').slice(0, bytes);
     const value = `${prefix}${padding} y`;

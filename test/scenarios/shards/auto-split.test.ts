@@ -1,7 +1,11 @@
-// Automatic splits by size and by load, and the cases in which a split would not help and is not made. A shard splits
-// when it exceeds the `size` limit, or exceeds the `load` limit (requests per second) for `splitAfterMs`. Its `origin`
-// records the shard that it was split from, and why. A manual `move` creates a *placement override*, which lasts until
-// `release`.
+// Automatic splits by size and by load, and the cases in which a split would not help and is not made.
+//
+// A shard splits when it exceeds the `size` limit, or exceeds the `load` limit (requests per second) for
+// `splitAfterMs`. Its `origin` records the shard that it was split from, and why. All keys start in group 1. The first
+// split moves them to shard 2, and then splits that into shards 2 and 3.
+//
+// A manual `move(shard, nodes)` creates a *placement override*, which lasts until `release`. `assertGolden(label,
+// text)` compares a text with its stored copy in a golden file.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
@@ -19,6 +23,7 @@ const SPLIT_AFTER_MS = 1_200;
 const VALUE = seededBytes(8 * KiB);
 const BY_SIZE = { by: 'size', limit: MiB };
 
+/** Starts a simulated cluster of `nodes` nodes that has not been split yet. */
 function open(seed: number, nodes: number, extraOptions: Partial<KvNodeOptions> = {}): Promise<ShardedHarness> {
   const options = { limits: { splitAfterMs: SPLIT_AFTER_MS }, storage: { flushLogBytes: 256 * KiB }, ...extraOptions };
   return ShardedHarness.open({ seed, nodes, splits: '', options });
@@ -39,6 +44,7 @@ async function stableShards(harness: ShardedHarness): Promise<readonly ShardInfo
   for (;;) {
     const before = await harness.fetchShards();
     await harness.runFor(1.5 * SPLIT_AFTER_MS);
+    // `number` is the version of the shard configuration, which increases with each change.
     const { number, shards } = await harness.fetchShards();
     if (number === before.number) return shards;
   }
@@ -49,7 +55,7 @@ async function splitWarnings(harness: ShardedHarness): Promise<string> {
   return unsplitShardWarnings(await harness.runUntilDone(harness.client.status())).join('\n');
 }
 
-/** Runs `call` 1,000 times per second for `ms` milliseconds. */
+/** Calls `sendRequest` 1,000 times per second of virtual time for `ms` milliseconds, and waits for all responses. */
 async function load(harness: ShardedHarness, ms: number, sendRequest: (i: number) => Promise<unknown>): Promise<void> {
   const calls: Promise<unknown>[] = [];
   while (calls.length < ms) {
@@ -60,7 +66,7 @@ async function load(harness: ShardedHarness, ms: number, sendRequest: (i: number
 }
 
 test('a store over the size limit splits between key prefixes, keeps five replicas, and persists the split reason', async () => {
-  await using harness = await open(4701, 5);
+  await using harness = await open(/* seed */ 4701, /* nodes */ 5);
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
   await fill(harness, 'apples/', 0.6);
   assert.equal((await stableShards(harness))[0]?.origin, null);
@@ -85,12 +91,14 @@ test('a store over the size limit splits between key prefixes, keeps five replic
     shards.map(({ origin }) => origin),
     origins,
   );
+  // The load limit still has its default.
   assert.deepEqual(splitLimits, { size: MiB, load: 50_000 });
 });
 
 test('a store far over the size limit splits into even shards despite crashes, and split keys reveal no full key', async () => {
-  await using harness = await open(4702, 3);
+  await using harness = await open(/* seed */ 4702, /* nodes */ 3);
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  // Null disables the limit.
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: null }));
   await fill(harness, '', 4);
   assert.equal((await stableShards(harness)).length, 1);
@@ -101,6 +109,7 @@ test('a store far over the size limit splits into even shards despite crashes, a
     await harness.start(id);
   }
   await harness.runFor(6_000); // Long enough for a request that was lost in a crash to time out.
+  // A split key is only a prefix of a padded number, so pad it with zeros. A full key would parse as NaN.
   const startIndexes = (await stableShards(harness)).map((shard) => Number(startOf(shard).padEnd(6, '0')));
   // The 4 MiB are 512 values of 8 KiB, so the last shard ends at index 512.
   const sizesMiB = startIndexes.map((first, i) => (((startIndexes[i + 1] ?? 512) - first) * VALUE.length) / MiB);
@@ -111,7 +120,7 @@ test('a store far over the size limit splits into even shards despite crashes, a
 });
 
 test('overwritten, deleted and expired data that is still on disk does not cause a split', async () => {
-  await using harness = await open(4703, 1);
+  await using harness = await open(/* seed */ 4703, /* nodes */ 1);
   await fill(harness, 'deleted/', 1);
   await fill(harness, 'expired/', 1, 5_000);
   for (let i = 0; i < 2; i++) await fill(harness, 'replaced/', 0.8);
@@ -123,7 +132,7 @@ test('overwritten, deleted and expired data that is still on disk does not cause
 });
 
 test('a shard with a placement override splits only after its release, and a shard with one large value never splits', async () => {
-  await using harness = await open(4704, 1, { storage: { segmentBytes: 4 * MiB } });
+  await using harness = await open(/* seed */ 4704, /* nodes */ 1, { storage: { segmentBytes: 4 * MiB } });
   await harness.runUntilDone(harness.cluster.split('m'));
   await harness.runUntilDone(harness.cluster.move(2, [1]));
   await fill(harness, 'a', 1.2);
@@ -137,8 +146,9 @@ test('a shard with a placement override splits only after its release, and a sha
 });
 
 test('a split command for an outdated key range is ignored', async () => {
-  await using harness = await open(4705, 1);
+  await using harness = await open(/* seed */ 4705, /* nodes */ 1);
   await harness.runUntilDone(harness.cluster.split('m'));
+  // `end` is the shard's end key as the sender knows it. '' (unbounded) is outdated after the split at 'm'.
   const command = { type: 'split', group: 2, id: 99, key: 'l' } as const;
   harness.sim.node(1).multiRaft?.sendPlacementCommand({ ...command, end: '' });
   assert.equal((await stableShards(harness)).length, 2);
@@ -147,14 +157,14 @@ test('a split command for an outdated key range is ignored', async () => {
 });
 
 test('the store of a replicated state machine never splits', async () => {
-  await using harness = await open(4706, 1, { kind: 'stateMachine' });
+  await using harness = await open(/* seed */ 4706, /* nodes */ 1, { kind: 'stateMachine' });
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
   await fill(harness, '', 1.5);
   assert.equal((await stableShards(harness)).length, 1);
 });
 
 test('a hot shard splits at the median of its load, once a node is available to take half of it', async () => {
-  await using harness = await open(4707, 3);
+  await using harness = await open(/* seed */ 4707, /* nodes */ 3);
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 750 }));
   await fill(harness, 'cold/', 0.5);
   const call = (i: number) =>
@@ -172,7 +182,7 @@ test('a hot shard splits at the median of its load, once a node is available to 
 });
 
 test('load that a split would not spread causes no split, and the status gives the reason while the load lasts', async () => {
-  await using harness = await open(4708, 3);
+  await using harness = await open(/* seed */ 4708, /* nodes */ 3);
   await harness.addNode();
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 500 }));
   const { client } = harness;
@@ -196,22 +206,23 @@ test('load that a split would not spread causes no split, and the status gives t
 });
 
 test('load, even on missing keys, causes at most four splits per node', async () => {
-  await using harness = await open(4709, 2);
+  await using harness = await open(/* seed */ 4709, /* nodes */ 2);
   await harness.runUntilDone(harness.cluster.split('m'));
   await harness.runUntilDone(harness.cluster.setReplicas(1));
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 100 }));
   const read = () => harness.client.get(paddedKey(harness.randomInt(1_000)));
   await load(harness, 10 * SPLIT_AFTER_MS, () => Promise.all([read(), read(), read()]));
   const warnings = await splitWarnings(harness);
-  // Each warning must name the limit of eight splits: four for each of the two nodes.
+  // Each warning must name the limit of eight splits: four for each of the two nodes. Its first number is the shard id.
   for (const warning of warnings.split('\n')) assert.ok(numbersIn(warning).slice(1).includes(8), warning);
   // The number of shards that are over the limit varies, so duplicate lines are removed.
   assertGolden('too many splits by load', [...new Set(maskNumbers(warnings).split('\n'))].join('\n'));
+  // Two shards from the manual split, and eight more from load.
   assert.equal((await stableShards(harness)).length, 2 + 8);
 });
 
 test('a store with one voter and one learner does not split automatically', async () => {
-  await using harness = await open(4710, 1);
+  await using harness = await open(/* seed */ 4710, /* nodes */ 1);
   await harness.addNode();
   await fill(harness, '', 1.2);
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
@@ -220,8 +231,9 @@ test('a store with one voter and one learner does not split automatically', asyn
 });
 
 test('when the first split happens while a node is being replaced, the new shards also move off that node', async () => {
-  await using harness = await open(2, 1, { limits: { snapshotBytesPerSecondMax: 256 * KiB } });
+  await using harness = await open(/* seed */ 2, /* nodes */ 1, { limits: { snapshotBytesPerSecondMax: 256 * KiB } });
   for (let i = 0; i < 500; i++) await harness.runUntilDone(harness.client.put(paddedKey(i), seededBytes(8 * KiB, i)));
+  // After log compaction the new node needs a snapshot, whose low rate limit keeps the replacement in progress.
   await harness.runUntilDone(harness.client.compact());
   await harness.runFor(1_000);
   const replacement = await harness.addNode();
@@ -235,11 +247,12 @@ test('when the first split happens while a node is being replaced, the new shard
 });
 
 test('load from cross-shard transactions splits the coordinator shard', async () => {
-  await using harness = await open(4711, 3);
+  await using harness = await open(/* seed */ 4711, /* nodes */ 3);
   await harness.addNode();
   await harness.runUntilDone(harness.cluster.split('m'));
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 750 }));
   await load(harness, 3 * SPLIT_AFTER_MS, () =>
+    // The coordinator is the shard that executes a cross-shard transaction.
     harness.client.transact([{ delete: 'a' }, { delete: `n${paddedKey(harness.randomInt(1_000))}` }]),
   );
   assert.ok((await stableShards(harness)).length > 2);

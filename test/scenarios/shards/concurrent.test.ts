@@ -1,5 +1,9 @@
-// Tests from MIT's distributed systems course 6.824, lab 4B: clients keep running while nodes join, leave and crash,
-// and shards move. `AppendChecker` appends to keys in all shards, and asserts that no append is lost or repeated.
+// Tests ported from MIT's distributed systems course 6.824, lab 4B; each title starts with the original test's name.
+// Clients keep running while nodes join, leave and crash, and shards move. `AppendChecker` appends to keys in all
+// shards, and its `stop` asserts that no append was lost or repeated.
+//
+// The cluster is simulated: `runFor(ms)` advances virtual time, and `runUntilDone` advances it until a promise settles.
+// New nodes get the ids 4, 5 and so on. `seeds(n)` returns the seed n, shifted if ERAFT_SEED is set.
 import { seededTest, seeds } from '../../support/seeds.js';
 import { LONG_TIMEOUT_MS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { AppendChecker } from './append-checker.js';
@@ -59,6 +63,7 @@ for (const seed of seeds(4321)) {
     checker.start();
     const { shards } = await harness.fetchShards();
     for (let round = 0; round < 5; round++) {
+      // Move each shard to three consecutive nodes of the five, starting one node further in each round.
       const moves = shards.map(({ id }, i) => {
         const first = round + i;
         return harness.cluster.move(

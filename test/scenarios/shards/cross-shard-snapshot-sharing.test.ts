@@ -1,7 +1,10 @@
 // Calls that share a cross-shard snapshot, or run concurrently with one, must not interfere with each other. A
-// cross-shard snapshot is a point-in-time view of several shards, made of one RocksDB read snapshot per shard. Taking
-// it briefly pauses writes while the read snapshots are *pinned*. `openThreeShards` creates one shard for each of the
-// keys 1, 2 and 3, and node n leads the shard of key n.
+// cross-shard snapshot is a point-in-time view of several shards, made of one RocksDB read snapshot per shard. Its
+// *pin* step creates those read snapshots, and briefly pauses writes.
+//
+// `openThreeShards(seed)` creates one shard for each of the `SHARD_KEYS` '1', '2' and '3', and node n leads the shard
+// of key n. `harness.textKv` is a client with string keys and values. `repeatUntilStopped` starts a loop, and returns
+// the function that stops it.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -31,7 +34,8 @@ test('a getMany that finishes does not release the cross-shard snapshot that it 
     await harness.runFor(i);
   }
   for (const stop of loops) await stop();
-  // Wait longer than the 10 s idle timeout of a snapshot that only getMany uses.
+  // Wait longer than the 10 s after which an idle snapshot would be released if only getMany used it. The scans must
+  // still be able to continue.
   await harness.runFor(11_000);
   for (const scan of scans) await harness.runUntilDone(scan.next());
 });
@@ -45,6 +49,7 @@ test('scans that are aborted while their cross-shard snapshot is taken do not le
     abort.abort();
     await Promise.all([scan, harness.runFor(40)]);
   }
+  // Open read snapshots are limited, so this scan would fail if the aborted ones had leaked theirs.
   await harness.runUntilDone(scanValues(harness.textKv, { timeoutMs: 1_000 }));
 });
 
@@ -52,7 +57,7 @@ test('nodes at their limit of concurrent backups still send their shards to each
   await using harness = await openThreeShards(5503);
   const responseKinds: unknown[] = [];
   const connection = { alive: true, reply: ([kind]: Uint8Array) => void responseKinds.push(kind) };
-  // Start eight backups, the limit, on each of nodes 1 and 2.
+  // Start eight backups, the limit, on each of nodes 1 and 2. `node: 0` selects the node that receives the request.
   for (let backupId = 1; backupId <= 16; backupId++)
     harness.sim
       .kvNode(1 + (backupId % 2))
@@ -66,6 +71,8 @@ test('a key expires on time while a slow cross-shard snapshot pauses writes', as
   const kv = localClientOn(harness, 1);
   await harness.runUntilDone(kv.put('1t', '', { ttlMs: 200 }));
   const scan = scanValues(localClientOn(harness, 2));
+  // Delay the pin step on node 3 by 1.4 s, while the other shards wait with their writes paused. Key '1t' is in the
+  // shard of node 1.
   await delaySnapshotStep(harness, 'pin', 3, 1_400);
   await harness.runFor(1_100);
   assert.equal(await harness.runUntilDone(kv.get('1t')), undefined);

@@ -1,9 +1,10 @@
 // A cross-shard snapshot is a point-in-time view of several shards, made of one RocksDB read snapshot per shard.
 // Snapshot scans, backups and getMany use it. The leader of each shard runs four steps: *probe* (check that the shard
 // is available), *drain* (wait until no transaction holds locks), *pin* (pause writes and open the read snapshot) and
-// *validate* (check that nothing changed, and resume writes). `openThreeShards` creates one shard for each of the keys
-// 1, 2 and 3, and node n leads the shard of key n. `delaySnapshotStep(harness, step, node, ms)` delays one step on one
-// node.
+// *validate* (check that nothing changed, and resume writes). `openThreeShards(seed)` creates one shard for each of the
+// keys 1, 2 and 3, all with the value '0', and node n leads the shard of key n. `delaySnapshotStep(harness, step, node,
+// ms)` delays one step on one node, and resolves when the other nodes have completed that step. `harness.textKv` is a
+// client with string keys and values.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
@@ -42,6 +43,7 @@ const nthShardId = async (harness: ShardedHarness, n: number): Promise<number> =
 /** Drops all Raft messages to and from `node`. Other messages are delivered. */
 function dropRaftMessages({ sim }: ShardedHarness, node: number): void {
   sim.hub.faultModel = (from, to, frame) => ({
+    // One copy of the message arrives per delay (in ms), so an empty list drops it.
     delays: [from, to].includes(node) && isRaftFrame(frame) ? [] : [0.2],
     inOrder: true,
   });
@@ -70,9 +72,11 @@ test('scans, backups and getMany return a point-in-time view while shards split 
   const readers = reads.map((read) => repeatUntilStopped(harness, () => read().then(assertPointInTime)));
   for (const key of ['15', '25', '35']) {
     await harness.runUntilDone(harness.cluster.split(key));
+    // Makes a random node the leader of the third shard.
     await harness.runUntilDone(harness.cluster.lead(1 + harness.randomInt(3), { shard: await nthShardId(harness, 3) }));
     await harness.runFor(150);
   }
+  // Stopping a loop returns how often it ran.
   for (const stop of [writer, ...readers]) assert.ok((await stop()) > 2);
   await harness.runUntil(() => countReadSnapshots(harness) === 0, 'all read snapshots to be released', 100);
 });
@@ -164,6 +168,7 @@ test('scans, backups and getMany never see a partially applied cross-shard trans
 
 test('a snapshot scan of keys locked for an unavailable coordinator times out without pausing any writes', async () => {
   await using harness = await openThreeShards(1923, { nodes: 5 });
+  // The shard that decides the transaction. It loses its quorum when nodes 4 and 5 crash.
   const coordinator = await nthShardId(harness, 3);
   await harness.runUntilDone(harness.cluster.move(coordinator, [3, 4, 5]));
   const putBoth = (value: string) =>
@@ -201,6 +206,7 @@ test('a cross-shard snapshot step sent by a client is rejected', async () => {
   await using harness = await openThreeShards(1916);
   const group = await nthShardId(harness, 1);
   const frame = encodeCrossShardSnapshotRequest(
+    // The keys are in hex, so this is the range below '2'.
     { type: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] },
     group,
   );
@@ -236,6 +242,7 @@ test('a cross-shard snapshot is unaffected by later splits, moves and expiry, an
   await harness.runUntilDone(incrementInOrder(textKv));
   await harness.runUntilDone(cluster.move(await nthShardId(harness, 3), [1, 2, 4]));
   await harness.runUntilDone(cluster.split('25'));
+  // A read snapshot is dropped unless it is renewed within PIN_TIMEOUT_MS.
   harness.sim.run(PIN_TIMEOUT_MS + 5_000);
   assert.deepEqual(await readRemaining(), ['0', '0', 'lives']);
   const entries = readBackupEntries(Buffer.concat([...parts, await harness.runUntilDone(buffer(backup))]));
@@ -261,9 +268,11 @@ test('a cross-shard snapshot is released when its client closes, or its coordina
 test('a snapshot of 100 shards counts as one read snapshot, and one client cannot use up the limit', async () => {
   const keys = Array.from({ length: 100 }, (_, i) => String.fromCharCode(0x100 + i));
   const options = { storage: { readSnapshotsMax: 4 } };
+  // `splits` has one split key per character.
   await using harness = await ShardedHarness.open({ seed: 1920, nodes: 3, splits: keys.slice(1).join(''), options });
   await harness.runUntilDone(Promise.all(keys.map((key) => harness.textKv.put(key, key))));
   const kv = localClientOn(harness, 1);
+  // A client gets another snapshot only while it holds fewer than remain available: here, two of the four.
   const openScans = [await startScan(harness, kv), await startScan(harness, kv)];
   await assert.rejects(harness.runUntilDone(scanValues(kv, { timeoutMs: 100 })), { code: 'ERAFT_OVERLOADED' });
   assert.deepEqual(

@@ -8,25 +8,29 @@ import { PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
-/** The shard below the split key 5, with one of its keys. `COORDINATOR` is the shard above it. */
+/** The shard that has the keys below '5': one of its keys, and its nodes. `COORDINATOR` has the remaining keys. */
 export const PARTICIPANT = { key: '1', nodes: [1, 2, 3] };
 export const COORDINATOR = { key: '7', nodes: [4, 5, 6] };
 
-/** The offset of the client frame inside a peer frame that forwards it. */
+/**
+ * A node forwards a client frame to a shard's leader inside a node-to-node frame. This is its offset there: after the
+ * fixed prefix and a 32-byte forwarding header.
+ */
 const FORWARDED_FRAME_OFFSET = PEER_PREFIX_BYTES + 32;
 
 export async function openDisjointShards(seed: number): Promise<ShardedHarness> {
   const harness = await ShardedHarness.open({ seed, nodes: 6, splits: '5' });
   for (const { key, nodes } of [PARTICIPANT, COORDINATOR]) await moveShard(harness, key, nodes);
   for (const key of '137') await harness.runUntilDone(harness.textKv.put(key, '0'));
-  await harness.runUntilDone(harness.textKv.transact([{ delete: '0' }, { delete: '9' }])); // Opens the client's session.
+  // A first cross-shard transaction opens the client's session.
+  await harness.runUntilDone(harness.textKv.transact([{ delete: '0' }, { delete: '9' }]));
   await waitForNoTransactions(harness);
   return harness;
 }
 
 type FrameMatcher = (from: number, frame: Uint8Array) => boolean;
 
-/** Matches a write frame whose first command has this kind, such as `COMMAND.prepare`. */
+/** Matches a write frame whose first command is of the given `kind`, such as `COMMAND.prepare`. */
 export const isTxnStep =
   (kind: number): FrameMatcher =>
   (_, frame) =>
@@ -36,9 +40,9 @@ export const isParticipantResponse: FrameMatcher = (from, frame) =>
   frame[0] === FRAME.writeReply && PARTICIPANT.nodes.includes(from);
 
 /**
- * Delays the next `times` forwarded frames that match any of `matchers`. One copy of each arrives per element of
- * `delays`, after that many milliseconds, so an empty list drops the frame. Replaces any earlier rule. Returns a
- * function that counts the matching frames sent so far.
+ * Delays the next `times` forwarded frames that match any of `matchers`. Each such frame is delivered once per element
+ * of `delays`, after that many milliseconds: `[]` drops it, and `[10, 500]` duplicates it. Replaces the effect of any
+ * earlier call. Returns a function that counts the matching frames sent so far.
  */
 export function delayMessages(
   { sim }: ShardedHarness,
@@ -50,6 +54,7 @@ export function delayMessages(
   sim.hub.faultModel = (from, _to, frame) => {
     const isMatch =
       !isRaftFrame(frame) && matchers.some((matches) => matches(from, frame.subarray(FORWARDED_FRAME_OFFSET)));
+    // All other frames arrive in order after 0.3 ms.
     return isMatch && count++ < times ? { delays, inOrder: false } : { delays: [0.3], inOrder: true };
   };
   return () => count;
@@ -65,7 +70,7 @@ export async function moveShard(harness: ShardedHarness, key: string, nodes: num
   await harness.waitForStablePlacement();
 }
 
-/** Waits until no running node has any transaction locks or records. */
+/** Waits until no running node has any state of a cross-shard transaction, as participant or as coordinator. */
 export async function waitForNoTransactions(harness: ShardedHarness): Promise<void> {
   const { shards } = await harness.fetchShards();
   await harness.runFor(200);

@@ -63,8 +63,10 @@ for (const crashedNodes of [[], [3]]) {
     }
     await harness.start(...crashedNodes);
     await harness.crash(1);
+    // The last value written to each key was filled with 19.
     for (const key of DIGIT_KEYS) assert.equal((await harness.runUntilDone(harness.client.get(key)))?.[0], 19);
     assert.equal(
+      // Node 3 needed snapshots, for several shards, only if it was down.
       harness.sim.kvNode(3).metrics().snapshotsInstalled > 1,
       crashedNodes.length > 0,
       'metrics must count the snapshots of all shards',
@@ -73,6 +75,8 @@ for (const crashedNodes of [[], [3]]) {
 }
 
 test('a split is rejected when the WAL has no capacity for another shard', async () => {
+  // The segment size limits the number of shards per node, because the state of all of them must fit into an eighth of
+  // a segment. This size allows 16, which the 15 split keys below create.
   const storage = { segmentBytes: 64 * KiB, frameBytesMax: 16 * KiB };
   await using harness = await ShardedHarness.open({
     seed: 4603,

@@ -1,7 +1,7 @@
 // `getMany` of keys in several shards must return a point-in-time view. It first uses *double collect*: it reads the
 // keys in two rounds, and accepts the result if nothing changed. Otherwise it takes a cross-shard snapshot, which
-// briefly pauses writes, and which the tests count by its `drain` step. `openThreeShards` creates one shard for each of
-// the keys 1, 2 and 3, and node n leads the shard of key n.
+// briefly pauses writes. The tests count snapshots by counting their `drain` messages. `openThreeShards(seed)` creates
+// one shard for each of the `SHARD_KEYS` '1', '2' and '3', each with the value '0'. Node n leads the shard of key n.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FRAME } from '../../../ts/proto/frame.js';
@@ -25,6 +25,7 @@ async function interleavedGetMany(harness: ShardedHarness, keys: string[], befor
   let pendingActions: typeof before = [];
   const kv = localClientOn(harness, 1, {
     handle(frame, from) {
+      // A frame's first byte is its kind.
       const action = frame[0] === FRAME.read ? pendingActions.shift() : undefined;
       const copy = new Uint8Array(frame);
       queue = queue.then(async () => {
@@ -44,7 +45,8 @@ for (const isAbsent of [false, true]) {
   test(`double collect detects a key that changes and changes back to ${isAbsent ? 'absent' : 'present'} between rounds`, async () => {
     await using harness = await openThreeShards(1901);
     const { textKv } = harness;
-    // At least one of the two keys holds the token at all times, but never the key that is being read.
+    // At least one of the two keys holds the token at all times, but never the key that is being read. Both rounds
+    // therefore see the same values without a token, although that state never existed.
     const moveToken = (from: string, to: string) => async () => {
       await textKv.put(to, 'token');
       await (isAbsent ? textKv.delete(from) : textKv.put(from, '0'));
@@ -91,6 +93,7 @@ test('a repeated getMany takes one round if its keys are unchanged, and returns 
   reads = 0;
   // One round is two reads, one per shard.
   assert.deepEqual([await harness.runUntilDone(getManyValues(kv, ['1', '2x'])), reads], [['0', undefined], 2]);
+  // After a change, the next call takes two rounds, which brings the total to six reads.
   await harness.runUntilDone(harness.textKv.put('2x', 'new'));
   assert.deepEqual([await harness.runUntilDone(getManyValues(kv, ['1', '2x'])), reads], [['0', 'new'], 6]);
 });
@@ -99,6 +102,7 @@ test('1,000 concurrent getMany calls on hot keys share cross-shard snapshots and
   await using harness = await openThreeShards(1903);
   const snapshotCount = countSnapshotSteps(harness, 'drain');
   const hotKeys = ['1h', '2h', '3h'];
+  // `repeatUntilStopped` returns a function that stops the loop and resolves with its number of iterations.
   const hotWriters = [...hotKeys, ...hotKeys, ...hotKeys].map((key) =>
     repeatUntilStopped(harness, () => harness.textKv.increment(key)),
   );

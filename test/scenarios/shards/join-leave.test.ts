@@ -1,6 +1,8 @@
 // Tests from MIT's distributed systems course 6.824, lab 4B: nodes join and leave, one change at a time.
-// `AppendChecker` appends to keys in all shards, and asserts that no append is lost or repeated. A manual `move`
-// creates a *placement override*, which lasts until `release`.
+//
+// `AppendChecker` appends to keys in all shards, and asserts that no append is lost or repeated. The argument of its
+// `append` is a size in bytes. Each character of `splits` is a key at which the key space is split into shards. A
+// manual `move` creates a *placement override*, which suspends automatic placement of that shard until `release`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { toBuildInfo } from '../../../ts/base/feature-level.js';
@@ -52,18 +54,23 @@ test('Snapshot: no data is lost when nodes join and leave with log compaction, a
 
 test('a node that joins at the address of a crashed learner does not evict it while the learner has replicas', async () => {
   await using harness = await ShardedHarness.open({ seed: 4213, nodes: 3 });
+  // The new node (4) is a learner of the group that stores the cluster's metadata, but receives replicas of shards.
   const learner = await harness.addNode();
   assert.ok((await harness.waitForStablePlacement()).shards.some(({ nodes }) => nodes.includes(learner)));
   const { peerAddress: address = '' } = (await harness.runUntilDone(harness.cluster.nodes())).at(-1) ?? {};
   await harness.crash(learner);
   await harness.runFor(2_000);
-  /** Joins a node with a new data directory id at the learner's address. Returns the ids of all nodes. */
+  /**
+   * Joins a node at the learner's address, with a new data directory id made of `hexDigit`. Returns the ids of all
+   * nodes.
+   */
   const joinAs = async (directoryId: string): Promise<number[]> => {
     const { nodes } = await harness.runUntilDone(
       harness.cluster.join({ directoryId: directoryId.repeat(16), address, ...toBuildInfo(BUILD) }),
     );
     return nodes.map(({ id }) => id);
   };
+  // Node 5 joins, and node 4 stays. Then node 6 joins and evicts node 5, which has no replicas.
   assert.deepEqual(await joinAs('a'), [1, 2, 3, 4, 5]);
   assert.deepEqual(await joinAs('b'), [1, 2, 3, 4, 6], 'a learner without replicas must be evicted');
 });

@@ -1,7 +1,10 @@
-// A key stays locked while the coordinator of its cross-shard transaction has no quorum. Only calls that use this key
-// may be blocked, and they must keep their order. A cross-shard transaction uses two-phase commit: the *participant*
-// shard locks its keys (prepare), the *coordinator* shard executes the transaction in its own log, and the participant
-// then applies the resulting writes and unlocks the keys (resolve).
+// A cross-shard transaction uses two-phase commit: the *participant* shard locks its keys (prepare), the *coordinator*
+// shard executes the transaction in its own log, and the participant then applies the resulting writes and unlocks the
+// keys (resolve). So a key stays locked while the coordinator has no quorum. Only calls that use this key may be
+// blocked, and they must keep their order.
+//
+// `openDisjointShards(seed)` puts the keys below '5' in the participant, on nodes 1 to 3, and the other keys in the
+// coordinator, on nodes 4 to 6.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EraftError } from '../../../ts/client.js';
@@ -18,9 +21,10 @@ import {
 
 type TextClient = ShardedHarness['textKv'];
 
-/** The id of the first client that `connect` creates, after the harness's default client. */
+/** The client id of `kv` in these tests. Client 1 is the harness's own, `harness.textKv`. */
 const SECOND_CLIENT = 2;
 
+/** Resolves to 'done', or to the outcome of the failed call: 'not-applied' or 'unknown'. */
 const outcomeOf = (call: Promise<unknown>): Promise<string | undefined> =>
   call.then(
     () => 'done',
@@ -35,8 +39,9 @@ const putAll = (kv: TextClient, keys: string, value: string, timeoutMs = 5_000) 
   );
 
 /**
- * Opens a cluster in which key 1 is locked for a crashed coordinator. Key 0 is in the same shard, and key 3 is in
- * another, healthy shard. If `knowsSplit` is false, the client has not yet learned of the split that separates them.
+ * Opens a cluster in which key '1' is locked for a crashed coordinator. Key '0' is in the same shard, and key '3' is in
+ * another, healthy shard. If `knowsSplit` is false, the client has not yet learned of the split that separates '3' from
+ * the other two.
  */
 async function openWithLockedKey(
   seed: number,
@@ -48,7 +53,7 @@ async function openWithLockedKey(
   await harness.runUntilDone(harness.cluster.split('2'));
   await moveShard(harness, '3', PARTICIPANT.nodes);
   if (knowsSplit) await harness.runUntilDone(kv.put('3', 'x'));
-  delayMessages(harness, [isTxnStep(COMMAND.resolve)], []); // Drop the message that would unlock key 1.
+  delayMessages(harness, [isTxnStep(COMMAND.resolve)], /* delays */ []); // Drop the message that would unlock key 1.
   await harness.runUntilDone(putAll(harness.textKv, '17', 'lent'));
   await harness.crash(...COORDINATOR.nodes);
   await harness.runFor(3_000);
@@ -69,6 +74,7 @@ test('a put to a locked key with an unknown outcome blocks no other key, and is 
   await harness.runFor(100);
   harness.resetConnections(SECOND_CLIENT);
   await harness.runFor(100);
+  // The reset has left the first put without a response, so its outcome is unknown. This put queues behind it.
   const otherKeyPut = kv.put('0', 'behind');
   assert.equal(await harness.runUntilDone(first), 'unknown');
   await harness.runUntilDone(otherKeyPut);
@@ -81,10 +87,11 @@ test('a put to a locked key with an unknown outcome blocks no other key, and is 
 });
 
 test('a put to a locked key blocks no other key when its client learns of a split while it waits', async () => {
-  const { harness, kv } = await openWithLockedKey(11, false);
+  const { harness, kv } = await openWithLockedKey(11, /* knowsSplit */ false);
   await using _ = harness;
   await harness.runUntilDone(kv.status());
   void outcomeOf(kv.put('1', 'a', { timeoutMs: 60_000 }));
+  // Reset the connection 0.1 ms later, while the put is in flight.
   harness.sim.time.at(harness.sim.time.now() + 0.1, () => harness.resetConnections(SECOND_CLIENT));
   await harness.runFor(100);
   await harness.runUntilDone(kv.put('3', 'y'));
@@ -131,6 +138,7 @@ test('a transaction with an unknown outcome does not overwrite a later put from 
   const kv = (await harness.connect()).as('utf8', 'utf8');
   for (const keys of ['19', '19', '78']) await harness.runUntilDone(putAll(kv, keys, 'first'));
   await harness.runFor(500);
+  // The shard of key '1' loses its quorum. Keys '7', '8' and '9' stay available.
   await harness.crash(1, 2);
   await harness.runFor(4_000);
   const unaffectedTransaction = putAll(kv, '78', 'keeps the cross-shard queue active');

@@ -1,6 +1,7 @@
-// Tests from MIT's distributed systems course 6.824, lab 4B: nodes that are down during several placement changes.
-// `AppendChecker` appends to keys in all shards, and asserts that no append is lost or repeated. A *rollback* replaces
-// a node's data directory with an older copy. A quiesced shard is idle and sends no heartbeats.
+// Tests of nodes that are down during several changes to the placement of shards, after `MissChange` in lab 4B of MIT's
+// distributed systems course 6.824. `AppendChecker` appends to keys in all shards (the argument of `append` is the size
+// in bytes), and asserts that no append is lost or repeated. A *rollback* replaces a node's data directory with an
+// older copy. A quiesced shard is idle and sends no heartbeats.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
@@ -31,6 +32,7 @@ test('MissChange: a node that missed several placement changes converges to its 
 
   await harness.crash(2);
   await harness.addNode();
+  // The added node has id 6, and node 4 leaves.
   await harness.removeNodes(4);
   await harness.runUntilDone(harness.cluster.move(first.id, [1, 3, 5]));
   for (const other of [1, 3, 5]) {
@@ -57,16 +59,18 @@ test('a node with a rolled-back data directory receives its replicas again, even
   await checker.append();
   const rolledBack = harness.sim.node(2);
   await harness.crash(2);
+  // Saves the copy that `rollBack` restores.
   rolledBack.copyDirectory();
   await harness.start(2);
   await checker.append();
   await harness.runFor(3_000); // All shards quiesce.
   await harness.crash(2, 5);
   rolledBack.rollBack();
+  // The problem that node 2 reports in its status, which is undefined while it is healthy.
   const problem = (): string | undefined => harness.sim.kvNode(2).service.status().problem;
   await harness.start(2);
   await harness.runUntil(() => problem() !== undefined, 'node 2 to detect the rollback');
-  await harness.crash(2); // Node 2 is still waiting for node 5, whose response it needs to recover.
+  await harness.crash(2); // Node 2 crashes in mid-recovery: it cannot finish without a response from node 5.
   await harness.start(2);
   await harness.runFor(500);
   await harness.start(5);

@@ -1,5 +1,6 @@
-// Resources that all shards of a node share: the disk, the rate limit for catching up followers, and the metrics. They
-// also cover *quiesced* shards, which are idle and send no heartbeats. Each character of `splits` is a split key.
+// Tests the resources that all shards of a node share: the disk, the rate limit for catching up followers, and the
+// metrics. The tests also cover *quiesced* shards, which are idle and send no heartbeats. Each character of `splits` is
+// a split key. Shard ids start at 2, because group 1 holds the cluster's metadata.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
@@ -57,5 +58,6 @@ test('a call that fails validation does not make the client treat a healthy shar
   await harness.runUntilDone(client.put('7', 'the map'));
   await assert.rejects(client.put('7', new Uint8Array(2 * MiB)), { code: 'ERAFT_VALUE_TOO_LARGE' });
   await harness.runFor(1_000);
+  // Once its queue is half full, the client rejects writes to a shard that it considers unresponsive.
   await harness.runUntilDone(Promise.all(Array.from({ length: 90 }, () => client.put('7', 'x'))));
 });

@@ -1,6 +1,6 @@
 // Challenge 2 of MIT's distributed systems course 6.824, lab 4B: shards that a change does not affect stay available,
-// and a shard is served as soon as its own move finishes. `AppendChecker` appends to keys in all shards, and asserts
-// that no append is lost or repeated. The *meta group* is the Raft group that stores cluster metadata.
+// and a shard is served as soon as its own move finishes. `AppendChecker` appends to keys, and asserts that no append
+// is lost or repeated. The *meta group* is the Raft group that stores cluster metadata; every node is a member.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../../support/golden.js';
@@ -12,9 +12,13 @@ const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
 
 const options = { timeoutMs: LONG_TIMEOUT_MS };
+// The harness starts with six shards. The keys '0' to '4' are in the first three, which the tests deprive of a quorum.
 const [UNAVAILABLE_KEYS, AVAILABLE_KEYS] = [DIGIT_KEYS.slice(0, 5), DIGIT_KEYS.slice(5)];
 
-/** Moves the first half of the keys to nodes 1 to 3, and the second half to nodes 4 to 6. Returns the shard ids. */
+/**
+ * Moves the first three shards to nodes 1 to 3, and the other three to nodes 4 to 6. Returns the shard ids in key
+ * order.
+ */
 async function placeInTwoHalves(harness: ShardedHarness): Promise<readonly number[]> {
   const ids = (await harness.fetchShards()).shards.map(({ id }) => id);
   for (const [i, id] of ids.entries())
@@ -78,8 +82,10 @@ test('without a meta group quorum, a node is ready while any shard has a leader,
   await harness.runUntilDone(harness.sim.kvNode(4).ready(5_000));
   await harness.runFor(3_000);
   const { service } = harness.sim.kvNode(4);
+  // The meta group has no leader (id 0), but node 4 can reach the leader of some shard.
   assert.deepEqual([service.leader.id, service.canReachLeader], [0, true]);
   assert.deepEqual([service.isShardLeaderless('0'), service.isShardLeaderless('9')], [true, false]);
+  // The error must mention the shard's id and the unreachable replica 1, and match its section in the .golden file.
   const namesShard = goldenError('read of a shard without a leader', 'ERAFT_READ_TIMEOUT', {
     mentions: [`${first}`, 1],
     mask: (message) => message.replaceAll(/\d+ s\b/g, 'N s'),
@@ -94,7 +100,7 @@ test('calls that wait for a shard without a quorum leave client queue capacity f
   await using harness = await ShardedHarness.open({ seed: 4504, nodes: 6 });
   await placeInTwoHalves(harness);
   const client = await harness.connect({ queueCommandsMax: 64 });
-  // The first call loads the client's shard map.
+  // The first call makes the client load the key range and leader of every shard.
   await harness.runUntilDone(client.put('9', 'the map'));
   await harness.crash(1, 2);
   const rejections = new Set<string>();
@@ -106,6 +112,7 @@ test('calls that wait for a shard without a quorum leave client queue capacity f
   }
   const [rejection = '', ...others] = rejections;
   assert.deepEqual(others, []);
+  // 2 is the id of the shard that holds the key '0'.
   assertMentions(rejection, 'ERAFT_OVERLOADED', 2);
   assertGolden('too many calls wait for one shard', rejection);
 });

@@ -1,6 +1,9 @@
 // Partial partitions: two nodes cannot reach each other, but both reach all other nodes and their clients. Leadership
-// should then move to a node that reaches all others. `sim.leader()` is the leader of group 1, which stores cluster
-// metadata, and all keys if `splits` is empty. A quiesced shard is idle and sends no heartbeats.
+// should then move to a node that reaches all others.
+//
+// `splits` lists the split keys; by default there are six shards. `sim.leader()` is the leader of group 1, which stores
+// cluster metadata, and all keys if `splits` is empty. `sim.hub` is the simulated network. A quiesced shard is idle and
+// sends no heartbeats.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
@@ -103,6 +106,7 @@ test('a node that missed a membership change does not cause a false report of a 
   await using harness = await ShardedHarness.open({ seed: 3, nodes: 5 });
   const { sim } = harness;
   await harness.runFor(2_000);
+  // With its disk stalled, this follower misses the addition of the new node.
   sim.node((sim.leader() % 5) + 1).isDiskStalled = true;
   await harness.runFor(3_000);
   const newNode = await harness.addNode();
@@ -156,11 +160,13 @@ test('a flapping link does not move leadership back and forth', async () => {
 test('a rejected leadership transfer appends nothing to the log', async () => {
   await using harness = await ShardedHarness.open({ seed: 13, nodes: 3, splits: '' });
   const { sim } = harness;
+  // A key with a TTL, which does not expire during the test.
   await harness.runUntilDone(harness.textKv.put('k', 'x', { ttlMs: 1e8 }));
   const crashedNode = (sim.leader() % 3) + 1;
   await harness.crash(crashedNode);
   const lastIndex = (): number => sim.node(sim.leader()).multiRaft?.metaReplica.raft.lastIndex ?? 0;
   const before = lastIndex();
+  // Requests a leadership transfer to the crashed node.
   await assert.rejects(harness.runUntilDone(harness.cluster.lead(crashedNode, { timeoutMs: 1_000 })));
   assert.equal(lastIndex(), before);
 });

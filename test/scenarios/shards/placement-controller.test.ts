@@ -1,7 +1,11 @@
-// Tests from MIT's distributed systems course 6.824, lab 4A: shard placement as nodes join and leave, and as operators
-// move shards. The *placement controller* balances replicas and leaders across nodes, like TiKV's PD. It runs on the
-// *meta leader*, the leader of the group that stores cluster metadata. A `Configuration` is one numbered version of the
-// shard layout. `move` and `lead` create *overrides*, which the controller obeys until `release`.
+// Tests from MIT's distributed systems course 6.824, lab 4A, whose names (`TestBasic`, `TestMulti`) start the titles:
+// shard placement as nodes join and leave, and as operators move shards. The *placement controller* balances replicas
+// and leaders across nodes, like TiKV's PD. It runs on the *meta leader*, the leader of the group that stores cluster
+// metadata. A `Configuration` is one numbered version of the shard layout. `move` and `lead` create *overrides*, which
+// the controller obeys until `release`.
+//
+// Each character of the `splits` option is a split key. The default, `13579`, gives six shards. Each shard has three
+// replicas.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { formatStatus } from '../../../ts/cli/commands/status.js';
@@ -36,7 +40,7 @@ test('TestBasic, joins and leaves: replicas are rebalanced evenly with the minim
   await using harness = await ShardedHarness.open({ seed: 4101, nodes: 3, splits: '123456789' });
   let before = await harness.waitForStablePlacement();
   assertBalanced(before, [1, 2, 3]);
-  // Each pair is a new node and the number of the 30 replicas that it must receive.
+  // Ten shards have 30 replicas. Each pair is the id of a new node and the number of replicas that it must receive.
   for (const [id, share] of [
     [4, 7],
     [5, 6],
@@ -79,6 +83,7 @@ test('TestBasic, historical queries: past configurations can be queried while an
   for (const crashedNode of [1, 2, 3, 4]) {
     await harness.crash(crashedNode);
     for (const configuration of configurations) {
+      // A past configuration does not record leaders or sizes.
       const shards = configuration.shards.map((shard) => ({ ...shard, leader: null, bytes: 0 }));
       assert.deepEqual(
         await harness.fetchShards(configuration.number),
@@ -144,7 +149,7 @@ test('a preferred leader leads its shards whenever it is up, until the overrides
     await harness.runFor(5_000);
     return (await harness.fetchShards()).shards.map(({ leader }) => leader).sort();
   };
-  const node = harness.sim.leader(); // When the meta leader crashes, its successor must load the overrides.
+  const node = harness.sim.leader(); // The meta leader: after it crashes, its successor must load the overrides.
   for (const shard of ids) await harness.runUntilDone(harness.cluster.lead(node, { shard }));
   assert.deepEqual(await leaders(), [node, node, node]);
   await harness.crash(node);
@@ -165,6 +170,7 @@ test('a crashed node keeps its replicas until replaceAfterMs has passed and anot
   assertBalanced(await harness.waitForStablePlacement(), [1, 2, 3]);
   await harness.removeNodes(4);
   await harness.crash(3);
+  // Node 3 keeps its replicas beyond `replaceAfterMs`, because no other node is left to take them.
   await harness.runFor(12_000);
   assertBalanced(await harness.fetchShards(), [1, 2, 3]);
 });
@@ -193,6 +199,7 @@ test('the status suggests removing a crashed voter, and its removal promotes a l
   await harness.addNode();
   await harness.crash(3);
   await harness.runFor(3_000);
+  // Node 3 is a voter of the meta group, and the added node is a learner.
   assert.match(formatStatus(await harness.runUntilDone(harness.client.status())), /eraft node remove 3\b/);
   const nodes = await harness.runUntilDone(harness.cluster.remove(3));
   assert.deepEqual(

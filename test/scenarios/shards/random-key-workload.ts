@@ -5,6 +5,7 @@ import { DIGIT_KEYS, LONG_TIMEOUT_MS, type ShardedHarness } from '../../support/
 type SingleKeyInput = Input & { readonly op: 'get' | 'put' | 'append' };
 
 const OPTIONS = { timeoutMs: LONG_TIMEOUT_MS };
+/** The longest pause between two operations of one client. */
 const THINK_TIME_MS = 40;
 
 /**
@@ -32,6 +33,7 @@ export class RandomKeyWorkload {
   async #run(client: Store, clientId: number): Promise<void> {
     const { time } = this.#harness.sim;
     for (let n = 0; !this.#isStopped; n++) {
+      // The value is unique. `x` and `y` delimit it among the other values that are appended to a key.
       const input = this.#randomInput(`x ${clientId} ${n} y`);
       const call = this.#history.call(clientId, input, time.now());
       this.#history.returned(call, await perform(client, input), time.now());
@@ -41,6 +43,7 @@ export class RandomKeyWorkload {
 
   #randomInput(value: string): SingleKeyInput {
     const key = DIGIT_KEYS[this.#harness.randomInt(DIGIT_KEYS.length)] ?? '';
+    // 45% gets, 5% puts and 50% appends.
     const roll = this.#harness.randomInt(20);
     return roll < 9 ? { op: 'get', keys: [key] } : { op: roll === 9 ? 'put' : 'append', key, value };
   }

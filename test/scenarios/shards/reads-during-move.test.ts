@@ -1,6 +1,7 @@
 // Reads on a node that is losing or receiving a replica. An existing key must never be reported as missing. The tests
 // hold a read back with backpressure: a node sends no read response to a connection whose *send capacity* is 'none'. A
-// *stale* read is served by the local replica without contacting the leader.
+// *stale* read is served by the local replica without contacting the leader. A *cached* read is synchronous, and uses
+// only data in memory.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { SendCapacity } from '../../../ts/base/send-capacity.js';
@@ -26,14 +27,16 @@ class SlowReader extends FrameClient {
 
 interface Fixture {
   readonly harness: ShardedHarness;
-  /** The id of the first shard. */
+  /** The Raft group id of the shard under test, which has the lowest keys. */
   readonly group: number;
+  /** The nodes that initially have a replica of the shard. */
   readonly nodes: readonly number[];
   readonly nonMember: number;
   leader(): number;
 }
 
 async function createFixture(seed: number): Promise<Fixture> {
+  // Each character of `splits` is a split key.
   const harness = await ShardedHarness.open({ seed, nodes: 4, splits: '369' });
   const { sim } = harness;
   for (let i = 0; i < 10; i++) await harness.runUntilDone(harness.textKv.put(`0${i}`, 'always there'));
@@ -52,6 +55,7 @@ async function readWhileReplicaMoves(
   nodeId: number,
   frame: () => Buffer,
 ): Promise<DecodedResponse | undefined> {
+  // First complete one read without backpressure. `call` waits for the response, and `send` does not.
   reader.call(nodeId, frame());
   reader.sendCapacity = 'none';
   reader.entryCount = -1;
@@ -90,7 +94,7 @@ test('a blocked stale scan fails with ERAFT_NOT_LEADER when its replica is remov
   const limits = { limit: 100, pageBytes: 100_000, snapshot: SNAPSHOT.none, linearizable: false, minRevision: 0 };
   const scan = (): Buffer => {
     const frame = Buffer.from(encodeScanRequest({ ...range, ...limits }));
-    stampRequest(frame, FRAME.scan, 1, 120_000);
+    stampRequest(frame, FRAME.scan, /* requestId */ 1, /* deadlineMs */ 120_000);
     return withGroup(fixture.group, frame);
   };
   const reader = new SlowReader(harness.sim);
@@ -110,7 +114,8 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
     reader.sendCapacity = 'none';
     const request = reader.send(oldLeader, read());
     await harness.runFor(100);
-    // Suspend the machine, which breaks its connections. When it resumes, its replica is still in the leader state.
+    // Suspend the leader's machine, which breaks its connections. When it resumes, its replica still considers itself
+    // the leader.
     const others = sim.ids.filter((id) => id !== oldLeader);
     sim.node(oldLeader).clock?.pause();
     for (const other of others) sim.hub.disconnect(oldLeader, other);

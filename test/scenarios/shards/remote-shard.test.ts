@@ -1,5 +1,9 @@
 // Requests that arrive at a node that has no replica of their shard. The node forwards them to the shard's leader,
-// which it finds in its *shard map*. The *meta group* stores cluster metadata, and its leader is `sim.leader()`.
+// which it finds in its *shard map*, a cache of each shard's range, members and leader. The *meta group* stores cluster
+// metadata, and its leader is `sim.leader()`.
+//
+// `splits: '369'` splits the key space at '3', '6' and '9', so key '0' is in the first shard. `withGroup(id, frame)`
+// addresses a request to shard `id`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
@@ -14,14 +18,17 @@ interface ShardPlacement {
   readonly nonMembers: readonly number[];
 }
 
-/** Returns, for each shard, the nodes that have a replica and the nodes that do not. */
+/**
+ * Returns, for each shard, the nodes that have a replica and the nodes that do not. First waits until the latter have
+ * deleted any leftover replica.
+ */
 async function shardPlacements(harness: ShardedHarness): Promise<[ShardPlacement, ...ShardPlacement[]]> {
   const { shards } = await harness.fetchShards();
   const [first, ...others] = shards.map(({ id, nodes }) => {
     return { id, nodes, nonMembers: harness.sim.ids.filter((node) => !nodes.includes(node)) };
   });
   assert.ok(first !== undefined);
-  // A replica that missed its removal is deleted only after it campaigns.
+  // A replica that was not told of its removal learns of it only when it starts an election, and is deleted then.
   const hasNoStaleReplicas = ({ id, nonMembers }: ShardPlacement): boolean =>
     nonMembers.every((node) => !replicaOn(harness.sim, node, id));
   await harness.runUntil(() => [first, ...others].every(hasNoStaleReplicas), 'removed replicas to be deleted');
@@ -33,13 +40,14 @@ test('when its queue to a peer is full, a node retries forwarding once per tick 
   const { sim, textKv } = harness;
   const [{ id, nonMembers }] = await shardPlacements(harness);
   const [nonMember = 0] = nonMembers;
-  // Large forwarded frames from this node take 2 s to arrive.
+  // Make large forwarded frames from this node take 2 s to arrive. `hub` is the simulated network.
   const { hub } = sim;
   hub.faultModel = (from, _to, frame) => {
     const isSlow = from === nonMember && !isRaftFrame(frame) && frame.length > 100_000;
     return { delays: [isSlow ? 2_000 : 0.5], inOrder: !isSlow };
   };
-  // An infinite retry loop would hang the test, so count the rejected sends at each instant of virtual time.
+  // An infinite retry loop would hang the test, so detect it by counting the rejected sends at each instant of virtual
+  // time. `transmit` returns false if the queue to the peer is full.
   const transmit = hub.transmit.bind(hub);
   let currentInstant = { at: 0, rejectedSends: 0 };
   let maxRejectedSends = 0;
@@ -52,6 +60,7 @@ test('when its queue to a peer is full, a node retries forwarding once per tick 
   };
   const client = new FrameClient(sim);
   const value = new Uint8Array(900_000);
+  // 72 MB of writes, which fill the queue.
   const writes = Array.from({ length: 80 }, () =>
     client.send(nonMember, withGroup(id, putFrame([{ key: '0', value }], { deadlineMs: 60_000 }))),
   );
@@ -70,6 +79,7 @@ test('when a node fails, its waiting requests fail with ERAFT_FAILED as not appl
   const { sim } = harness;
   const [{ id, nodes, nonMembers }] = await shardPlacements(harness);
   const [nonMember = 0] = nonMembers;
+  // Crash all replicas of the shard, so that the requests have to wait.
   await harness.crash(...nodes);
   await harness.runFor(100);
   const client = new FrameClient(sim);

@@ -1,6 +1,7 @@
 // A client routes requests with its *shard map*, a cache of key ranges and nodes. After a split, the *parent* shard
 // keeps the lower keys and the *child* shard has the others. These tests use clients with a map from before a split,
-// while the parent is unavailable and the child is healthy.
+// while the parent is unavailable and the child is healthy. Each character of `splits` is a key at which the cluster is
+// split initially.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Store } from '../../simulation/workload.js';
@@ -15,7 +16,10 @@ async function keysFrom(kv: Store, gte: string): Promise<string[]> {
 const readKey = (kv: Store) => kv.get('4');
 const writeKey = (kv: Store) => kv.put('4', 'four');
 
-/** Each case has a client's operation before the split, its operation after the split, and the expected result. */
+/**
+ * Each case has a client's operation before the split, its operation after the split, and the result of the latter. The
+ * cases run in order on one cluster, so each sees the writes of the earlier ones.
+ */
 const CASES: readonly [before: (kv: Store) => Promise<unknown>, after: (kv: Store) => Promise<unknown>, unknown][] = [
   [readKey, readKey, 'four'],
   [readKey, (kv) => keysFrom(kv, '3'), ['4']],
@@ -55,6 +59,7 @@ test('after a power failure, shards whose nodes have restarted serve old and new
   const oldClient = await harness.connect({ timeoutMs: 10_000 });
   await harness.runUntilDone(oldClient.put('2', '1'));
   const { shards } = await harness.runUntilDone(harness.cluster.split('3'));
+  // Shards 1 to 3 in key order cover the keys from '1' up to '7'. Only their nodes will be restarted.
   for (const [i, { id }] of shards.entries())
     await harness.runUntilDone(harness.cluster.move(id, i >= 1 && i <= 3 ? [4, 5, 6] : [1, 2, 3]));
   await harness.crash(...harness.sim.ids);

@@ -10,6 +10,7 @@ type Call = (kv: Store) => Promise<unknown>;
 
 function randomCall(harness: ShardedHarness): Call {
   const pick = <T>(...choices: T[]): T => choices[harness.randomInt(choices.length)] as T;
+  // The suffix 'é' adds non-ASCII keys, and the value 'x' makes increments fail.
   const [key, value] = [() => pick(...DIGIT_KEYS) + pick('', 'é'), () => pick('1', '2', '3', 'x')];
   const operation = () =>
     pick<Operation>(
@@ -31,18 +32,20 @@ function randomCall(harness: ShardedHarness): Call {
     (kv) => kv.transact(operations),
     (kv) => kv.put(singleKey, singleValue, { previous: true }),
     (kv) => kv.append(singleKey, singleValue),
+    // Removes the key's TTL, if any.
     (kv) => kv.touch(singleKey, null),
   );
 }
 
 /**
- * Sends the calls, and starts one of `splits` at every 60th call. Returns each call's result and each key's final value
- * as JSON, without revisions, which depend on the sharding.
+ * Sends the calls. Meanwhile, splits a shard at the next key of `splits` after calls 0, 60, 120 and so on. Returns each
+ * call's result and each key's final value as JSON, without revisions, which depend on the sharding.
  */
 async function outcomesOf(harness: ShardedHarness, calls: readonly Call[], splits: string): Promise<string[]> {
   const [kv, outcomes, pendingSplits] = [harness.textKv, [] as Promise<unknown>[], [] as Promise<unknown>[]];
   for (const [i, call] of calls.entries()) {
     outcomes.push(call(kv).catch((error) => error.message));
+    // Undefined unless `i` is a multiple of 60.
     const splitKey = splits[i / 60];
     if (splitKey !== undefined) pendingSplits.push(harness.cluster.split(splitKey));
     if (harness.randomInt(8) === 0) await harness.runFor(harness.randomInt(10));
@@ -61,6 +64,7 @@ for (const [seed, initialSplits, concurrentSplits, unreliable] of [
   test(`pipelined transactions and writes give the same results as on one shard (seed ${seed}, splits "${initialSplits}", then "${concurrentSplits}")`, async () => {
     await using unsharded = await ShardedHarness.open({ seed: seed + 100, nodes: 1, splits: '' });
     await using sharded = await ShardedHarness.open({ seed, nodes: 3, splits: initialSplits });
+    // An unreliable network drops and delays messages.
     sharded.unreliable = unreliable;
     const calls = Array.from({ length: unreliable ? 130 : 400 }, () => randomCall(unsharded));
     assert.deepEqual(await outcomesOf(sharded, calls, concurrentSplits), await outcomesOf(unsharded, calls, ''));

@@ -1,8 +1,12 @@
 // A cross-shard transaction uses two-phase commit: the *participant* shard locks its keys (prepare), the *coordinator*
 // shard executes the transaction in its own log, and the participant then applies the resulting writes and unlocks the
-// keys (resolve). These writes, the *write set*, arrive in chunks, and those of different transactions in any order.
-// Stale reads, which a replica serves without contacting its leader, must still return a state that existed at some
-// point in time. Keys 1 and 3 are in the participant, and key 7 in the coordinator.
+// keys (resolve). These writes, the *write set*, arrive in chunks, one per resolve message. The write sets of different
+// transactions may arrive in any order. Stale reads, which a replica serves without contacting its leader, must still
+// return a state that existed at some point in time.
+//
+// `openDisjointShards(seed)` starts two shards on separate nodes, split at key 5. Keys 1 and 3 are in the participant,
+// and key 7 in the coordinator. All three start with the value 0. Each test reads 150 ms after its transactions, while
+// a resolve message is still delayed by 300 ms.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
@@ -18,7 +22,7 @@ function delayLaterResolveSteps(harness: ShardedHarness): void {
   let resolveCount = 0;
   const isLater = (from: number, frame: Uint8Array): boolean =>
     isTxnStep(COMMAND.resolve)(from, frame) && resolveCount++ > 0;
-  delayMessages(harness, [isLater], [300], Number.POSITIVE_INFINITY);
+  delayMessages(harness, [isLater], /* delaysMs */ [300], /* times */ Number.POSITIVE_INFINITY);
 }
 
 /**
@@ -49,6 +53,7 @@ test('a stale getMany or snapshot scan does not show a partially resolved transa
 
 test('a stale getMany or snapshot scan does not show a transaction without an earlier one that it depends on', async () => {
   await using harness = await openDisjointShards(5402);
+  // Delays only the first resolve message, so that the second transaction's overtakes it.
   delayMessages(harness, [isTxnStep(COMMAND.resolve)], [300]);
   await harness.runUntilDone(harness.textKv.transact([...'17'].map((put) => ({ put, value: 'a' }))));
   assert.ok(

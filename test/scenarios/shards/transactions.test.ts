@@ -27,6 +27,10 @@ import {
   waitForNoTransactions,
 } from './disjoint-shards.js';
 
+// `openDisjointShards(seed)` puts the participant on nodes 1 to 3 and the coordinator on nodes 4 to 6, and sets the
+// keys 1, 3 and 7 to '0'. `delayMessages(harness, matchers, delays, times = 1)` replaces any earlier rule: the next
+// `times` matching messages each arrive once per element of `delays`, after that many ms. It returns a function that
+// counts the matches.
 const incrementAll = (kv: Store, keys: string, timeoutMs?: number) =>
   kv.transact(
     [...keys].map((key) => ({ increment: key, by: 1 })),
@@ -35,6 +39,7 @@ const incrementAll = (kv: Store, keys: string, timeoutMs?: number) =>
 const readValues = (harness: ShardedHarness, keys: string) =>
   harness.runUntilDone(Promise.all([...keys].map((key) => harness.textKv.get(key))));
 const connectClient = async (harness: ShardedHarness): Promise<Store> => (await harness.connect()).as('utf8', 'utf8');
+/** The messages that can unlock a participant: the coordinator's resolve, and its own abort request. */
 const RESOLUTION_STEPS = [isTxnStep(COMMAND.resolve), isTxnStep(COMMAND.decide)];
 
 test('a read after the response sees the transaction, even if the participant has not resolved it yet', async () => {
@@ -87,7 +92,8 @@ test('a coordinator with slow disks still forgets the finished transaction', asy
   const stall = (isStalled: boolean) => {
     for (const id of COORDINATOR.nodes) harness.sim.node(id).isDiskStalled = isStalled;
   };
-  // Drop abort requests, which would make the coordinator check the transaction again.
+  // Drop the participant's abort requests. They would prompt the coordinator to finish the transaction, which it must
+  // do on its own here.
   delayMessages(harness, [isTxnStep(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
   stall(true);
   const slow = incrementAll(harness.textKv, '17');
@@ -102,7 +108,8 @@ test('a participant stays locked while the coordinator waits for another partici
   await harness.runUntilDone(harness.cluster.split('2'));
   await moveShard(harness, '3', PARTICIPANT.nodes);
   delayMessages(harness, [isTxnStep(COMMAND.prepare)], [800]);
-  // The client has not learned of the split, but picks the same coordinator.
+  // The keys 1 and 3 are now in two participants. The client does not know of the split, but still sends the
+  // transaction to the shard of key 7.
   await harness.runUntilDone(incrementAll(harness.textKv, '137'));
   assert.deepEqual(await readValues(harness, '137'), ['1', '1', '1']);
 });
@@ -124,7 +131,8 @@ test('locked keys that a split moves to a child shard still receive the writes o
   await harness.runUntilDone(harness.cluster.split('2'));
   await moveShard(harness, '3', PARTICIPANT.nodes);
   await harness.runFor(2_000);
-  // Drop abort requests, so that the coordinator must find the moved keys itself.
+  // Let resolve steps through again, but keep dropping abort requests, so that the coordinator must find the moved keys
+  // itself.
   delayMessages(harness, [isTxnStep(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
   await harness.runFor(3_000);
   delayMessages(harness, [], []); // Deliver all messages again.
@@ -176,6 +184,7 @@ test('a shard without a quorum blocks only the transactions that use it', async 
 
 test('conflicting transactions with different coordinators, and single-key calls on their keys, all make progress', async () => {
   await using harness = await ShardedHarness.open({ seed: 5210, nodes: 3 });
+  // By default, the harness splits at the odd digits, so each even digit is in a different shard.
   const calls = [
     ...['02', '204', '8640', '620'].map((keys) => (kv: Store) => incrementAll(kv, keys, 500)),
     (kv: Store) => kv.increment('0', 1, { timeoutMs: 500 }),
@@ -192,6 +201,7 @@ test('conflicting transactions with different coordinators, and single-key calls
 
 test('a transaction succeeds when its read set and write set span many log entries', async () => {
   await using harness = await ShardedHarness.open({ seed: 5211, nodes: 1, splits: '6' });
+  // Each value has room for two more bytes, so the third append exceeds the size limit.
   const [keys, large] = [[...'0123457'], 'x'.repeat(LIMITS.valueBytesMax - 2)];
   for (const key of keys) await harness.runUntilDone(harness.textKv.put(key, large));
   const append = (value: string) => harness.textKv.transact(keys.map((key) => ({ append: key, value })));
@@ -204,6 +214,7 @@ test('a transaction succeeds when its read set and write set span many log entri
 
 test('a prepare step sent by a client is rejected', async () => {
   await using harness = await ShardedHarness.open({ seed: 5212, nodes: 1, splits: '5' });
+  // A prepare command's `value` lists the keys to lock, and its `number` is the coordinator's shard id.
   const prepareFrame = encodeSingleCommand(FIRST_SHARD, COMMAND.prepare, '1', {
     value: encodeLockRequests(['1'], () => true),
     number: 99,

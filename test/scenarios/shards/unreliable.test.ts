@@ -1,6 +1,6 @@
-// Tests from MIT's distributed systems course 6.824, lab 4B: nodes join and leave while messages are lost and
-// reordered, and client connections break. `AppendChecker` appends to keys in all shards, and asserts that no append is
-// lost or repeated.
+// Tests from MIT's distributed systems course 6.824, lab 4B. Nodes join and leave while `harness.unreliable` is set:
+// messages are lost and reordered, and client connections break. `AppendChecker` appends to keys in all shards, and
+// asserts that no append is lost or repeated. `seeds(n)` returns the single seed n, shifted by ERAFT_SEED.
 import assert from 'node:assert/strict';
 import { checkHistory, explain } from '../../simulation/linearizability/index.js';
 import { seededTest, seeds } from '../../support/seeds.js';
@@ -19,6 +19,7 @@ for (const seed of seeds(4401)) {
     const checker = new AppendChecker(harness);
     await checker.append();
     for (let i = 0; i < 3; i++) await harness.addNode();
+    // The argument is a node id.
     await harness.removeNodes(1);
     for (let i = 0; i < 10; i++) await checker.checkAndAppend();
     await harness.removeNodes(2);
@@ -48,6 +49,7 @@ for (const seed of seeds(4421)) {
     const clients = [harness.textKv];
     while (clients.length < 10) clients.push((await harness.connect()).as('utf8', 'utf8'));
     harness.unreliable = true;
+    // The workload runs in the background until `stop`.
     const workload = new RandomKeyWorkload(harness, clients);
     await changeMembership(harness);
     harness.unreliable = false;
@@ -58,6 +60,9 @@ for (const seed of seeds(4421)) {
   });
 }
 
+/**
+ * Adds three nodes, then removes nodes 1 and 2 concurrently, and adds one more node 500 ms after the removals start.
+ */
 async function changeMembership(harness: ShardedHarness): Promise<void> {
   await harness.runFor(150);
   for (let i = 0; i < 3; i++) await harness.addNode();

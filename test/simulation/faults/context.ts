@@ -9,12 +9,15 @@ import type { RunOptions } from '../options.js';
 
 /** An event that the simulator reports to a test, so that the test can check which situations a run reached. */
 export interface RunEvent {
-  /** A stable name. It is defined by the simulator, or copied from the `event` field of a node's log line. */
+  /** A fixed name by which tests select the event. The simulator defines it, or copies it from a node's log line. */
   readonly event: string;
   readonly [field: string]: unknown;
 }
 
-/** The view of a running simulation that is given to faults and to the simulated administrators in ../members/. */
+/**
+ * The view of a running simulation that is given to faults, and to the simulated operators that change the cluster's
+ * membership (../members/).
+ */
 export interface SimulationContext {
   readonly options: RunOptions;
   readonly prng: Prng;
@@ -33,14 +36,17 @@ export interface SimulationContext {
   enqueueTask(run: () => Promise<void>): void;
   /** Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. */
   killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void;
-  /** Records an injected disk fault, so that a resulting failure of the node or of its startup is not a violation. */
+  /**
+   * Records an injected disk fault, so that the run does not fail if the fault stops the node or prevents its restart.
+   */
   expectFailure(node: SimulatedNode, fault: InjectedFault): void;
   /** Passes the event to the test that observes this run, if there is one. */
   report(event: RunEvent): void;
 }
 
 /**
- * Injects a fault and schedules its end. Returns a description for the trace, or null if there was no suitable target.
+ * Injects a fault and schedules its end. Returns a description for the run's event log, or null if there was no
+ * suitable target.
  */
 export type Fault = (sim: SimulationContext) => string | null;
 
@@ -50,6 +56,7 @@ export function drawFaultDuration(sim: SimulationContext): number {
   return prng.exponential(options.electionTimeoutMs * prng.pick([0.3, 2, 6]));
 }
 
+/** Picks a random node that is running and has its storage open. Returns null if there is none. */
 export function pickRunning(sim: SimulationContext): SimulatedNode | null {
   const running = sim.nodes.filter((node) => node.running && node.storage !== null);
   return running.length === 0 ? null : sim.prng.pick(running);

@@ -1,19 +1,20 @@
-// Faults of a node's disk. Each one returns a description for the trace, or null if it found no target. Faults that
-// destroy data first consult the fault budget (../fault-budget.ts), which keeps the cluster recoverable.
+// Faults of a node's disk. Each one returns a description for the simulator's event trace, or null if it found no node
+// to affect. Faults that destroy data first ask the fault budget (../fault-budget.ts), which permits only losses from
+// which the cluster can recover.
 import type { DiskFault } from '../../../ts/storage/index.js';
 import type { SimulatedNode } from '../node.js';
 import { drawFaultDuration, type Fault, pickPreferringLeader, pickRunning, type SimulationContext } from './context.js';
 
 /**
- * A fault hits one of this many upcoming disk operations. A WAL write takes two operations, and creating a WAL segment
- * takes dozens.
+ * An injected failure hits a random one of the next 60 disk operations. For scale, a WAL write takes two operations,
+ * and creating a WAL segment takes dozens.
  */
 const FAULT_WINDOW_OPERATIONS = 60;
 /** A full disk lasts longer than other faults, because the node notices it only when the WAL needs a new file. */
 const FULL_DISK_DURATION_FACTOR = 5;
 const UNLIMITED_CAPACITY = -1;
 
-/** Picks one node, or several whose disks fail together: often all but the leader. */
+/** Picks one node (60% of the time), all nodes but the leader (20%), or a random subset (20%). */
 function pickVictims(sim: SimulationContext): readonly SimulatedNode[] {
   const { prng, nodes } = sim;
   const victim = pickPreferringLeader(sim);
@@ -52,6 +53,7 @@ function failUpcomingOperation(sim: SimulationContext, fault: DiskFault): string
   const victim = pickRunning(sim);
   if (victim?.storage == null) return null;
   const operationNumber = 1 + sim.prng.below(FAULT_WINDOW_OPERATIONS);
+  // Tell the simulator that the node may now fail without this being a bug.
   sim.expectFailure(victim, fault);
   victim.storage.failOperation(operationNumber, fault);
   return `disk operation ${operationNumber} from now fails on node ${victim.id}: ${fault}`;
@@ -83,7 +85,10 @@ function pickDiskToLose(
   return candidates.length === 0 || sim.prng.chance(0.7) ? null : sim.prng.pick(candidates);
 }
 
-/** Crashes a node and flips bits in log data that it had acknowledged. The node must detect the corruption. */
+/**
+ * Crashes a node by a power failure, and flips bits in log data that it had acknowledged. The node must detect the
+ * corruption.
+ */
 export const bitRot: Fault = (sim) => {
   const victim = pickDiskToLose(sim);
   if (victim === null) return null;
@@ -91,19 +96,20 @@ export const bitRot: Fault = (sim) => {
   const seed = sim.prng.nextSeed();
   sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
   sim.enqueueTask(async () => {
-    // An empty result means that the log had no acknowledged data to corrupt, so nothing was lost.
+    // `injectBitRot` describes what it corrupted. An empty string means that the log had no acknowledged data.
     if (victim.injectBitRot(seed) === '') sim.faultBudget.markRepaired(victim);
   });
   return `bits flip in the log of node ${victim.id}`;
 };
 
 /**
- * Restarts a node with an empty disk. It has lost its votes and entries, so it must never vote or acknowledge again.
+ * Restarts a node with an empty disk. It has lost its votes and entries, so it must never vote or acknowledge again
+ * under its old node id.
  */
 export const wipeDisk: Fault = (sim) => {
   const { faultBudget, prng, options } = sim;
-  // In a run with several shards, a wipe may sometimes destroy a shard's quorum. `canWipeDisk` permits that, whereas
-  // `canLoseDisk` requires every shard to survive.
+  // A run with `placementEveryMs` above zero has several shards. There, as an exception, a wipe may destroy a shard's
+  // quorum. `canWipeDisk` permits that, whereas `canLoseDisk` requires every shard to survive.
   const mayLoseShards = options.placementEveryMs > 0 && prng.chance(0.3);
   const victim = pickDiskToLose(sim, (node) =>
     mayLoseShards ? faultBudget.canWipeDisk(node) : faultBudget.canLoseDisk(node),
@@ -117,13 +123,14 @@ export const wipeDisk: Fault = (sim) => {
 };
 
 /**
- * Replaces a node's data directory with an older copy. This takes two injections. The first stops a node and copies its
- * directory. A later one restores the copy, but only if every peer can detect that: each start of a node has a random
- * id, and the peers must have recorded a start that came after the copy.
+ * Replaces a node's data directory with an older copy. This takes two calls. The first stops a node and copies its
+ * directory. A later one restores the copy, but only if every peer can detect the rollback: each start of a node has a
+ * random id, and the peers must have recorded a start that came after the copy.
  */
 export const rollBackDirectory: Fault = (sim) => {
   const { faultBudget, prng } = sim;
-  // `kvNode` is the node's process, and is null while the node is down.
+  // `kvNode` is null while the node is down. `stableConf` is the cluster's membership, or null while that may be
+  // changing.
   const candidates = sim.nodes.filter((node) => node.kvNode !== null && faultBudget.canLoseDisk(node));
   const stableMembers = faultBudget.stableConf === null ? [] : faultBudget.membersOf(faultBudget.stableConf);
   const peersOf = (node: SimulatedNode) => stableMembers.filter((other) => other !== node && !other.wiped);
@@ -132,6 +139,7 @@ export const rollBackDirectory: Fault = (sim) => {
   const [rollbackVictim] = readyToRollBack;
   const victim = rollbackVictim ?? (withoutCopy.length === 0 ? null : prng.pick(withoutCopy));
   if (victim === null) return null;
+  // 'power' is a power failure, and 'process' a graceful stop.
   sim.killAndRestart(victim, prng.pick(['power', 'process']), drawFaultDuration(sim));
   if (rollbackVictim === undefined) {
     sim.enqueueTask(async () => victim.copyDirectory());

@@ -1,4 +1,5 @@
-// Faults that target leaders, because most protocol bugs appear during a change of leader.
+// Faults that target leaders, because most protocol bugs appear during a change of leader. A `Fault` returns a
+// description of what it injected, or null if it found no suitable target.
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
 import type { SimulatedNode } from '../node.js';
@@ -10,6 +11,7 @@ const LEADER_WAIT_TIMEOUTS = 10;
 const POLL_MS = 1;
 const ISOLATIONS_MAX = 5;
 
+/** Returns the links between the node and its peers. A link is one direction, `[from, to]`. */
 function allLinksOf(sim: SimulationContext, id: number): Link[] {
   return peersOf(sim, id).flatMap((other) => [[id, other] as const, [other, id] as const]);
 }
@@ -36,15 +38,16 @@ function newestLeader(sim: SimulationContext, group: number): SimulatedNode | nu
 }
 
 /**
- * Isolates one leader after another, together with some clients, at or shortly after its election. Each leader is
- * reconnected when its successor is isolated. The leaders thus have entries that no other replica has, and the logs
- * diverge as in figure 8 of the Raft paper.
+ * Isolates one leader after another, at or shortly after its election, sometimes together with some clients. Each
+ * leader is reconnected when its successor is isolated. The leaders thus have entries that no other replica has, and
+ * the logs diverge as in figure 8 of the Raft paper.
  */
 export const isolateSuccessiveLeaders: Fault = (sim) => {
   const group = pickGroup(sim);
   const first = newestLeader(sim, group);
   if (first === null || sim.nodes.length < 2) return null;
   const { prng, options } = sim;
+  // From 2 to ISOLATIONS_MAX.
   const isolationCount = 2 + prng.below(ISOLATIONS_MAX - 1);
   awaitNextLeader(sim, {
     group,
@@ -68,6 +71,7 @@ interface IsolationSeries {
   readonly healPrevious: () => void;
 }
 
+/** Waits for a leader with a higher term and schedules its isolation, or ends the series. */
 function awaitNextLeader(sim: SimulationContext, series: IsolationSeries): void {
   const { prng, options } = sim;
   const { group, isolationsLeft, waitUntil, previousTerm, healPrevious } = series;
@@ -121,7 +125,10 @@ function slowDownDisk(sim: SimulationContext, node: SimulatedNode): void {
   });
 }
 
-/** Delays all messages to the leader, possibly past the next election, and then drops all messages from it. */
+/**
+ * Delays all messages to a leader, possibly past the next election. Within one heartbeat interval, also starts to drop
+ * all messages from that leader.
+ */
 export const strandLeader: Fault = (sim) => {
   const leader = newestLeader(sim, pickGroup(sim));
   if (leader === null || sim.nodes.length < 2) return null;
@@ -129,6 +136,7 @@ export const strandLeader: Fault = (sim) => {
   const peers = peersOf(sim, leader.id);
   const delayMs = options.electionTimeoutMs * prng.between(0.5, 2.5);
   const durationMs = options.electionTimeoutMs * prng.between(1, 4);
+  // `clog(from, to, ms)` holds back the messages on a link.
   for (const other of peers) sim.networkFaults.clog(other, leader.id, delayMs);
   const links = peers.map((other) => [leader.id, other] as const);
   const healClients = partitionClients(sim, [leader.id]);

@@ -1,8 +1,9 @@
-// Faults of the network between nodes, and between clients and nodes. Each one returns a description for the trace, or
-// null if it found no target. `cluster.hub` is the in-memory network between the nodes.
+// The simulator's faults of the network between nodes, and between clients and nodes. Each `Fault` returns a
+// description for the run's log, or null if it found no target. `cluster.hub` is the in-memory network between the
+// nodes.
 import { drawFaultDuration, type Fault, pickPreferringLeader, pickRunning, type SimulationContext } from './context.js';
 
-/** A partition that lasts this long also breaks the connection, as a heartbeat timeout would. */
+/** A partition that lasts longer than this also breaks the connection, as a heartbeat timeout would. */
 const CONNECTION_TIMEOUT_MS = 2_000;
 
 /** A directed link: the ids of the sending and the receiving node. */
@@ -40,7 +41,7 @@ export function partitionClients(sim: SimulationContext, side: readonly number[]
   if (sim.prng.chance(0.5)) return () => undefined;
   const sameSideClients = sim.prng.subset(sim.clientIds, 0.5);
   const otherSideClients = sim.clientIds.filter((client) => !sameSideClients.includes(client));
-  // The second argument lists the clients that cannot reach the node.
+  // `partition` takes a node and the clients that cannot reach it.
   for (const id of sim.cluster.ids)
     sim.clientNetwork.partition(id, side.includes(id) ? otherSideClients : sameSideClients);
   return () => {
@@ -76,6 +77,7 @@ export const isolate: Fault = (sim) => {
 export const partitionInTwo: Fault = (sim) => {
   const otherSide = sim.prng.shuffled(sim.cluster.ids);
   if (otherSide.length < 2) return null;
+  // Moves a random number of nodes from `otherSide` to `side`, leaving at least one in each.
   const side = otherSide.splice(0, 1 + sim.prng.below(otherSide.length - 1));
   const oneWay = sim.prng.chance(0.3);
   const links = side.flatMap((a) =>
@@ -93,12 +95,14 @@ export const clog: Fault = (sim) => {
   const peers = peersOf(sim, from);
   if (peers.length === 0) return null;
   const to = sim.prng.pick(peers);
+  // The mean delay is one election timeout.
   const ms = sim.prng.exponential(sim.options.electionTimeoutMs);
   sim.networkFaults.clog(from, to, ms);
   sim.schedule(drawFaultDuration(sim), () => sim.networkFaults.unclog(from, to));
   return `the link from node ${from} to node ${to} is delayed by ${ms.toFixed(0)} ms`;
 };
 
+/** Breaks the connection between two nodes, which then reconnect. */
 export const resetPeerConnection: Fault = (sim) => {
   const victim = pickRunning(sim);
   const peers = victim === null ? [] : peersOf(sim, victim.id);
@@ -108,7 +112,10 @@ export const resetPeerConnection: Fault = (sim) => {
   return `the connection between nodes ${victim.id} and ${other} breaks`;
 };
 
-/** Flips bits in frames, like faulty memory in a switch that recomputes the link checksum afterwards. */
+/**
+ * Flips bits in frames, like faulty memory in a switch. The switch computes the Ethernet checksum after the flip, so
+ * only eraft's own checks can detect it.
+ */
 export const flipBits: Fault = (sim) => {
   const from = sim.prng.pick(sim.cluster.ids);
   const peers = peersOf(sim, from);

@@ -1,5 +1,8 @@
 // Faults of a node's process: crashes, pauses and clock jumps. A process ends in one of two modes: 'power' is a power
 // failure, which loses unsynced writes, and 'process' is a graceful stop.
+//
+// Each `Fault` returns a description for the trace, or null if it found no suitable node. `options.diskMs` is the
+// typical duration of one disk operation, and `prng.exponential(mean)` draws a random delay.
 import { EraftError } from '../../../ts/base/errors.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
 import type { SimulatedNode } from '../node.js';
@@ -11,6 +14,7 @@ export const crash: Fault = (sim) => {
   if (first === null) return null;
   const prng = sim.prng;
   const runningNodes = sim.nodes.filter((node) => node.running);
+  // 80%: no other node. 10%: all running nodes. 10%: each running node with probability 0.5.
   const extraVictims = prng.chance(0.8) ? [] : prng.chance(0.5) ? runningNodes : prng.subset(runningNodes, 0.5);
   const victims = [...new Set([first, ...extraVictims])];
   const mode = prng.chance(0.8) ? 'power' : 'process';
@@ -63,7 +67,6 @@ const WAIT_FOR_BUSY_NODE_MS = 2_000;
  * middle.
  */
 export const crashWhenBusy: Fault = (sim) => {
-  // `diskMs` is the typical duration of one disk operation.
   const { diskMs } = sim.options;
   const deadline = sim.now() + WAIT_FOR_BUSY_NODE_MS;
   const poll = (): void => {
@@ -80,6 +83,7 @@ function isBusy(raft: RaftNode | null): boolean {
   return raft !== null && (raft.installing || raft.role === 'candidate');
 }
 
+/** Freezes a node's process for a while, as SIGSTOP or a long garbage collection would. */
 export const pause: Fault = (sim) => {
   const victim = pickPreferringLeader(sim);
   if (victim?.clock == null || victim.clock.paused) return null;

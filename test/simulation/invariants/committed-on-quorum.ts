@@ -3,7 +3,7 @@ import type { EntryHeader } from '../disk-image.js';
 import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
-/** How many of the most recent configurations may define the quorum. */
+/** How many of the most recent configurations `#isQuorum` tries. */
 const RECENT_CONFS_MAX = 8;
 
 /**
@@ -17,7 +17,7 @@ const RECENT_CONFS_MAX = 8;
  */
 export class CommittedOnQuorum implements Invariant {
   readonly #context: GroupContext;
-  readonly #checkedIndex = new WeakMap<object, number>(); // the highest checked commit index, by Raft instance
+  readonly #checkedIndex = new WeakMap<object, number>(); // the highest commit index checked so far, by `RaftNode`
 
   /** The group's configurations, in the order in which this check saw them. */
   readonly #confs: Configuration[] = [];
@@ -26,6 +26,7 @@ export class CommittedOnQuorum implements Invariant {
     this.#context = context;
   }
 
+  /** Called after each simulation event. Checks the entries that the replica has committed since the last call. */
   afterEvent(replica: TrackedReplica): void {
     const { raft } = replica;
     if (raft === null) return;
@@ -52,7 +53,10 @@ export class CommittedOnQuorum implements Invariant {
     }
   }
 
-  /** Also accepts a quorum of a recent configuration, because the configuration may have changed since the commit. */
+  /**
+   * Returns whether the replica ids in `holders` are a quorum of the replica's current configuration or of a recent
+   * one, because the configuration may have changed since the commit. Also records the current one in `#confs`.
+   */
   #isQuorum({ raft }: TrackedReplica, holders: readonly number[]): boolean {
     const conf = raft?.conf;
     if (conf !== undefined && conf !== this.#confs.at(-1)) this.#confs.push(conf);
@@ -64,9 +68,9 @@ export class CommittedOnQuorum implements Invariant {
   #checkNewlyCommitted(replica: TrackedReplica, entry: EntryHeader): void {
     const { replicas } = this.#context;
     const { index, term } = entry;
-    // A disk that was lost after its acknowledgement still counts, with its former contents (`lostImage`). That is safe
-    // because only a minority of disks is ever lost. A leader needs the votes of a quorum of intact replicas, and one
-    // of those has the entry.
+    // A replica that acknowledged the entry and then lost its disk still counts, with the disk's former contents
+    // (`lostImage`). That is safe because the simulator destroys only a minority of the disks. A new leader needs the
+    // votes of a quorum of intact replicas, and one of those has the entry.
     const hasDurable = ({ image, lostImage }: TrackedReplica): boolean =>
       image.hasDurable(index, term) || lostImage?.hasDurable(index, term) === true;
     const holders = replicas.filter(hasDurable).map(({ id }) => id);
@@ -77,6 +81,7 @@ export class CommittedOnQuorum implements Invariant {
         `replica ${replica.id} commits entry ${index} of term ${term} without a quorum; it is durable on: ${holderList}`,
       );
     }
+    // Appends the entry to `context.committed`.
     this.#context.commit(entry);
   }
 }

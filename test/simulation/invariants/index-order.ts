@@ -3,10 +3,12 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * Compacted index <= applied index <= commit index <= last index. The applier's `target`, the highest index that it may
- * apply, is committed too. The log is never compacted past the index up to which RocksDB has flushed the applied state.
+ * On every replica, compacted index <= applied index <= commit index <= last index. The index up to which the replica
+ * has been told to apply (`applier.target`) does not exceed the commit index either. The log is never compacted past
+ * the index up to which RocksDB has flushed the applied state.
  *
- * Source: openraft `state_ordering`; safety rule 5 (no compaction past the flushed index) in docs/design-safety.md.
+ * Source: openraft's `state_ordering` invariant; safety rule 5 (no compaction past the flushed index) in
+ * docs/design-safety.md.
  */
 export class IndexOrder implements Invariant {
   readonly #context: GroupContext;
@@ -24,7 +26,7 @@ export class IndexOrder implements Invariant {
     this.#context.fail('IndexOrder', `the indexes of replica ${id} are out of order: ${indexes}`);
   }
 
-  /** Called periodically, because the check is too expensive to run after every event. */
+  /** Checks the flushed index. Called only periodically, because it is too expensive to run after every event. */
   deepCheck({ id, group, node: { storage } }: TrackedReplica): void {
     if (storage === null) return;
     const compacted = storage.log.compactedIndex(group);
@@ -37,8 +39,9 @@ export class IndexOrder implements Invariant {
   }
 
   /**
-   * Returns whether the group's log starts at the shard split that created the group (its `origin`), and the parent
-   * group's log still has the split entry. Recovery can then rebuild the unflushed state by replaying that entry.
+   * A group that was created by splitting a parent shard starts with its log compacted up to the index of the split
+   * entry (`origin.index`), possibly before anything is flushed. Returns whether the log still starts there, and the
+   * parent's log still has the split entry. Recovery can then rebuild the unflushed state by replaying that entry.
    */
   #canReplaySplit(compacted: number, log: LogStore): boolean {
     const { origin } = this.#context;

@@ -1,6 +1,8 @@
-// The list of invariants. Each is in its own file, which cites its source.
+// The invariants that the simulator checks. Each is in its own file, which cites the paper or project that it comes
+// from.
 //
-// Where possible, they rely on disk contents (DiskImage) and messages rather than on the state that a replica reports.
+// Where possible, an invariant inspects messages and the simulator's model of each disk (`DiskImage`), rather than
+// trusting the state that a replica reports.
 import type { GroupContext, Invariant } from '../group-checker.js';
 import { AckIsDurable } from './ack-is-durable.js';
 import { AppliedStateMatches } from './applied-state-matches.js';

@@ -12,23 +12,26 @@ import type { TrackedReplica } from '../tracked-replica.js';
  */
 export class LogRepairComplete implements Invariant {
   readonly #context: GroupContext;
-  readonly #requiredIndex = new Map<TrackedReplica, number>(); // the commit index when the repair began
+  // The group's commit index when the replica's repair began.
+  readonly #requiredIndex = new Map<TrackedReplica, number>();
 
   constructor(context: GroupContext) {
     this.#context = context;
   }
 
+  /** Called when the replica's node has opened its disk at startup. */
   onRecovered(replica: TrackedReplica, _: RecoveredLog | null): void {
-    // `node.repairing` is the simulator's own knowledge that it has damaged the log and that the repair has not ended.
+    // The simulator keeps `node.repairing` true from a restart with a corrupt or rolled-back log until the repair ends.
     if (!replica.node.repairing) this.#requiredIndex.delete(replica);
     else if (!this.#requiredIndex.has(replica)) this.#requiredIndex.set(replica, this.#context.committed.length);
   }
 
+  /** Called after every simulated event on the replica's node. Performs the check once the repair has ended. */
   afterEvent(replica: TrackedReplica): void {
     const requiredIndex = this.#requiredIndex.get(replica);
     const { image, lostImage, id, node } = replica;
-    // The repair has ended once the node runs (`multiRaft` is set), has noticed any rollback, and no longer reports a
-    // repair.
+    // The repair has ended once the node is running (`multiRaft` is not null), has noticed if its data directory was
+    // rolled back to an older copy, and no longer reports a repair.
     const { multiRaft, hasUndetectedRollback } = node;
     if (
       requiredIndex === undefined ||

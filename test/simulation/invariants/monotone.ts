@@ -9,12 +9,14 @@ interface Counters {
 }
 
 /**
- * The term, commit index, applied index and first log index never decrease during the lifetime of a process.
+ * A replica's term, commit index, applied index and first log index never decrease until the replica is restarted.
  *
- * Source: Ongaro & Ousterhout 2014, figure 2; openraft `monotonic_*`; for such a bug see NATS#5975.
+ * Source: Ongaro & Ousterhout 2014, figure 2; openraft's `monotonic_*` invariants. NATS issue 5975 is an example of
+ * such a bug.
  */
 export class Monotone implements Invariant {
   readonly #context: GroupContext;
+  /** The values at the last check, by `RaftNode`. A restart creates a new one, and so starts afresh. */
   readonly #previous = new WeakMap<object, Counters>();
 
   constructor(context: GroupContext) {

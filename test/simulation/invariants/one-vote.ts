@@ -4,21 +4,24 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * A replica votes for at most one candidate per term, including itself, across all restarts and disks. A vote, a vote
- * request or a leader's message is sent only after the corresponding term and vote are durable.
+ * A simulator invariant: a replica votes for at most one candidate per term, even across restarts and replaced disks. A
+ * vote for itself counts too. A vote, a vote request or a leader's message is sent only after the corresponding term
+ * and vote are durable.
  *
- * Source: Ongaro & Ousterhout 2014, §5.2 and figure 2; camunda/zeebe#5356, openraft `ee460f37`; safety rule 1 (a term
- *         is asserted only once it is durable) in docs/design-safety.md.
+ * Source: Ongaro & Ousterhout 2014, §5.2 and figure 2; the issue camunda/zeebe#5356; openraft commit `ee460f37`; safety
+ * rule 1 (a node sends a term only once it is durable) in docs/design-safety.md.
  */
 export class OneVote implements Invariant {
   readonly #context: GroupContext;
-  readonly #votes = new Map<string, number>(); // `voter/term` to candidate
+  readonly #votes = new Map<string, number>(); // Maps "<voter id>/<term>" to the candidate's id.
 
   constructor(context: GroupContext) {
     this.#context = context;
   }
 
-  /** Called when a replica submits a write to its WAL. `image` is the simulator's model of the replica's disk. */
+  /**
+   * Checks that a WAL write does not lower the durable term. `image` is the simulator's model of the replica's disk.
+   */
   onSubmit(replica: TrackedReplica, { hardState }: WalSubmission): void {
     const durable = replica.image.durableHardState;
     if (hardState === null || hardState.term >= durable.term) return;
@@ -29,7 +32,7 @@ export class OneVote implements Invariant {
   }
 
   onSend(from: TrackedReplica, message: Message): void {
-    // These carry the term of a future election, which no replica has entered yet.
+    // A pre-vote and its grant carry the term of a future election, which no replica has entered yet.
     if (message.type === 'preVote' || (message.type === 'preVoteReply' && message.granted)) return;
     const { term, vote } = from.image.durableHardState;
     if (term < message.term)

@@ -4,11 +4,12 @@ import type { TrackedReplica } from '../tracked-replica.js';
 const SLACK_BYTES = 8 * 1024 * 1024; // the last item admitted may exceed a byte limit
 
 /**
- * All queues stay within their limits: pending requests, data in flight to followers or the disk, and storage output
- * that JavaScript has not collected yet. That output is either "results" of applied commands, or "responses" to
- * background reads. A frame is one message from a client.
+ * All queues stay within their limits: pending client requests, data in flight to followers or the disk, and output of
+ * the Rust storage engine that JavaScript has not collected yet. That output is either "results" of applied commands,
+ * or "responses" to background reads. A "frame" is one message from a client, and a "forward" is a request that was
+ * passed on to the leader.
  *
- * Source: docs/design-replication.md; etcd-io/raft `MaxInflightMsgs`, `MaxUncommittedEntriesSize`.
+ * Sources of this invariant: docs/design-replication.md; etcd-io/raft `MaxInflightMsgs`, `MaxUncommittedEntriesSize`.
  */
 export class QueuesBounded implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;
@@ -17,7 +18,9 @@ export class QueuesBounded implements Invariant {
     this.#context = context;
   }
 
+  /** Called periodically, instead of after every event. */
   deepCheck({ id, raft, node: { kvNode, multiRaft, limits } }: TrackedReplica): void {
+    // Skip a replica that is not running.
     if (kvNode === null || raft === null || multiRaft === null) return;
     const { proposalsInFlight, readsWaiting, framesWaitingForLeader, forwardsPending } = kvNode.service.gauges;
     const { queuedBytes, resultsBytes, responsesBytes } = multiRaft.progress;

@@ -33,6 +33,7 @@ export class RejectedNotApplied implements Invariant {
     this.#context = context;
   }
 
+  /** Called for each frame that a client sends to a node. Byte 0 of a frame is its kind. */
   onRequest(connection: object, frame: Uint8Array): void {
     if (frame[0] !== FRAME.write) return;
     const { session, sequence } = decodeBatchSummary(frameBody(frame));
@@ -60,8 +61,8 @@ export class RejectedNotApplied implements Invariant {
     if (kind !== FRAME.error) return;
     const { code, outcome } = decodeError(frameBody(frame));
     const batch = this.#getOrCreate(id);
-    // A gap in a session's sequence numbers is detected during apply, so such a batch is in the log although it has no
-    // effect.
+    // A gap in a session's sequence numbers is detected only during apply, so a batch that is rejected with
+    // `ERAFT_SEQUENCE_GAP` is in the log although it has no effect.
     if (outcome !== 'not-applied' || code === 'ERAFT_SEQUENCE_GAP' || batch.sendCount > 1) return;
     batch.rejectionCode = code;
     this.#check(id, batch);
@@ -71,6 +72,7 @@ export class RejectedNotApplied implements Invariant {
     this.#hasSplit = true;
   }
 
+  /** Called at the end of a run with several shards, for each batch that took effect. */
   onBatchApplied(id: string): void {
     const rejectionCode = this.#batches.get(id)?.rejectionCode;
     if (rejectionCode)

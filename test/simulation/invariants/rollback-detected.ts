@@ -14,8 +14,8 @@ const BINDING_MESSAGES: ReadonlySet<string> = new Set([
 
 /**
  * A node whose data directory was replaced with an older copy (a rollback) does not vote, lead or acknowledge before it
- * has detected the rollback. Each start of a directory has a random id, its incarnation. Detection is possible because
- * all peers remember an incarnation that the old copy lacks.
+ * has detected the rollback. Each time a node starts, it stores a new random id, its *incarnation*, in the directory.
+ * Detection is possible because all peers remember an incarnation that the old copy lacks.
  *
  * Source: the safety argument in ts/multiraft/membership/incarnations.ts; docs/operations.md, "Backup and restore".
  */
@@ -27,8 +27,8 @@ export class RollbackDetected implements Invariant {
   }
 
   /**
-   * `hasUndetectedRollback` is cleared only when the simulator next polls the node. A node that already repairs its log
-   * (fetches the lost entries from its peers) has detected the rollback.
+   * The simulator updates `hasUndetectedRollback` by polling the node, so the flag can be out of date. `isRepairingLog`
+   * is therefore checked too: a node that is fetching the lost entries from its peers has detected the rollback.
    */
   onSend(from: TrackedReplica, message: Message): void {
     if (

@@ -22,11 +22,15 @@ export function historiesByKey(history: History): ReadonlyMap<string, History> {
   );
 }
 
-/** Lowers a read's `minRevision` to the newest write of the key that the read must reflect. */
+/**
+ * Lowers a read's `minRevision` to the revision of the newest write of the key that the read must reflect. The
+ * parameters are those of an `Array.map` callback.
+ */
 function withPerKeyMinRevision(operation: Operation, _: number, keyHistory: History): Operation {
   const { input, call } = operation;
   if (input.op !== 'get' || !input.minRevision) return operation;
   const requested = input.minRevision;
+  // `call` and `return` are positions in the history's order of events.
   const completedRevisions = keyHistory.map((other) => (other.return < call ? (outputOf(other)?.revision ?? 0) : 0));
   return {
     ...operation,
@@ -34,6 +38,7 @@ function withPerKeyMinRevision(operation: Operation, _: number, keyHistory: Hist
   };
 }
 
+/** Returns the keys that a scan found. `outcome` is an object only if the operation returned a result. */
 function keysInOutput(outcome: Operation['outcome']): readonly string[] {
   const entries = typeof outcome === 'object' ? (outcome.entries ?? []) : [];
   return entries.flatMap((entry) => entry?.key ?? []);
@@ -64,7 +69,10 @@ function asRead(operation: Operation, key: string, observed: ObservedEntry | nul
   return { ...operation, input: { op: 'get', keys: [key] }, outcome: { entries: [observed] } };
 }
 
-/** A key that the scan passed without returning it becomes a read of an absent key. */
+/**
+ * Projects a scan as a read of `key`. If the scan covered the key without returning it, the read found it absent. An
+ * empty `end` means no upper bound.
+ */
 function projectScan(
   operation: Operation,
   { first, end, limit, reverse }: Input & { op: 'scan' },
@@ -99,7 +107,8 @@ function projectTransaction(
   output: Output | null,
   key: string,
 ): Operation | null {
-  // `refused`: the store rejected the write, without effect. `failed`: the conditions (`when`) that did not hold.
+  // `refused` means that the store rejected the write without effect. `failed` lists the conditions in `when` that did
+  // not hold, each with the entry that it found, so a failed condition acts as a read of its key.
   if (output?.refused === true) return null;
   if (output?.failed !== undefined) {
     const failure = output.failed.find(({ index }) => when[index]?.key === key);

@@ -1,11 +1,12 @@
-// The call and return events that the search (search.ts) has not linearized yet. A task is one operation to be ordered.
-// Its "return" is `effectiveBy`, the position in the history by which it must have taken effect. A write with unknown
-// outcome, which might never take effect, has no return.
+// The call and return events that the linearizability search (search.ts) has not yet placed in its sequential order. A
+// task is one operation to be ordered. A position is an index in the real-time order of the history's events. A task's
+// return event is at `effectiveBy`, the position by which it must have taken effect. A write with unknown outcome might
+// never take effect, and then has no return event.
 import type { Task } from './tasks.js';
 
 /**
  * A doubly linked list of events in real-time order. Task i's call is list node 2i + 1, and its return is node 2i + 2.
- * Node 0 is the head, and -1 marks the end.
+ * Node 0 is the head, and -1 marks the end. The methods identify a task by its index in `tasks`.
  */
 export class EventList {
   readonly #next: Int32Array;
@@ -60,15 +61,18 @@ export class EventList {
   }
 
   /**
-   * Removes a task's events. The return is unlinked first, so that the removed call's `next` skips it; `callAfter`
-   * relies on that.
+   * Removes a task's events. An unlinked node keeps its `next` pointer, which `callAfter` follows. The return is
+   * unlinked first, so that the call's pointer cannot lead to it.
    */
   remove(taskIndex: number): void {
     if (this.#hasReturn[taskIndex] === 1) this.#unlink(2 * taskIndex + 2);
     this.#unlink(2 * taskIndex + 1);
   }
 
-  /** Undoes `remove`. Must be called in reverse order, because removed nodes keep their former neighbors. */
+  /**
+   * Undoes `remove`. Tasks must be restored in the reverse order of their removal, because an unlinked node still
+   * points to its former neighbors.
+   */
   restore(taskIndex: number): void {
     this.#relink(2 * taskIndex + 1);
     if (this.#hasReturn[taskIndex] === 1) this.#relink(2 * taskIndex + 2);

@@ -1,5 +1,5 @@
-// The keys that an operation reads and writes. The linearizability search uses them to skip orders that cannot make a
-// difference.
+// An operation's *footprint* is the keys that it reads and writes. The linearizability search uses footprints to skip
+// orderings of operations that cannot change the result.
 import { changesOf, keyOfChange, keysWithin, rangeOf, type Task } from './tasks.js';
 
 export interface Footprint {
@@ -9,7 +9,7 @@ export interface Footprint {
 }
 
 /**
- * Returns the footprint of a task, one operation of the search.
+ * Returns the footprint of a task: an operation as the search sees it. Its `output` is null if the outcome is unknown.
  *
  * @param keys - The sorted keys that a range operation may cover.
  */
@@ -26,11 +26,13 @@ export function footprintOf({ op, output, isReadOnly }: Task, keys: readonly str
     if (input.op === 'deleteRange') for (const key of within) writes.add(key);
   }
   if (input.op === 'get') for (const key of input.keys) reads.add(key);
+  // `when` lists a transaction's conditions.
   if (input.op === 'transact') for (const { key } of input.when) reads.add(key);
   for (const change of changesOf(input)) {
     const key = keyOfChange(change);
+    // A put or delete reads its key only if it returned the previous entry.
     const readsKey = 'append' in change || 'increment' in change || output?.previous !== undefined;
-    // A read-only task with changes is a write that failed or was rejected, which may be due to the key's value.
+    // A write that failed or was rejected counts as read-only, and its failure may depend on the key's value.
     if (readsKey || isReadOnly) reads.add(key);
     writes.add(key);
   }

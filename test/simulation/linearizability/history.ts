@@ -73,7 +73,7 @@ export interface Output {
   readonly revision?: number | undefined;
   /** For get, one element per key. For scan, the entries found, each with its `key`. */
   readonly entries?: readonly (ObservedEntry | null)[] | undefined;
-  /** For scan, whether the page ended before the range did. */
+  /** For scan, whether more entries remain in the range after the returned ones. */
   readonly more?: boolean | undefined;
   /** For put and delete, the previous entry. */
   readonly previous?: ObservedEntry | null | undefined;
@@ -83,7 +83,10 @@ export interface Output {
   readonly value?: number | undefined;
   /** For deleteRange, the number of deleted keys. */
   readonly count?: number | undefined;
-  /** For transact, the conditions that failed, with the entries that they found. Absent if all conditions held. */
+  /**
+   * For transact, the conditions that failed: the index of each in `when`, and the current entry of its key. Absent if
+   * all conditions held.
+   */
   readonly failed?: readonly { readonly index: number; readonly current: ObservedEntry | null }[] | undefined;
   /**
    * Whether the write was rejected without effect because of the stored data: a non-numeric value, or an exceeded
@@ -114,7 +117,10 @@ export interface Operation {
 
 export type History = readonly Operation[];
 
-/** One line of the file. `ret` ends an operation with a result, and `info` ends it with an error. */
+/**
+ * One line of the file. `op` is the operation's id. `ret` ends an operation with a result, and `info` (Jepsen's name)
+ * ends it with an error.
+ */
 type Event =
   | { readonly ev: 'call'; readonly op: number; readonly t: number; readonly client: number; readonly in: Input }
   | { readonly ev: 'ret'; readonly op: number; readonly t: number; readonly out: Output }
@@ -145,7 +151,7 @@ export class HistoryRecorder {
     this.#record({ ev: 'ret', op, t, out: output });
   }
 
-  /** Records that a write failed with the given outcome, or that a read failed. */
+  /** Records that an operation ended with an error. `outcome` says whether it may still have taken effect. */
   failed(op: number, outcome: 'unknown' | 'not-applied', t: number): void {
     this.#record({ ev: 'info', op, t, outcome });
   }
@@ -162,7 +168,8 @@ export class HistoryRecorder {
 }
 
 /**
- * Parses the lines of a HistoryRecorder. Ignores a last line without a line feed, which a crash has torn.
+ * Parses the lines that a HistoryRecorder wrote. Ignores a last line without a line feed, because a crash has cut it
+ * short.
  *
  * @throws Error with the line number, if any other line is not a valid event.
  */

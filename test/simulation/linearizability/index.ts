@@ -37,17 +37,18 @@ export { describe } from './report.js';
 
 export interface CheckOptions {
   /**
-   * The maximum number of steps over all partitions. A step tests one operation against the model. Exceeding the limit
-   * gives an `unfinished` verdict.
+   * The maximum number of search steps over all partitions. A search step tests one operation against the model.
+   * Exceeding the limit gives an `unfinished` verdict.
    */
   readonly stepsMax?: number;
   /**
-   * Whether a stale read must be at least as new as every revision that its client observed earlier. Default: false.
+   * Whether to check session guarantees: a stale read must be at least as new as every revision that its client
+   * observed earlier. Default: false.
    */
   readonly sessions?: boolean;
   /**
-   * Whether revisions increase across all keys (`global`, the default) or only per key (`per-key`). `per-key` skips
-   * step 1, and so leaves stale reads unchecked; use shards.ts for a complete check.
+   * Whether revisions increase across all keys (`global`, the default) or only per key (`per-key`). `per-key` skips the
+   * checks of revisions.ts, and so leaves stale reads unchecked; use shards.ts for a complete check.
    */
   readonly revisions?: 'global' | 'per-key';
 }
@@ -72,8 +73,9 @@ export interface Failure {
 
 export type Verdict = { readonly ok: true; readonly steps: number; readonly partitions: number } | Failure;
 
-/** The most expensive of 10,000 simulated histories took about four million steps. */
+/** About three times the four million steps that the most expensive of 10,000 simulated histories took. */
 export const STEPS_MAX_DEFAULT = 12_000_000;
+/** The step limit of each repeated search in `explainIllegal`. */
 const EXPLAIN_STEPS_MAX = 200_000;
 
 /**
@@ -84,6 +86,7 @@ export function checkHistory(history: History, options: CheckOptions = {}): Verd
   const keys = allKeys(history);
   const tasks = tasksOf(history);
   const analysis = analyzeUnknownWrites(tasks, keys);
+  // Without global revisions, `orderByKey` adds ordering constraints to the tasks from the revisions of each key.
   const hasGlobalRevisions = options.revisions !== 'per-key';
   if (hasGlobalRevisions) {
     const revisionViolation = checkRevisions(history, tasks, keys, { sessions: options.sessions ?? false });
@@ -176,18 +179,21 @@ function searchFailure(
   history: History,
   steps: number,
 ): Failure {
-  // `blocked` is the operation that had to come next but could not, and `candidates` are all that were eligible.
+  // `blocked` is the operation that had to come next but contradicts the model. `candidates` are all operations that
+  // were eligible to come next.
   const { blocked, prefix, candidates } = result;
   if (blocked === null) throw new Error('the search reported an illegal partition without a blocked operation');
   const { input } = blocked;
   const isRangeOperation = input.op === 'scan' || input.op === 'deleteRange';
   const involvedKeys = [...keysOf(input), ...[...observationsOf(blocked)].map((item) => item.key)];
+  // To stay readable, the report shows at most six keys, in a few of the states that the longest legal orders lead to.
   const keys = [...new Set(isRangeOperation ? [...partition.keys, ...involvedKeys] : involvedKeys)].slice(0, 6);
   const stateTexts = result.states.map((state) =>
     keys.map((key) => `${key}: ${describeModelEntry(model.entryAt(state, key))}`).join(', '),
   );
   const prefixText = `of the ${prefix.length} preceding operations`;
   const reason = `every order ${prefixText} leaves ${[...new Set(stateTexts)].join(' or ') || 'nothing'}`;
+  // A write with unknown outcome need not be ordered at all, unless another operation saw its effect.
   const observedText = blocked.outcome === 'unknown' ? ', and it was observed' : '';
   const violation = `${describe(blocked)}${observedText}, but ${reason}`;
   return {

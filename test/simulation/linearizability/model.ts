@@ -2,9 +2,10 @@
 // step. It is a state machine over one partition: a set of keys that is checked independently. A task is one operation
 // to be ordered, and a revision is the number that the store assigns to a write.
 //
-// If a write's revision was not reported, the model tries each possibility as a separate state: every revision that was
-// observed on the key with that value, and a revision that no client observed. Later observations rule out the wrong
-// ones. The model does not check that the known revisions leave a gap for an unobserved one.
+// If a write's response did not report its revision, the model tries each possibility as a separate state: every
+// revision that a client observed together with the written key and value, and 0, which stands for any revision that no
+// client observed. Later observations rule out the wrong ones. The model does not check that an unused number exists
+// between the neighbouring revisions for such an unobserved one.
 import type { Change, Condition, Input, ObservedEntry, Output } from './history.js';
 import {
   changesOf,
@@ -25,8 +26,8 @@ export interface ModelEntry {
   /** Zero stands for a revision that no client observed. */
   readonly revision: number;
   /**
-   * An id for the value if it is a "unique value": one that a client observed, and that the key can have had only once.
-   * Otherwise -1.
+   * A *unique value* is one that a client observed, and that was written to this key only once. This is its id, or -1
+   * for any other value.
    */
   readonly uniqueValueId: number;
 }
@@ -51,7 +52,9 @@ type Overlay = Map<number, string | null>;
 type RangeInput = Extract<Input, { op: 'scan' | 'deleteRange' }>;
 
 export class Model {
-  /** Whether revisions increase across all keys. If not, `State.lastRevision` stays 0. */
+  /**
+   * Whether all keys of the partition share one increasing sequence of revisions. If not, `State.lastRevision` stays 0.
+   */
   readonly hasGlobalRevisions: boolean;
   readonly #keys: readonly string[];
   readonly #keyIndexes: ReadonlyMap<string, number>;
@@ -64,7 +67,8 @@ export class Model {
   /**
    * @param keys - The sorted keys of the partition.
    * @param tasks - The tasks of the partition, with all known revisions filled in.
-   * @param canonicalize - Maps equivalent values that no client observed to one placeholder (see unknown.ts).
+   * @param canonicalize - Replaces a value that no client observed with a placeholder, so that states which differ only
+   *   in such values become equal (see unknown.ts).
    */
   constructor(
     keys: readonly string[],
@@ -76,6 +80,7 @@ export class Model {
     this.#canonicalize = canonicalize;
     this.#keys = keys;
     this.#keyIndexes = new Map(keys.map((key, keyIndex) => [key, keyIndex]));
+    // Tells whether some write to a key is known to have a given revision.
     const isKnownWrite = knownWritesIn(tasks);
     for (const { op, uniqueValuesSeen } of tasks) {
       for (const { key, value } of uniqueValuesSeen)
@@ -115,7 +120,7 @@ export class Model {
     return this.#uniqueValueIds.get(this.#uniqueValueKey(key, value)) ?? this.#uniqueValueIds.size;
   }
 
-  /** The number of unique values, which is the upper bound of `ModelEntry.uniqueValueId`. */
+  /** The number of unique values, which is the exclusive upper bound of `ModelEntry.uniqueValueId`. */
   get uniqueValueCount(): number {
     return this.#uniqueValueIds.size;
   }
@@ -138,8 +143,9 @@ export class Model {
   }
 
   /**
-   * Returns whether a read-only task (a read, a failed transaction or a refused write) could have produced its result
-   * in this state. Throughout this class, a null `output` means that the outcome is unknown.
+   * Returns whether a read-only task could have produced its result in this state. Such a task is a read, a transaction
+   * whose conditions (`when`) failed, or a write that the store refused because of the stored data. Throughout this
+   * class, a null `output` means that the outcome is unknown.
    */
   isConsistentRead(state: State, { op, output }: Task): boolean {
     const { input } = op;
@@ -162,6 +168,7 @@ export class Model {
   nextStates(state: State, task: Task, nextKnownRevision: number): State[] {
     const overlay = this.#overlayOf(state, task.op.input, task.output);
     if (overlay === null) return [];
+    // `knownRevision` is 0 if the write's revision is not known.
     if (task.knownRevision > 0)
       return task.knownRevision > state.lastRevision
         ? [this.#applyOverlay(state, overlay, task.knownRevision, task.knownRevision)]
@@ -177,6 +184,7 @@ export class Model {
     return states;
   }
 
+  /** Returns the observed revisions that a write with these changes may have had. */
   #candidateRevisions(overlay: Overlay): Set<number> {
     const found = new Set<number>();
     for (const [keyIndex, value] of overlay) {
@@ -259,6 +267,7 @@ export class Model {
     return true;
   }
 
+  /** Like `#overlayOf`, for a range deletion. */
   #deletedRange(state: State, input: RangeInput, output: Output | null): Overlay | null {
     const present = this.#existingKeysIn(state, input);
     const deleted = present.slice(0, input.limit ?? present.length);

@@ -10,22 +10,25 @@
 import { allKeys, keysOf, keysWithin, observationsOf, rangeOf, type Task } from './tasks.js';
 
 export interface Partition {
-  /** The sorted keys. Empty for the partition of operations whose ranges contain no key. */
+  /**
+   * The keys, sorted. Empty for one special partition, which holds the range operations that cover no key of the
+   * history.
+   */
   readonly keys: readonly string[];
   readonly tasks: readonly Task[];
 }
 
 /**
- * Returns the smallest partitions such that each task (an operation to be ordered) has all its keys in one of them.
- * Preserves the order of the tasks.
+ * Divides the tasks (the operations to be ordered) into as many partitions as possible, such that tasks that share a
+ * key are in the same partition. Preserves the order of the tasks.
  */
 export function partitionTasks(tasks: readonly Task[]): Partition[] {
   const keys = allKeys(tasks.map((task) => task.op));
   const keySets = new UnionFind(keys);
   const keysByTask = tasks.map((task) => keysTouchedBy(task, keys));
   for (const taskKeys of keysByTask) for (const key of taskKeys) keySets.union(taskKeys[0] ?? key, key);
-  // Keyed by `of <root key>`, or by 'none' for the tasks without keys. The prefix avoids a clash with a key named
-  // "none".
+  // Keyed by `of <root>`, where the root is the key that represents its set in `keySets`, or by 'none' for the tasks
+  // without keys. The prefix avoids a clash with a key named "none".
   const partitions = new Map<string, { keys: string[]; tasks: Task[] }>();
   const partitionFor = (root: string): { keys: string[]; tasks: Task[] } => {
     const partition = partitions.get(root) ?? { keys: [], tasks: [] };
@@ -43,7 +46,7 @@ export function partitionTasks(tasks: readonly Task[]): Partition[] {
 function keysTouchedBy(task: Task, keys: readonly string[]): readonly string[] {
   const range = rangeOf(task.op.input);
   if (range === null) return keysOf(task.op.input);
-  // Include keys that a scan returned from outside its range, so that the search can report them.
+  // A faulty scan may return keys outside its range. Include them, so that the linearizability check sees the error.
   const returnedKeys = [...observationsOf(task.op)].map((observation) => observation.key);
   return [...keysWithin(range, keys), ...returnedKeys];
 }

@@ -19,7 +19,8 @@ export function methodNameOf(op: Operation): string {
 /** Describes a call, for example `get of k by client 3 at 12.3–14.1`. */
 export function describeCall(op: Operation): string {
   const stale = (op.input.op === 'get' || op.input.op === 'scan') && op.input.stale === true ? 'stale ' : '';
-  // Use timestamps if they were recorded, and otherwise positions in the history. An unknown outcome has no return.
+  // Use timestamps if they were recorded, and otherwise positions in the history. An operation with unknown outcome
+  // never returned, so its end is left blank.
   const [from, to] = [op.calledAt ?? op.call, op.returnedAt ?? op.return];
   const until = op.return === Number.POSITIVE_INFINITY ? '' : String(to);
   return `${stale}${methodNameOf(op)} of ${describeArguments(op.input)} by client ${op.client} at ${from}–${until}`;
@@ -87,8 +88,8 @@ export function describeObserved(observed: ObservedEntry | null): string {
 }
 
 /**
- * Describes a key's entry in the checker's model of the store (model.ts). The model represents a value that no client
- * observed by NUL characters, and an unobserved revision (write number) by 0.
+ * Describes a key's entry in the checker's model of the store (model.ts). There, a value that no client observed is a
+ * placeholder that starts with NUL, and a revision (write number) that no client observed is 0.
  */
 export function describeModelEntry(entry: ModelEntry | null): string {
   if (entry === null) return 'no entry';
@@ -111,9 +112,9 @@ function involvedKeys(op: Operation): Set<string> {
 }
 
 /**
- * Returns `op` and the operations that help to understand its violation, in call order and at most `RELATED_MAX`.
- * Prefers the writes that `op` observed, then `candidates` (the operations that the search could have ordered next),
- * then concurrent operations, then the latest earlier ones on the same keys.
+ * Returns `op`, which violates linearizability, and the operations that help to explain why: at most `RELATED_MAX` in
+ * all, in call order. Prefers the writes that `op` observed, then `candidates` (the operations that the checker could
+ * have ordered next when it got stuck), then concurrent operations, then the latest earlier ones on the same keys.
  */
 export function relatedOperations(op: Operation, history: History, candidates: readonly Operation[]): Operation[] {
   const keys = involvedKeys(op);

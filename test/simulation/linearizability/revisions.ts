@@ -1,5 +1,5 @@
-// Checks, without the linearizability search (search.ts), what revisions prove about the order of writes and the states
-// that reads observed.
+// Checks what revisions alone prove about the order of writes and about the states that reads observed. This needs no
+// linearizability search (search.ts).
 //
 // A revision is a command's position in the single log that all replicas apply, so writes take effect in revision order
 // regardless of their keys. An entry is a key's value with the revision of its last write. For all completed operations
@@ -11,8 +11,9 @@
 // - A read observes all its keys at one log prefix. The prefix includes the `minRevision` that the read requested.
 //   Unless the read allowed stale data, it also includes every revision that was returned before the read's call.
 //
-// The search cannot check stale reads, and checks the other rules only among keys that some operation connects.
-// Operations with an unknown revision (`knownRevision` is 0) weaken these checks, but never cause a false violation.
+// These checks complement the search, which cannot check stale reads, and which relates two keys only if multi-key
+// operations link them. Writes with an unknown revision (represented as 0) weaken these checks, but never cause a false
+// violation.
 import type { History, ObservedEntry, Operation } from './history.js';
 import { describe, describeObserved } from './report.js';
 import { isRead, isStale, keysWithin, observationsOf, outputOf, type Task, tasksOf } from './tasks.js';
@@ -50,7 +51,7 @@ const NO_FLOOR: RevisionFloor = { revision: 0, source: null };
 /**
  * Returns the first violation, or null if there is none.
  *
- * @param tasks - The operations that the search would order (tasks.ts), including those that it may drop as irrelevant.
+ * @param tasks - The history's operations as prepared for the search (tasks.ts), before it drops the irrelevant ones.
  * @param keys - All keys of the history, sorted.
  */
 export function checkRevisions(
@@ -69,10 +70,9 @@ class RevisionCheck {
   /** The writes to each key. */
   readonly #timelines: Timelines;
   readonly #checksClientOrder: boolean;
-  /**
-   * For each operation, the highest revision that was returned before its call: to any client, and to its own client.
-   */
+  /** For each operation, the highest revision that was returned to any client before its call. */
   readonly #globalFloors = new Map<Operation, RevisionFloor>();
+  /** Like `#globalFloors`, but counts only the revisions returned to the operation's own client. */
   readonly #clientFloors = new Map<Operation, RevisionFloor>();
   /** The completed write that reported each revision. */
   readonly #writeByRevision = new Map<number, Operation>();
@@ -91,7 +91,11 @@ class RevisionCheck {
     return this.#checkWrites() ?? this.#checkObservations();
   }
 
-  /** Computes the floors in one sweep over real time. A call and a return at the same position count as concurrent. */
+  /**
+   * Computes the floors in one sweep over the history. `op.call` and `op.return` are positions in the order of events,
+   * and a call and a return at the same position count as concurrent. `outputOf` is null unless the operation
+   * succeeded.
+   */
   #computeFloors(): void {
     const calls = this.#history.toSorted((a, b) => a.call - b.call);
     const returns = this.#history.filter((op) => outputOf(op) !== null).sort((a, b) => a.return - b.return);
@@ -154,6 +158,7 @@ class RevisionCheck {
     const write = revision === undefined ? undefined : timeline.writeAt(revision);
     if (write !== undefined) {
       if (write.task.op.call > op.return) return writtenLater(write);
+      // 'an entry' means that the key certainly exists after the write.
       const matchesWrite = write.result === 'an entry' && (value === undefined || write.canProduce(value));
       return matchesWrite ? null : `revision ${write.revision} belongs to ${describe(write.task.op)}`;
     }
@@ -168,6 +173,7 @@ class RevisionCheck {
     return `no write produced ${describeObserved(observed)} at ${key}${this.#describeRejectedWriter(key, observed)}`;
   }
 
+  /** Returns a suffix for the error message if a write that was reported as not applied would explain the entry. */
   #describeRejectedWriter(key: string, observed: ObservedEntry): string {
     const rejected = this.#history.filter((op) => op.outcome === 'not-applied' && !isRead(op.input));
     const [write] = new Timelines(tasksOf(rejected.map((op) => ({ ...op, outcome: 'unknown' }))), this.#keys)
@@ -237,6 +243,7 @@ class RevisionCheck {
     const { input } = op;
     const output = outputOf(op);
     if (output?.revision !== undefined) {
+      // This is a write, whose observations (such as the previous value) are from just before it.
       const before = output.revision - 1;
       return { from: before, to: before, reason: () => 'it must observe the state directly before its own revision' };
     }
@@ -296,6 +303,7 @@ function maxRevisionOf(op: Operation): number {
  */
 function intervalsOf(timeline: Timeline, observed: ObservedEntry | null, reader: Operation): RevisionInterval[] | null {
   const intervalFrom = (from: number): RevisionInterval => {
+    // Skips range deletions with a limit, which may not have reached this key.
     const endedBy = timeline.nextCertainWrite(from);
     return { from, to: endedBy === undefined ? Number.POSITIVE_INFINITY : endedBy.revision - 1, endedBy };
   };

@@ -1,17 +1,19 @@
 // Searches for an order of a partition's operations that is consistent with real time and with every result.
 //
 // The algorithm is that of Wing and Gong (1993) with Lowe's memoization (2017), as in Porcupine. Any operation that was
-// called before the first remaining return may come next. The search "takes" one that the model accepts, by appending
-// it to the order. It then continues, and backtracks at a dead end. It never enters a configuration (a model state with
-// a set of taken operations) twice.
+// called before the first remaining return may come next. The search "takes" one that the model (a sequential key-value
+// store) accepts, by appending it to the order. It then continues, and backtracks at a dead end. It never enters a
+// configuration (a model state with a set of taken operations) twice.
 //
 // Terms:
 //
-// - A partition is a set of keys with their operations, and a task is one of these operations.
+// - A partition is a set of keys with their operations, and a task is one of these operations. Plain numbers in lists
+//   and maps are task indexes.
 // - A revision is the number that the store assigns to a write.
-// - A task is "required" if it is known to have taken effect. Its `effectiveBy`, which serves as its return, is then
-//   finite.
-// - An "unknown write" is one with unknown outcome. It is "unused" while no operation after it depends on it.
+// - A task is "required" if it is known to have taken effect. Its `effectiveBy`, the point in the history by which it
+//   did so, is then finite and serves as its return. The other tasks are "optional".
+// - An "unknown write" is one with unknown outcome. It is optional unless another operation proves that it took effect.
+//   Once taken, it is "unused" while no operation after it depends on it.
 // - The "window" is the first remaining return and the remaining calls before it.
 //
 // These rules prune the search:
@@ -25,9 +27,9 @@
 // - If revisions increase only per key, the search tries only the operation that returns first and those that may have
 //   to precede it. All others can come later.
 // - Identical unknown writes ("twins") are interchangeable, so they are taken in call order.
-// - A run of unknown writes must end with an operation that depends on each of them, directly or transitively
-//   (footprint.ts). Otherwise the write could be postponed or omitted, since no operation has to follow it.
-// - A unique value, which its key can have only once, is not overwritten until all its observers are taken.
+// - Consecutive unknown writes must be followed by an operation that depends on each of them, directly or transitively
+//   (footprint.ts). Otherwise one of the writes could be postponed or omitted, since no operation has to follow it.
+// - A unique value (one that is written to its key only once) is not overwritten until all tasks that saw it are taken.
 import { EventList } from './event-list.js';
 import { dependencyOn, type Footprint, footprintOf, footprintsConflict } from './footprint.js';
 import type { Operation } from './history.js';
@@ -40,7 +42,7 @@ export interface SearchResult {
   readonly outcome: 'legal' | 'illegal' | 'unfinished';
   /** The number of model evaluations. */
   readonly steps: number;
-  /** A legal prefix with the most required operations. */
+  /** Of the legal prefixes found, one that contains the largest number of required operations. */
   readonly prefix: readonly Operation[];
   /** The operation that had to follow the prefix, but could not. */
   readonly blocked: Operation | null;
@@ -107,6 +109,7 @@ class Search {
   readonly #previousTwin: ReadonlyMap<number, number>;
   /** For each task, the tasks that must precede it in addition to the real-time order. */
   readonly #predecessors: readonly (readonly number[])[];
+  /** For each task, the keys that it reads and writes. */
   readonly #footprints: readonly Footprint[];
   /** For each task, the ids of the unique values that it observed. */
   readonly #uniqueValuesSeen: readonly (readonly number[])[];
@@ -177,8 +180,8 @@ class Search {
 
   /**
    * Returns the unused writes after a candidate has led to `state`, or null if this branch can be pruned. The candidate
-   * is "movable" if it is an unknown write that received no known revision, so that nothing fixes its position. A
-   * movable candidate joins the unused writes.
+   * is "movable" if it is an unknown write that has no known revision and did not advance the state's last observed
+   * revision, so that nothing fixes its position. A movable candidate joins the unused writes.
    */
   #unusedWritesAfter(frame: Frame, taskIndex: number, state: State): readonly number[] | null {
     const { output, knownRevision } = this.#task(taskIndex);
@@ -188,7 +191,7 @@ class Search {
       const dependency = this.#dependencyOn(write, taskIndex);
       if (dependency === 'overwritten' || (dependency === 'independent' && !isMovable)) return null;
       if (dependency !== 'independent') continue;
-      // independent optional writes commute, so only ascending task order is tried
+      // Independent optional writes commute, so only ascending task order is tried.
       if (taskIndex < write && !this.#isRequired(taskIndex) && !this.#isRequired(write)) return null;
       stillUnused.push(write);
     }
@@ -218,7 +221,7 @@ class Search {
     const unusedWrites = unusedBefore.filter(
       (write) => !takenReads.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'dependent'),
     );
-    // Prune if a read has ended the run of unknown writes without depending on all of them.
+    // Prune if reads were taken, but an unknown write before them is still unused.
     const hasUnusedRun = takenReads.length > 0 && unusedWrites.length > 0;
     const candidates = !hasUnusedRun && this.#markVisited(window, unusedWrites, state) ? this.#candidates(window) : [];
     this.#frames.push({ state, takenReads, unusedWrites, candidates, nextCandidate: 0, transitions: [], taken: -1 });
@@ -258,6 +261,8 @@ class Search {
   #dependenciesOfFirstReturn(window: readonly number[]): number[] {
     const dependencies = new Set([this.#events.firstReturn()]);
     for (const later of dependencies) {
+      // If `later` still waits for a known predecessor, follow only that one. The loop also visits the tasks that it
+      // adds.
       const missingPredecessor = this.#predecessors[later]?.find((taskIndex) => this.#isTaken[taskIndex] === 0);
       for (const taskIndex of window) {
         if (
@@ -296,6 +301,7 @@ class Search {
   /** Returns whether a write overwrites a unique value that a task not yet taken has observed. */
   #overwritesValueStillNeeded(before: State, after: State, taskIndex: number): boolean {
     return before.entries.some((entry, keyIndex) => {
+      // `uniqueValueId` is -1 for a value that is not unique.
       if (entry === null || entry.uniqueValueId < 0 || after.entries[keyIndex] === entry) return false;
       const ownObservations = this.#uniqueValuesSeen[taskIndex]?.includes(entry.uniqueValueId) === true ? 1 : 0;
       return (this.#pendingObservers[entry.uniqueValueId] ?? 0) > ownObservations;
@@ -400,6 +406,7 @@ class Search {
   }
 }
 
+/** Maps each optional write to the identical one that was called most recently before it, if any. */
 function findTwins(tasks: readonly Task[]): Map<number, number> {
   const latestByInput = new Map<string, number>();
   const previousTwin = new Map<number, number>();

@@ -3,7 +3,8 @@
 import type { Change, History, Input, ObservedEntry, Operation, Output } from './history.js';
 
 /**
- * An operation for the search to order: a completed operation other than a stale read, or a write with unknown outcome.
+ * An operation for the search to order. It is either a completed operation (except a stale read), or a write whose
+ * outcome is unknown.
  */
 export interface Task {
   readonly op: Operation;
@@ -12,18 +13,21 @@ export interface Task {
   /** Whether the operation changed nothing: a read, a failed transaction or a rejected write. */
   readonly isReadOnly: boolean;
   /**
-   * The write's revision (the number that the store assigned to it), or 0 if that is not known. unknown.ts infers it
-   * for some writes with unknown outcome.
+   * The write's revision (the number that the store assigned to it), or 0 if that is not known. For some writes with
+   * unknown outcome, unknown.ts infers it from what other operations observed.
    */
   knownRevision: number;
   /**
-   * The position in the history's sequence of calls and returns by which the operation took effect. Infinity if the
-   * operation might never have taken effect.
+   * The latest time at which the operation can have taken effect, as a position in the history's sequence of calls and
+   * returns. Infinity if it might never have taken effect.
    */
   effectiveBy: number;
   /** The tasks that must precede this one, as inferred from observed values and revisions. */
   readonly predecessors: Set<Task>;
-  /** The values that this task observed and that were written only once to their key. unknown.ts fills this in. */
+  /**
+   * The values that this task observed, limited to those that only one write stored under that key. unknown.ts fills
+   * this in.
+   */
   readonly uniqueValuesSeen: { readonly key: string; readonly value: string }[];
 }
 
@@ -44,6 +48,7 @@ export function isStale(input: Input): boolean {
   return (input.op === 'get' || input.op === 'scan') && input.stale === true;
 }
 
+/** Returns the operation's result, or null if its outcome is 'unknown' or 'not-applied'. */
 export function outputOf(op: Operation): Output | null {
   return typeof op.outcome === 'string' ? null : op.outcome;
 }
@@ -99,8 +104,8 @@ export function keysWrittenBy(input: Input): ReadonlySet<string> {
 }
 
 /**
- * Returns whether `revision` belongs to a known write to `key`. Also returns true for 0, which in a transaction's
- * condition stands for an absent key.
+ * Returns whether a write to `key` is known to have this revision. Also returns true for revision 0, which a
+ * transaction's condition uses to require that the key is absent.
  */
 export type IsKnownWrite = (key: string, revision: number) => boolean;
 
@@ -111,7 +116,10 @@ export function knownWritesIn(tasks: readonly Task[]): IsKnownWrite {
   return (key, revision) => revision === 0 || writes.has(`${revision} ${key}`);
 }
 
-/** Yields the entries that an operation's result revealed. For a scan, these are only the entries that it returned. */
+/**
+ * Yields each key whose state an operation's result revealed, with its entry, or null if it was absent. For a scan,
+ * yields only the returned keys, not the absent ones.
+ */
 export function* observationsOf(
   op: Operation,
 ): Generator<{ readonly key: string; readonly observed: ObservedEntry | null }> {

@@ -1,5 +1,5 @@
 // The writes to each key, ordered by revision (the number that the store assigns to a write) where that is known.
-// revisions.ts uses them to find the write that produced an observed entry.
+// revisions.ts uses them to find the write that produced an entry (a key's value and revision) that a client observed.
 import type { Change, ObservedEntry, Operation } from './history.js';
 import { changesOf, keyOfChange, keysWithin, type Task } from './tasks.js';
 
@@ -9,7 +9,7 @@ interface Effect {
    * Whether the key exists afterwards. `either` is for a range deletion with a limit, which may stop before the key.
    */
   readonly result: 'an entry' | 'no entry' | 'either';
-  /** The resulting value, or null if it depends on the previous value. */
+  /** The resulting value. Null if it depends on the previous value, and for a range deletion. */
   readonly value: string | null;
   /** Returns whether the write can result in this value. */
   canProduce(value: string): boolean;
@@ -17,7 +17,7 @@ interface Effect {
 
 /** A write to one key. */
 export interface KeyWrite extends Effect {
-  /** The operation that made the write. */
+  /** The operation that made the write, in the form that the linearizability search uses. */
   readonly task: Task;
   /** Zero if the revision is not known. */
   readonly revision: number;
@@ -46,7 +46,7 @@ export class Timeline {
 
   /**
    * Returns all writes that can have produced the observed entry, regardless of its revision. A null `observed` means
-   * that the key was absent.
+   * that the key was absent. If the observation has no value, any write that leaves an entry qualifies.
    */
   possibleWriters(observed: ObservedEntry | null): readonly KeyWrite[] {
     if (observed === null) return this.#deletions;
@@ -58,7 +58,7 @@ export class Timeline {
     );
   }
 
-  /** Returns the write with this revision, if it changed the key. */
+  /** Returns the write to this key that has this revision, if there is one. */
   writeAt(revision: number): KeyWrite | undefined {
     const write = this.#withRevision[this.#lowerBound(revision)];
     return write?.revision === revision ? write : undefined;
@@ -73,6 +73,7 @@ export class Timeline {
     return this.#withRevision[index];
   }
 
+  /** Returns the index of the first write whose revision is at least `revision`. */
   #lowerBound(revision: number): number {
     let [from, to] = [0, this.#withRevision.length];
     while (from < to) {
@@ -142,6 +143,7 @@ function effectOf(changes: readonly Change[], op: Operation): Effect {
       result = 'no entry';
     }
   }
+  // A string outcome is 'unknown' or 'not-applied', and so has no output.
   const output = typeof op.outcome === 'string' ? null : op.outcome;
   const { exact, suffix, isNumber } = knownValue;
   return {

@@ -35,12 +35,13 @@ import {
 
 const NUL = '\0';
 
+/** What the whole history says about one key. */
 interface KeyFacts {
   /** The writer of each token. Null if the token is written more than once. */
   readonly writers: Map<string, Task | null>;
   /**
-   * For each observed token, the earliest event position at which some result had revealed it. Infinity if it only
-   * appeared in a condition.
+   * For each observed token, the earliest position in the history's sequence of calls and returns by which a result had
+   * revealed it. Infinity if it appeared only in a transaction's condition.
    */
   readonly firstObservedAt: Map<string, number>;
   /** Whether some operation depended on the key without revealing its value. */
@@ -56,13 +57,22 @@ interface KeyFacts {
 export interface UnknownWriteAnalysis {
   /** The tasks that were not dropped. */
   readonly tasks: readonly Task[];
-  /** Maps all equivalent unobserved values to one placeholder, and returns any other value unchanged. */
+  /**
+   * Replaces a value that no operation observed with a placeholder, and returns any other value unchanged. See
+   * `canonicalValue`.
+   */
   readonly canonicalize: (key: string, value: string) => string;
 }
 
 /**
- * Analyzes the tokens, and updates these fields of each task: `effectiveBy` (the event position by which it took
- * effect), `knownRevision`, `predecessors` and `uniqueValuesSeen`.
+ * Analyzes the tokens, and updates these fields of each task:
+ *
+ * - `effectiveBy`: the position in the history by which the task took effect.
+ * - `knownRevision`: the revision of its write, or 0 if that is not known.
+ * - `predecessors`: the tasks that must be ordered before it.
+ * - `uniqueValuesSeen`: the values that it observed and that their key can have had only once.
+ *
+ * @param keys - All keys of the history.
  */
 export function analyzeUnknownWrites(tasks: readonly Task[], keys: readonly string[]): UnknownWriteAnalysis {
   const facts = collectFacts(tasks, keys);
@@ -73,6 +83,7 @@ export function analyzeUnknownWrites(tasks: readonly Task[], keys: readonly stri
       recordObservation(keyFacts, task, observed.value, observed.revision ?? 0);
       if (isUniqueValue(keyFacts, observed.value)) task.uniqueValuesSeen.push({ key, value: observed.value });
     }
+    // `when` lists the transaction's conditions.
     if (task.op.input.op === 'transact')
       for (const item of task.op.input.when) recordCondition(facts.get(item.key), task, item);
   }
@@ -129,6 +140,7 @@ function recordWrites(task: Task, factsFor: (key: string) => KeyFacts): void {
     if ('append' in change) keyFacts.hasAppends = true;
     if (change.value.includes(NUL)) keyFacts.isNulFree = false;
     const lastChar = change.value.slice(-1);
+    // True if the last character occurs nowhere else in the value.
     const isTerminated = lastChar !== '' && change.value.indexOf(lastChar) === change.value.length - 1;
     if (!isTerminated || (keyFacts.terminator !== '' && keyFacts.terminator !== lastChar)) keyFacts.terminator = null;
     else if (keyFacts.terminator === '') keyFacts.terminator = lastChar;
@@ -139,11 +151,13 @@ function recordWrites(task: Task, factsFor: (key: string) => KeyFacts): void {
 function* opaquelyReadKeys(task: Task, isKnownWrite: IsKnownWrite, keys: readonly string[]): Generator<string> {
   const { op, output } = task;
   const { input } = op;
+  // `observed` is null for an absent key. Here the key was present, but the result omitted its value.
   for (const { key, observed } of observationsOf(op)) if (observed !== null && observed.value === undefined) yield key;
   if (input.op === 'append' && output?.length !== undefined) yield input.key;
   // `more` reveals that further keys exist in the range, but not which ones.
   if (input.op === 'scan' && output?.more === true) yield* keysWithin(input, keys);
   if (input.op === 'deleteRange' && (output !== null || input.limit !== undefined)) yield* keysWithin(input, keys);
+  // The store refused the write, for example an increment of a non-number, which depends on the value.
   if (output?.refused === true) yield* changesOf(input).map(keyOfChange);
   if (input.op !== 'transact') return;
   for (const [index, condition] of input.when.entries()) {
@@ -152,7 +166,10 @@ function* opaquelyReadKeys(task: Task, isKnownWrite: IsKnownWrite, keys: readonl
   }
 }
 
-/** Returns whether the condition can hold only for an absent key, or for the entry of an identified write. */
+/**
+ * Returns whether the condition can hold only if the key is absent, or only if its entry comes from a specific write
+ * that the history identifies.
+ */
 function identifiesEntry(condition: Condition, isKnownWrite: IsKnownWrite): boolean {
   if ('exists' in condition) return !condition.exists;
   if ('revision' in condition) return isKnownWrite(condition.key, condition.revision);
@@ -171,9 +188,9 @@ function tokensOf(keyFacts: KeyFacts, value: string): string[] | null {
 }
 
 /**
- * Records an observed value, from its last token to its first. Stops at a token that has a single writer and was
- * already observed no later than this. The tokens before such a token never change, so that observation has recorded
- * them.
+ * Records that `observer` saw `value`, and constrains the writers of its tokens. Goes from the last token to the first,
+ * and stops at a token that has a single writer and was already observed at least as early. The tokens before such a
+ * token never change, so the earlier observation has already recorded them.
  *
  * @param revision - The revision of the observed value, or 0 if it is not known.
  */
@@ -188,6 +205,7 @@ function recordObservation(keyFacts: KeyFacts | undefined, observer: Task, value
     if (writer !== null && nextWriter !== null && writer !== nextWriter) nextWriter.predecessors.add(writer);
     const earliestObservation = keyFacts.firstObservedAt.get(token) ?? Number.POSITIVE_INFINITY;
     keyFacts.firstObservedAt.set(token, Math.min(earliestObservation, observer.effectiveBy));
+    // A null output means that the write's outcome is unknown.
     if (writer !== null && writer.output === null) {
       writer.effectiveBy = Math.min(writer.effectiveBy, observer.effectiveBy);
       if (isLast && revision > 0 && writer.knownRevision === 0) writer.knownRevision = revision;
@@ -204,8 +222,8 @@ function isUniqueValue(keyFacts: KeyFacts | undefined, value: string): boolean {
 }
 
 /**
- * Records the value that a transaction's condition names. If the transaction was applied, it observed that value.
- * Otherwise it only may have.
+ * Records the value that a transaction's condition names. An applied transaction has observed that value. For any other
+ * transaction, the tokens are only marked as named, which keeps their writes from being dropped.
  */
 function recordCondition(keyFacts: KeyFacts | undefined, observer: Task, condition: Condition): void {
   if (keyFacts === undefined || !('value' in condition)) return;
@@ -227,7 +245,9 @@ function canBeDropped(task: Task, facts: ReadonlyMap<string, KeyFacts>): boolean
   return !keyFacts.firstObservedAt.has(input.value);
 }
 
-/** Returns a string that is equal for two unknown writes if they are interchangeable. */
+/**
+ * Returns a string that identifies an unknown write's input. Unknown writes with the same string are interchangeable.
+ */
 export function equivalenceKey(op: Operation): string {
   return JSON.stringify(op.input);
 }

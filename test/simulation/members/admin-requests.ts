@@ -8,8 +8,8 @@ import type { SimulatedNode } from '../node.js';
 const TIMEOUT_MS = 2_000;
 
 /**
- * Sends a membership request to the leader of the meta group, the Raft group with the cluster's metadata, which
- * `cluster.leader()` returns (0 if there is none). Calls `done` once, with null after a timeout.
+ * Sends a membership request to the leader of the meta group (the Raft group with the cluster's metadata). Calls `done`
+ * once, with the response or with null after a timeout. If there is no leader, the request times out.
  */
 export function sendMembershipRequest(
   sim: SimulationContext,
@@ -45,13 +45,15 @@ export function sendFrame(
       return alive;
     },
     reply: (response: Uint8Array): void => {
-      // Ignore responses from a stopping process. They race with the closing of its storage, which is not
-      // deterministic. `kvNode` is the node's process, and is cleared as soon as a stop begins.
+      // Ignore responses from a stopping node: they race with the closing of its storage, and would make the run
+      // nondeterministic. `kvNode` is the running node, and is cleared as soon as a stop begins.
       const isStopping = target?.kvNode == null;
-      if (response[0] !== FRAME.leader && !isStopping) finish(response); // a `leader` frame only announces the leader
+      // byte 0 is the kind; a `leader` frame is not a response
+      if (response[0] !== FRAME.leader && !isStopping) finish(response);
     },
   };
-  // Runs the handler in the node's simulated event loop, as an I/O callback.
+  // Runs the handler as an I/O callback in the poll phase of the node's simulated event loop. `clock` is null if the
+  // node is down.
   target?.clock?.poll(() => target.kvNode?.service.handle(frame, connection));
   sim.schedule(timeoutMs, () => finish(null));
 }

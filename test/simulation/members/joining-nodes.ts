@@ -8,13 +8,14 @@ import { sendMembershipRequest } from './admin-requests.js';
 const RETRY_MS = 100;
 
 /**
- * Creates nodes that ask to join the running cluster, and retries their join requests until they succeed or are
+ * Creates simulated nodes that ask to join the running cluster, and retries each join request until it succeeds or is
  * cancelled.
  */
 export class JoiningNodes {
   readonly #sim: SimulationContext;
-  /** The nodes that wait for a response, each with a function that aborts its join. */
+  /** The nodes that are waiting for a join response, each with a function that aborts its join. */
   readonly #pending = new Map<SimulatedNode, (error: EraftError) => void>();
+  /** Resolves the promise of the latest `untilStartedOrJoining` call. */
   #onJoinRequest = (): void => undefined;
 
   constructor(sim: SimulationContext) {
@@ -26,7 +27,9 @@ export class JoiningNodes {
   }
 
   /**
-   * Adds a node with an empty disk on the given machine (a numbered set of addresses). The node joins when it starts.
+   * Creates a node with an empty disk, which asks to join once it is started.
+   *
+   * @param machineId - Selects the node's addresses. A later node can reuse them.
    */
   add(machineId: number): SimulatedNode {
     const node: SimulatedNode = this.#sim.cluster.addJoiningNode(
@@ -37,8 +40,8 @@ export class JoiningNodes {
   }
 
   /**
-   * Resolves when `startup` does, or when a node sends its join request. Awaiting `startup` alone could hang: the join
-   * response needs virtual time to advance, which it does not while the caller waits.
+   * Resolves when a node's `startup` promise does, or when any node sends its join request. Awaiting `startup` alone
+   * could hang: the join response arrives only if virtual time advances, and time stands still while the caller waits.
    */
   untilStartedOrJoining(startup: Promise<void>): Promise<void> {
     const joinRequested = new Promise<void>((resolve) => {
@@ -79,11 +82,13 @@ export class JoiningNodes {
         this.cancelJoin(node, response.error);
         return;
       }
+      // A successful join returns the member list. Retry after anything else.
       if (response?.kind !== 'members') {
         sim.schedule(RETRY_MS, () => this.#requestUntilJoined(node, joinRequest, onJoined));
         return;
       }
-      // A task completes before virtual time advances, which keeps the rest of the startup deterministic.
+      // The simulator completes an enqueued task before it advances virtual time. Finishing the node's startup in a
+      // task therefore keeps the run deterministic.
       sim.enqueueTask(async () => {
         if (!this.#pending.delete(node)) return;
         onJoined(toJoinResult(response.members, joinRequest));

@@ -2,8 +2,8 @@
 // are removed, leadership is transferred, and removed nodes sometimes restart with their old disks. Each node occupies
 // a "machine", a numbered set of addresses that a later node can reuse.
 //
-// The administrator follows the documented rules: while a member's disk is lost, no intact member is removed. A failure
-// to recover is therefore a bug.
+// The administrator follows the documented rule: while a member's disk is lost, no member with an intact disk is
+// removed. If the cluster fails to recover, that is therefore a bug in eraft.
 import { type GroupConf, isRemoved, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
 import type { Prng } from '../../../ts/simulation/prng.js';
@@ -18,7 +18,9 @@ const SPARE_MACHINES = 2;
 export interface MembershipChangerDeps {
   readonly sim: SimulationContext;
   readonly prng: Prng;
-  /** The machines of the initial cluster. Clients connect to these, so at least one must keep a member. */
+  /**
+   * The machines of the initial cluster. Clients connect to these, so at least one of them must always run a member.
+   */
   readonly initialMachines: readonly number[];
   /** The mean time between changes. Zero disables them. */
   readonly meanIntervalMs: number;
@@ -31,6 +33,7 @@ export interface MembershipChangerDeps {
 export class MembershipChanger {
   readonly joiningNodes: JoiningNodes;
   readonly #deps: MembershipChangerDeps;
+  /** The number of requests that await a response. */
   #inFlight = 0;
   #isStopped = false;
 
@@ -57,6 +60,7 @@ export class MembershipChanger {
     return meanIntervalMs > 0 && (this.#inFlight > 0 || sim.cluster.leader() === 0);
   }
 
+  /** Whether no request and no join is pending. */
   get isIdle(): boolean {
     return this.#inFlight === 0 && this.joiningNodes.pendingCount === 0;
   }
@@ -97,6 +101,7 @@ export class MembershipChanger {
     const node = this.joiningNodes.add(machineId);
     trace(`a new node joins on machine ${machineId}`);
     startNode(node);
+    // Occasionally the administrator cancels the join after a random delay.
     if (prng.chance(0.1)) sim.schedule(drawFaultDuration(sim), () => this.joiningNodes.cancelJoin(node));
     return true;
   }
@@ -105,6 +110,7 @@ export class MembershipChanger {
   #restartOrDecommission(node: SimulatedNode): void {
     const { prng, sim, decommission, trace } = this.#deps;
     if (prng.chance(0.3)) {
+      // 'power' is a power failure, and 'process' a graceful stop.
       sim.killAndRestart(node, prng.pick(['power', 'process']), drawFaultDuration(sim));
       return;
     }
@@ -125,6 +131,7 @@ export class MembershipChanger {
     const lost = ids.filter((id) => !isIntact(id));
     const learners = ids.filter((id) => isIntact(id) && conf.members.get(id)?.role === ROLE.learner);
     const id = prng.pick(lost.length > 0 ? lost : ids);
+    // Whether an initial machine still runs an intact member once node `id` is gone.
     const keepsInitialMachine = intactNodes.some(
       (other) => other.id !== id && ids.includes(other.id) && initialMachines.includes(other.machineId),
     );

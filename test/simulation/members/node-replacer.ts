@@ -7,7 +7,10 @@ import { sendMembershipRequest } from './admin-requests.js';
 import type { MembershipChanger, MembershipChangerDeps } from './membership-changer.js';
 
 const POLL_MS = 1_000;
-/** Long, because shards move only two at a time. */
+/**
+ * The timeout of a membership request. It is long because the request waits for the lost node's shards to move, two at
+ * a time.
+ */
 const TIMEOUT_MS = 10_000;
 
 export class NodeReplacer {
@@ -35,9 +38,10 @@ export class NodeReplacer {
   }
 
   /**
-   * Whether all wiped nodes are decommissioned and, where possible, removed from the membership. A lost node may remain
-   * a member only if it cannot be removed, because it is a voter of a shard that has permanently lost its quorum. Even
-   * then, all other shards must have moved off it.
+   * Whether all wiped nodes are decommissioned (stopped permanently) and, where possible, removed from the membership.
+   * A lost node may remain a member only if it is a voter of a *lost shard*, one that has permanently lost its quorum,
+   * because it then cannot be removed. Even then, all other shards must have moved off it. `faultBudget` tracks which
+   * disks and shards are lost.
    */
   get isDone(): boolean {
     const { sim } = this.#deps;
@@ -48,6 +52,7 @@ export class NodeReplacer {
     );
   }
 
+  /** Returns the members whose disk was wiped or that were decommissioned. */
   #lostMembersOf({ members }: GroupConf): number[] {
     return [...members.keys()].filter((id) => this.#deps.sim.faultBudget.isDiskGone(id));
   }
@@ -73,6 +78,7 @@ export class NodeReplacer {
     // Restore the initial number of nodes first. `addNode` returns false if no machine is free.
     if (conf.members.size - lost.length < initialMachines.length && this.#membershipChanger.addNode()) return;
     const id = prng.pick(lost);
+    // A node joins as a learner, so a learner that is not lost can serve as the replacement.
     const [learner] = [...conf.members].filter(([other, { role }]) => role === ROLE.learner && !lost.includes(other));
     this.#send(learner === undefined ? { type: 'remove', id } : { type: 'replace', id, by: learner[0] });
   }
@@ -96,7 +102,7 @@ export class NodeReplacer {
   }
 }
 
-/** Returns the leader's committed membership, or null if there is no leader. */
+/** Returns the cluster's membership as committed on the leader of the meta group, or null if there is no leader. */
 function committedConf({ cluster }: SimulationContext): GroupConf | null {
   const leader = cluster.leader();
   return leader === 0 ? null : (cluster.node(leader).multiRaft?.membership.conf ?? null);

@@ -15,13 +15,15 @@ import type { Prng } from '../../../ts/simulation/prng.js';
 import type { SimulationContext } from '../faults/context.js';
 import { sendFrame } from './admin-requests.js';
 
+/** No further splits are requested once there are this many shards. */
 const SHARDS_MAX = 6;
+/** The delay before each attempt to send the split thresholds. */
 const RETRY_MS = 200;
 
 export interface PlacementChangerDeps {
   readonly sim: SimulationContext;
   readonly prng: Prng;
-  /** The mean time between requests. Zero disables them, so that there is only one shard. */
+  /** The mean time between requests. Zero disables the requests, so that the cluster keeps its single shard. */
   readonly meanIntervalMs: number;
   /** The thresholds for automatic splits. */
   readonly splitLimits: SplitLimits;
@@ -33,8 +35,8 @@ export interface PlacementChangerDeps {
 export class PlacementChanger {
   readonly #deps: PlacementChangerDeps;
   /**
-   * The shard layout (each shard's range and nodes) from the most recent response. The API calls it a `Configuration`,
-   * and numbers its versions.
+   * The shard layout (each shard's range and nodes) from the most recent response. Its `number` is its version. Despite
+   * the type's name, it is not a Raft configuration.
    */
   #layout: Configuration = { number: 0, shards: [] };
   #inFlight = 0;
@@ -44,14 +46,14 @@ export class PlacementChanger {
     this.#deps = deps;
   }
 
-  /** Starts sending requests, with an empty layout. */
+  /** Starts sending requests. Forgets the layout, because the cluster may have been recreated. */
   start(): void {
     this.#isStopped = false;
     this.#layout = { number: 0, shards: [] };
     const { meanIntervalMs, splitLimits } = this.#deps;
     if (meanIntervalMs === 0) return;
     this.#scheduleNext();
-    // A null threshold is disabled.
+    // A null threshold is disabled. Sends the thresholds if at least one is enabled.
     if ((splitLimits.size ?? splitLimits.load) !== null) this.#sendSplitLimits();
   }
 
@@ -85,8 +87,8 @@ export class PlacementChanger {
   }
 
   /**
-   * Draws a request. `move` and `lead` pin a shard's nodes or leader, `release` unpins them, and `shards` fetches the
-   * layout.
+   * Draws a request. `move` pins a shard to the given nodes, and is listed twice to double its probability. `lead` pins
+   * its leader, `release` removes the pins, and `shards` fetches the layout.
    */
   #drawRequest(): PlacementRequest {
     const { prng, splitKeys } = this.#deps;
@@ -104,7 +106,10 @@ export class PlacementChanger {
     return prng.pick(generators)();
   }
 
-  /** Picks up to three members of the cluster, or any nodes if there is no leader that knows the members. */
+  /**
+   * Picks up to three members of the cluster. If there is no leader to ask for the members (`leader()` is 0), picks
+   * from all nodes.
+   */
   #pickNodes(): number[] {
     const { prng, sim } = this.#deps;
     const leader = sim.cluster.leader();
@@ -121,6 +126,7 @@ export class PlacementChanger {
     trace(`placement request to node ${target.id}: ${description}`);
     sendFrame(sim, target, encodePlacementRequest(request), (response) => {
       this.#inFlight--;
+      // The first byte of a frame is its kind. The response is null after a timeout.
       const kind = response?.[0] ?? 0;
       if (response !== null && kind === FRAME.configuration)
         this.#layout = decodeConfiguration(frameBody(response.slice()));

@@ -29,12 +29,15 @@ export class FakeCluster {
     this.#publishShardMap();
   }
 
+  /**
+   * Returns the response to a request frame. `FRAME.shards` asks for the shard map, and all other frames go to a group.
+   */
   handle(frame: Uint8Array): Uint8Array {
     const { kind, group, request } = readFrameHeader(frame);
     if (kind === FRAME.shards) {
       const shardMap = this.maps[Math.max(0, this.maps.length - 1 - this.shardMapLag)];
       if (shardMap === undefined) throw new Error('the fake cluster has no shard map');
-      return encodeShardMap(shardMap, 1, request);
+      return encodeShardMap(shardMap, /* group */ 1, request);
     }
     const model = this.groups.get(group);
     if (model === undefined) throw new Error(`received a frame for unknown group ${group}`);
@@ -87,6 +90,7 @@ export class FakeCluster {
     if (parentModel === undefined || !bounds) throw new Error(`cannot split group ${parent}: it has no key range`);
     this.#bounds.set(parent, key === '' ? null : { ...bounds, end: key });
     const child = this.#createGroup(this.groups.size + 1, { first: key, end: bounds.end });
+    // The child continues from the parent's revision, and keeps its limit on the size of scan pages.
     child.revision = parentModel.revision;
     child.pageEntriesMax = parentModel.pageEntriesMax;
     for (const [hexKey, stored] of parentModel.state) {
@@ -112,6 +116,7 @@ export class FakeCluster {
   }
 }
 
+/** Also raises the target group's revision to that of the source, so that the key's revision never decreases. */
 function moveKey(key: string, from: GroupModel, to: GroupModel): void {
   const hexKey = Buffer.from(key).toString('hex');
   const stored = from.state.get(hexKey);
@@ -127,6 +132,7 @@ function contains({ first, end }: Bounds, key: string): boolean {
 /** Mirrors the storage engine's check: a group rejects a request that reaches outside its bounds. */
 function owns(bounds: Bounds | null, requested: RequestedKeys): boolean {
   if (bounds === null) return false;
+  // An empty key, as in a session registration, is accepted by every group that has a key range.
   if ('keys' in requested)
     return requested.keys.every((key) => key.length === 0 || contains(bounds, Buffer.from(key).toString()));
   const [first, end] = [Buffer.from(requested.first).toString(), Buffer.from(requested.end).toString()];

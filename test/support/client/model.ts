@@ -28,7 +28,7 @@ import {
   type EntryFields,
 } from '../result-encoders.js';
 
-/** The flags of a command's result. */
+/** The flags of a command's result: the key exists, and the result describes a transaction's failed condition. */
 const RESULT_FLAG = { present: 1, isCondition: 2 } as const;
 /** The group id in every response frame. */
 const REPLY_GROUP = 1;
@@ -40,6 +40,7 @@ interface StoredEntry {
 }
 
 interface Session {
+  /** The sequence number of the last applied batch. */
   lastSequence: number;
   /** The encoded results by batch sequence number, kept for retries until the client acknowledges them. */
   readonly results: Map<number, Uint8Array>;
@@ -71,6 +72,7 @@ export type RequestedKeys =
 export class GroupModel {
   state: State = new Map();
   readonly sessions = new Map<number, Session>();
+  /** All applied commands, in order. */
   readonly applied: AppliedCommand[];
   /** Returns whether this group owns all requested keys. */
   owns: (requested: RequestedKeys) => boolean = () => true;
@@ -79,6 +81,7 @@ export class GroupModel {
   /** A read omits the values that would make its response larger than this. */
   responseBytesMax: number = LIMITS.clientFrameBytesMax;
   pageEntriesMax: number = LIMITS.scanPageEntriesMax;
+  // Starts above the special values in `SNAPSHOT`.
   #lastSnapshotId = 1000;
 
   /** @param applied - Receives the applied commands in order. Several groups may share one array. */
@@ -96,12 +99,14 @@ export class GroupModel {
         REPLY_GROUP,
         request,
       );
-    if (kind === FRAME.write) return encodeFrame(FRAME.writeReply, REPLY_GROUP, request, 0, this.write(body));
-    if (kind === FRAME.read) return encodeFrame(FRAME.readReply, REPLY_GROUP, request, 0, this.#read(body));
+    if (kind === FRAME.write)
+      return encodeFrame(FRAME.writeReply, REPLY_GROUP, request, /* deadlineMs */ 0, this.write(body));
+    if (kind === FRAME.read)
+      return encodeFrame(FRAME.readReply, REPLY_GROUP, request, /* deadlineMs */ 0, this.#read(body));
     if (kind === FRAME.scan) return this.#scan(body, request);
     if (kind === FRAME.closeReadSnapshot) {
       this.readSnapshots.delete(decodeCloseReadSnapshot(body));
-      return encodeFrame(FRAME.readSnapshotClosed, REPLY_GROUP, request, 0, new Uint8Array(0));
+      return encodeFrame(FRAME.readSnapshotClosed, REPLY_GROUP, request, /* deadlineMs */ 0, new Uint8Array(0));
     }
     if (kind === FRAME.status) {
       const node = { id: 1, address: '127.0.0.1:2460', reachable: true, role: 'leader', term: 3 };
@@ -118,6 +123,7 @@ export class GroupModel {
     if (kind === FRAME.read) return this.owns({ keys: decodeReadKeys(body) });
     if (kind !== FRAME.scan) return true;
     const scanRequest = decodeScanRequest(body);
+    // A value above `SNAPSHOT.open` is the id of an existing read snapshot.
     return scanRequest.snapshot > SNAPSHOT.open || this.owns(scanRequest);
   }
 
@@ -129,8 +135,10 @@ export class GroupModel {
     const firstRevision = this.revision + 1;
     this.revision += count;
     if (commands[0]?.kind === COMMAND.register) {
+      // A registration has no key. The empty key stands in for it in the ownership check.
       if (!this.owns({ keys: [new Uint8Array(0)] }))
         return buildResultBatch({ status: BATCH_STATUS.wrongShard, count });
+      // A session's id is the revision of its registration.
       this.sessions.set(firstRevision, { lastSequence: 0, results: new Map() });
       return buildResultBatch({ firstRevision, count });
     }
@@ -149,6 +157,7 @@ export class GroupModel {
     }
     if (summary.sequence !== session.lastSequence + 1)
       return buildResultBatch({ status: BATCH_STATUS.sequenceGap, count, lastSequence: session.lastSequence });
+    // A cross-shard transaction may use the keys of other groups.
     if (decodeBatchKind(body) !== 'crossShard' && !commands.every((command) => this.#ownsCommandKeys(command)))
       return buildResultBatch({ status: BATCH_STATUS.wrongShard, count, lastSequence: session.lastSequence });
     session.lastSequence = summary.sequence;
@@ -186,6 +195,8 @@ export class GroupModel {
   /** Executes a transaction. `parts` are its conditions (the kinds from `revisionIs` upwards) and its operations. */
   #transact(parts: readonly DecodedCommand[], revision: number): CommandResultFields[] {
     const conditions = parts.filter((p) => p.kind >= COMMAND.revisionIs);
+    // `count` is the condition's index in the result of a failed condition, and the number of failed conditions in the
+    // transaction's own result.
     const failed = conditions.flatMap((c, index): CommandResultFields[] =>
       conditionHolds(this.state, c) ? [] : [{ ...entryResult(this.#entry(c)), count: index }],
     );
@@ -222,6 +233,7 @@ export class GroupModel {
     const put = (value: Buffer): void => {
       state.set(key, { key: Buffer.from(command.key), value, revision });
     };
+    // The `previous` flag asks for the entry that the command replaces.
     let result: CommandResultFields = (command.flags & COMMAND_FLAG.previous) !== 0 ? entryResult(previous) : {};
     if (command.kind === COMMAND.put) put(Buffer.from(command.value));
     else if (command.kind === COMMAND.delete) state.delete(key);
@@ -296,7 +308,7 @@ export class GroupModel {
       FRAME.scanPage,
       REPLY_GROUP,
       request,
-      0,
+      /* deadlineMs */ 0,
       buildScanPage({ revision: this.revision, more, snapshot: more ? snapshot : 0, entries }),
     );
   }

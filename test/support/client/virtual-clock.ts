@@ -4,6 +4,7 @@ import type { Clock, Timer } from '../../../ts/base/clock.js';
 
 interface PendingTimer {
   readonly dueAt: number;
+  /** The creation order, which breaks ties between timers that are due at the same time. */
   readonly order: number;
   readonly callback: () => void;
 }
@@ -32,7 +33,7 @@ export class VirtualClock implements Clock {
     return this.#timers.size;
   }
 
-  /** Ends only the current turn. Requests that the turn sends are then in flight, and have no response yet. */
+  /** Runs the end-of-turn callbacks once. The requests that they send are then in flight, and have no response yet. */
   async endTurn(): Promise<void> {
     for (const callback of this.#endOfTurnCallbacks.splice(0)) callback();
     await Promise.resolve();
@@ -46,7 +47,7 @@ export class VirtualClock implements Clock {
     } while (this.#endOfTurnCallbacks.length > 0);
   }
 
-  /** Advances time by `ms`, and fires the timers that become due in order. */
+  /** Advances time by `ms`. Timers that become due fire in the order of their due times. */
   async advance(ms: number): Promise<void> {
     const end = this.#now + ms;
     await this.runUntilIdle();

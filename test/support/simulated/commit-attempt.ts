@@ -1,13 +1,15 @@
 import type { Proposal, RaftHarness } from './raft-harness.js';
 
+/** The limit for the whole attempt, including retries. */
 const COMMIT_TIMEOUT_MS = 10_000;
+/** How long to wait for one proposal before making another. */
 const PROPOSAL_TIMEOUT_MS = 2_000;
 const NO_LEADER_RETRY_MS = 50;
 
 export interface CommitOptions {
   /** Whether to propose again if the value is not applied within 2 s. Default: true. */
   readonly retry?: boolean;
-  /** The size of the written value, in addition to its key. */
+  /** The size of the written value, not counting its key. Default: 0. */
   readonly bytes?: number;
 }
 
@@ -50,6 +52,10 @@ export class CommitAttempt {
     return 0;
   }
 
+  /**
+   * Proposes a write on the first node that is a leader and is not cut off from the network. Returns null if there is
+   * none.
+   */
   #propose(): Proposal | null {
     for (const id of this.#harness.ids) {
       const proposal = this.#harness.isConnected(id) ? this.#harness.propose(id, this.#options.bytes) : null;

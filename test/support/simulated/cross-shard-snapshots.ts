@@ -14,9 +14,13 @@ import { readBackupEntries } from '../../simulation/backup-file.js';
 import type { Store } from '../../simulation/workload.js';
 import { LONG_TIMEOUT_MS, ShardedHarness, type ShardedHarnessOptions } from './sharded-harness.js';
 
-/** One key per shard of `openThreeShards`. Node `n` leads the shard of key `n`, and each key's initial value is '0'. */
+/**
+ * One key per shard of `openThreeShards`. Node 1 leads the shard of key '1', and so on. Each key's initial value is
+ * '0'.
+ */
 export const SHARD_KEYS = ['1', '2', '3'];
 
+/** Starts three nodes, and splits the key space at '2' and '3' (`splits` has one key per character). */
 export async function openThreeShards(
   seed: number,
   overrides: Partial<ShardedHarnessOptions> = {},
@@ -31,7 +35,7 @@ export async function openThreeShards(
 }
 
 /**
- * Returns an in-process client of the node.
+ * Returns an in-process client of the node, with string keys and values.
  *
  * @param service - Receives the client's frames. Pass a wrapper to intercept them.
  */
@@ -59,6 +63,7 @@ export async function getManyValues(kv: Store, keys = SHARD_KEYS): Promise<(stri
   return (await kv.getMany(keys)).map((entry) => entry?.value);
 }
 
+/** Takes a backup, and returns the values in it. */
 export async function backupValues({ client }: ShardedHarness): Promise<string[]> {
   return [...readBackupEntries(await buffer(client.backup())).values()].map(({ value }) => value);
 }
@@ -67,8 +72,8 @@ const isSnapshotStep = (frame: Uint8Array, stepType: SnapshotStep['type']): bool
   Buffer.from(frame).includes(`"type":"${stepType}"`);
 
 /**
- * Starts counting the snapshot steps of this kind that nodes send to each other. Returns a function that reads the
- * count.
+ * Starts counting the snapshot steps of type `stepType` that nodes send to each other. Returns a function that reads
+ * the count.
  */
 export function countSnapshotSteps({ sim }: ShardedHarness, stepType: SnapshotStep['type']): () => number {
   let count = 0;
@@ -79,8 +84,8 @@ export function countSnapshotSteps({ sim }: ShardedHarness, stepType: SnapshotSt
 }
 
 /**
- * Delays the next snapshot step of this kind to `nodeId` by `ms`. Resolves when the other nodes have completed that
- * step.
+ * Delays by `ms` the next step of type `stepType` that is sent to `nodeId`. Resolves 20 ms after it was sent, by which
+ * time the other nodes have completed that step.
  */
 export async function delaySnapshotStep(
   harness: ShardedHarness,
@@ -89,6 +94,7 @@ export async function delaySnapshotStep(
   ms: number,
 ): Promise<void> {
   const { hub } = harness.sim;
+  // The hub is the simulated network. It asks `faultModel` for each frame's delay in ms; 0.2 is an ordinary latency.
   hub.faultModel = (_from, to, frame) => {
     if (to !== nodeId || !isSnapshotStep(frame, stepType)) return { delays: [0.2], inOrder: true };
     hub.faultModel = null;
@@ -121,8 +127,9 @@ export async function incrementInOrder(kv: Store): Promise<void> {
   for (const key of SHARD_KEYS) await kv.increment(key);
 }
 
-/** Asserts that `values` is a state that repeated calls of `incrementInOrder` pass through. */
+/** Asserts that `values` is a state that repeated calls of `incrementInOrder` pass through, such as [5, 5, 4]. */
 export function assertPointInTime(values: readonly (string | undefined)[]): void {
+  // The defaults make the assertion fail if `values` is empty.
   const [a = -1, b = 0, c = 0] = values.map(Number);
   assert.ok(a >= b && b >= c && c >= a - 1, `the keys never had the values ${values} at the same time`);
 }

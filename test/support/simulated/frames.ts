@@ -38,28 +38,29 @@ export interface WriteOptions {
 
 export function putFrame(puts: readonly Put[], options: WriteOptions = {}): Buffer {
   const commands = new CommandBuffer();
-  for (const { key, value } of puts) commands.add(COMMAND.put, 0, 0, key, value);
+  for (const { key, value } of puts) commands.add(COMMAND.put, /* flags */ 0, /* subcommandCount */ 0, key, value);
   return writeFrame(commands, options);
 }
 
 export function appendFrame(key: string, suffix: string, options: WriteOptions = {}): Buffer {
   const commands = new CommandBuffer();
-  commands.add(COMMAND.append, 0, 0, key, suffix);
+  commands.add(COMMAND.append, /* flags */ 0, /* subcommandCount */ 0, key, suffix);
   return writeFrame(commands, options);
 }
 
 export function deleteFrame(key: string, options: WriteOptions = {}): Buffer {
   const commands = new CommandBuffer();
-  commands.add(COMMAND.delete, 0, 0, key);
+  commands.add(COMMAND.delete, /* flags */ 0, /* subcommandCount */ 0, key);
   return writeFrame(commands, options);
 }
 
+/** Encodes `commands` as a write request. */
 export function writeFrame(commands: CommandBuffer, options: WriteOptions = {}): Buffer {
   const frame = allocateWriteFrame(commands.headerCount, commands.dataBytes);
   commands.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, commands.headerCount);
   commands.copyData(frame, writeFrameDataOffset(commands.headerCount), 0, commands.dataBytes);
   if (options.session !== undefined)
-    stampSession(frame, { id: options.session, secret: SESSION_SECRET }, options.sequence ?? 0, 0);
+    stampSession(frame, { id: options.session, secret: SESSION_SECRET }, options.sequence ?? 0, /* acknowledged */ 0);
   stampRequest(frame, FRAME.write, options.request ?? 1, options.deadlineMs ?? 5000);
   return frame;
 }
@@ -67,16 +68,19 @@ export function writeFrame(commands: CommandBuffer, options: WriteOptions = {}):
 export interface ReadOptions {
   readonly request?: number;
   readonly deadlineMs?: number;
+  /** Lets the node read its own replica without contacting the leader. */
   readonly stale?: boolean;
+  /** The oldest revision of the data that the read accepts. */
   readonly minRevision?: number;
 }
 
+/** Encodes a read request for `keys`. */
 export function readFrame(keys: readonly string[], options: ReadOptions = {}): Buffer {
   const keyBuffer = new ReadKeyBuffer();
   for (const key of keys) keyBuffer.add(key);
   const frame = keyBuffer.encodeFrame(
     options.stale === true ? CONSISTENCY.stale : CONSISTENCY.linearizable,
-    0,
+    /* flags */ 0,
     options.minRevision ?? 0,
   );
   stampRequest(frame, FRAME.read, options.request ?? 1, options.deadlineMs ?? 5000);
@@ -86,10 +90,14 @@ export function readFrame(keys: readonly string[], options: ReadOptions = {}): B
 /** Encodes a request to list or change the cluster's members. */
 export function membersFrame(request: MembersRequest, deadlineMs = 5_000): Buffer {
   const frame = Buffer.from(encodeMembersRequest(request));
-  stampRequest(frame, FRAME.members, 1, deadlineMs);
+  stampRequest(frame, FRAME.members, /* requestId */ 1, deadlineMs);
   return frame;
 }
 
+/**
+ * For a write, `status` is a `BATCH_STATUS`, `revision` belongs to the first command, and `count` is the number of
+ * commands. For `other`, `frame` is the `FRAME` kind.
+ */
 export type DecodedResponse =
   | { readonly kind: 'written'; readonly status: number; readonly revision: number; readonly count: number }
   | { readonly kind: 'values'; readonly revision: number; readonly values: readonly (string | undefined)[] }

@@ -19,6 +19,7 @@ interface RaftLogView {
   termAt(index: number): number;
 }
 
+/** An entry's checksum, and the proposed values in it. One entry can hold several proposals. */
 interface EntryContent {
   readonly checksum: number;
   readonly values: readonly string[];
@@ -58,7 +59,10 @@ export class LogOracle {
     return this.#appliedIndexes.get(nodeId) ?? 0;
   }
 
-  /** Starts observing `storage`. Call it each time the node starts. `raft` returns the node's current Raft core. */
+  /**
+   * Starts observing `storage`. Call it each time the node starts. The callback `raft` returns the node's current Raft
+   * core.
+   */
   attach(nodeId: number, storage: Storage, raft: () => RaftLogView): void {
     const { log, stateMachine } = storage;
     this.#appliedIndexes.set(nodeId, stateMachine.appliedIndex(META_GROUP));
@@ -114,6 +118,7 @@ export class LogOracle {
       const term = raft.termAt(index);
       const appliedTerm = this.#appliedTerms.get(index);
       assert.ok(
+        // `termAt` returns 0 for an entry that is not in the log.
         term > 0 && (appliedTerm ?? term) === term,
         `node ${nodeId} applies term ${term} at index ${index}, but another node applied term ${appliedTerm}`,
       );

@@ -9,8 +9,8 @@ import { errorCodeOrKind, membersFrame } from './frames.js';
 import type { FrameClient, Simulation } from './simulation.js';
 
 /**
- * Sends a membership request to the current leader, and retries until it succeeds. Calls `betweenRetries` every 10 ms
- * while it waits to retry.
+ * Sends a membership request to the current leader, and retries until it succeeds, at most 60 times. Waits 200 ms of
+ * virtual time between attempts, and calls `betweenRetries` every 10 ms during that wait.
  */
 export function changeMembership(
   sim: Simulation,
@@ -19,7 +19,7 @@ export function changeMembership(
   betweenRetries = (): void => undefined,
 ): MembersReply {
   for (let attempt = 0; attempt < 60; attempt++) {
-    const response = client.call(sim.waitForLeader(), membersFrame(request, 2_000));
+    const response = client.call(sim.waitForLeader(), membersFrame(request, /* deadlineMs */ 2_000));
     if (response.kind === 'members') return response.members;
     assert.ok(response.kind === 'error', errorCodeOrKind(response));
     assert.notEqual(response.error.code, 'ERAFT_BAD_REQUEST', response.error.message);
@@ -31,6 +31,7 @@ export function changeMembership(
   throw new Error(`the membership change never succeeded: ${JSON.stringify(request)}\n${sim.describe()}`);
 }
 
+/** The join request of a starting node, and the function that gives the node the cluster's answer. */
 interface PendingJoin {
   readonly joiningNode: JoinRequest;
   readonly respond: (joined: JoinResult) => void;
@@ -51,6 +52,7 @@ export async function joinNodeWith(
   sendJoinRequest: (joiningNode: JoinRequest) => Promise<MembersReply>,
   build = BUILD,
 ): Promise<number> {
+  // During startup, the node passes its join request to the callback, and then waits until `respond` is called.
   let started = Promise.resolve();
   const { joiningNode, respond } = await new Promise<PendingJoin>((resolve) => {
     const node = sim.addJoiningNode((joiningNode) => new Promise((respond) => resolve({ joiningNode, respond })));

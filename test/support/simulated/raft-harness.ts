@@ -1,8 +1,9 @@
-// The harness of the Raft scenarios: production nodes with one Raft group, in virtual time.
+// The harness of the Raft scenarios: production nodes with one Raft group (the *meta group*, which holds all keys until
+// a split), in virtual time.
 //
 // It is modelled on the test harness of the MIT 6.824 labs. `propose` corresponds to their `Start(command)`: it writes
-// on one specific node, without forwarding or retries. `commitOne` corresponds to their `one`. A crash is harsher than
-// in the labs: it is a power failure, so unsynced writes are lost or torn.
+// on one specific node, without forwarding or retries. `commitOne` corresponds to their function `one()`. A crash is
+// harsher than in the labs: it is a power failure, so unsynced writes are lost or torn.
 import assert from 'node:assert/strict';
 import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
 import type { PeerEvents } from '../../../ts/multiraft/peers/events.js';
@@ -22,7 +23,9 @@ export interface RaftHarnessOptions {
 
 /** A write that a node accepted while it considered itself the leader. */
 export interface Proposal {
-  /** A unique marker that identifies the proposal in the log. It is written as a key. */
+  /**
+   * A unique marker that identifies the proposal in the log. Despite its name, it is the key that the proposal writes.
+   */
   readonly value: string;
   readonly nodeId: number;
   readonly term: number;
@@ -49,6 +52,7 @@ const KEYS_PER_READ = 1_000;
 export class RaftHarness implements AsyncDisposable {
   readonly sim: Simulation;
   readonly ids: readonly number[];
+  /** Records the entries that each node writes and applies, and checks that the nodes agree. */
   readonly log = new LogOracle();
   /** If true, 10% of Raft frames are dropped. The others are delayed by up to 26 ms and may be reordered. */
   unreliable = false;
@@ -60,6 +64,7 @@ export class RaftHarness implements AsyncDisposable {
   shouldDrop: (message: Message) => boolean = () => false;
   readonly #disconnected = new Set<number>();
   readonly #stalledDisks = new Set<number>();
+  /** Each node's attachment to the in-memory network. `raft` reaches the node's Raft core through its handler. */
   readonly #endpoints = new Map<number, MemoryNetwork>();
   readonly #proposals: Proposal[] = [];
   readonly #client: FrameClient;
@@ -129,12 +134,12 @@ export class RaftHarness implements AsyncDisposable {
 
   disconnect(...ids: readonly number[]): void {
     for (const id of ids) this.#disconnected.add(id);
-    this.#updateLinks(false);
+    this.#updateLinks(/* isReconnecting */ false);
   }
 
   connect(...ids: readonly number[]): void {
     for (const id of ids) this.#disconnected.delete(id);
-    this.#updateLinks(true);
+    this.#updateLinks(/* isReconnecting */ true);
   }
 
   /** Partitions the network into the given sets of nodes, until `connect` or the next `partition`. */
@@ -182,6 +187,7 @@ export class RaftHarness implements AsyncDisposable {
     const { storage } = this.sim.node(id);
     assert.ok(storage !== null);
     this.log.attach(id, storage, () => this.raft(id));
+    // Decides every millisecond whether the disk is stalled, until the node's storage is closed or replaced.
     const updateDiskStall = (): void => {
       const node = this.sim.node(id);
       if (node.storage !== storage) return;
@@ -247,7 +253,7 @@ export class RaftHarness implements AsyncDisposable {
 
   /**
    * Runs the simulation until the leader has written the proposal to its log, which it does at the end of the current
-   * event-loop iteration. Returns the entry's id, or null after 20 ms.
+   * event-loop iteration. Returns the entry's index and term, or null after 20 ms.
    */
   waitForEntryId({ value }: Proposal): EntryId | null {
     for (let ms = 0; ms < 20 && this.log.entryIdOf(value) === null; ms++) this.run(1);
@@ -290,7 +296,10 @@ export class RaftHarness implements AsyncDisposable {
     return attempt.poll();
   }
 
-  /** Like `commitOne`, but does not run the simulation. The caller advances time and calls `poll` on the result. */
+  /**
+   * Like `commitOne`, but does not run the simulation. The caller advances time and calls `poll` on the result, which
+   * returns 0 until it can return the index.
+   */
   startCommit(replicaCount: number, options: CommitOptions = {}): CommitAttempt {
     return new CommitAttempt(this, replicaCount, options);
   }
@@ -336,7 +345,7 @@ export class RaftHarness implements AsyncDisposable {
 
   // ---- network
 
-  /** Returns the traffic sent since the reading `before`, or since the start. */
+  /** Returns the traffic sent since `before`, an earlier result of this method, or else since the start. */
   trafficSince(before: TrafficStats = NO_TRAFFIC): TrafficStats {
     const { frames, bytes, messages, rejectedAppends } = this.#sent;
     return {
@@ -348,8 +357,8 @@ export class RaftHarness implements AsyncDisposable {
   }
 
   /**
-   * Blocks all links of the disconnected nodes. The hub (the in-memory network) is healed as a whole, so a reconnect
-   * heals everything and then blocks the remaining links again.
+   * Blocks all links of the disconnected nodes. `hub.heal` restores every link and connection of the in-memory network,
+   * so after it, those of the nodes that stay disconnected must be broken again.
    */
   #updateLinks(isReconnecting: boolean): void {
     const { hub } = this.sim;
@@ -381,6 +390,7 @@ export class RaftHarness implements AsyncDisposable {
       this.#sent.bytes += frame.length;
       this.#sent.messages += messages.length;
       this.#sent.rejectedAppends += messages.filter((m) => m.type === 'appendReply' && !m.granted).length;
+      // Returning true tells the sender that the frame was accepted, even if it is then lost.
       if (messages.some((message) => this.shouldDrop(message))) return true;
       if (messages.length === 0 || !this.unreliable) return transmit(from, to, frame);
       if (this.randomBool(0.1)) return true;
@@ -393,7 +403,10 @@ export class RaftHarness implements AsyncDisposable {
   }
 }
 
-/** Returns the Raft messages in a peer frame, if any. ts/proto/peer-frames.ts describes the frame's layout. */
+/**
+ * Returns the Raft messages in a peer frame, if any. The frame consists of a prefix, a head with the messages, and the
+ * entries' bytes. The prefix has the head's length at offset 4 and the frame's kind at offset 12.
+ */
 function raftMessages(frame: Uint8Array): readonly Message[] {
   if (frame[12] !== PEER_FRAME.raft) return [];
   const headEnd = PEER_PREFIX_BYTES + new DataView(frame.buffer, frame.byteOffset).getUint32(4, true);

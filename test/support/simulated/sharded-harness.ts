@@ -31,13 +31,14 @@ export const DIGIT_KEYS = [...'0123456789'];
 /** A timeout for calls that must outlast any injected fault. */
 export const LONG_TIMEOUT_MS = 300_000;
 const REPLICATION_FACTOR = 3;
-/** The placement controller plans at least once within this time. */
+/** The placement controller reconsiders the placement at least this often. */
 const PLACEMENT_INTERVAL_MS = 500;
 
 export class ShardedHarness implements AsyncDisposable {
   readonly sim: Simulation;
   readonly #network: ClientNetwork;
   readonly #clients: Client[] = [];
+  /** The default client, which `open` creates. */
   #client: Client | null = null;
 
   private constructor({ seed, nodes, options = {}, serverLimits }: ShardedHarnessOptions) {
@@ -61,6 +62,7 @@ export class ShardedHarness implements AsyncDisposable {
     await harness.start(...harness.sim.ids);
     harness.#client = await harness.connect();
     for (const key of splits) await harness.runUntilDone(harness.cluster.split(key));
+    // Without splits, all keys are in the first Raft group, which has a replica on every node.
     await harness.waitForStablePlacement(splits === '' ? options.nodes : Math.min(REPLICATION_FACTOR, options.nodes));
     return harness;
   }
@@ -117,6 +119,7 @@ export class ShardedHarness implements AsyncDisposable {
 
   #unreliableDelivery(frame: Uint8Array): DeliveryPlan {
     const delay = 0.2 + 26 * this.sim.random();
+    // One copy of the frame arrives after each of the `delays`, so an empty list drops it.
     if (!isRaftFrame(frame)) return { delays: [delay], inOrder: true };
     return { delays: this.randomInt(10) === 0 ? [] : [delay], inOrder: false };
   }
@@ -182,7 +185,7 @@ export class ShardedHarness implements AsyncDisposable {
     for (const id of ids) await this.sim.crash(id);
   }
 
-  /** Joins a new node and returns its id. The placement controller moves replicas to it afterwards. */
+  /** Adds a new node to the cluster and returns its id. The placement controller moves replicas to it afterwards. */
   async addNode(): Promise<number> {
     const id = await joinNodeWith(this.sim, (joiningNode) =>
       this.runUntilDone(this.cluster.join(joiningNode), 'the join response'),
@@ -202,14 +205,17 @@ export class ShardedHarness implements AsyncDisposable {
   // ---- shards
 
   /**
-   * Returns the layout of all shards: their key ranges and nodes. Layouts are numbered, and `at` selects an earlier
-   * one.
+   * Returns the shard configuration: the key range and the nodes of every shard. Configurations are numbered
+   * consecutively, and `at` selects an earlier one by its number.
    */
   fetchShards(at?: number): Promise<Configuration> {
     return this.runUntilDone(this.cluster.shards({ at }));
   }
 
-  /** Waits until every shard has `replicaCount` voters and no learners, and the configuration has stopped changing. */
+  /**
+   * Waits until every shard has `replicaCount` voters and no learners, and the shard configuration has stopped
+   * changing.
+   */
   async waitForStablePlacement(replicaCount = REPLICATION_FACTOR): Promise<Configuration> {
     const end = this.sim.time.now() + LONG_TIMEOUT_MS;
     let previousNumber = 0;

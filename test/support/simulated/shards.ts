@@ -40,13 +40,14 @@ export function replicaOn(sim: Simulation, nodeId: number, groupId: number): Rep
   return sim.node(nodeId).multiRaft?.replicas.find((replica) => replica.groupId === groupId);
 }
 
-/** Stops the node's replica from applying entries. It still receives them. Returns a function that resumes apply. */
+/** Stops the node's replica from applying entries, but not from receiving them. Returns a function that undoes this. */
 export function pauseApply(sim: Simulation, nodeId: number, groupId: number): () => void {
   const replica = replicaOn(sim, nodeId, groupId);
   assert.ok(replica !== undefined);
   replica.applier.pause();
   return () => {
     replica.applier.resume();
+    // Have the node process the replica again, so that it applies the waiting entries.
     replica.schedule();
   };
 }
@@ -61,6 +62,7 @@ export async function requestPlacement(
   request: PlacementRequest,
 ): Promise<Configuration> {
   let response = null as Configuration | Error | null;
+  // Stands in for a client connection. The first byte of a frame is its kind.
   const requester: Requester = {
     alive: true,
     reply: (frame) => {

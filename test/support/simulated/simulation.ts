@@ -1,4 +1,5 @@
-// A simulated cluster that a test advances step by step, and a client that sends raw frames to its nodes.
+// A simulated cluster that a test advances step by step, and a client that sends raw frames (encoded protocol messages)
+// to its nodes.
 
 import { createHash, type Hash } from 'node:crypto';
 import { seededRandom } from '../../../ts/base/random.js';
@@ -25,7 +26,9 @@ export class Simulation extends Cluster {
     super({ ids, random: seededRandom(seed), options, observer });
     this.#invariants = observer;
     observer.addNodes(...this.nodes);
+    // After each check, record whether the node has finished repairing a corrupt or rolled-back log.
     observer.onChecked = (node) => node.pollRepair();
+    // The hub is the in-memory network between the nodes.
     this.hub.onSend = (from, _, frame) => observer.onSend(this.node(from), frame);
     this.hub.onInvalidFrame = (from, to, error) =>
       observer.fail('IntactFrameAccepted', `node ${to} rejected a frame from node ${from}: ${error}`);
@@ -53,6 +56,7 @@ export class Simulation extends Cluster {
     this.#trace.update(`${this.time.now()} ${label} `).update(bytes);
   }
 
+  /** Advances virtual time by `ms`, and checks the invariants after each event. */
   run(ms: number): void {
     const end = this.time.now() + ms;
     while (this.time.nextDueAt <= end) {
@@ -80,6 +84,7 @@ export class Simulation extends Cluster {
 
 /** Sends raw request frames to a node's key-value service, and stores the responses by request id. */
 export class FrameClient implements Requester {
+  /** Set to false to simulate a disconnect, after which nodes send no further responses. */
   alive = true;
   readonly responses = new Map<number, DecodedResponse>();
   /** The kinds of the frames that a node sent on its own initiative, with request id 0. */
@@ -91,6 +96,7 @@ export class FrameClient implements Requester {
     this.#simulation = simulation;
   }
 
+  /** Called by a node to deliver a frame to this client. */
   reply(frame: Uint8Array): void {
     this.#simulation.recordInTrace('answer', frame);
     // The frame header has the kind at byte 0 and the request id at byte 8.
