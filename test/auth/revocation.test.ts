@@ -15,7 +15,7 @@ import { connectRaw } from '../support/http.js';
 
 /** The ways in which a user can lose access. Each property name is also the name of the user who loses it. */
 const REVOCATIONS: Record<string, (node: AuthNode, tokenId: string) => unknown> = {
-  revoked: ({ store }, id) => store.users.revoke('revoked', id),
+  revoked: ({ store }, tokenId) => store.users.revoke('revoked', tokenId),
   removed: ({ store }) => store.users.remove('removed'),
   expired: ({ advanceClock }) => advanceClock(HOUR_MS),
   narrowed: ({ store }) => store.users.update('narrowed', { read: ['b/'] }),
@@ -31,19 +31,19 @@ authNodeTest('watches and subscriptions end when their token or permission is re
     // Skips the current values, which the watch delivers before its 'ready' event.
     while ((await changes.next()).value?.type !== 'ready');
     await subscriber.subscribe('a/news');
-    const events = await fetch(`http://${node.address}/v1/watch?prefix=a/`, { headers: bearerHeader(token) });
-    const id = (await client.users.whoami()).token?.id ?? '';
+    const httpWatch = await fetch(`http://${node.address}/v1/watch?prefix=a/`, { headers: bearerHeader(token) });
+    const tokenId = (await client.users.whoami()).token?.id ?? '';
     const expectedError = name === 'narrowed' ? FORBIDDEN : UNAUTHENTICATED;
-    const change = async (): Promise<void> => {
-      await revoke(node, id);
+    const revokeAndWrite = async (): Promise<void> => {
+      await revoke(node, tokenId);
       // Expiry is detected only by a periodic check, so a write before that check could still be delivered.
       if (name !== 'expired') await node.store.put('a/1', 'secret');
     };
     await Promise.all([
       assert.rejects(changes.next(), expectedError),
-      assert.rejects(events.text()),
+      assert.rejects(httpWatch.text()),
       once(subscriber, 'end'),
-      change(),
+      revokeAndWrite(),
     ]);
     await assert.rejects(client.get('a/1'), expectedError);
   }
@@ -55,11 +55,11 @@ authNodeTest('when a token is rotated under load, no write fails or is applied t
   const oldToken = token;
   const client = await node.client(() => token);
   // `retireMs` makes the user's other tokens expire within that time.
-  const next = await node.store.users.issue('ada', { retireMs: HOUR_MS });
-  token = next.token;
+  const issued = await node.store.users.issue('ada', { retireMs: HOUR_MS });
+  token = issued.token;
   assert.equal((await node.httpRequest(oldToken, 'GET /v1/whoami')).status, 200);
   node.advanceClock(HOUR_MS);
-  for (let count = 1; (await client.users.whoami()).token?.id !== next.id; count++)
+  for (let count = 1; (await client.users.whoami()).token?.id !== issued.id; count++)
     assert.equal((await client.increment('n')).value, count);
   assert.equal((await node.httpRequest(oldToken, 'GET /v1/whoami')).status, 401);
 });

@@ -19,7 +19,7 @@ import { goldenErrors } from '../support/messages.js';
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 /** Short keys made of the bytes 0, 1 and 255, so that boundary cases are frequent. */
-const shortKey = fc.uint8Array({ maxLength: 4, max: 2 }).map((bytes) => bytes.map((b) => (b === 2 ? 255 : b)));
+const shortKeyArbitrary = fc.uint8Array({ maxLength: 4, max: 2 }).map((bytes) => bytes.map((b) => (b === 2 ? 255 : b)));
 
 test('a string with a lone surrogate is rejected', () => {
   for (const good of ['', 'ü', '\u{1f600}', '\ufeff', '\u0000']) assert.equal(isWellFormed(good), true);
@@ -68,7 +68,7 @@ test('compareBytes orders by unsigned bytes, with a prefix before its extensions
 
 test('a key is in the range from a prefix to its prefixEnd exactly if it has that prefix', () => {
   fc.assert(
-    fc.property(shortKey, shortKey, (prefix, other) => {
+    fc.property(shortKeyArbitrary, shortKeyArbitrary, (prefix, other) => {
       // Undefined means that the range has no upper bound.
       const end = prefixEnd(prefix);
       const hasPrefix = compareBytes(other.subarray(0, prefix.length), prefix) === 0;
@@ -81,7 +81,7 @@ test('a key is in the range from a prefix to its prefixEnd exactly if it has tha
 
 test('no key within the length limit sorts between a key and its successor', () => {
   fc.assert(
-    fc.property(shortKey, shortKey, (key, other) => {
+    fc.property(shortKeyArbitrary, shortKeyArbitrary, (key, other) => {
       // Undefined means that `key` is the greatest possible key.
       const next = nextKey(key, /* keyBytesMax */ 4);
       if (next === undefined) assert.ok(compareBytes(other, key) <= 0);

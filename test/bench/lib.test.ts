@@ -31,11 +31,11 @@ test('each metric gets its own median, and a missing metric stays undefined', ()
 
 test('systems are measured alternately, and each round starts with a different system', async () => {
   const order: string[] = [];
-  const system = (name: string, figures: number[]) => ({
+  const system = (name: string, results: number[]) => ({
     name,
     measure: async () => {
       order.push(name);
-      return { perSecond: figures.shift() ?? 0 };
+      return { perSecond: results.shift() ?? 0 };
     },
   });
   // Each element is `<system><round>:<perSecond>`.
@@ -43,7 +43,7 @@ test('systems are measured alternately, and each round starts with a different s
   const measured = await measureInterleaved(
     [system('a', [1, 5, 3]), system('b', [2, 2, 8])],
     /* rounds */ 3,
-    (name, round, figures) => reported.push(`${name}${round}:${figures.perSecond}`),
+    (name, round, results) => reported.push(`${name}${round}:${results.perSecond}`),
   );
   assert.deepEqual(order, ['a', 'b', 'b', 'a', 'a', 'b']);
   assert.deepEqual(reported, ['a1:1', 'b1:2', 'b2:2', 'a2:5', 'a3:3', 'b3:8']);

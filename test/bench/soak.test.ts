@@ -103,9 +103,9 @@ test('warm-up periods are excluded from the series', () => {
     ...{ period: n, warm: isAfterWarmup, perSecond: 1, p50Ms: 1, p99Ms: n, errors: 0 },
     ...{ rssBytes: { 'replica 1': n, load: 10 * n }, diskBytes: 100 * n },
   });
-  const judgedSeries = seriesOf([period(1, false), period(2, true), period(3, true)]);
+  const seriesAfterWarmup = seriesOf([period(1, false), period(2, true), period(3, true)]);
   assert.deepEqual(
-    judgedSeries.map(({ values }) => values),
+    seriesAfterWarmup.map(({ values }) => values),
     [
       [2, 3],
       [20, 30],
@@ -113,7 +113,7 @@ test('warm-up periods are excluded from the series', () => {
       [2, 3],
     ],
   );
-  assertGolden('names of the series', judgedSeries.map(({ name }) => name).join('\n'));
+  assertGolden('names of the series', seriesAfterWarmup.map(({ name }) => name).join('\n'));
 });
 
 test('disk usage counts the allocated bytes of all subdirectories', () => {

@@ -71,9 +71,9 @@ function parseProduct(text: string): number {
 
 test('the limits in Rust equal those in ts/base/limits.ts', () => {
   const lines = readText('native/core/src/command/limits.rs').matchAll(/^pub const (\w+): usize = ([^;]+);$/gm);
-  const rust = [...lines].map(([, name = '', value = '']) => {
-    const camel = name.toLowerCase().replaceAll(/_(\w)/g, (_, letter: string) => letter.toUpperCase());
-    return [camel, parseProduct(value)] as const;
+  const rustLimits = [...lines].map(([, name = '', value = '']) => {
+    const camelCaseName = name.toLowerCase().replaceAll(/_(\w)/g, (_, letter: string) => letter.toUpperCase());
+    return [camelCaseName, parseProduct(value)] as const;
   });
-  assert.deepEqual(Object.fromEntries(rust), LIMITS);
+  assert.deepEqual(Object.fromEntries(rustLimits), LIMITS);
 });

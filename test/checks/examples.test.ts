@@ -82,10 +82,10 @@ test('every TypeScript example in the documentation and the docstrings compiles'
 /** Returns the names of the public members of an interface or class, read from its .d.ts file. */
 function publicMembers(path: string, name: string): string[] {
   const text = readText(`build/ts/${path}.d.ts`);
-  const declared = new RegExp(`^export (?:declare )?(?:interface|class|type) ${name}\\b.*?^}`, 'ms').exec(text)?.[0];
-  assert.ok(declared !== undefined, `${name} is not declared in ${path}`);
+  const declaration = new RegExp(`^export (?:declare )?(?:interface|class|type) ${name}\\b.*?^}`, 'ms').exec(text)?.[0];
+  assert.ok(declaration !== undefined, `${name} is not declared in ${path}`);
   // A member is a name at the first level of indentation.
-  return [...declared.matchAll(/^ {4}(?:static |get |readonly )*(\w+)\??[:(<]/gm)].map((match) => match[1] ?? '');
+  return [...declaration.matchAll(/^ {4}(?:static |get |readonly )*(\w+)\??[:(<]/gm)].map((match) => match[1] ?? '');
 }
 
 test('docs/api.md mentions every public method, option and event', () => {

@@ -22,7 +22,7 @@ interface LockedPackage {
 }
 
 const manifest = JSON.parse(readText('package.json')) as Manifest;
-const lock = JSON.parse(readText('package-lock.json')) as {
+const lockFile = JSON.parse(readText('package-lock.json')) as {
   readonly packages: Readonly<Record<string, LockedPackage>>;
 };
 
@@ -49,10 +49,10 @@ test('the range check accepts exactly the ranges that include Node.js 20.19', ()
 
 test('every dependency runs on the oldest Node.js version that eraft supports', () => {
   assert.equal(manifest.engines.node, '>=20.19');
-  const tooNew = Object.entries(lock.packages)
+  const needNewerNode = Object.entries(lockFile.packages)
     .filter(([, { engines }]) => engines?.node !== undefined && !allowsOldestSupportedNode(engines.node))
     .map(([name, { engines }]) => `${name}: ${engines?.node}`);
-  assert.deepEqual(tooNew, []);
+  assert.deepEqual(needNewerNode, []);
 });
 
 test('every dependency is pinned to an exact version', () => {
@@ -66,9 +66,10 @@ test('every dependency is pinned to an exact version', () => {
 
 test('the lock file lists the optional packages of every platform, as npm ci requires', () => {
   const missing: string[] = [];
-  for (const [path, { optionalDependencies }] of Object.entries(lock.packages)) {
+  for (const [path, { optionalDependencies }] of Object.entries(lockFile.packages)) {
     for (const name of Object.keys(optionalDependencies ?? {})) {
-      const isLocked = `node_modules/${name}` in lock.packages || `${path}/node_modules/${name}` in lock.packages;
+      const isLocked =
+        `node_modules/${name}` in lockFile.packages || `${path}/node_modules/${name}` in lockFile.packages;
       if (!isLocked) missing.push(`${path}: ${name}`);
     }
   }

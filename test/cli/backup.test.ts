@@ -34,7 +34,7 @@ const tempDir = mkdtempSync(join(tmpdir(), 'eraft-backup-'));
 const backupFile = join(tempDir, 'backup.snap');
 let cluster: ProcessCluster;
 /** The revision of the last write before the backup. */
-let revision = 0;
+let backupRevision = 0;
 
 const decodeText = (bytes: Uint8Array | undefined): string | undefined =>
   bytes === undefined ? undefined : new TextDecoder().decode(bytes);
@@ -42,10 +42,10 @@ const decodeText = (bytes: Uint8Array | undefined): string | undefined =>
 before(async () => {
   cluster = await ProcessCluster.start();
   const client = await cluster.client();
-  for (let i = 0; i < 500; i++) revision = (await client.put(`key-${i}`, `value-${i}`)).revision;
+  for (let i = 0; i < 500; i++) backupRevision = (await client.put(`key-${i}`, `value-${i}`)).revision;
   await client.increment('counter', 41);
   await client.put('gone', 'x');
-  revision = (await client.delete('gone')).revision;
+  backupRevision = (await client.delete('gone')).revision;
 });
 
 after(async () => {
@@ -79,7 +79,7 @@ test('backup: an existing file in /dev/shm is not replaced', {
 test('backup: the file contains all acknowledged writes, and is overwritten only with --force', async () => {
   const result = await eraft(['backup', backupFile, ...endpoints()]);
   assert.equal(result.code, EXIT.ok, result.stderr);
-  assertMentions(result.stdout, revision, 501);
+  assertMentions(result.stdout, backupRevision, 501);
   assertGolden('backup', maskNumbers(result.stdout));
   const secondBackup = await eraft(['backup', backupFile, ...endpoints()]);
   assert.equal(secondBackup.code, EXIT.usage);
@@ -90,9 +90,9 @@ test('backup: the file contains all acknowledged writes, and is overwritten only
 
 test('inspect: describes a backup as text and as JSON, and recognizes a data directory', async () => {
   const humanReadable = await eraft(['inspect', backupFile]);
-  assertMentions(humanReadable.stdout, 501, revision);
+  assertMentions(humanReadable.stdout, 501, backupRevision);
   const json = JSON.parse((await eraft(['inspect', '--json', backupFile])).stdout) as Record<string, unknown>;
-  assert.deepEqual([json.kind, json.keys, json.revision], ['snapshot', 501, revision]);
+  assert.deepEqual([json.kind, json.keys, json.revision], ['snapshot', 501, backupRevision]);
   const data = await eraft(['inspect', '--json', cluster.dataDir(1)]);
   assert.equal((JSON.parse(data.stdout) as { kind: string }).kind, 'data');
   assert.equal((await eraft(['inspect', join(tempDir, 'nothing')])).code, EXIT.environment);
@@ -156,7 +156,7 @@ test('restore: a standalone store has all the data, and its revisions keep incre
     assert.equal(decodeText(await store.get('key-499')), 'value-499');
     assert.equal(decodeText(await store.get('counter')), '41');
     assert.equal(await store.get('gone'), undefined);
-    assert.ok((await store.put('new', 'x')).revision > revision);
+    assert.ok((await store.put('new', 'x')).revision > backupRevision);
   } finally {
     await store.close();
   }
@@ -177,11 +177,11 @@ test('restore: three nodes form a cluster with all the data and a new cluster id
     assert.notEqual(...((await Promise.all(clusterIds)) as [string, string]));
     const client = await restored.client();
     assert.equal(decodeText(await client.get('key-0')), 'value-0');
-    assert.ok((await client.put('new', 'x')).revision > revision);
+    assert.ok((await client.put('new', 'x')).revision > backupRevision);
     for (const id of restored.ids) {
       const singleEndpoint = await Client.connect([restored.endpoints[id - 1] ?? '']);
       assert.equal(
-        decodeText(await singleEndpoint.get('key-250', { consistency: 'stale', minRevision: revision })),
+        decodeText(await singleEndpoint.get('key-250', { consistency: 'stale', minRevision: backupRevision })),
         'value-250',
       );
       await singleEndpoint.close();
@@ -221,7 +221,7 @@ test('restore: empty nodes do not form a cluster with a restored node until they
 test('snapshot: every node creates one snapshot file', async () => {
   const result = await eraft(['snapshot', '--json', ...endpoints()]);
   assert.equal(result.code, EXIT.ok, result.stderr);
-  assert.deepEqual(statesIn(result.stdout), { 1: 'done', 2: 'done', 3: 'done' });
+  assert.deepEqual(snapshotStatesByNode(result.stdout), { 1: 'done', 2: 'done', 3: 'done' });
   for (const id of cluster.ids) {
     const files = readdirSync(join(cluster.dataDir(id), 'snapshots'));
     assert.equal(files.filter((name) => name.endsWith('.snap')).length, 1, files.join());
@@ -229,9 +229,9 @@ test('snapshot: every node creates one snapshot file', async () => {
 });
 
 /** Returns each node's outcome, by node id, from the output of `eraft snapshot --json`. */
-function statesIn(json: string): Record<number, string> {
-  const compactions = JSON.parse(json) as { node: number; state: string }[];
-  return Object.fromEntries(compactions.map(({ node, state }) => [node, state]));
+function snapshotStatesByNode(json: string): Record<number, string> {
+  const outcomes = JSON.parse(json) as { node: number; state: string }[];
+  return Object.fromEntries(outcomes.map(({ node, state }) => [node, state]));
 }
 
 test('backup and snapshot succeed through a single follower while another node is down', async () => {
@@ -249,7 +249,7 @@ test('backup and snapshot succeed through a single follower while another node i
     rmSync(path);
     const snapshotResult = await eraft(['snapshot', '--json', ...singleEndpoint]);
     assert.equal(snapshotResult.code, EXIT.ok, snapshotResult.stderr);
-    assert.deepEqual(statesIn(snapshotResult.stdout), {
+    assert.deepEqual(snapshotStatesByNode(snapshotResult.stdout), {
       [leader]: 'done',
       [follower]: 'done',
       [stopped]: 'unreachable',

@@ -58,10 +58,10 @@ test('the zipf distribution draws the first keys most often', () => {
     const index = next();
     counts.set(index, (counts.get(index) ?? 0) + 1);
   }
-  const [top] = [...counts].sort((a, b) => b[1] - a[1]);
-  assert.equal(top?.[0], 0);
+  const [mostFrequent] = [...counts].sort((a, b) => b[1] - a[1]);
+  assert.equal(mostFrequent?.[0], 0);
   // The most frequent key is drawn over 20 times as often as a key in the middle.
-  assert.ok((top?.[1] ?? 0) > 20 * ((counts.get(500) ?? 0) + 1));
+  assert.ok((mostFrequent?.[1] ?? 0) > 20 * ((counts.get(500) ?? 0) + 1));
 });
 
 /**
@@ -73,14 +73,14 @@ function manualStore(): {
   readonly started: () => Promise<void>;
 } {
   const pending: (() => void)[] = [];
-  let wake: () => void = () => undefined;
+  let onPut: () => void = () => undefined;
   const put = (): Promise<{ revision: number }> =>
     new Promise((resolve) => {
       pending.push(() => resolve({ revision: 1 }));
-      wake();
+      onPut();
     });
   const started = (): Promise<void> =>
-    pending.length > 0 ? Promise.resolve() : new Promise((resolve) => (wake = resolve));
+    pending.length > 0 ? Promise.resolve() : new Promise((resolve) => (onPut = resolve));
   return { store: { put } as unknown as KeyValue, pending, started };
 }
 

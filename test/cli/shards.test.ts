@@ -93,16 +93,16 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assertMentions(firstLine(duplicateNodes.stderr), 3);
     assertGolden('move to one node', maskNumbers(duplicateNodes.stderr));
     const [endpoint = ''] = supervisor.endpoints.split(',');
-    const overHttp = async (query: string) => {
+    const moveOverHttp = async (query: string) => {
       const url = `http://${endpoint}/v1/cluster/shards?op=move&id=${id}&${query}`;
       const response = await fetch(url, { method: 'POST' });
       return [response.status, await response.text()] as const;
     };
-    const [status, errorBody] = await overHttp('nodes=4,4');
+    const [status, errorBody] = await moveOverHttp('nodes=4,4');
     assert.equal(status, 400, errorBody);
     assertMentions(errorBody, 3, 'force=true');
     assertGolden('move to one node over HTTP', maskNumbers(errorBody));
-    assert.equal((await overHttp('nodes=4&force=true&timeout=60000'))[0], 200);
+    assert.equal((await moveOverHttp('nodes=4&force=true&timeout=60000'))[0], 200);
     const forcedMove = await run('shard', 'move', id, '4', '--force');
     assertMentions(lastLine(forcedMove.stderr), id, 4);
     assertGolden('forced move to one node', maskNumbers(lastLine(forcedMove.stderr)));

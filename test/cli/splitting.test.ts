@@ -24,17 +24,21 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
   });
   await supervisor.ready();
   const endpoints = supervisor.endpoints.split(',');
-  const run = (...args: string[]) => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
-  const post = (query: string) =>
+  const runCli = (...args: string[]) => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
+  const postSplitLimits = (query: string) =>
     fetch(`http://${endpoints[0]}/v1/cluster/shards?op=limits&${query}`, { method: 'POST' });
   await using client = await Client.connect(endpoints, { timeoutMs: 60_000 });
 
-  assert.equal((await run('cluster', 'set', 'split-size', '8')).code, 2, 'a size that lacks its unit must be rejected');
-  assert.equal((await post('size=8')).status, 400);
+  assert.equal(
+    (await runCli('cluster', 'set', 'split-size', '8')).code,
+    2,
+    'a size that lacks its unit must be rejected',
+  );
+  assert.equal((await postSplitLimits('size=8')).status, 400);
   await assert.rejects(client.cluster.setSplitLimits({ size: 8 }), RangeError);
   // Turns off splitting by request rate. The size limit still has its default of 8 GiB.
-  assert.deepEqual(await (await post('load=off')).json(), { size: 8 * 2 ** 30, load: null });
-  const limits = (await run('cluster', 'set', 'split-size', '1MiB')).stdout;
+  assert.deepEqual(await (await postSplitLimits('load=off')).json(), { size: 8 * 2 ** 30, load: null });
+  const limits = (await runCli('cluster', 'set', 'split-size', '1MiB')).stdout;
   assertMentions(limits, '1.0 MiB');
   assertGolden('limits', limits);
 
@@ -48,7 +52,7 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
   await client.cluster.split('zürich');
   await supervisor.waitForOutput(/shards\.split.*zürich/);
   await supervisor.waitForOutput(/shards\.limits.*1048576/);
-  const { stdout } = await run('status');
+  const { stdout } = await runCli('status');
   // A shard's row starts with its id and first key, and ends with the cause of the split that created it. The automatic
   // split key is 'p', between the apples and the pears.
   assertGolden('split by size', cellsOf(stdout, /^\d+ +p +1, 2, 3 /).at(-1) ?? '');

@@ -11,13 +11,13 @@ import { fc } from '../support/fast-check.js';
 /** A recorded callback of the reader. 'goodbye' stands for a close frame, with its status code. */
 type ReaderEvent = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['goodbye', number | undefined];
 
-const BYTES_MAX = 300_000;
+const MESSAGE_BYTES_MAX = 300_000;
 
 /**
  * Encodes a server frame. `final` marks the last fragment of a message. A `lengthBytes` of 2 or 8 forces a length field
  * of at least that size.
  */
-function frame(opcode: number, payload: Uint8Array, final = true, lengthBytes = 0): Buffer {
+function encodeFrame(opcode: number, payload: Uint8Array, final = true, lengthBytes = 0): Buffer {
   const length = payload.length;
   const extendedLengthBytes = Math.max(lengthBytes, length < 126 ? 0 : length < 0x1_0000 ? 2 : 8);
   const header = Buffer.alloc(2 + extendedLengthBytes);
@@ -30,7 +30,7 @@ function frame(opcode: number, payload: Uint8Array, final = true, lengthBytes = 
 
 function recordingReader(): { readonly events: ReaderEvent[]; readonly reader: MessageReader } {
   const events: ReaderEvent[] = [];
-  const reader = new MessageReader(BYTES_MAX, {
+  const reader = new MessageReader(MESSAGE_BYTES_MAX, {
     onMessage: (payload, binary) => events.push([binary ? 'binary' : 'text', Buffer.from(payload)]),
     onControlFrame: (opcode, payload) => events.push([opcode === OPCODE.ping ? 'ping' : 'pong', Buffer.from(payload)]),
     onCloseFrame: (code) => events.push(['goodbye', code]),
@@ -52,14 +52,14 @@ function feed(reader: MessageReader, bytes: Uint8Array): void {
 
 const payloads = fc.oneof(
   fc.uint8Array({ maxLength: 200 }),
-  fc.integer({ min: 0, max: BYTES_MAX }).map((bytes) => new Uint8Array(bytes).fill(bytes)),
+  fc.integer({ min: 0, max: MESSAGE_BYTES_MAX }).map((bytes) => new Uint8Array(bytes).fill(bytes)),
 );
 
 /** Generates a message, the points at which it is fragmented, and an optional ping to send after each fragment. */
 const messages = fc.record({
   binary: fc.boolean(),
   payload: payloads,
-  splitPoints: fc.array(fc.nat({ max: BYTES_MAX }), { maxLength: 4 }),
+  splitPoints: fc.array(fc.nat({ max: MESSAGE_BYTES_MAX }), { maxLength: 4 }),
   ping: fc.option(fc.uint8Array({ maxLength: 125 }), { nil: undefined }),
   lengthBytes: fc.constantFrom(0, 2, 8),
 });
@@ -76,9 +76,9 @@ test('any chunking of the stream yields the sent messages in order', () => {
         );
         ends.forEach((end, i) => {
           const opcode = i > 0 ? OPCODE.continuation : binary ? OPCODE.binary : OPCODE.text;
-          frames.push(frame(opcode, payload.subarray(ends[i - 1] ?? 0, end), i === ends.length - 1, lengthBytes));
+          frames.push(encodeFrame(opcode, payload.subarray(ends[i - 1] ?? 0, end), i === ends.length - 1, lengthBytes));
           if (ping === undefined) return;
-          frames.push(frame(OPCODE.ping, ping));
+          frames.push(encodeFrame(OPCODE.ping, ping));
           if (i < ends.length - 1) expected.push(['ping', Buffer.from(ping)]);
         });
         expected.push([binary ? 'binary' : 'text', Buffer.from(payload)]);
@@ -89,7 +89,7 @@ test('any chunking of the stream yields the sent messages in order', () => {
       for (let offset = 0, i = 0; offset < stream.length; i++) {
         const chunk = stream.subarray(offset, offset + (chunks[i % chunks.length] ?? 1));
         // The reader has two inputs: `push` copies a chunk, and `feed` writes directly into the reader's buffer.
-        if (usePush) reader.push(chunk);
+        if (usePush) reader.copyAndParse(chunk);
         else feed(reader, chunk);
         offset += chunk.length;
       }
@@ -102,15 +102,17 @@ test('any chunking of the stream yields the sent messages in order', () => {
 test('a stream that arrives one byte at a time yields the sent messages', () => {
   const sent = [new Uint8Array(0), new Uint8Array(126).fill(1), new Uint8Array(65_536).fill(2)];
   const { events, reader } = recordingReader();
-  for (const byte of Buffer.concat(sent.map((payload) => frame(OPCODE.binary, payload)))) feed(reader, Buffer.of(byte));
+  for (const byte of Buffer.concat(sent.map((payload) => encodeFrame(OPCODE.binary, payload))))
+    feed(reader, Buffer.of(byte));
   assert.deepEqual(
     events,
     sent.map((payload) => ['binary', Buffer.from(payload)]),
   );
 });
 
-const firstFragment = (bytes: number): Buffer => frame(OPCODE.binary, new Uint8Array(bytes), false);
-const continuation = (bytes: number, final = true): Buffer => frame(OPCODE.continuation, new Uint8Array(bytes), final);
+const firstFragment = (bytes: number): Buffer => encodeFrame(OPCODE.binary, new Uint8Array(bytes), false);
+const continuation = (bytes: number, final = true): Buffer =>
+  encodeFrame(OPCODE.continuation, new Uint8Array(bytes), final);
 
 /** Invalid frames, each with its close code: 1002 protocol error, 1007 invalid text, 1009 too large (RFC 6455). */
 const VIOLATIONS: readonly [name: string, bytes: Buffer, code: number][] = [
@@ -121,32 +123,36 @@ const VIOLATIONS: readonly [name: string, bytes: Buffer, code: number][] = [
   ['reserved bit RSV3', Buffer.of(0x92, 0), 1002],
   ['opcode 3', Buffer.of(0x83, 0), 1002],
   ['opcode 11', Buffer.of(0x8b, 0), 1002],
-  ['ping longer than 125 bytes', frame(OPCODE.ping, new Uint8Array(126)), 1002],
-  ['fragmented ping', frame(OPCODE.ping, new Uint8Array(1), false), 1002],
+  ['ping longer than 125 bytes', encodeFrame(OPCODE.ping, new Uint8Array(126)), 1002],
+  ['fragmented ping', encodeFrame(OPCODE.ping, new Uint8Array(1), false), 1002],
   ['continuation without a first fragment', continuation(1), 1002],
   [
     'new message inside a fragmented message',
-    Buffer.concat([firstFragment(1), frame(OPCODE.binary, new Uint8Array(1))]),
+    Buffer.concat([firstFragment(1), encodeFrame(OPCODE.binary, new Uint8Array(1))]),
     1002,
   ],
-  ['message one byte over the limit', frame(OPCODE.binary, new Uint8Array(BYTES_MAX + 1)).subarray(0, 10), 1009],
+  [
+    'message one byte over the limit',
+    encodeFrame(OPCODE.binary, new Uint8Array(MESSAGE_BYTES_MAX + 1)).subarray(0, 10),
+    1009,
+  ],
   ['length above 2^53', Buffer.of(0x82, 127, 255, 255, 255, 255, 255, 255, 255, 255), 1009],
   [
     'two fragments that together exceed the limit',
-    Buffer.concat([firstFragment(BYTES_MAX), continuation(1).subarray(0, 2)]),
+    Buffer.concat([firstFragment(MESSAGE_BYTES_MAX), continuation(1).subarray(0, 2)]),
     1009,
   ],
-  ['close frame with a one-byte payload', frame(OPCODE.close, Buffer.of(3)), 1002],
+  ['close frame with a one-byte payload', encodeFrame(OPCODE.close, Buffer.of(3)), 1002],
   // 0x03ed is the reserved close code 1005, and 0x03e8 is the valid code 1000.
-  ['close frame with a reserved code', frame(OPCODE.close, Buffer.of(0x03, 0xed)), 1002],
-  ['close frame whose reason is not UTF-8', frame(OPCODE.close, Buffer.of(0x03, 0xe8, 0xff)), 1007],
+  ['close frame with a reserved code', encodeFrame(OPCODE.close, Buffer.of(0x03, 0xed)), 1002],
+  ['close frame whose reason is not UTF-8', encodeFrame(OPCODE.close, Buffer.of(0x03, 0xe8, 0xff)), 1007],
 ];
 
 for (const [name, bytes, code] of VIOLATIONS) {
   test(`an invalid frame is rejected as soon as it is detectable: ${name}`, () => {
     for (const inOneChunk of [true, false]) {
       const { events, reader } = recordingReader();
-      const validFrame = frame(OPCODE.binary, Buffer.of(7));
+      const validFrame = encodeFrame(OPCODE.binary, Buffer.of(7));
       const run = (): void => {
         if (inOneChunk) feed(reader, Buffer.concat([validFrame, bytes]));
         else for (const byte of [...validFrame, ...bytes]) feed(reader, Buffer.of(byte));
@@ -159,11 +165,11 @@ for (const [name, bytes, code] of VIOLATIONS) {
 
 test('a message of the maximum size is accepted, whole or fragmented', () => {
   const { events, reader } = recordingReader();
-  feed(reader, frame(OPCODE.binary, new Uint8Array(BYTES_MAX)));
-  feed(reader, Buffer.concat([firstFragment(BYTES_MAX - 1), continuation(1)]));
+  feed(reader, encodeFrame(OPCODE.binary, new Uint8Array(MESSAGE_BYTES_MAX)));
+  feed(reader, Buffer.concat([firstFragment(MESSAGE_BYTES_MAX - 1), continuation(1)]));
   assert.deepEqual(
     events.map(([, payload]) => (Buffer.isBuffer(payload) ? payload.length : -1)),
-    [BYTES_MAX, BYTES_MAX],
+    [MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX],
   );
 });
 
@@ -188,12 +194,15 @@ test('an unbounded number of empty fragments uses no memory', () => {
 
 test('a close frame reports its code, and a stopped reader reports no more events', () => {
   const { events, reader } = recordingReader();
-  feed(reader, Buffer.concat([frame(OPCODE.close, Buffer.of(0x03, 0xe9)), frame(OPCODE.close, Buffer.alloc(0))]));
+  feed(
+    reader,
+    Buffer.concat([encodeFrame(OPCODE.close, Buffer.of(0x03, 0xe9)), encodeFrame(OPCODE.close, Buffer.alloc(0))]),
+  );
   assert.deepEqual(events, [
     ['goodbye', 1001],
     ['goodbye', undefined],
   ]);
   reader.stop();
-  feed(reader, frame(OPCODE.binary, Buffer.of(1)));
+  feed(reader, encodeFrame(OPCODE.binary, Buffer.of(1)));
   assert.equal(events.length, 2);
 });

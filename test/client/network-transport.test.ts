@@ -14,7 +14,7 @@ import { welcomeFrom } from './fake-node.js';
 
 const noop = (): void => undefined;
 /** Connection event handlers that do nothing. */
-const NO_EVENTS = { onUp: noop, onDown: noop, onRequestsLost: noop, onFrame: noop, onEnded: noop };
+const IGNORE_EVENTS = { onUp: noop, onDown: noop, onRequestsLost: noop, onFrame: noop, onEnded: noop };
 
 test('after a leader change, clients reconnect gradually and use the old node until then', async () => {
   const clock = new VirtualClock();
@@ -36,7 +36,7 @@ test('after a leader change, clients reconnect gradually and use the old node un
       { ...options, clock, random, dial },
       { ...listener, onPermanentFailure: noop },
     );
-    transport.open(NO_EVENTS);
+    transport.open(IGNORE_EVENTS);
     return transport;
   });
   await clock.advance(1);
@@ -83,7 +83,7 @@ test('a member list from a node without a leader does not remove known endpoints
   transport.updateEndpoints('new:4,new:5,new:6', true);
   // Incomplete, as from a node that has restarted and is partitioned from the others.
   transport.updateEndpoints('new:4', false);
-  transport.open(NO_EVENTS);
+  transport.open(IGNORE_EVENTS);
   await clock.advance(10_000);
   assert.deepEqual(new Set(dialled), new Set(['old:1', 'new:4', 'new:5', 'new:6']));
   transport.close();
@@ -110,7 +110,7 @@ test('a pinned connection stays on its node, and moves to the leader after it is
   const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
   const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
-  transport.open(NO_EVENTS);
+  transport.open(IGNORE_EVENTS);
   await clock.advance(10);
   // The client is already dialling the leader when the connection is pinned. A scan pins it, because the scan's read
   // snapshot exists only on the current node.
@@ -161,7 +161,7 @@ test('the client leaves a removed node even if the first attempt to reach the on
   const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
   const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
-  transport.open(NO_EVENTS);
+  transport.open(IGNORE_EVENTS);
   await clock.advance(10);
   transport.updateEndpoints('replica:2', /* isComplete */ true);
   // `removed` means that the current node (1) was removed from the cluster.

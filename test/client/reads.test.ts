@@ -25,17 +25,17 @@ async function populatedFixture(): Promise<Fixture> {
 
 test('reads of one turn are sent as one batch per combination of read options', async () => {
   const { kv, transport, clock } = await populatedFixture();
-  const text = kv.as('utf8', 'utf8');
+  const textKv = kv.as('utf8', 'utf8');
   const all = Promise.all([
-    text.get('a'),
-    text.get('none'),
-    text.getEntry('b'),
-    text.getMany(['b', 'none', 'a']),
+    textKv.get('a'),
+    textKv.get('none'),
+    textKv.getEntry('b'),
+    textKv.getMany(['b', 'none', 'a']),
     kv.has('a'),
     kv.has('none'),
-    text.get('a', { consistency: 'stale' }),
-    text.get('a', { minRevision: 3 }),
-    text.getMany([]),
+    textKv.get('a', { consistency: 'stale' }),
+    textKv.get('a', { minRevision: 3 }),
+    textKv.getMany([]),
   ]);
   await clock.runUntilIdle();
   const a = { key: 'a', value: 'one', revision: 2 };
@@ -64,9 +64,9 @@ test('a returned value is a plain Uint8Array with its own buffer', async () => {
 
 test('a value that is not valid UTF-8 rejects only its own call, with a TypeError', async () => {
   const { kv, clock } = await populatedFixture();
-  const text = kv.as('utf8', 'utf8');
-  const bad = track(text.getMany(['raw', 'a']));
-  const good = track(text.get('b'));
+  const textKv = kv.as('utf8', 'utf8');
+  const bad = track(textKv.getMany(['raw', 'a']));
+  const good = track(textKv.get('b'));
   const raw = track(kv.as('utf8', 'bytes').getEntry('raw'));
   await clock.runUntilIdle();
   assert.ok(bad.error instanceof TypeError);
@@ -76,11 +76,11 @@ test('a value that is not valid UTF-8 rejects only its own call, with a TypeErro
 
 test('a byte order mark is preserved in keys and values', async () => {
   const { kv, clock } = createFixture();
-  const text = kv.as('utf8', 'utf8');
-  void text.put('\ufeffk', '\ufeffv');
-  const entry = track(text.getEntry('\ufeffk'));
+  const textKv = kv.as('utf8', 'utf8');
+  void textKv.put('\ufeffk', '\ufeffv');
+  const entry = track(textKv.getEntry('\ufeffk'));
   await clock.advance(20);
-  const secondRead = track(text.getEntry('\ufeffk'));
+  const secondRead = track(textKv.getEntry('\ufeffk'));
   await clock.runUntilIdle();
   assert.equal(entry.state, 'fulfilled');
   assert.deepEqual(secondRead.value, { key: '\ufeffk', value: '\ufeffv', revision: 2 });

@@ -17,9 +17,9 @@ async function peakBatchesInFlight(msPerWrite: number): Promise<number> {
   // Connect, with a limit on the number of batches that is too high to matter.
   transport.up({ ...TEST_LIMITS, inflightBatchesMax: LIMITS.sessionWindow });
   // The first write registers the client's session. `track` exposes a promise's state.
-  const first = track(kv.put('session', ''));
+  const sessionPut = track(kv.put('session', ''));
   await clock.runUntilIdle();
-  assert.equal(first.state, 'fulfilled');
+  assert.equal(sessionPut.state, 'fulfilled');
   transport.sent.length = 0;
   // From now on, a request gets no response until `respondAsync`.
   transport.actionFor = () => 'hold';

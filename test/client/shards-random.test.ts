@@ -165,8 +165,8 @@ class RandomRun {
   async #scan(): Promise<void> {
     const reverse = this.random() < 0.5;
     const found: string[] = [];
-    const text = this.fixture.kv.as('utf8', 'utf8');
-    const pages = text.scan({ reverse, limit: 100, pageBytes: 1 + this.randomInt(60), timeoutMs: 60_000 }).pages();
+    const textKv = this.fixture.kv.as('utf8', 'utf8');
+    const pages = textKv.scan({ reverse, limit: 100, pageBytes: 1 + this.randomInt(60), timeoutMs: 60_000 }).pages();
     for await (const page of pages) found.push(...page.map((entry: Entry<string, string>) => entry.key));
     const sorted = [...new Set(found)].sort();
     assert.deepEqual(found, reverse ? sorted.reverse() : sorted, 'keys must be sorted and unique');
@@ -194,7 +194,7 @@ function checkWrites(issued: readonly IssuedWrite[], applied: readonly AppliedCo
     const writes = appliedTo(key, applied);
     const ids = writes.map(writeIdOf);
     // Leaves out range deletions that matched no keys.
-    const changes = writes.filter(({ changed }) => changed).map(writeIdOf);
+    const effectiveIds = writes.filter(({ changed }) => changed).map(writeIdOf);
     assert.equal(new Set(ids).size, ids.length, `a write to ${key} was applied more than once: ${ids}`);
     // A write that failed with an unknown outcome may still be applied after later writes, so only acknowledged writes
     // must be in order.
@@ -210,7 +210,7 @@ function checkWrites(issued: readonly IssuedWrite[], applied: readonly AppliedCo
         assert.ok(EraftError.is(call.error), String(call.error));
         assert.notEqual(call.error.code, 'ERAFT_WRONG_SHARD');
         if (call.error.outcome === 'not-applied')
-          assert.ok(!changes.includes(id), `write ${id} to ${key}: ${call.error.message}`);
+          assert.ok(!effectiveIds.includes(id), `write ${id} to ${key}: ${call.error.message}`);
       }
     }
   }

@@ -31,8 +31,8 @@ async function scanKeys(fixture: ShardedFixture, options?: ScanOptions): Promise
   return value?.map(({ key }) => key);
 }
 
-function limitPages({ model }: ShardedFixture, entries: number): void {
-  for (const group of model.groups.values()) group.pageEntriesMax = entries;
+function limitPages({ model }: ShardedFixture, entriesPerPage: number): void {
+  for (const group of model.groups.values()) group.pageEntriesMax = entriesPerPage;
 }
 
 test('a scan across shards respects direction, limit and bounds', async () => {

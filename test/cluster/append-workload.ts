@@ -23,7 +23,7 @@ interface WriterOutcomes {
 export class AppendWorkload {
   readonly #clients: readonly Client[];
   readonly #writers: WriterOutcomes[] = [];
-  #running: Promise<void>[] = [];
+  #writerLoops: Promise<void>[] = [];
   #stopping = false;
   /** The pending `waitForWrites` calls. Each resolves when the total of acknowledged appends reaches its `count`. */
   #waiters: { count: number; resolve: () => void }[] = [];
@@ -56,7 +56,7 @@ export class AppendWorkload {
       this.#writers.push(writer);
       const client = this.#clients[i % this.#clients.length];
       assert.ok(client);
-      this.#running.push(this.#runWriter(client, writer));
+      this.#writerLoops.push(this.#runWriter(client, writer));
     }
   }
 
@@ -68,7 +68,7 @@ export class AppendWorkload {
 
   async stop(): Promise<void> {
     this.#stopping = true;
-    await Promise.all(this.#running);
+    await Promise.all(this.#writerLoops);
   }
 
   /** Reads each writer's key, and checks its value against the recorded outcomes. */

@@ -8,7 +8,7 @@ import { freePort } from '../support/ports.js';
 import { ServerProcess } from '../support/server-process.js';
 import { AppendWorkload } from './append-workload.js';
 
-const WRITERS = 16;
+const WRITER_COUNT = 16;
 
 /** A cluster whose nodes are started one at a time. Node 1 bootstraps it, and the other nodes join. */
 export class ElasticCluster {
@@ -75,7 +75,7 @@ export async function withClusterUnderLoad(
       // The client discovers the other nodes.
       const client = await Client.connect(cluster.endpoint(1), { timeoutMs: 30_000 });
       const load = new AppendWorkload([client]);
-      load.start(WRITERS);
+      load.start(WRITER_COUNT);
       const survivorId = await body(cluster, client, load, firstServer);
       await load.waitForWrites(100);
       await load.stop();

@@ -45,10 +45,10 @@ export class RecordedCallers {
   }
 
   /** Has each caller make `calls` sequential calls. */
-  async run(calls: number): Promise<void> {
+  async run(callsPerCaller: number): Promise<void> {
     await Promise.all(
       this.#callers.map(async (caller) => {
-        for (let i = 0; i < calls; i++) await this.#call(caller, this.#workload.next(caller.state));
+        for (let i = 0; i < callsPerCaller; i++) await this.#callAndRecord(caller, this.#workload.next(caller.state));
       }),
     );
   }
@@ -62,10 +62,10 @@ export class RecordedCallers {
 
   /** Has each caller read all keys. */
   async readAll(): Promise<void> {
-    await Promise.all(this.#callers.map((caller) => this.#call(caller, this.#workload.readAll())));
+    await Promise.all(this.#callers.map((caller) => this.#callAndRecord(caller, this.#workload.readAll())));
   }
 
-  async #call({ id, store, state }: Caller, request: WorkloadRequest): Promise<void> {
+  async #callAndRecord({ id, store, state }: Caller, request: WorkloadRequest): Promise<void> {
     // Records only the start of the call. `request.call` makes it.
     const op = this.#history.call(id, request.input, performance.now());
     try {

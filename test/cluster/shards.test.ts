@@ -34,12 +34,12 @@ test('with five nodes and eight shards, no write fails while one node joins, one
 
     await cluster.start(6);
     // `number` is the version of the shard layout.
-    const before = (await client.cluster.shards()).number;
+    const layoutVersionBefore = (await client.cluster.shards()).number;
     await client.cluster.remove(2, { timeoutMs: 60_000 });
     await cluster.stop(2);
     await waitForShards(client, load, ({ nodes }) => !nodes.includes(2));
     const { number, shards } = await client.cluster.shards();
-    assert.ok(number > before);
+    assert.ok(number > layoutVersionBefore);
     assert.equal(shards.length, 1 + SPLIT_KEYS.length);
     assert.ok(shards.some(({ nodes }) => nodes.includes(6)));
 

@@ -17,10 +17,10 @@ interface SkippedCommand {
 const COMPOSE = 'deploy/docker/compose.yaml';
 const KUBERNETES = 'deploy/kubernetes/eraft.yaml';
 const NEEDS_CONTAINERS = 'it needs Docker or Kubernetes; test/docs/pages runs the commands of the containers instead';
-const manifest = JSON.parse(readText('package.json'));
+const packageJson = JSON.parse(readText('package.json'));
 
 function assertHasScript(name: string): void {
-  assert.ok(name in manifest.scripts, `package.json has no script ${name}`);
+  assert.ok(name in packageJson.scripts, `package.json has no script ${name}`);
 }
 
 /** Asserts that `program` accepts the options in `line`. `--help` makes it exit after parsing them. */
@@ -71,14 +71,14 @@ export const NOT_RUN: readonly SkippedCommand[] = [
   {
     pattern: /^npm install (?:-g )?(?:(eraft)|\/path\/to\/(eraft)\/build\/packages\/\*\.tgz)$/,
     reason: 'it needs a registry; test/package installs the packed files',
-    check: (name, nameInPath) => assert.equal(name ?? nameInPath, manifest.name),
+    check: (name, nameInPath) => assert.equal(name ?? nameInPath, packageJson.name),
   },
   {
     pattern: /^npm install (?:uNetworking\/)?(uWebSockets\.js)(?:#v[\d.]+|@(.*))$/,
     reason: 'it needs GitHub or a registry',
     check(name, versionSpec) {
-      assert.ok(name in manifest.peerDependencies);
-      if (versionSpec) assert.equal(versionSpec, manifest.devDependencies[name]);
+      assert.ok(name in packageJson.peerDependencies);
+      if (versionSpec) assert.equal(versionSpec, packageJson.devDependencies[name]);
     },
   },
   {

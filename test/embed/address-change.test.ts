@@ -23,7 +23,7 @@ test(
       await before[0]?.put('k', 'v');
       await before[0]?.cluster.remove(3);
       await close(before);
-      for (let moves = 0; moves < 2; moves += 1) {
+      for (let addressChanges = 0; addressChanges < 2; addressChanges += 1) {
         const after = await open([1, 2]);
         try {
           assert.equal(await after[0]?.as('utf8', 'utf8').get('k'), 'v');
@@ -45,13 +45,13 @@ test(
       const open = (id: number, peerAddresses = peers): Promise<Store> =>
         Store.open({ dir: join(root, `${id}`), id, peers: peerAddresses });
       const stores = await Promise.all(ids.map((id) => open(id)));
-      const one = stores[0] as Store;
-      await one.cluster.remove(4);
-      for (let moves = 0; moves < 3; moves += 1) {
+      const firstStore = stores[0] as Store;
+      await firstStore.cluster.remove(4);
+      for (let addressChanges = 0; addressChanges < 3; addressChanges += 1) {
         await stores[1]?.close();
         stores[1] = await open(2, { ...peers, 2: await freeAddress() });
         for (;;) {
-          const nodes = await one.cluster.nodes();
+          const nodes = await firstStore.cluster.nodes();
           if (nodes.every(({ connected }) => connected)) break;
         }
       }

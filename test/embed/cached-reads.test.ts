@@ -56,15 +56,15 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
   test('many concurrent readers are served in batches, and a single reader gets cached reads again afterwards', () =>
     withStore(async (store) => {
       await store.put('a', '1');
-      const caller = async (): Promise<number> => {
+      const countImmediateReads = async (): Promise<number> => {
         let immediateCount = 0;
         for (let i = 0; i < 20; i++) if (await resolvesImmediately(store.get('a'))) immediateCount++;
         return immediateCount;
       };
-      const counts = await Promise.all(Array.from({ length: 1_000 }, caller));
+      const counts = await Promise.all(Array.from({ length: 1_000 }, countImmediateReads));
       // Only the first reads fit the budget for cached reads. The rest of each caller's 20 reads are batched.
       assert.ok(Math.max(...counts) <= 4, `${Math.max(...counts)} of 20`);
-      assert.ok((await caller()) >= 18);
+      assert.ok((await countImmediateReads()) >= 18);
     }));
 
   test('a key that expired while the event loop was blocked is not served from the cache', () =>

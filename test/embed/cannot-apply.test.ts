@@ -26,11 +26,11 @@ async function commitUnknownEntry(dir: string): Promise<number> {
   await store.close();
   const driver = await StorageDriver.open({ dir });
   const { storage } = driver;
-  const group = storage.recoveredGroups()[0];
-  assert.ok(group);
+  const groupState = storage.recoveredGroups()[0];
+  assert.ok(groupState);
   // A record is an encoded log entry. This one has no payload, and `sealRecord` writes its header and checksum.
   const record = new Uint8Array(recordBytes(0));
-  const index = group.lastIndex + 1;
+  const index = groupState.lastIndex + 1;
   storage.log.sealRecord(
     record,
     0,
@@ -38,13 +38,13 @@ async function commitUnknownEntry(dir: string): Promise<number> {
     UNKNOWN_KIND,
     GROUP,
     index,
-    group.term,
+    groupState.term,
     /* time */ 0,
     driver.nextRevision,
     /* count */ 0,
   );
   // One hard state, which commits the entry: group, term, vote and commit index.
-  const hardStates = new Float64Array([GROUP, group.term, group.vote, index]);
+  const hardStates = new Float64Array([GROUP, groupState.term, groupState.vote, index]);
   const walSequence = storage.log.submit(record, 0, record.length, hardStates, /* hardStateCount */ 1);
   await driver.waitUntil(() => storage.poll().durableSeq >= walSequence);
   await driver.close();

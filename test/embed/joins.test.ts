@@ -12,17 +12,17 @@ import { freePort } from '../support/ports.js';
 test('a single store grows to three voters, and a lost node can be replaced', { timeout: TEST_TIMEOUT_MS }, () =>
   withTempDir(async (root) => {
     const addresses = await Promise.all([1, 2, 3, 4].map(async () => `127.0.0.1:${await freePort()}`));
-    const [first, second, third, fourth] = addresses as [string, string, string, string];
+    const [address1, address2, address3, address4] = addresses as [string, string, string, string];
     const dir = (name: string): string => join(root, name);
-    const stores = [await Store.open({ dir: dir('a'), listen: first })];
+    const stores = [await Store.open({ dir: dir('a'), listen: address1 })];
     try {
-      const [one] = stores as [Store];
-      await one.put('k', 'v');
-      stores.push(await Store.open({ dir: dir('b'), listen: second, join: first }));
+      const [firstStore] = stores as [Store];
+      await firstStore.put('k', 'v');
+      stores.push(await Store.open({ dir: dir('b'), listen: address2, join: address1 }));
       // `join` lists both existing nodes, separated by a comma, because either may be the leader.
-      stores.push(await Store.open({ dir: dir('c'), listen: third, join: [first, second].join() }));
+      stores.push(await Store.open({ dir: dir('c'), listen: address3, join: [address1, address2].join() }));
       const voters = async (): Promise<number[]> => {
-        const nodes = await one.cluster.nodes();
+        const nodes = await firstStore.cluster.nodes();
         return nodes.filter(({ role }) => role === 'voter').map(({ id }) => id);
       };
       // `cluster.nodes()` resolves without I/O, so the loop must yield to the event loop.
@@ -30,9 +30,9 @@ test('a single store grows to three voters, and a lost node can be replaced', { 
       // Node 3 is lost together with its data. Its replacement joins as node 4.
       await stores.pop()?.close();
       await rm(dir('c'), { recursive: true });
-      const replacement = await Store.open({ dir: dir('c'), listen: fourth, join: second });
+      const replacement = await Store.open({ dir: dir('c'), listen: address4, join: address2 });
       stores.push(replacement);
-      await one.cluster.replace(3, replacement.id);
+      await firstStore.cluster.replace(3, replacement.id);
       assert.deepEqual(await voters(), [1, 2, 4]);
       assert.equal(await replacement.as('utf8', 'utf8').get('k'), 'v');
     } finally {

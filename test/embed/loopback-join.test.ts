@@ -20,7 +20,7 @@ const goldenError = goldenErrors(assertGolden);
  * The version fields of a join request: the release, and the range of feature levels (versions of the replicated
  * behaviour) that it supports.
  */
-const BUILD = { version: '1', levelMin: 1, levelMax: 1 };
+const VERSION_FIELDS = { version: '1', levelMin: 1, levelMax: 1 };
 /** An address that is reserved for documentation (RFC 5737), and so is never local. */
 const REMOTE_ADDRESS = '203.0.113.7:2470';
 /** An address of this machine other than loopback, if it has one. */
@@ -28,19 +28,30 @@ const EXTERNAL_IP = Object.values(networkInterfaces())
   .flat()
   .find((info) => info?.family === 'IPv4' && !info.internal)?.address;
 
-const loopback = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
+const freeLoopbackAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
 test('a node with a loopback address cannot join if a member is on another machine', { timeout: TEST_TIMEOUT_MS }, () =>
   withTempDir(async (root) => {
-    await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen: await loopback() });
-    const { address } = await first.serve({ listen: await loopback() });
+    await using first = await Store.open({
+      ...SMALL_STORE_OPTIONS,
+      dir: join(root, 'a'),
+      listen: await freeLoopbackAddress(),
+    });
+    const { address } = await first.serve({ listen: await freeLoopbackAddress() });
     // Register a member on another machine. No such node runs. `directoryId` identifies its data directory.
-    await first.cluster.join({ ...BUILD, directoryId: '1'.repeat(16), address: REMOTE_ADDRESS });
-    const joinRequest = { ...BUILD, directoryId: '2'.repeat(16), address: await loopback() };
+    await first.cluster.join({ ...VERSION_FIELDS, directoryId: '1'.repeat(16), address: REMOTE_ADDRESS });
+    const joinRequest = { ...VERSION_FIELDS, directoryId: '2'.repeat(16), address: await freeLoopbackAddress() };
     await assert.rejects(joinCluster(address, joinRequest), { code: 'ERAFT_CONFIG' });
 
-    const addresses = ['--listen', await loopback(), '--peer-listen', joinRequest.address, '--join', address];
-    const { code, stderr } = await eraft(['serve', '--data-dir', join(root, 'b'), ...addresses]);
+    const addressFlags = [
+      '--listen',
+      await freeLoopbackAddress(),
+      '--peer-listen',
+      joinRequest.address,
+      '--join',
+      address,
+    ];
+    const { code, stderr } = await eraft(['serve', '--data-dir', join(root, 'b'), ...addressFlags]);
     assert.equal(code, 2);
     assertMentions(stderr, REMOTE_ADDRESS, '--peer-listen');
     // Log lines are JSON objects.
@@ -57,9 +68,9 @@ test(
   () =>
     withTempDir(async (root) => {
       // `listen` is the peer address in `Store.open`, and the client address in `serve`.
-      const listen = await loopback();
+      const listen = await freeLoopbackAddress();
       await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen });
-      const joinRequest = { ...BUILD, directoryId: '2'.repeat(16), address: await loopback() };
+      const joinRequest = { ...VERSION_FIELDS, directoryId: '2'.repeat(16), address: await freeLoopbackAddress() };
       // The last argument makes every address count as remote.
       const joinRemotely = () => joinCluster(listen, joinRequest, undefined, undefined, async () => true);
       await assert.rejects(joinRemotely(), goldenError('the peer port is on another machine', 'ERAFT_CONFIG'));
@@ -77,17 +88,17 @@ test(
     withTempDir(async (root) => {
       const listen = `${EXTERNAL_IP}:${await freePort()}`;
       await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen, insecure: true });
-      const { address } = await first.serve({ listen: await loopback() });
+      const { address } = await first.serve({ listen: await freeLoopbackAddress() });
       await using second = await Store.open({
         ...SMALL_STORE_OPTIONS,
         dir: join(root, 'b'),
-        listen: await loopback(),
+        listen: await freeLoopbackAddress(),
         join: listen,
       });
       await using third = await Store.open({
         ...SMALL_STORE_OPTIONS,
         dir: join(root, 'c'),
-        listen: await loopback(),
+        listen: await freeLoopbackAddress(),
         join: address,
       });
       assert.deepEqual([second.id, third.id], [2, 3]);

@@ -76,23 +76,23 @@ describe('a store in a process', { timeout: TEST_TIMEOUT_MS }, () => {
 
   test('an open data directory is locked against other processes, threads and stores', () =>
     withTempDir(async (dir) => {
-      const owner = new StoreChildProcess('holds', dir);
-      await owner.firstLine();
+      const lockHolder = new StoreChildProcess('holds', dir);
+      await lockHolder.firstLine();
       await assert.rejects(Store.open({ dir }), (error: { code?: string; message?: string }) => {
         assert.equal(error.code, 'ERAFT_DATA_LOCKED');
-        assert.match(error.message ?? '', new RegExp(`${owner.process.pid}`));
+        assert.match(error.message ?? '', new RegExp(`${lockHolder.process.pid}`));
         return true;
       });
-      owner.kill();
-      await owner.exit();
+      lockHolder.kill();
+      await lockHolder.exit();
       const store = await Store.open({ dir });
       await assert.rejects(Store.open({ dir }), { code: 'ERAFT_DATA_LOCKED' });
       assert.equal(await new StoreChildProcess('tries', dir).firstLine(), 'ERAFT_DATA_LOCKED');
       await store.close();
       // This child opens the directory, and then tries to open it again from a worker thread.
-      const threads = new StoreChildProcess('threads', dir);
-      assert.equal(await threads.firstLine(), 'ERAFT_DATA_LOCKED');
-      assert.deepEqual(await threads.exit(), { code: 0, signal: null });
+      const childWithWorker = new StoreChildProcess('threads', dir);
+      assert.equal(await childWithWorker.firstLine(), 'ERAFT_DATA_LOCKED');
+      assert.deepEqual(await childWithWorker.exit(), { code: 0, signal: null });
       await (await Store.open({ dir })).close();
     }));
 });

@@ -59,14 +59,14 @@ for (const [description, start] of Object.entries(OWNER_EXITS)) {
         }
       };
       const returnedValues: number[] = [];
-      const write = async (turns: number): Promise<void> => {
+      const writeUntilOwner = async (delayTurns: number): Promise<void> => {
         while (!store.ownsDirectory) {
           // Staggers the writers, so that several batches are in flight.
-          for (let i = 0; i < turns; i++) await setImmediate();
+          for (let i = 0; i < delayTurns; i++) await setImmediate();
           returnedValues.push((await store.increment('n')).value);
         }
       };
-      const writing = Promise.all(Array.from({ length: WRITERS }, (_, i) => write(i)));
+      const writing = Promise.all(Array.from({ length: WRITERS }, (_, i) => writeUntilOwner(i)));
       await Promise.all([watch(), writing.then(() => store.delete('n')), exit]);
       const expected = returnedValues.map((_, i) => i + 1);
       assert.deepEqual([returnedValues.sort((a, b) => a - b), watchedValues], [expected, expected]);

@@ -23,10 +23,15 @@ export class StoreCluster {
 
   /** Opens the stores with these node ids concurrently. */
   async open(...ids: number[]): Promise<void> {
-    const log = (_: string, fields?: Readonly<Record<string, unknown>>): void => {
+    const notifyLogWaiters = (_: string, fields?: Readonly<Record<string, unknown>>): void => {
       for (const { done } of this.#logWaiters.filter((waiter) => waiter.event === fields?.event)) done();
     };
-    const logger: Logger = { debug: log, info: log, warn: log, error: log };
+    const logger: Logger = {
+      debug: notifyLogWaiters,
+      info: notifyLogWaiters,
+      warn: notifyLogWaiters,
+      error: notifyLogWaiters,
+    };
     const timings = { electionTimeoutMs: 500, heartbeatIntervalMs: 50 };
     const started = ids.map((id) => Store.open({ dir: this.dataDir(id), id, peers: this.#peers, logger, ...timings }));
     for (const [i, store] of (await Promise.all(started)).entries()) this.#stores.set(ids[i] ?? 0, store);
@@ -51,11 +56,11 @@ export class StoreCluster {
   }
 
   /** Resolves when node `id` reports a connection to node `peerId`. */
-  async waitUntilConnected(id: number, to: number): Promise<void> {
+  async waitUntilConnected(id: number, peerId: number): Promise<void> {
     for (;;) {
       const { nodes } = await this.store(id).status();
       const self = nodes.find((node) => node.id === id);
-      if (self?.peers?.some((peer) => peer.id === to && peer.connected)) return;
+      if (self?.peers?.some((peer) => peer.id === peerId && peer.connected)) return;
       await setTimeout(5);
     }
   }

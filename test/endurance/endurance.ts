@@ -45,7 +45,7 @@ export interface ResourceSample {
 }
 
 /** The number of clients that run workloads. One more client is opened for administration. */
-const CLIENTS = 3;
+const WORKLOAD_CLIENT_COUNT = 3;
 
 /**
  * Runs the endurance test, and returns one sample per round.
@@ -60,7 +60,7 @@ export async function runEndurance(options: EnduranceOptions): Promise<ResourceS
     const clients: Client[] = [];
     try {
       await cluster.open();
-      while (clients.length <= CLIENTS) clients.push(await cluster.connect());
+      while (clients.length <= WORKLOAD_CLIENT_COUNT) clients.push(await cluster.connect());
       samples.push(...(await runRounds(options, cluster, workloads, clients)));
     } catch (error) {
       for (const { id, server } of cluster.machines)
@@ -83,8 +83,8 @@ async function runRounds(
   workloads: Workloads,
   [adminClient, ...clients]: Client[],
 ): Promise<ResourceSample[]> {
-  const [longLivedMachine, ...others] = cluster.machines;
-  assert.ok(adminClient && longLivedMachine);
+  const [sampledMachine, ...others] = cluster.machines;
+  assert.ok(adminClient && sampledMachine);
   const prng = new Prng(options.seed, 'events');
   // An event awaits this between injecting its fault and healing it.
   const holdFault = async (): Promise<void> =>
@@ -118,7 +118,7 @@ async function runRounds(
       const machine = prng.pick(name in FATAL_EVENTS ? others : cluster.machines);
       await runEvent(`node ${machine.id} ${name}`, () => event(context, machine));
     }
-    samples.push(sampleResources(longLivedMachine.server?.pid ?? 0));
+    samples.push(sampleResources(sampledMachine.server?.pid ?? 0));
     options.log(`${workloads.steps} steps; ${JSON.stringify(samples.at(-1))}`);
   } while (elapsedMinutes() < options.minutes);
   await runWithWatchdog('final verification', workloads, verifyFinalState(context));

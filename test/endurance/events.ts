@@ -9,7 +9,7 @@ import { sumByGetMany, type TextKeyValue } from '../support/bank.js';
 import { freePort } from '../support/ports.js';
 import { ServerProcess } from '../support/server-process.js';
 import { CALL_TIMEOUT_MS, type EnduranceCluster, MACHINE_COUNT, type Machine } from './cluster.js';
-import { COUNTERS, type Workloads } from './workloads.js';
+import { COUNTER_KEYS, type Workloads } from './workloads.js';
 
 export interface EventContext {
   readonly cluster: EnduranceCluster;
@@ -92,8 +92,8 @@ export const NON_FATAL_EVENTS = {
     // The acknowledged increments of each key in `COUNTERS`. The backup must contain at least these.
     const before = [...workloads.acknowledgedCounts];
     await withRestoredBackup(cluster, adminClient, async (kv) => {
-      for (const [i, entry] of (await kv.getMany(COUNTERS)).entries())
-        assert.ok(Number(entry?.value) >= (before[i] ?? 0), `the backup lacks writes to ${COUNTERS[i]}`);
+      for (const [i, entry] of (await kv.getMany(COUNTER_KEYS)).entries())
+        assert.ok(Number(entry?.value) >= (before[i] ?? 0), `the backup lacks writes to ${COUNTER_KEYS[i]}`);
       // Another workload transfers money between accounts, which keeps the sum of their balances at 0.
       assert.equal(await sumByGetMany(kv), 0, 'the balances in the backup must sum to 0');
     });

@@ -10,18 +10,18 @@ import { seededBytes } from '../support/seeds.js';
 /** The first key of each shard. */
 export const SHARD_PREFIXES = ACCOUNT_PREFIXES.slice(0, 8);
 /** The keys of the counters, one per shard. */
-export const COUNTERS = SHARD_PREFIXES.map((prefix) => `${prefix}/counter`);
+export const COUNTER_KEYS = SHARD_PREFIXES.map((prefix) => `${prefix}/counter`);
 
 /** The mean pause between two steps of a workload. It leaves most of a two-core machine to the nodes. */
 const PAUSE_MS = 40;
 const TTL_MS = 1_000;
-const BULK_KEYS = 20_000;
+const BULK_KEY_COUNT = 20_000;
 const BULK_CONCURRENCY = 16;
 const LOCK_KEY = 'c/lock';
 
 export class Workloads {
   /** The last acknowledged value of each counter. */
-  readonly acknowledgedCounts = COUNTERS.map(() => 0);
+  readonly acknowledgedCounts = COUNTER_KEYS.map(() => 0);
   /** Rejects with the first failure of any workload. Never resolves. */
   readonly failed: Promise<never>;
   /** The number of completed steps. A step is one iteration of a workload's loop. */
@@ -36,7 +36,7 @@ export class Workloads {
   readonly #events = new EventEmitter().setMaxListeners(0);
   readonly #loops: Promise<void>[] = [];
   /** The last value that each counter's watcher has received. */
-  readonly #watchedCounts = COUNTERS.map(() => 0);
+  readonly #watchedCounts = COUNTER_KEYS.map(() => 0);
   #transfers = 0;
   #lastFencingToken = 0;
   #isLocked = false;
@@ -49,8 +49,8 @@ export class Workloads {
 
   async start(clients: readonly Client[]): Promise<void> {
     const randomClient = (): TextKeyValue => this.#prng.pick(clients).as('utf8', 'utf8');
-    await Promise.all(COUNTERS.map((_, i) => this.#watch(randomClient(), i)));
-    for (const i of COUNTERS.keys()) this.#loop('count', randomClient(), (kv) => this.#incrementCounter(kv, i));
+    await Promise.all(COUNTER_KEYS.map((_, i) => this.#watch(randomClient(), i)));
+    for (const i of COUNTER_KEYS.keys()) this.#loop('count', randomClient(), (kv) => this.#incrementCounter(kv, i));
     for (const client of clients) {
       const kv = client.as('utf8', 'utf8');
       this.#loop('transfer', kv, () => this.#transfer(kv));
@@ -85,7 +85,7 @@ export class Workloads {
    */
   async verify(kv: TextKeyValue): Promise<void> {
     await this.#waitForWatchers(this.acknowledgedCounts);
-    const entries = await kv.getMany([...COUNTERS, 'a/transfers']);
+    const entries = await kv.getMany([...COUNTER_KEYS, 'a/transfers']);
     assert.deepEqual(
       entries.map((entry) => Number(entry?.value)),
       [...this.acknowledgedCounts, this.#transfers],
@@ -116,7 +116,7 @@ export class Workloads {
 
   /** Checks that an increment is applied exactly once, and that the next read sees it. */
   async #incrementCounter(kv: TextKeyValue, i: number): Promise<void> {
-    const key = COUNTERS[i] ?? '';
+    const key = COUNTER_KEYS[i] ?? '';
     const { value } = await kv.increment(key, 1);
     assert.equal(value, (this.acknowledgedCounts[i] ?? 0) + 1, key);
     this.acknowledgedCounts[i] = value;
@@ -128,7 +128,7 @@ export class Workloads {
    * when its client closes.
    */
   async #watch(kv: TextKeyValue, i: number): Promise<void> {
-    const key = COUNTERS[i] ?? '';
+    const key = COUNTER_KEYS[i] ?? '';
     const watchStarted = once(this.#events, key);
     const follow = async (): Promise<void> => {
       for await (const { changes } of kv.watch({ key }).batches()) {
@@ -186,7 +186,7 @@ export class Workloads {
   /** Writes bulk data, to fill the logs and the SST files. */
   async #writeBulk(kv: TextKeyValue): Promise<void> {
     const writes = Array.from({ length: BULK_CONCURRENCY }, () => {
-      const n = this.#prng.below(BULK_KEYS);
+      const n = this.#prng.below(BULK_KEY_COUNT);
       return kv.put(`${SHARD_PREFIXES[n % SHARD_PREFIXES.length]}/bulk/${n}`, seededBytes(1_024, n).toString('hex'));
     });
     await Promise.all(writes);

@@ -50,7 +50,7 @@ const capturesIn = (text: string, pattern: RegExp): string[] =>
 const mentions = (text: string, name: string): boolean => new RegExp(`\\b${name}\\b`).test(text);
 const sourceFiles = (directory: string, extension: string): string[] =>
   listFiles(directory, [extension]).filter((file) => !/\/(generated|fuzz)\b/.test(file));
-const RUST_FUZZERS = listFiles('native/core/src', ['fuzz.rs']);
+const RUST_FUZZER_PATHS = listFiles('native/core/src', ['fuzz.rs']);
 
 test('every TypeScript decoder is used by a target in test/fuzz/targets', () => {
   const targets = listFiles('test/fuzz/targets', ['.ts']).map((path) => {
@@ -79,7 +79,7 @@ test('every Rust decoder is called or listed in the fuzz.rs of its module', () =
   const missing = sourceFiles('native/core/src', '.rs').flatMap((file) => {
     // Files directly in src/ are covered by the fuzzer of the `command` module.
     const moduleName = /src\/(\w+)\//.exec(file)?.[1] ?? 'command';
-    const fuzzer = RUST_FUZZERS.filter((path) => path.includes(`/${moduleName}/`))
+    const fuzzerSource = RUST_FUZZER_PATHS.filter((path) => path.includes(`/${moduleName}/`))
       .map(readText)
       .join();
     const [code = ''] = readText(file).split(/^#\[cfg\(test\)\]/m);
@@ -93,7 +93,7 @@ test('every Rust decoder is called or listed in the fuzz.rs of its module', () =
     });
     // A file that reads integers from bytes must itself be named in the fuzzer.
     if (/from_[lb]e_bytes/.test(code) && !isExempt(file)) names.push(basename(file));
-    return names.filter((name) => !mentions(fuzzer, name)).map((name) => `${file}: ${name}`);
+    return names.filter((name) => !mentions(fuzzerSource, name)).map((name) => `${file}: ${name}`);
   });
   assert.deepEqual(missing, []);
 });
@@ -112,7 +112,7 @@ test('every Rust target is registered for both cargo test and libFuzzer', () => 
 test('decoder names are unique, and every corpus line names an existing decoder', () => {
   const names = [
     ...Object.values(TARGETS).flatMap(Object.keys),
-    ...capturesIn(RUST_FUZZERS.map(readText).join(), /Decoder::new\(\s*"(.+?)"/g),
+    ...capturesIn(RUST_FUZZER_PATHS.map(readText).join(), /Decoder::new\(\s*"(.+?)"/g),
   ];
   assert.equal(new Set(names).size, names.length);
   for (const [name] of CORPUS_ENTRIES) assert.ok(names.includes(name), name);

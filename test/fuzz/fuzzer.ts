@@ -40,7 +40,7 @@ export async function fuzz(name: string, subject: Decoder, options: FuzzOptions)
    * Decodes one input and returns whether it was accepted. A decoder rejects an input by returning undefined or by
    * throwing an expected error. Returns a promise only when necessary, because a promise costs more than most decoders.
    */
-  const run = (input: Buffer, shouldCheck = true): boolean | Promise<boolean> => {
+  const tryInput = (input: Buffer, shouldCheck = true): boolean | Promise<boolean> => {
     const reportFinding = (cause: unknown): never => {
       throw new Error(`${cause}\nfor test/fuzz/corpus.txt: ${name}:${input.toString('hex')}`, { cause });
     };
@@ -62,11 +62,11 @@ export async function fuzz(name: string, subject: Decoder, options: FuzzOptions)
   };
 
   const corpus = subject.samples.map(bufferOf);
-  for (const [i, sample] of corpus.entries()) assert.ok(await run(sample), `${name} rejects its own sample ${i}`);
+  for (const [i, sample] of corpus.entries()) assert.ok(await tryInput(sample), `${name} rejects its own sample ${i}`);
   corpus.push(...CORPUS_ENTRIES.filter(([decoderName]) => decoderName === name).map(([, input]) => input));
   // Tries every prefix of every corpus input.
   for (const input of corpus)
-    for (let end = input.length; end >= 0; end--) await run(Buffer.from(input.subarray(0, end)));
+    for (let end = input.length; end >= 0; end--) await tryInput(Buffer.from(input.subarray(0, end)));
 
   const isText = typeof subject.samples[0] === 'string';
   const property = fc.asyncProperty(
@@ -76,7 +76,7 @@ export async function fuzz(name: string, subject: Decoder, options: FuzzOptions)
       let input = initialInput;
       for (const mutationSeed of mutationSeeds) {
         const next = mutate(input, mutationSeed, corpus, isText);
-        const isAccepted = run(next, mutationSeed % options.checkEvery === 0);
+        const isAccepted = tryInput(next, mutationSeed % options.checkEvery === 0);
         if (isAccepted instanceof Promise ? await isAccepted : isAccepted) input = next;
       }
     },

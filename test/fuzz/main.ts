@@ -21,19 +21,23 @@ async function main(args: string[]): Promise<number> {
     strict: false,
     options: { executions: { type: 'string' }, seed: { type: 'string' } },
   });
-  const { executions: executionsArg = 1e6, seed: seedArg = SEED, ...unknown } = values;
+  const { executions: executionsArg = 1e6, seed: seedArg = SEED, ...unknownFlags } = values;
   const [executions, seed] = [Number(executionsArg), Number(seedArg)];
   const targets = positionals.length > 0 ? positionals : ALL_TARGETS;
-  const areNumbers = [executions, seed].every((value) => Number.isInteger(value) && value > 0 && value < 2 ** 31);
-  if (!areNumbers || Object.keys(unknown).length > 0 || !targets.every((target) => ALL_TARGETS.includes(target))) {
+  const areNumbersValid = [executions, seed].every((value) => Number.isInteger(value) && value > 0 && value < 2 ** 31);
+  if (
+    !areNumbersValid ||
+    Object.keys(unknownFlags).length > 0 ||
+    !targets.every((target) => ALL_TARGETS.includes(target))
+  ) {
     process.stderr.write(USAGE);
     return 2;
   }
-  const binDir = targets.some((target) => RUST_TARGETS.includes(target)) ? await buildFuzzers() : '';
+  const rustFuzzerDir = targets.some((target) => RUST_TARGETS.includes(target)) ? await buildFuzzers() : '';
   let exitCode = 0;
   for (const target of targets) {
     const run = { target, seed, executions };
-    const result = await (target in TARGETS ? runInThread(run) : runLibFuzzer(run, binDir));
+    const result = await (target in TARGETS ? runInThread(run) : runLibFuzzer(run, rustFuzzerDir));
     // An input is accepted if the decoder finds it valid. A finding is a failure, with the input that caused it.
     const acceptedPercent = Math.round((100 * result.accepted) / result.executions);
     const statistics =

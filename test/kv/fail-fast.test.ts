@@ -12,7 +12,7 @@ import { FrameClient, fillDisk, Simulation } from '../support/simulated/simulati
 /** Long enough that no request in these tests times out. */
 const deadlineMs = 600_000;
 /** As a watch's `nextUnsentKey`, this means that no initial scan of current values is in progress. */
-const UNBOUNDED = new Uint8Array(0);
+const EMPTY_KEY = new Uint8Array(0);
 
 /** Returns the error code or the kind of the response to `request`, or 'none' if there is no response yet. */
 function responseCode(client: FrameClient, request: number): string {
@@ -25,7 +25,7 @@ function watchFrame(): Buffer {
   const keys = {
     first: Buffer.from('x'),
     end: Buffer.from('y'),
-    nextUnsentKey: UNBOUNDED,
+    nextUnsentKey: EMPTY_KEY,
     kinds: 0xff, // All kinds of changes.
     keysOnly: false,
   };

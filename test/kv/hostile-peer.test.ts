@@ -91,18 +91,18 @@ test('when unauthenticated peers claim that a node was removed, the node shows t
   await using sim = await Simulation.start({ seed: 103 });
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
-  const [target = 0, third = 0] = sim.ids.filter((id) => id !== leader);
+  const [target = 0, otherFollower = 0] = sim.ids.filter((id) => id !== leader);
   const reason = `replica ${target} is no member of this cluster`;
   // Tells `target` that both other nodes refuse its connections. Null clears the error.
   const reportPeerError = (peerError: PeerError | null): void => {
-    for (const id of [leader, third]) sim.node(target).peerEvents?.onPeerError(id, peerError);
+    for (const id of [leader, otherFollower]) sim.node(target).peerEvents?.onPeerError(id, peerError);
   };
   // `subjectNode` 0 means that the refusal is not about a particular node's data directory.
   reportPeerError(
     refusedByPeer({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 0, reason }, /* isAuthenticated */ false),
   );
   assertGolden('status after peers report a removal', maskNumbers(sim.kvNode(target).service.status().problem ?? ''));
-  await sim.crash(third);
+  await sim.crash(otherFollower);
   assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');
   reportPeerError(null);
   assert.equal(sim.kvNode(target).service.status().problem, undefined);

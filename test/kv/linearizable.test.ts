@@ -45,11 +45,8 @@ for (const seed of seeds(301, 302, 303, 304)) {
     // All clients append to the key 'log'.
     const finalRead = new FrameClient(sim).call(leader, readFrame(['log']));
     assert.equal(errorCodeOrKind(finalRead), 'values', sim.describe());
-    const operations = clients.flatMap((client) => client.operations);
-    assert.ok(
-      operations.filter((operation) => operation.outcome === 'ok').length > 100,
-      'too few operations succeeded',
-    );
-    checkAppendHistory(operations, finalRead.kind === 'values' ? (finalRead.values[0] ?? '') : '');
+    const history = clients.flatMap((client) => client.operations);
+    assert.ok(history.filter((operation) => operation.outcome === 'ok').length > 100, 'too few operations succeeded');
+    checkAppendHistory(history, finalRead.kind === 'values' ? (finalRead.values[0] ?? '') : '');
   });
 }

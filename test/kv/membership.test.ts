@@ -82,13 +82,13 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
     const clients = ['a', 'b', 'c', 'd'].map((name) => new AppendClient(sim, name));
     const adminClient = new FrameClient(sim);
     // Also passed to `changeMembership`, so that the clients keep working while it waits between retries.
-    const step = (): void => {
+    const stepClients = (): void => {
       for (const client of clients) client.step();
     };
     const runWorkload = (steps: number): void => {
       for (let i = 0; i < steps; i++) {
         sim.run(8 * sim.random());
-        step();
+        stepClients();
       }
     };
     sim.waitForLeader();
@@ -97,7 +97,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
       runWorkload(60);
       const newNode = await joinNode(sim, adminClient);
       runWorkload(60);
-      const members = changeMembership(sim, adminClient, { type: 'list' }, step).nodes.filter(
+      const members = changeMembership(sim, adminClient, { type: 'list' }, stepClients).nodes.filter(
         ({ id }) => id !== newNode,
       );
       const victim = members[Math.floor(sim.random() * members.length)]?.id ?? 0;
@@ -109,7 +109,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
           [victim],
           sim.ids.filter((id) => id !== victim),
         );
-      changeMembership(sim, adminClient, { type: 'replace', id: victim, by: newNode }, step);
+      changeMembership(sim, adminClient, { type: 'replace', id: victim, by: newNode }, stepClients);
       runWorkload(60);
       sim.hub.heal();
     }

@@ -43,7 +43,7 @@ function writeUntilCompacted(sim: Simulation, client: FrameClient, leader: numbe
 }
 
 /** Runs until node `id`, which may be the leader itself, has applied everything that `leader` has committed. */
-const waitForCatchUp = (sim: Simulation, id: number, leader: number): void =>
+const waitUntilApplied = (sim: Simulation, id: number, leader: number): void =>
   sim.runUntil(
     () => status(sim, id).appliedIndex === status(sim, leader).commitIndex,
     `node ${id} to catch up`,
@@ -63,7 +63,7 @@ describe('a follower that was down while the log was compacted', () => {
     assert.equal(errorCodeOrKind(client.call(leader, deleteFrame('deleted'))), 'written');
     const lastWrite = writeUntilCompacted(sim, client, leader, status(sim, leader).commitIndex);
     await sim.start(lagging);
-    waitForCatchUp(sim, lagging, leader);
+    waitUntilApplied(sim, lagging, leader);
     assert.equal(sim.kvNode(lagging).metrics().snapshotsInstalled, 1, sim.describe());
     assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', `k${lastWrite % 7}`], /* stale */ true), [
       undefined,
@@ -71,10 +71,10 @@ describe('a follower that was down while the log was compacted', () => {
       `${lastWrite}-xxxxxx`.slice(0, 8),
     ]);
     write(client, leader, 'after', 'wards');
-    waitForCatchUp(sim, lagging, leader);
+    waitUntilApplied(sim, lagging, leader);
     await sim.crash(lagging);
     await sim.start(lagging);
-    waitForCatchUp(sim, lagging, leader);
+    waitUntilApplied(sim, lagging, leader);
     assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', 'after'], /* stale */ true), [
       undefined,
       'all alon',
@@ -111,7 +111,7 @@ describe('a follower that was down while the log was compacted', () => {
       for (const id of sim.ids) if (id !== leader && id !== lagging) sim.node(id).clock?.pause();
       sim.runUntil(() => status(sim, leader).role === 'leader', 'the same node to be elected again', 60_000);
       for (const id of sim.ids) sim.node(id).clock?.resume();
-      waitForCatchUp(sim, lagging, sim.waitForLeader());
+      waitUntilApplied(sim, lagging, sim.waitForLeader());
       const { snapshotReceivedBytes: receivedAtEnd, snapshotsInstalled } = sim.kvNode(lagging).metrics();
       const snapshotSize = status(sim, leader).snapshotBytes;
       assert.equal(snapshotsInstalled, 1);
@@ -145,7 +145,7 @@ describe('a follower that was down while the log was compacted', () => {
       }
       leader = sim.waitForLeader();
       write(client, leader, 'last', `${seed}`);
-      waitForCatchUp(sim, lagging, leader);
+      waitUntilApplied(sim, lagging, leader);
       assert.deepEqual(readValuePrefixes(client, lagging, ['first', 'last'], /* stale */ true), ['write', `${seed}`]);
     });
   }
@@ -175,7 +175,7 @@ test('while a follower installs a snapshot, it serves stale reads from the old s
   );
   write(client, lagging, 'through', 'the leader');
   sim.node(lagging).isDiskStalled = false;
-  waitForCatchUp(sim, lagging, leader);
+  waitUntilApplied(sim, lagging, leader);
   assert.equal(status(sim, lagging).installing, false);
   assert.deepEqual(readValuePrefixes(client, lagging, ['kept', 'through'], /* stale */ true), ['since th', 'the lead']);
 });
@@ -198,7 +198,7 @@ test('while a follower stays down, the log size on the leader stays bounded by m
   // and one more is preallocated.
   assert.ok(peakLogBytes <= 2 * limits.maxLogBytes + 2 * 16 * MiB, `${peakLogBytes / MiB} MiB of log`);
   await sim.start(lagging);
-  waitForCatchUp(sim, lagging, leader);
+  waitUntilApplied(sim, lagging, leader);
 });
 
 test('with maxLogBytes: -1, the leader keeps its log for a crashed follower, which needs no snapshot', async () => {
@@ -214,7 +214,7 @@ test('with maxLogBytes: -1, the leader keeps its log for a crashed follower, whi
   }
   assert.equal(status(sim, leader).firstIndex, 1);
   await sim.start(lagging);
-  waitForCatchUp(sim, lagging, leader);
+  waitUntilApplied(sim, lagging, leader);
   assert.equal(sim.kvNode(lagging).metrics().snapshotsInstalled, 0);
 });
 
@@ -231,7 +231,7 @@ test('after a crash, the commit index is restored from a snapshot that is ahead 
   const leader = sim.waitForLeader();
   for (let i = 0; i < 5; i++) write(client, leader, 'key', `${i}`);
   // Waits until the leader has applied its own committed entries.
-  waitForCatchUp(sim, leader, leader);
+  waitUntilApplied(sim, leader, leader);
   let snapshotIndex = 0;
   sim.node(leader).multiRaft?.snapshots.create((_, info) => {
     snapshotIndex = info?.index ?? 0;

@@ -200,25 +200,25 @@ test('a placement command for an outdated configuration is ignored', async () =>
 
 test('a removed leader that loses power before it deletes its replica tombstones the replica after the restart', async () => {
   await using sim = await Simulation.start({ seed: 926 });
-  const [leader, other, movedLeader] = await createTwoShards(sim);
+  const [leader, other, readdedNode] = await createTwoShards(sim);
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
-  await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other, movedLeader] });
-  const id = replicaOn(sim, movedLeader, 2)?.raft.id ?? 0;
+  await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other, readdedNode] });
+  const id = replicaOn(sim, readdedNode, 2)?.raft.id ?? 0;
   // A replica id is the node id plus upper bits that are nonzero for a replica that was added after the split.
   assert.ok(id > 2 ** 32);
-  sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: 2, node: movedLeader });
-  await runUntilAsync(sim, () => replicaOn(sim, movedLeader, 2)?.raft.role === 'leader', 'the leadership transfer');
-  const storage = sim.node(movedLeader).storage;
+  sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: 2, node: readdedNode });
+  await runUntilAsync(sim, () => replicaOn(sim, readdedNode, 2)?.raft.role === 'leader', 'the leadership transfer');
+  const storage = sim.node(readdedNode).storage;
   assert.ok(storage !== null);
   storage.removeReplica = () => undefined; // The removal does not finish before the crash.
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
-  await runUntilAsync(sim, () => replicaOn(sim, movedLeader, 2) === undefined, 'the replica to be removed');
+  await runUntilAsync(sim, () => replicaOn(sim, readdedNode, 2) === undefined, 'the replica to be removed');
   await runForAsync(sim, 100);
-  await sim.crash(movedLeader);
-  await sim.start(movedLeader);
+  await sim.crash(readdedNode);
+  await sim.start(readdedNode);
   const tombstonedId = (): number =>
     sim
-      .node(movedLeader)
+      .node(readdedNode)
       .storage?.tombstones()
       .find(({ group }) => group === 2)?.replicaId ?? 0;
   await runUntilAsync(sim, () => tombstonedId() >= id, `a tombstone for replica ${id} and all earlier ones`);

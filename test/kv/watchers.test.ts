@@ -16,7 +16,7 @@ import { fc } from '../support/fast-check.js';
 
 const CHANGE_COUNT = 12;
 /** The fields that all watch requests share. `kinds` is a bit set, so they watch only puts. */
-const REQUEST = {
+const BASE_WATCH_REQUEST = {
   cluster: '',
   group: 1,
   nextUnsentKey: new Uint8Array(0),
@@ -54,18 +54,18 @@ test('each watcher is woken at its first matching change, for any order of pages
   const positionArbitrary = fc.nat(CHANGE_COUNT);
   // A watch is [first key, exclusive end key or null for unbounded, start position].
   const watchesArbitrary = fc.array(fc.tuple(key, fc.option(key), positionArbitrary), { minLength: 30 });
-  const historyArbitrary = fc.array(key, { minLength: CHANGE_COUNT, maxLength: CHANGE_COUNT });
+  const changedKeysArbitrary = fc.array(key, { minLength: CHANGE_COUNT, maxLength: CHANGE_COUNT });
   fc.assert(
     fc.property(
       watchesArbitrary,
-      historyArbitrary,
+      changedKeysArbitrary,
       fc.array(fc.tuple(positionArbitrary, positionArbitrary)),
       (watches, keys, pages) => {
         const watchers = new WatcherSet();
         for (const [i, [first, end, position]] of watches.entries()) {
           const range = { first: Uint8Array.of(first), end: Uint8Array.from(end === null ? [] : [end]) };
           // The request id is `i`, the index of the watch. The other arguments do not matter here.
-          watchers.add({ ...REQUEST, ...range, position }, new PendingRequest(DISCARD_RESPONSE, 0, 1, i, 0));
+          watchers.add({ ...BASE_WATCH_REQUEST, ...range, position }, new PendingRequest(DISCARD_RESPONSE, 0, 1, i, 0));
         }
         const wokenAt = watches.map(() => -1);
         // Each random page is a pair of positions. The last page covers all changes.

@@ -22,16 +22,16 @@ import { decodeResponse, errorCodeOrKind } from '../support/simulated/frames.js'
  * Encodes the results of the log entry at (`index`, `term`) in the storage engine's format: a header of 32 bytes, then
  * for each client batch a header of 8 bytes and its result. Here there is one batch, whose result is arbitrary bytes.
  */
-function encodeResults(index: number, term: number, batch: Uint8Array): Buffer {
-  const padded = Math.ceil(batch.length / 8) * 8;
+function encodeResults(index: number, term: number, batchResult: Uint8Array): Buffer {
+  const padded = Math.ceil(batchResult.length / 8) * 8;
   const bytes = Buffer.alloc(32 + 8 + padded);
   bytes.writeBigUInt64LE(BigInt(index), 0);
   bytes.writeBigUInt64LE(BigInt(term), 8);
   bytes.writeUInt32LE(1, 16); // The number of batches.
   bytes.writeUInt32LE(8 + padded, 20); // The size of all that follows the entry's header.
   bytes.writeUInt32LE(1, 24); // The group id.
-  bytes.writeUInt32LE(batch.length, 32);
-  bytes.set(batch, 40);
+  bytes.writeUInt32LE(batchResult.length, 32);
+  bytes.set(batchResult, 40);
   return bytes;
 }
 

@@ -27,15 +27,15 @@ test('a leader sends entries to its peers before it wakes the WAL writer thread'
   };
   for (const id of sim.ids) {
     await sim.start(id);
-    const logState = sim.node(id).storage?.log;
-    assert.ok(logState);
-    const submit = logState.submit.bind(logState);
-    const write = logState.startWrite.bind(logState);
-    logState.submit = (...records) => {
+    const wal = sim.node(id).storage?.log;
+    assert.ok(wal);
+    const submit = wal.submit.bind(wal);
+    const write = wal.startWrite.bind(wal);
+    wal.submit = (...records) => {
       order.push(`${id} submit`);
       return submit(...records);
     };
-    logState.startWrite = () => {
+    wal.startWrite = () => {
       order.push(`${id} write`);
       write();
     };

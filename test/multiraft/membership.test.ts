@@ -205,7 +205,7 @@ test('the feature level rises to the lowest level of all members, including lear
   const members = new Map(leader.conf.members).set(4, { directoryId: directoryId(4), role: ROLE.learner, address: '' });
   // Returns the level after the leader's next update. `peerLevels` holds the highest levels that nodes 2 to 4 support,
   // with 0 for a disconnected node.
-  const levelWith = (level: number, peerLevels: readonly [number, number, number]): number => {
+  const nextLevel = (level: number, peerLevels: readonly [number, number, number]): number => {
     const currentLevel = build.levels[level - 1] ?? assert.fail();
     leader.adopt({ ...leader.conf, members, level: currentLevel }, leader.index + 1);
     return leader.pendingUpdate((id) => peerLevels[id - 2] ?? 0)?.level.number ?? level;
@@ -222,7 +222,7 @@ test('the feature level rises to the lowest level of all members, including lear
     [3, [9, 9, 9], 3],
   ];
   for (const [currentLevel, peerLevels, next] of cases)
-    assert.equal(levelWith(currentLevel, peerLevels), next, `${currentLevel}, others ${peerLevels}`);
+    assert.equal(nextLevel(currentLevel, peerLevels), next, `${currentLevel}, others ${peerLevels}`);
 });
 
 test("a snapshot's configuration fills in unknown directory ids and does not overwrite known ones", () => {
@@ -260,12 +260,12 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
 // Checks the safety claim in the header of membership.ts with random schedules: nodes exchange hellos in any order,
 // snapshots carry directory ids, saves are delayed, and one data directory is replaced with an empty one.
 test('of two data directories with the same node id, at most one is ever admitted', () => {
-  const size = fc.integer({ min: 2, max: 7 });
+  const clusterSize = fc.integer({ min: 2, max: 7 });
   // Each tuple selects two nodes, whether they then save their state, and whether the first sends the second a
   // snapshot.
   const handshakes = fc.array(fc.tuple(fc.nat(), fc.nat(), fc.boolean(), fc.boolean()), { maxLength: 120 });
   fc.assert(
-    fc.property(size, handshakes, handshakes, (n, beforeDiskLoss, afterDiskLoss) => {
+    fc.property(clusterSize, handshakes, handshakes, (n, beforeDiskLoss, afterDiskLoss) => {
       const voters = Array.from({ length: n }, (_, i) => i + 1);
       const nodes = new Map(voters.map((id) => [id, uninitializedNode(id, voters)]));
       const runHandshakes = (pairs: readonly (readonly [number, number, boolean, boolean])[]): void => {

@@ -20,7 +20,7 @@ const assertGolden = goldenFile(import.meta.url);
  * the vote in that term. `known` is false if the extent of the loss is unknown. `storeAhead` is true if the state
  * machine had applied entries beyond the end of the log.
  */
-const DAMAGE = {
+const CORRUPTION = {
   description: 'frame 7 of 0000000000000001.log',
   highestIndex: 9,
   highestTerm: 3,
@@ -91,7 +91,7 @@ function replicaUnderRepair(commitIndex = 4): { raft: RaftNode; repair: LogRepai
     },
   );
   raft.setVotingEnabled(false);
-  return { raft, repair: new LogRepair(DAMAGE, initialQuorumOf(3)) };
+  return { raft, repair: new LogRepair(CORRUPTION, initialQuorumOf(3)) };
 }
 
 /** Returns an append from the leader, replica 2, with entries 5 to `last` of `term`. */
@@ -149,7 +149,7 @@ test("a term found in the corrupt part of the log is used if it is higher than t
   repair.onHello(hello(2, 1));
   repair.onHello(hello(3, 1));
   repair.advance(raft, true);
-  assert.equal(raft.term, DAMAGE.highestTerm);
+  assert.equal(raft.term, CORRUPTION.highestTerm);
 });
 
 test("the repair ends once the replica has the leader's committed entries and configuration, and its vote is durable", () => {
@@ -222,7 +222,7 @@ test("a commit index from an earlier term's leader does not complete the repair"
 
 test('if the extent of the loss is unknown, the recovery quorum consists of all peers', () => {
   const peersNeeded = (known: boolean): number => {
-    const repair = new LogRepair({ ...DAMAGE, known }, initialQuorumOf(5));
+    const repair = new LogRepair({ ...CORRUPTION, known }, initialQuorumOf(5));
     for (let peer = 2; ; peer++) {
       repair.onHello(hello(peer, 3));
       if (repair.advance(replicaUnderRepair().raft, true)) return peer - 1;
@@ -233,7 +233,7 @@ test('if the extent of the loss is unknown, the recovery quorum consists of all 
 
 test('after a membership change, the recovery quorum consists of all current members and no removed ones', () => {
   const recoveryQuorum = initialQuorumOf(3);
-  const repair = new LogRepair({ ...DAMAGE, known: true }, recoveryQuorum);
+  const repair = new LogRepair({ ...CORRUPTION, known: true }, recoveryQuorum);
   const { raft } = replicaUnderRepair();
   // Replica 3 was replaced by 4, which is unreachable. Replica 5 has joined, but replica 2 does not know yet that this
   // is committed, so its `nextId` is still 5.

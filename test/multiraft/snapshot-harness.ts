@@ -125,8 +125,8 @@ export class SnapshotHarness {
    * Completes disk operations and delivers frames until nothing is pending, or until `framesMax` frames have been
    * delivered.
    */
-  run(frames = 1_000): void {
-    let remaining = frames;
+  run(framesMax = 1_000): void {
+    let remaining = framesMax;
     for (let busy = true; busy && remaining > 0; ) {
       this.sender.advance();
       busy = this.files.runCallbacks();
@@ -147,9 +147,9 @@ export class SnapshotHarness {
   }
 
   /** Returns the chunk indexes sent to `id`, ignoring the first `skippedFrames` frames of `allSent`. */
-  chunksSentTo(id: number, from = 0): number[] {
+  chunksSentTo(id: number, skippedFrames = 0): number[] {
     return this.allSent
-      .slice(from)
+      .slice(skippedFrames)
       .filter((sent) => sent.to === id && sent.kind === PEER_FRAME.snapshotChunk)
       .map((sent) => decodeSnapshotChunk(sent.head).chunkIndex);
   }

@@ -30,10 +30,11 @@ interface Patches {
   refreshMutant(mutant: Mutant): boolean;
 }
 
-const load = (root: string): Promise<Patches> => import(pathToFileURL(join(root, 'test/mutants/patches.mjs')).href);
+const importPatches = (root: string): Promise<Patches> =>
+  import(pathToFileURL(join(root, 'test/mutants/patches.mjs')).href);
 
 test('every mutant has a complete header, changes only the product, and applies', async () => {
-  const { readMutants, mutatedSources } = await load(ROOT);
+  const { readMutants, mutatedSources } = await importPatches(ROOT);
   const mutants = readMutants();
   assert.ok(mutants.length >= 30, `${mutants.length} mutants`);
   for (const { name, header, tests, files } of mutants) {
@@ -53,8 +54,8 @@ test('a saved mutant follows a renamed file and a renamed identifier, but not a 
     const source = (condition: string) => `${'// A line that stays.\n'.repeat(5)}if (${condition}) lead();\n`;
     for (const path of ['scripts/lib', 'test/mutants/patches.mjs'])
       cpSync(join(ROOT, path), join(root, path), { recursive: true });
-    const { readMutants, mutatedSources, saveMutant, refreshMutant } = await load(root);
-    const only = (): Mutant => readMutants()[0] ?? assert.fail('no mutant was saved');
+    const { readMutants, mutatedSources, saveMutant, refreshMutant } = await importPatches(root);
+    const savedMutant = (): Mutant => readMutants()[0] ?? assert.fail('no mutant was saved');
     mkdirSync(join(root, 'ts'));
     writeFileSync(join(root, 'ts/old.ts'), source('votes > half'));
     git('init');
@@ -66,15 +67,15 @@ test('a saved mutant follows a renamed file and a renamed identifier, but not a 
     git('restore', 'ts');
     git('mv', 'ts/old.ts', 'ts/new.ts');
     writeFileSync(join(root, 'ts/new.ts'), source('granted > half'));
-    assert.equal(mutatedSources(only()), undefined);
-    assert.equal(refreshMutant(only()), true);
-    assert.deepEqual(mutatedSources(only()), new Map([['ts/new.ts', source('granted >= half')]]));
+    assert.equal(mutatedSources(savedMutant()), undefined);
+    assert.equal(refreshMutant(savedMutant()), true);
+    assert.deepEqual(mutatedSources(savedMutant()), new Map([['ts/new.ts', source('granted >= half')]]));
 
     git('add', '.');
     git('commit', '-m', 'second');
     // This change rewrites the very words that the mutant changes, so the two conflict.
     writeFileSync(join(root, 'ts/new.ts'), source('hasQuorum()'));
     const before = readFileSync(join(root, 'test/mutants/tie.patch'), 'utf8');
-    assert.equal(refreshMutant(only()), false);
+    assert.equal(refreshMutant(savedMutant()), false);
     assert.equal(readFileSync(join(root, 'test/mutants/tie.patch'), 'utf8'), before);
   }));

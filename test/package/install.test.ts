@@ -56,19 +56,19 @@ async function runNode(projectDir: string, file: string): Promise<string> {
 
 describe('the installed release packages', () => {
   let projectDir = '';
-  let packed: readonly string[] = [];
+  let tarballs: readonly string[] = [];
 
   before(async () => {
     const { packAll } = (await import(pathToFileURL(join(ROOT, 'scripts/pack.mjs')).href)) as {
       packAll(out: string): Promise<string[]>;
     };
-    packed = await packAll(join(workDir, 'packed'));
-    projectDir = await createProject('release', packed);
+    tarballs = await packAll(join(workDir, 'packed'));
+    projectDir = await createProject('release', tarballs);
   });
 
   test('pass publint and Are The Types Wrong', async () => {
     // The last tarball is the main package. The others hold the native code for each platform.
-    const file = packed.at(-1) ?? '';
+    const file = tarballs.at(-1) ?? '';
     await runTool('publint', ['run', file, '--strict'], workDir);
     await runTool('attw', [file, '--profile', 'esm-only'], workDir);
   });

@@ -159,13 +159,13 @@ export const sumOfSquares = (counts: readonly number[]): number => counts.reduce
 export function findOptimum(nodes: readonly number[], choices: readonly (readonly Choice[])[]): Optimum {
   // Adds one shard at a time. A key is the per-node counts so far, joined by commas.
   let fewestMovesByCounts = new Map([[nodes.map(() => 0).join(), 0]]);
-  for (const sets of choices) {
+  for (const shardChoices of choices) {
     const next = new Map<string, number>();
     for (const [key, moves] of fewestMovesByCounts) {
       const counts = key.split(',').map(Number);
-      for (const { ids, cost } of sets) {
-        const after = counts.map((count, i) => count + Number(ids.includes(nodes[i] ?? 0))).join();
-        next.set(after, Math.min(next.get(after) ?? Number.POSITIVE_INFINITY, moves + cost));
+      for (const { ids, cost } of shardChoices) {
+        const nextKey = counts.map((count, i) => count + Number(ids.includes(nodes[i] ?? 0))).join();
+        next.set(nextKey, Math.min(next.get(nextKey) ?? Number.POSITIVE_INFINITY, moves + cost));
       }
     }
     fewestMovesByCounts = next;

@@ -22,11 +22,11 @@ import {
   withLeaders,
 } from './layouts.js';
 
-const options = { numRuns: 2_000 };
+const fastCheckOptions = { numRuns: 2_000 };
 
 /** Checks a property on random layouts. A failure is shrunk to the smallest failing cluster. */
 function forAllLayouts(features: LayoutFeatures, check: (layout: Layout) => void): void {
-  fc.assert(fc.property(layouts(features), check), options);
+  fc.assert(fc.property(layouts(features), check), fastCheckOptions);
 }
 
 /** Layouts with machine and zone labels, unhealthy or leaving nodes, and pinned shards. */
@@ -53,7 +53,7 @@ const countsPerNode = (layout: Layout, has: (shard: PlanShard, id: number) => bo
   availableIds(layout).map((id) => layout.shards.filter((shard) => has(shard, id)).length);
 const replicaCounts = (layout: Layout): number[] => countsPerNode(layout, ({ nodes }, id) => nodes.includes(id));
 const leaderCounts = (layout: Layout): number[] => countsPerNode(layout, ({ leader }, id) => leader === id);
-const spread = (values: readonly number[]): number => Math.max(...values) - Math.min(...values);
+const maxMinusMin = (values: readonly number[]): number => Math.max(...values) - Math.min(...values);
 
 /**
  * Returns, for each shard, the node sets with the lowest colocation penalty, a score for replicas that share a machine
@@ -138,7 +138,7 @@ describe('replica placement', () => {
   test('without labels, replica counts differ by at most one, reached with the fewest possible copies', () => {
     forAllLayouts({}, (before) => {
       const after = afterPlan(before);
-      assert.ok(spread(replicaCounts(after)) <= 1);
+      assert.ok(maxMinusMin(replicaCounts(after)) <= 1);
       const { moves } = findOptimum(availableIds(before), placementChoices(before, after));
       assert.equal(copyTargets(before, after).length, moves);
     });
@@ -216,15 +216,19 @@ describe('minimal movement', () => {
       };
       const after = afterPlan(joined);
       assert.ok(copyTargets(joined, after).every((to) => to === id));
-      assert.ok(spread(replicaCounts(after)) <= 1);
+      assert.ok(maxMinusMin(replicaCounts(after)) <= 1);
       const { leaders } = plan(joined);
       for (const { oldShard, newShard } of pairShards(joined, after)) {
         if (!leaders.has(oldShard.group) || !newShard.nodes.includes(oldShard.leader)) continue;
         const kept = after.shards.map((shard) =>
           shard === newShard ? { ...newShard, leader: oldShard.leader } : shard,
         );
-        const lessEven = sumOfSquares(leaderCounts({ ...after, shards: kept })) > sumOfSquares(leaderCounts(after));
-        assert.ok(lessEven, 'a leader that keeps its replica changes only if that improves the leader balance');
+        const isLessBalancedIfKept =
+          sumOfSquares(leaderCounts({ ...after, shards: kept })) > sumOfSquares(leaderCounts(after));
+        assert.ok(
+          isLessBalancedIfKept,
+          'a leader that keeps its replica changes only if that improves the leader balance',
+        );
       }
     });
   });
@@ -276,7 +280,7 @@ describe('minimal movement', () => {
     );
     // All 90 copies go to node 10.
     assert.deepEqual(copyTargets(joined, afterJoin), Array(90).fill(10));
-    assert.equal(spread(leaderCounts(afterJoin)), 0);
+    assert.equal(maxMinusMin(leaderCounts(afterJoin)), 0);
 
     const withZoneDown = { ...start, nodes: nodes.map((entry) => ({ ...entry, isHealthy: entry.zone !== 'z0' })) };
     assert.deepEqual([...plan(withZoneDown).placements], [], 'replicas stay on unhealthy nodes, which may recover');
@@ -310,7 +314,7 @@ describe('planPlacement', () => {
         const [a, b] = [plan(layout), planPlacement(nodes, shards, layout.replicas)];
         assert.deepEqual([[...a.placements], [...a.leaders]], [[...b.placements], [...b.leaders]]);
       }),
-      options,
+      fastCheckOptions,
     );
   });
 
@@ -356,7 +360,7 @@ describe('planPlacement', () => {
           assert.equal(new Set(placed).size, placed.length);
         }
       }),
-      options,
+      fastCheckOptions,
     );
   });
 });

@@ -7,9 +7,9 @@ import { SliceCopier } from '../../ts/proto/slice-copier.js';
 import { fc } from '../support/fast-check.js';
 
 test('copied ranges are unaffected by later changes to the source, and retain only small buffers', () => {
-  const lengths = fc.array(fc.oneof(fc.nat({ max: 300 }), fc.nat({ max: 6_000 })), { maxLength: 60 });
+  const arbitrarySizes = fc.array(fc.oneof(fc.nat({ max: 300 }), fc.nat({ max: 6_000 })), { maxLength: 60 });
   fc.assert(
-    fc.property(lengths, fc.nat({ max: 9 }), (sizes, padding) => {
+    fc.property(arbitrarySizes, fc.nat({ max: 9 }), (sizes, padding) => {
       const total = sizes.reduce((sum, size) => sum + size, 0);
       // Arbitrary varying content, with `padding` extra bytes after the last range.
       const bytes = Buffer.from(Array.from({ length: total + padding }, (_, i) => (i * 31) >> 3));

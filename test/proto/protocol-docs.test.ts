@@ -8,11 +8,11 @@ import { INFLIGHT_BYTES_MAX } from '../../ts/client/writes/send-window.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { FRAME } from '../../ts/proto/frame.js';
 
-const TEXT = readFileSync('docs/protocol.md', 'utf8');
+const PROTOCOL_DOC = readFileSync('docs/protocol.md', 'utf8');
 
 /** Returns the cells of the table row whose first cell is `first`. */
 function tableRow(first: string): string[] {
-  const line = TEXT.split('\n').find((text) => text.startsWith(`| ${first} |`));
+  const line = PROTOCOL_DOC.split('\n').find((text) => text.startsWith(`| ${first} |`));
   assert.ok(line, `no row '${first}' in docs/protocol.md`);
   return line
     .split('|')
@@ -27,7 +27,7 @@ function formatCount(n: number): string {
 test('docs/protocol.md lists every frame kind with its number', () => {
   // Finds the table cells `| <number> | <frame name> `, with the names as the document spells them.
   const matches = [
-    ...TEXT.matchAll(
+    ...PROTOCOL_DOC.matchAll(
       /\| (\d+) \| (?:hello|cross-shard snapshot|users|watch|changes|write|read|scan|status|close read snapshot|backup|compact|compacted|change members|members|shards|shard map|place shards|configuration|welcome|written|values|page|read snapshot closed|leader \(unsolicited\)|error) /g,
     ),
   ];
@@ -37,10 +37,10 @@ test('docs/protocol.md lists every frame kind with its number', () => {
 
 test('docs/protocol.md lists the command kinds with their numbers', () => {
   for (const name of ['put', 'append', 'delete', 'increment', 'deleteRange', 'transact', 'register'] as const) {
-    assert.ok(TEXT.includes(`\n| ${COMMAND[name]} | ${name} |`), name);
+    assert.ok(PROTOCOL_DOC.includes(`\n| ${COMMAND[name]} | ${name} |`), name);
   }
   // The condition kinds share one row, which gives their first and last number.
-  assert.match(TEXT, new RegExp(`\\| ${COMMAND.revisionIs} … ${COMMAND.absent} \\| condition`));
+  assert.match(PROTOCOL_DOC, new RegExp(`\\| ${COMMAND.revisionIs} … ${COMMAND.absent} \\| condition`));
 });
 
 test('the limits in docs/protocol.md equal the limits in the code', () => {
@@ -62,5 +62,5 @@ test('the limits in docs/protocol.md equal the limits in the code', () => {
   };
   for (const [label, limit] of Object.entries(limits)) assert.equal(tableRow(label)[1], limit, label);
   // The limit on client sessions is stated in prose, outside that table.
-  assert.match(TEXT, new RegExp(`least recently used of ${formatCount(LIMITS.sessionsMax)}`));
+  assert.match(PROTOCOL_DOC, new RegExp(`least recently used of ${formatCount(LIMITS.sessionsMax)}`));
 });

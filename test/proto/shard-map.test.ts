@@ -32,8 +32,8 @@ test('any valid shard map decodes to the encoded values', () => {
   const start = fc.uint8Array({ minLength: 1, maxLength: 6, max: 3 });
   const property = fc.property(fc.array(start), fc.maxSafeNat(), (starts, version) => {
     const unique = new Map(starts.map((key) => [Buffer.from(key).toString('hex'), key]));
-    const all = [new Uint8Array(0), ...[...unique.values()].sort(compareBytes)];
-    const shards = all.map((key, i) => ({ start: key, group: 0xffff_ffff - i }));
+    const startKeys = [new Uint8Array(0), ...[...unique.values()].sort(compareBytes)];
+    const shards = startKeys.map((key, i) => ({ start: key, group: 0xffff_ffff - i }));
     assert.deepEqual(
       roundTrip({ version, shards }),
       shards.map((shard) => [Buffer.from(shard.start).toString('hex'), shard.group]),

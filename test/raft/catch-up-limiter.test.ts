@@ -13,7 +13,7 @@ const CAUGHT_UP_LAG_BYTES = 4 * ENTRY_BYTES;
  * Returns a cluster led by replica 1. Replica 3 has missed `count` entries and has just reconnected, with no appends in
  * flight.
  */
-function withLaggingFollower(count: number, options: Partial<ClusterOptions> = {}): TestCluster {
+function clusterWithLaggingFollower(count: number, options: Partial<ClusterOptions> = {}): TestCluster {
   const cluster = new TestCluster({
     voters: [1, 2, 3],
     electionTicks: 1_000,
@@ -36,27 +36,27 @@ function withLaggingFollower(count: number, options: Partial<ClusterOptions> = {
 
 describe('catch-up rate limit', () => {
   test('a lagging follower receives a limited number of bytes per tick until it is nearly caught up', () => {
-    const cluster = withLaggingFollower(100);
+    const cluster = clusterWithLaggingFollower(100);
     // The follower's lag after each tick.
-    const lagBytesPerTick: number[] = [];
+    const lagBytesAfterTick: number[] = [];
     for (let ticks = 0; ticks < 40; ticks++) {
       cluster.tick(1);
       cluster.stabilize();
-      lagBytesPerTick.push((cluster.raft(1).lastIndex - cluster.raft(3).lastIndex) * ENTRY_BYTES);
+      lagBytesAfterTick.push((cluster.raft(1).lastIndex - cluster.raft(3).lastIndex) * ENTRY_BYTES);
     }
-    const bytesGainedPerTick = lagBytesPerTick.slice(1).map((bytes, i) => (lagBytesPerTick[i] as number) - bytes);
+    const bytesGainedPerTick = lagBytesAfterTick.slice(1).map((bytes, i) => (lagBytesAfterTick[i] as number) - bytes);
     const bytesGainedWhileLagging = bytesGainedPerTick.filter(
-      (_, i) => (lagBytesPerTick[i + 1] as number) > CAUGHT_UP_LAG_BYTES,
+      (_, i) => (lagBytesAfterTick[i + 1] as number) > CAUGHT_UP_LAG_BYTES,
     );
-    assert.ok(bytesGainedWhileLagging.length >= 10, `${lagBytesPerTick}`);
+    assert.ok(bytesGainedWhileLagging.length >= 10, `${lagBytesAfterTick}`);
     // A tick may exceed the limit by one append, which here is one entry.
     for (const gained of bytesGainedWhileLagging)
-      assert.ok(gained > 0 && gained <= BYTES_PER_TICK + ENTRY_BYTES, `${lagBytesPerTick}`);
-    assert.equal(lagBytesPerTick.at(-1), 0);
+      assert.ok(gained > 0 && gained <= BYTES_PER_TICK + ENTRY_BYTES, `${lagBytesAfterTick}`);
+    assert.equal(lagBytesAfterTick.at(-1), 0);
   });
 
   test('a lagging follower catches up even if the log grows faster than the rate limit', () => {
-    const cluster = withLaggingFollower(100);
+    const cluster = clusterWithLaggingFollower(100);
     for (let ticks = 0; ticks < 60; ticks++) {
       cluster.tick(1);
       // Eight new entries per tick, against a limit of five.
@@ -70,7 +70,7 @@ describe('catch-up rate limit', () => {
 
   test('a lagging follower is not rate limited when the quorum depends on it', () => {
     // With a short election timeout, the leader soon notices that replica 2 is silent.
-    const cluster = withLaggingFollower(100, { electionTicks: 4 });
+    const cluster = clusterWithLaggingFollower(100, { electionTicks: 4 });
     cluster.isolate(2);
     for (let ticks = 0; ticks < 12; ticks++) {
       cluster.tick(1);

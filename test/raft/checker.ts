@@ -103,9 +103,9 @@ export class SafetyChecker {
     const last = this.#lastCommits.get(replica.id);
     if (last?.raft === replica.raft)
       assert.ok(commit >= last.commit, `the commit index of replica ${replica.id} decreased to ${commit}`);
-    const from = last?.raft === replica.raft ? last.commit : replica.disk.compacted.index;
+    const checkedUpTo = last?.raft === replica.raft ? last.commit : replica.disk.compacted.index;
     this.#lastCommits.set(replica.id, { raft: replica.raft, commit });
-    for (let index = from + 1; index <= commit; index++) {
+    for (let index = checkedUpTo + 1; index <= commit; index++) {
       const record = this.#recordAt(replica.records, index);
       if (record === undefined) continue; // Already compacted. It was checked when it was committed.
       const committedEntry = this.#committed[index - 1];
@@ -131,26 +131,26 @@ export class SafetyChecker {
   }
 
   #replicasStoring(record: TestEntry): ReplicaId[] {
-    const stores = (replica: TestReplica) =>
+    const hasStored = (replica: TestReplica) =>
       replica.disk.compacted.index >= record.index || this.#termAt(replica.disk.records, record.index) === record.term;
-    return [...this.#cluster.replicas.values()].filter(stores).map((replica) => replica.id);
+    return [...this.#cluster.replicas.values()].filter(hasStored).map((replica) => replica.id);
   }
 
   /** Safety rule 4: an applied entry is committed, and durable on the local disk. */
   #checkApplied(replica: TestReplica): void {
     const { applied, disk } = replica;
-    const { index, term: compactedTerm } = disk.compacted;
-    if (index > 0)
+    const { index: compactedIndex, term: compactedTerm } = disk.compacted;
+    if (compactedIndex > 0)
       assert.equal(
         compactedTerm,
-        this.#committed[index - 1]?.term,
-        `replica ${replica.id} compacted up to ${compactedTerm}/${index}, which is not a committed entry`,
+        this.#committed[compactedIndex - 1]?.term,
+        `replica ${replica.id} compacted up to ${compactedTerm}/${compactedIndex}, which is not a committed entry`,
       );
     assert.ok(
       replica.raft.firstIndex - 1 <= applied && applied <= replica.raft.commit,
       `the applied index of replica ${replica.id} is not between its compacted and commit indexes`,
     );
-    if (applied <= index) return;
+    if (applied <= compactedIndex) return;
     const term = this.#termAt(disk.records, applied);
     assert.equal(
       term,

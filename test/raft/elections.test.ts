@@ -7,8 +7,8 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { diskWith, TestCluster } from './harness.js';
 
-const roles = (cluster: TestCluster) => [...cluster.replicas.values()].map((m) => m.raft.role);
-const terms = (cluster: TestCluster) => [...cluster.replicas.values()].map((m) => m.raft.term);
+const roles = (cluster: TestCluster) => [...cluster.replicas.values()].map((replica) => replica.raft.role);
+const terms = (cluster: TestCluster) => [...cluster.replicas.values()].map((replica) => replica.raft.term);
 
 /**
  * Ticks the given replicas for one election timeout. A replica ignores vote requests for that long after it has heard
@@ -31,9 +31,9 @@ describe('elections', () => {
     cluster.stabilize();
     assert.equal(cluster.raft(1).role, 'follower');
     cluster.elect(1);
-    for (const m of cluster.replicas.values()) {
+    for (const replica of cluster.replicas.values()) {
       assert.deepEqual(
-        m.disk.records.map((r) => r.term),
+        replica.disk.records.map((r) => r.term),
         [1, 3],
       );
     }

@@ -7,11 +7,11 @@ import { formatConf, type TestCluster, type TestEntry, type TestReplica, type Wi
  * Formats an entry as term, index and content, such as `2/5 "x"`. The content is the proposed text, `noop` or a
  * configuration.
  */
-export function formatEntry(record: TestEntry): string {
-  if (record.conf !== undefined) return `${record.term}/${record.index} ${formatConf(record.conf)}`;
-  return record.text === ''
-    ? `${record.term}/${record.index}`
-    : `${record.term}/${record.index} ${record.text === 'noop' ? 'noop' : `"${record.text}"`}`;
+export function formatEntry(entry: TestEntry): string {
+  if (entry.conf !== undefined) return `${entry.term}/${entry.index} ${formatConf(entry.conf)}`;
+  return entry.text === ''
+    ? `${entry.term}/${entry.index}`
+    : `${entry.term}/${entry.index} ${entry.text === 'noop' ? 'noop' : `"${entry.text}"`}`;
 }
 
 /** Formats a message as one line. `round`, the ReadIndex round, is omitted if zero, and `transfer` if false. */
@@ -78,6 +78,6 @@ export function formatLog(replica: TestReplica): string {
 }
 
 /** Formats all messages that are queued between replicas. */
-export function formatLinks(cluster: TestCluster): string[] {
+export function formatQueuedMessages(cluster: TestCluster): string[] {
   return [...cluster.links.values()].flat().map(formatMessage);
 }

@@ -50,12 +50,15 @@ export class TestCluster {
       onEvent?.(event);
     };
     // The configuration of a snapshot: the last one applied at or before its index.
-    const confOf = ({ index }: SnapshotPosition): ConfState =>
+    const confOfSnapshot = ({ index }: SnapshotPosition): ConfState =>
       [...this.#appliedConfs].findLast(([at]) => at <= index)?.[1] ?? confWithVoters(...voters);
     for (const id of [...voters, ...nonMembers]) {
       const disk = disks?.[id] ?? diskWith([], { term: 0, vote: 0, commit: 0 });
       const replicaConfig = { ...DEFAULT_CONFIG, ...config, id };
-      this.replicas.set(id, new TestReplica(replicaConfig, disk, confWithVoters(...voters), onReplicaEvent, confOf));
+      this.replicas.set(
+        id,
+        new TestReplica(replicaConfig, disk, confWithVoters(...voters), onReplicaEvent, confOfSnapshot),
+      );
     }
   }
 

@@ -13,7 +13,7 @@ const SEEDS = 60;
 const STEPS = 1_500;
 const TICKS_TO_RECOVER = 200;
 /** The number of additional replicas that membership changes can add. */
-const NON_MEMBERS = 6;
+const SPARE_REPLICAS = 6;
 
 /** One run: a cluster with random settings, driven by a seeded PRNG. */
 class RandomRun {
@@ -34,7 +34,7 @@ class RandomRun {
     this.#random = random;
     const size = [1, 2, 3, 3, 3, 4, 5, 5][Math.floor(random() * 8)] as number;
     const voters = Array.from({ length: size }, (_, i) => i + 1);
-    const nonMembers = random() < 0.5 ? [] : Array.from({ length: NON_MEMBERS }, (_, i) => size + i + 1);
+    const nonMembers = random() < 0.5 ? [] : Array.from({ length: SPARE_REPLICAS }, (_, i) => size + i + 1);
     this.#ids = [...voters, ...nonMembers];
     this.#usedIds = new Set(voters);
     this.#changesMembership = nonMembers.length > 0;
@@ -218,12 +218,12 @@ class RandomRun {
       }
       this.cluster.stabilize();
       this.checker.check();
-      if (this.#canReplicate()) return;
+      if (this.#tryToReplicate()) return;
     }
     assert.fail(`no proposal was replicated within ${TICKS_TO_RECOVER} ticks after the faults ended`);
   }
 
-  #canReplicate(): boolean {
+  #tryToReplicate(): boolean {
     const leader = [...this.cluster.replicas.values()].find(
       (replica) => replica.alive && replica.raft.role === 'leader',
     );

@@ -25,7 +25,7 @@ const progressState = (cluster: TestCluster, id: number) =>
  * Returns a cluster led by replica 1, in which replica 3 has reconnected and needs a snapshot because the entries that
  * it missed were compacted.
  */
-function withFollowerNeedingSnapshot(options: Partial<ClusterOptions> = {}): TestCluster {
+function clusterWithFollowerNeedingSnapshot(options: Partial<ClusterOptions> = {}): TestCluster {
   const cluster = new TestCluster({ voters: [1, 2, 3], catchUpBytesMax: 100, ...options });
   cluster.elect(1);
   cluster.isolate(3);
@@ -53,7 +53,7 @@ function snapshotMessage(fields: {
 
 describe('a leader that has compacted entries that a follower needs', () => {
   test('requests one snapshot, and pauses appends until it is installed (SendingSnapshotSetPendingSnapshot)', () => {
-    const cluster = withFollowerNeedingSnapshot();
+    const cluster = clusterWithFollowerNeedingSnapshot();
     cluster.replica(1).snapshotRequests.clear();
     cluster.replica(1).propose('d');
     cluster.tick(1, 3);
@@ -69,7 +69,7 @@ describe('a leader that has compacted entries that a follower needs', () => {
   });
 
   test("requests a new snapshot after a failure, but only after the follower's next reply (SnapshotFailure, SnapshotAbort)", () => {
-    const cluster = withFollowerNeedingSnapshot();
+    const cluster = clusterWithFollowerNeedingSnapshot();
     cluster.replica(1).snapshotRequests.clear();
     cluster.raft(1).onSnapshotFailed(3);
     cluster.turn(1);
@@ -100,7 +100,7 @@ describe('a leader that has compacted entries that a follower needs', () => {
   });
 
   test('ignores a snapshot acknowledgement from its previous term', () => {
-    const cluster = withFollowerNeedingSnapshot({ preVote: false, checkQuorum: false });
+    const cluster = clusterWithFollowerNeedingSnapshot({ preVote: false, checkQuorum: false });
     cluster.replica(1).offerSnapshot(3);
     cluster.turn(1);
     cluster.deliver(1, 3);
@@ -121,7 +121,7 @@ describe('a leader that has compacted entries that a follower needs', () => {
   });
 
   test('ignores a reply with an unknown session', () => {
-    const cluster = withFollowerNeedingSnapshot();
+    const cluster = clusterWithFollowerNeedingSnapshot();
     const reply = {
       type: 'appendReply',
       health: 'healthy',
@@ -138,7 +138,7 @@ describe('a leader that has compacted entries that a follower needs', () => {
   });
 
   test('lowers its compaction limit again once the follower has installed the snapshot', () => {
-    const cluster = withFollowerNeedingSnapshot();
+    const cluster = clusterWithFollowerNeedingSnapshot();
     for (let i = 0; i < 3; i++) cluster.replica(1).propose(`${i}`, 20);
     cluster.turn(1);
     cluster.deliver(1, 2);

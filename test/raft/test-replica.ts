@@ -98,7 +98,7 @@ export function initialStateOf(disk: Disk, conf = confWithVoters(1, 2, 3)): Init
 }
 
 /** Appends `records` to `log`, first truncating any entries at or after their first index. */
-function overwrite(log: TestEntry[], records: readonly TestEntry[]): void {
+function truncateAndAppend(log: TestEntry[], records: readonly TestEntry[]): void {
   const first = records[0];
   if (first === undefined) return;
   const at = log.findIndex((r) => r.index === first.index);
@@ -202,7 +202,7 @@ export class TestReplica {
     for (const write of this.pendingWrites.splice(0, count)) {
       if (write.install !== null) this.#installOnDisk(write.install);
       else if (write.ready.hardState !== null) this.disk.hardState = write.ready.hardState;
-      overwrite(this.disk.records, write.records);
+      truncateAndAppend(this.disk.records, write.records);
       for (const m of write.heldMessages) this.#send(m);
       if (write.install !== null) this.pendingNotifications.push(write.install);
       else if (write.ready.persist !== null) this.pendingNotifications.push(write.ready.persist);
@@ -242,9 +242,9 @@ export class TestReplica {
    * Discards all state that is not durable. With 'keep-hard-state', the oldest pending write is torn: its hard state,
    * which is written first, survives, and its entries do not.
    */
-  crash(interrupted?: 'keep-hard-state'): void {
+  crash(tornWrite?: 'keep-hard-state'): void {
     const hardState = this.pendingWrites[0]?.ready.hardState;
-    if (interrupted !== undefined && hardState) this.disk.hardState = hardState;
+    if (tornWrite !== undefined && hardState) this.disk.hardState = hardState;
     this.alive = false;
     this.pendingWrites = [];
     this.pendingNotifications = [];
@@ -271,7 +271,7 @@ export class TestReplica {
 
   #handleReady(ready: Ready): void {
     const records = ready.append.map((e) => ({ ...e, text: this.#textOf(e, ready) }));
-    overwrite(this.records, records);
+    truncateAndAppend(this.records, records);
     this.#onEvent({ kind: 'ready', id: this.id, ready, records });
     for (const m of ready.sendNow) this.#send(this.#toWireMessage(m));
     const heldMessages = ready.sendWhenDurable.map((m) => this.#toWireMessage(m));

@@ -42,19 +42,19 @@ const recipients = (cluster: TestCluster): number[] =>
 
 test('entries go to a quorum immediately, and to the deferred followers in one append on flush', () => {
   const cluster = thriftyCluster([1, 2, 3, 4, 5]);
-  let last = 0;
+  let lastIndex = 0;
   for (let i = 0; i < 3; i++) {
-    last = propose(cluster);
+    lastIndex = propose(cluster);
     assert.deepEqual(recipients(cluster), [2, 3]);
     cluster.stabilize();
-    assert.equal(cluster.raft(1).commit, last);
+    assert.equal(cluster.raft(1).commit, lastIndex);
   }
   assert.ok(cluster.raft(1).hasDeferred);
   flushDeferred(cluster);
   assert.deepEqual(
     // One append from 1 to 4 covers all three entries. `index` is the index before its first entry.
     cluster.takeMessages(1, 4).map((m) => m.type === 'append' && [m.index, m.last, m.commit]),
-    [[last - 3, last, last]],
+    [[lastIndex - 3, lastIndex, lastIndex]],
   );
   assert.ok(!cluster.raft(1).hasDeferred);
 });

@@ -39,7 +39,7 @@
 
 import assert from 'node:assert/strict';
 import type { Health } from '../../ts/raft/index.js';
-import { formatEntry, formatLinks, formatLog, formatMessage, formatProgress, formatState } from './format.js';
+import { formatEntry, formatLog, formatMessage, formatProgress, formatQueuedMessages, formatState } from './format.js';
 import {
   type ClusterOptions,
   type Disk,
@@ -309,7 +309,7 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
     print(...raft.progress().map(formatProgress), `compaction-limit=${raft.compactionLimit} first=${raft.firstIndex}`);
   },
   logs: ({ cluster, print }) => print(...[...cluster.replicas.values()].map(formatLog)),
-  links: ({ cluster, print }) => print(...formatLinks(cluster)),
+  links: ({ cluster, print }) => print(...formatQueuedMessages(cluster)),
 };
 
 function parseOptions(args: readonly string[]): { [name: string]: string | undefined } {

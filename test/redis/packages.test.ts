@@ -27,9 +27,9 @@ async function startCluster(t: TestContext, useSentinel: boolean) {
   while (nodes.some(({ redisAddress }) => redisAddress === undefined)) ({ nodes } = await client.status());
   const redisAddresses = nodes.map(({ redisAddress = '' }) => parseHostPort(redisAddress));
   // The followers' ports. Node ids start at 1.
-  const ports = redisAddresses.filter((_, i) => i + 1 !== leader).map(({ port }) => port);
+  const followerPorts = redisAddresses.filter((_, i) => i + 1 !== leader).map(({ port }) => port);
   const target: Target = {
-    ports,
+    ports: followerPorts,
     sentinels: useSentinel ? redisAddresses : undefined,
     addCleanup: (close) => closers.push(close),
   };
@@ -42,16 +42,16 @@ for (const useSentinel of [false, true]) {
     : 'clients of a follower see no errors';
   test(`when the leader is killed, ${title}`, { timeout: 120_000 }, async (t) => {
     const { target, replaceLeader } = await startCluster(t, useSentinel);
-    let [keyCount, isReplaced] = [0, false];
+    let [runCount, isLeaderReplaced] = [0, false];
     // A workload writes under a new name, and returns a function that checks that its data still exists. This repeats
     // the workload until a run that began after the failover succeeds, and then calls the checks of all runs.
     const runUntilReplaced = async (workload: Workload, firstCheck: Awaited<ReturnType<Workload>>): Promise<void> => {
       const checks = [firstCheck];
       for (let isDone = false; !isDone; await new Promise(setImmediate)) {
-        const isLast = isReplaced;
+        const beganAfterFailover = isLeaderReplaced;
         try {
-          checks.push(await workload(`n${keyCount++}`));
-          isDone = isLast;
+          checks.push(await workload(`n${runCount++}`));
+          isDone = beganAfterFailover;
         } catch (error) {
           // Sentinel clients are connected to the killed leader, so their runs may fail.
           if (!useSentinel || t.signal.aborted) throw error;
@@ -62,7 +62,7 @@ for (const useSentinel of [false, true]) {
     const prepared = [];
     for (const [name, setUp] of Object.entries(PACKAGES)) {
       const workload = await setUp(target);
-      prepared.push({ name, workload, firstCheck: await workload(`n${keyCount++}`) });
+      prepared.push({ name, workload, firstCheck: await workload(`n${runCount++}`) });
     }
     const running = prepared.map(({ name, workload, firstCheck }) => ({
       name,
@@ -71,7 +71,7 @@ for (const useSentinel of [false, true]) {
     // One more run gives the loops time to start before the leader is killed.
     await prepared[0]?.workload('all are busy');
     await replaceLeader();
-    isReplaced = true;
+    isLeaderReplaced = true;
     for (const { name, failure } of running) await t.test(name, async () => assert.ifError(await failure));
   });
 }

@@ -10,7 +10,7 @@ import { collectMessages, HOST, redisTest, sendInlineCommands } from '../support
 const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
 /** Lua expression lists, each with the reply to a script that returns it as a table. */
-const RESULTS: readonly (readonly [expression: string, result: unknown])[] = [
+const EXPRESSION_CASES: readonly (readonly [expression: string, result: unknown])[] = [
   ['KEYS[1], ARGV[1], 3.9, true, false, {ok = "fine"}, nil, 1', ['k', 'v', 3, 1, null, 'fine']],
   [
     'redis.call("set", "k", 2^53).ok, redis.call("get", "k"), redis.call("keys", "[j-l]*")',
@@ -26,7 +26,7 @@ const RESULTS: readonly (readonly [expression: string, result: unknown])[] = [
 ];
 
 redisTest('a script can use the libraries that Redis provides, and cannot escape its sandbox', async ({ redis }) => {
-  for (const [expression, result] of RESULTS)
+  for (const [expression, result] of EXPRESSION_CASES)
     assert.deepEqual(await redis.eval(`return {${expression}}`, 1, 'k', 'v'), result, expression);
   for (const name of ['os', 'io', 'debug', 'require', 'loadstring', 'dofile', 'getfenv', 'coroutine'])
     await assert.rejects(redis.eval(`return ${name}`, 0), /nonexistent global/);

@@ -77,10 +77,10 @@ test('ConcurrentStarts2B: concurrent proposals are each committed once, in order
   const proposals = [first, ...concurrent].filter((proposal): proposal is Proposal => proposal !== null);
   assert.equal(proposals.length, 6);
   for (const proposal of proposals) {
-    const position = harness.waitForEntryId(proposal);
-    assert.equal(position?.term, term);
-    assert.ok(harness.waitForApplied(position?.index ?? 0, 3, term), 'the term has changed');
-    assert.ok(harness.log.valuesAt(position?.index ?? 0).includes(proposal.value));
+    const entryId = harness.waitForEntryId(proposal);
+    assert.equal(entryId?.term, term);
+    assert.ok(harness.waitForApplied(entryId?.index ?? 0, 3, term), 'the term has changed');
+    assert.ok(harness.log.valuesAt(entryId?.index ?? 0).includes(proposal.value));
   }
   const loggedValues = Array.from({ length: harness.log.maxAppliedIndex + 1 }, (_, i) =>
     harness.log.valuesAt(i),

@@ -53,10 +53,10 @@ test('a partitioned holder sees the loss of its lock before the next holder acqu
   assert.equal(lost.reason?.code, 'ERAFT_LOCK_LOST');
   // The partitioned waiter is ahead in the queue, but must not block this call.
   await harness.runUntilDone(harness.textKv.lock('m', { ttlMs: 60_000, timeoutMs: 3_000 }));
-  const fenced = await harness.runUntilDone(
+  const writeWithOldToken = await harness.runUntilDone(
     harness.textKv.transact([{ put: 'x', value: '' }], { when: [{ key: 'm', revision: lock.token }] }),
   );
-  assert.equal(fenced.ok, false);
+  assert.equal(writeWithOldToken.ok, false);
 });
 
 test('a waiter that times out, aborts or closes its client does not block later acquisitions', async () => {

@@ -36,7 +36,12 @@ for (const seed of seeds(2311, 2312, 2313)) {
  * Runs until replica `id` has `role`. Any of `others` that campaigns first is restarted, which discards its unsynced
  * term and resets its election timer.
  */
-async function elect(harness: RaftHarness, id: number, others: readonly number[], role = 'leader'): Promise<void> {
+async function runUntilRole(
+  harness: RaftHarness,
+  id: number,
+  others: readonly number[],
+  role = 'leader',
+): Promise<void> {
   for (const end = harness.now + 60_000; harness.raft(id).role !== role && harness.now < end; harness.run(0.2)) {
     for (const other of others) if (harness.raft(other).role !== 'follower') await harness.restart(other);
   }
@@ -52,9 +57,9 @@ test('a vote that is not durable elects no leader, so the voter can safely vote 
   harness.disconnect(secondCandidate);
   await harness.restart(voter);
   // The voter's disk stalls during the pre-vote, which needs no disk write. Its real vote then cannot become durable.
-  await elect(harness, firstCandidate, [voter], 'preCandidate');
+  await runUntilRole(harness, firstCandidate, [voter], 'preCandidate');
   harness.stallDisk(voter);
-  await elect(harness, firstCandidate, [], 'candidate');
+  await runUntilRole(harness, firstCandidate, [], 'candidate');
   const { term } = harness.raft(firstCandidate);
   harness.run(300);
   assert.deepEqual(
@@ -66,7 +71,7 @@ test('a vote that is not durable elects no leader, so the voter can safely vote 
   harness.disconnect(firstCandidate);
   harness.connect(secondCandidate);
   await harness.restart(voter);
-  await elect(harness, secondCandidate, [voter]);
+  await runUntilRole(harness, secondCandidate, [voter]);
   assert.equal(
     harness.raft(secondCandidate).term,
     term,
@@ -96,7 +101,7 @@ test('Figure 8: an entry from an earlier term is not committed by reaching a maj
   harness.disconnect(s2);
   harness.shouldDrop = (message) => message.type === 'append' && message.from === s5;
   harness.connect(s3, s4, s5);
-  await elect(harness, s5, [s3, s4]);
+  await runUntilRole(harness, s5, [s3, s4]);
   harness.run(20);
   const newerTerm = harness.raft(s5).termAt(index);
   assert.equal(newerTerm, harness.raft(s5).term);
@@ -113,7 +118,7 @@ test('Figure 8: an entry from an earlier term is not committed by reaching a maj
   harness.disconnect(s4);
   await harness.restart(s1);
   harness.connect(s2);
-  await elect(harness, s1, [s2, s3]);
+  await runUntilRole(harness, s1, [s2, s3]);
   harness.runUntil(() => harness.raft(s3).durableIndex >= index, 'the old entry to reach s3');
   harness.run(300);
   assert.deepEqual([s1, s2, s3].map((id) => harness.raft(id).termAt(index)), [1, 1, 1].map(() => oldProposal.term)); // biome-ignore format: one line
@@ -124,7 +129,7 @@ test('Figure 8: an entry from an earlier term is not committed by reaching a maj
   harness.shouldDrop = () => false;
   await harness.restart(s5);
   harness.connect(s4);
-  await elect(harness, s5, [s2, s3, s4]);
+  await runUntilRole(harness, s5, [s2, s3, s4]);
   await harness.restart(s1);
   harness.commitOne(5);
   assert.deepEqual(harness.ids.map((id) => harness.raft(id).termAt(index)), harness.ids.map(() => newerTerm)); // biome-ignore format: one line

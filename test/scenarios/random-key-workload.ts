@@ -39,9 +39,9 @@ class RandomKeyClient implements WorkloadClient {
     this.busy = !this.stopped;
     if (this.stopped) return;
     const operation = this.#randomOperation();
-    const op = this.#history.call(this.#clientId, inputOf(operation), this.#harness.now);
+    const operationId = this.#history.call(this.#clientId, inputOf(operation), this.#harness.now);
     this.#clerk.submit(operation, (value) => {
-      this.#history.returned(op, operation.op === 'get' ? { entries: [{ value }] } : {}, this.#harness.now);
+      this.#history.returned(operationId, operation.op === 'get' ? { entries: [{ value }] } : {}, this.#harness.now);
       this.#harness.sim.time.at(this.#harness.now + this.#harness.randomInt(THINK_TIME_MS), () =>
         this.#nextOperation(),
       );
@@ -83,9 +83,9 @@ export async function runRandomKeyWorkload(config: WorkloadOptions): Promise<voi
   // Create one key per client. The history lists these puts under the first unused client id.
   for (let key = 0; key < config.clients; key++) {
     const operation = { op: 'put', key: `${key}`, value: '' } as const;
-    const op = history.call(config.clients, operation, harness.now);
+    const operationId = history.call(config.clients, operation, harness.now);
     setupClerk.call(operation);
-    history.returned(op, {}, harness.now);
+    history.returned(operationId, {}, harness.now);
   }
   const clients = Array.from(
     { length: config.clients },

@@ -24,17 +24,17 @@ async function open(seed: number, followerDelayMs = DEFAULT_NODE_LIMITS.follower
 }
 
 test('with thrifty replication, sequential writes need fewer messages and still reach all replicas', async () => {
-  const messagesWith = async (followerDelayMs: number): Promise<number> => {
+  const countMessagesWithDelay = async (followerDelayMs: number): Promise<number> => {
     await using harness = await open(6101, followerDelayMs);
     // Without an argument, `trafficSince` returns the totals since the start.
-    const [leader, before] = [harness.waitForLeader(), harness.trafficSince()];
+    const [leader, trafficBefore] = [harness.waitForLeader(), harness.trafficSince()];
     for (let i = 0; i < 100; i++) write(harness, leader);
-    const { messages } = harness.trafficSince(before);
+    const { messages } = harness.trafficSince(trafficBefore);
     harness.run(2 * followerDelayMs + 5);
     for (const id of harness.ids) assert.equal(harness.raft(id).durableIndex, harness.raft(leader).lastIndex);
     return messages;
   };
-  const [thrifty, eager] = [await messagesWith(40), await messagesWith(0)];
+  const [thrifty, eager] = [await countMessagesWithDelay(40), await countMessagesWithDelay(0)];
   // Without thrifty replication, each of the 100 writes costs an append and a response for each of the two followers.
   assert.ok(eager >= 400 && thrifty < 0.65 * eager, `${thrifty} messages with thrifty replication, ${eager} without`);
 });

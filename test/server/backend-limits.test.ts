@@ -135,7 +135,7 @@ for (const backendKind of HTTP_BACKENDS) {
     test('when the client disconnects, every pipelined response finishes', async () => {
       const finishedPaths: string[] = [];
       // A `deferred` is a promise with a function `fire` that resolves it.
-      const arrived = deferred();
+      const lastRequestArrived = deferred();
       const allFinished = deferred();
       const handler: RequestHandler = ({ path }, response) => {
         if (path === '/second') response.start(200, {});
@@ -143,7 +143,7 @@ for (const backendKind of HTTP_BACKENDS) {
           finishedPaths.push(path);
           if (finishedPaths.length === expectedCount) allFinished.fire();
         });
-        if (path === lastPath) arrived.fire();
+        if (path === lastPath) lastRequestArrived.fire();
       };
       // uWebSockets.js dispatches the second request only after the response to the first.
       const [lastPath, expectedCount] = backendKind === 'ws' ? ['/second', 2] : ['/first', 1];
@@ -152,7 +152,7 @@ for (const backendKind of HTTP_BACKENDS) {
         socket.write(
           'POST /first HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\nGET /second HTTP/1.1\r\nHost: a\r\n\r\n',
         );
-        await arrived.promise;
+        await lastRequestArrived.promise;
         socket.destroy();
         await allFinished.promise;
       });
@@ -182,12 +182,12 @@ for (const backendKind of HTTP_BACKENDS) {
       withBackend(
         RESPOND_OK,
         async (backend) => {
-          const silent = await connectRaw(backend.port);
+          const idleSocket = await connectRaw(backend.port);
           const client = await TestWebSocket.open(backend.port);
-          const third = await connectRaw(backend.port);
+          const otherIdleSocket = await connectRaw(backend.port);
           const overLimit = await connectRaw(backend.port);
           await once(overLimit.resume(), 'close');
-          for (const socket of [silent, third]) socket.destroy();
+          for (const socket of [idleSocket, otherIdleSocket]) socket.destroy();
           client.ws.terminate();
           for (;;) {
             // Retry until the server has noticed the closed connections.

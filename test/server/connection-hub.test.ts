@@ -13,11 +13,11 @@ import { ConnectionHub } from '../../ts/server/websocket/connection-hub.js';
 import { FakeNode, HELLO, writeFrame } from './fake-node.js';
 
 test('responses of the same turn share one socket write, and those of the next turn use another', async () => {
-  const writes: number[][] = [];
+  const socketWrites: number[][] = [];
   const socket: BackendSocket = {
     remote: '',
     bufferedBytes: 0,
-    send: (frames) => writes.push(frames.map((frame) => readFrameHeader(frame).request)) > 0,
+    send: (frames) => socketWrites.push(frames.map((frame) => readFrameHeader(frame).request)) > 0,
     pause: () => undefined,
     resume: () => undefined,
     close: () => undefined,
@@ -36,7 +36,7 @@ test('responses of the same turn share one socket write, and those of the next t
   node.pending[3]?.respond();
   await new Promise(setImmediate);
   // Each socket write is a list of request ids. The first has the two frames of the handshake, whose id is 0.
-  assert.deepEqual(writes, [[0, 0], [1, 2, 3], [4]]);
+  assert.deepEqual(socketWrites, [[0, 0], [1, 2, 3], [4]]);
   connection.onClose(/* code: normal closure */ 1000);
 });
 

@@ -88,15 +88,16 @@ for (const backend of HTTP_BACKENDS) {
         // A cursor is a watch's resume position: `clusterId~endKey`, then `~group.position.firstKey.nextUnsentKey` for
         // each shard. Keys are in base64url ('YQ' is "a", 'Yg' is "b"). The cluster id used here, 32 a's, is not this
         // cluster's.
-        const withCursor = async (query: string, positions: string) =>
-          (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${positions}` })).status;
+        const statusWithCursor = async (query: string, afterClusterId: string) =>
+          (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${afterClusterId}` }))
+            .status;
         assert.equal(
-          await withCursor('prefix=a', 'Yg~1.0.YQ.~2.0..'),
+          await statusWithCursor('prefix=a', 'Yg~1.0.YQ.~2.0..'),
           400,
           'the cursor extends beyond the watched range',
         );
         // The cursor lists far more shards than the node knows.
-        assert.equal(await withCursor('initial', '~9.0..'.repeat(60_000)), 503);
+        assert.equal(await statusWithCursor('initial', '~9.0..'.repeat(60_000)), 503);
         // A well-formed cursor from another cluster gets 410 Gone.
         assert.equal((await http(port, '/v1/watch', { method: 'POST', body: `${'a'.repeat(32)}~~1.0..` })).status, 410);
       }));

@@ -20,10 +20,14 @@ function setUp(): { cluster: FakeCluster; writer: IdempotentWriter } {
   };
 }
 
-async function increment(writer: IdempotentWriter, idempotencyKey: string, key = 'k'): Promise<unknown> {
+async function increment(writer: IdempotentWriter, idempotencyKey: string, dataKey = 'k'): Promise<unknown> {
   const parsedKey = parseIdempotencyKey(idempotencyKey);
   assert.ok(parsedKey);
-  return await writer.write(parsedKey, { operations: [{ increment: key, by: 1 }], when: [] }, /* timeoutMs */ 1_000);
+  return await writer.write(
+    parsedKey,
+    { operations: [{ increment: dataKey, by: 1 }], when: [] },
+    /* timeoutMs */ 1_000,
+  );
 }
 
 test('a session that is opened for a key belongs to the shard of that key', async () => {

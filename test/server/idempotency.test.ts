@@ -44,31 +44,31 @@ for (const backend of HTTP_BACKENDS) {
   describe(`Idempotency-Key on ${backend}`, { timeout: TEST_TIMEOUT_MS }, () => {
     test('concurrent duplicates are executed once and get the same response', () =>
       withServedNode(backend, async ({ server: { port } }) => {
-        const sessionId = await openSession(port);
-        const duplicates = await Promise.all(Array.from({ length: 10 }, () => increment(port, `${sessionId}-1`)));
+        const session = await openSession(port);
+        const duplicates = await Promise.all(Array.from({ length: 10 }, () => increment(port, `${session}-1`)));
         for (const duplicate of duplicates)
           assert.deepEqual([duplicate.status, duplicate.json], [200, duplicates[0]?.json]);
         assert.equal(duplicates[0]?.json.value, 5);
         // The header value may also be quoted.
-        assert.equal((await increment(port, `"${sessionId}-2"`)).json.value, 10);
-        assert.equal((await increment(port, `${sessionId}-1`)).json.value, 5);
+        assert.equal((await increment(port, `"${session}-2"`)).json.value, 10);
+        assert.equal((await increment(port, `${session}-1`)).json.value, 5);
         assert.equal((await http(port, '/v1/kv/n')).body.toString(), '10');
       }));
 
     test('a retry returns the original result for every kind of write, including failed writes', () =>
       withServedNode(backend, async ({ server: { port } }) => {
-        const sessionId = await openSession(port);
+        const session = await openSession(port);
         const firstResponses: JsonResponse[] = [];
         const sendAll = async (): Promise<JsonResponse[]> => {
           const transaction = JSON.stringify({ when: [{ key: 'k', exists: true }], ops: [{ increment: 'm', by: 2 }] });
           const failing = JSON.stringify({ when: [{ key: 'k', value: 'no' }], ops: [{ delete: 'k' }] });
           return [
-            await write(port, `${sessionId}-1`, 'PUT', '/v1/kv/k', 'v'),
-            await write(port, `${sessionId}-2`, 'POST', '/v1/kv/k?op=append', 'w'),
-            await write(port, `${sessionId}-3`, 'POST', '/v1/kv/k?op=increment', '1'),
-            await write(port, `${sessionId}-4`, 'POST', '/v1/transact', transaction),
-            await write(port, `${sessionId}-5`, 'POST', '/v1/transact', failing),
-            await write(port, `${sessionId}-6`, 'DELETE', '/v1/kv/gone'),
+            await write(port, `${session}-1`, 'PUT', '/v1/kv/k', 'v'),
+            await write(port, `${session}-2`, 'POST', '/v1/kv/k?op=append', 'w'),
+            await write(port, `${session}-3`, 'POST', '/v1/kv/k?op=increment', '1'),
+            await write(port, `${session}-4`, 'POST', '/v1/transact', transaction),
+            await write(port, `${session}-5`, 'POST', '/v1/transact', failing),
+            await write(port, `${session}-6`, 'DELETE', '/v1/kv/gone'),
           ];
         };
         firstResponses.push(...(await sendAll()));
@@ -91,31 +91,31 @@ for (const backend of HTTP_BACKENDS) {
 
     test('a sequence gap, an unknown session, a malformed key and an outdated key are rejected without a write', () =>
       withServedNode(backend, async ({ server: { port } }) => {
-        const sessionId = await openSession(port);
-        const gap = await increment(port, `${sessionId}-2`);
+        const session = await openSession(port);
+        const gap = await increment(port, `${session}-2`);
         assert.deepEqual([gap.status, gap.json.code, gap.json.outcome], [409, 'ERAFT_SEQUENCE_GAP', 'not-applied']);
         // Prefixing digits changes the session's id to one that does not exist.
-        const unknownSession = await increment(port, `1000${sessionId}-1`);
+        const unknownSession = await increment(port, `1000${session}-1`);
         assert.deepEqual([unknownSession.status, unknownSession.json.code], [409, 'ERAFT_SESSION_EXPIRED']);
         const zeroSecret = '0'.repeat(16);
         for (const malformedKey of [
           '6f1c3a52-uuid',
           '1',
           '1-1',
-          `${sessionId}-0`,
-          `-${sessionId}-1`,
+          `${session}-0`,
+          `-${session}-1`,
           `1-${zeroSecret}-1`,
-          `${'9'.repeat(17)}${sessionId}-1`,
+          `${'9'.repeat(17)}${session}-1`,
         ]) {
           const refused = await increment(port, malformedKey);
           assert.deepEqual([refused.status, refused.json.code], [400, 'ERAFT_BAD_REQUEST'], malformedKey);
         }
         assert.equal((await http(port, '/v1/kv/n')).status, 404);
         // A session keeps only the results of its last 16 writes, so key 1 becomes outdated.
-        for (let n = 1; n <= 40; n += 1) assert.equal((await increment(port, `${sessionId}-${n}`)).status, 200);
-        const old = await increment(port, `${sessionId}-1`);
+        for (let n = 1; n <= 40; n += 1) assert.equal((await increment(port, `${session}-${n}`)).status, 200);
+        const old = await increment(port, `${session}-1`);
         assert.deepEqual([old.status, old.json.code], [409, 'RESULT_FORGOTTEN']);
-        assert.equal((await increment(port, `${sessionId}-40`)).json.value, 200);
+        assert.equal((await increment(port, `${session}-40`)).json.value, 200);
       }));
 
     test("a guessed session id does not give access to another client's session", () =>
@@ -140,13 +140,13 @@ for (const backend of HTTP_BACKENDS) {
       withTempDir(async (dir) => {
         let served = await startServedNode(backend, dir);
         try {
-          const sessionId = await openSession(served.server.port);
-          const first = await increment(served.server.port, `${sessionId}-1`);
+          const session = await openSession(served.server.port);
+          const first = await increment(served.server.port, `${session}-1`);
           await stopServedNode(served);
           served = await startServedNode(backend, dir);
-          const retry = await increment(served.server.port, `${sessionId}-1`);
+          const retry = await increment(served.server.port, `${session}-1`);
           assert.deepEqual(retry.json, first.json);
-          assert.equal((await increment(served.server.port, `${sessionId}-2`)).json.value, 10);
+          assert.equal((await increment(served.server.port, `${session}-2`)).json.value, 10);
         } finally {
           await stopServedNode(served);
         }
@@ -161,18 +161,18 @@ test('a retry at another node returns the original result, also after the leader
     );
     const cluster = await Promise.all([1, 2, 3].map((id) => startNode(dir, id, peers)));
     try {
-      const sessionId = await openSession(cluster[0]?.server.port ?? 0);
+      const session = await openSession(cluster[0]?.server.port ?? 0);
       const responses: JsonResponse[] = [];
-      for (const { server } of cluster) responses.push(await increment(server.port, `${sessionId}-1`));
+      for (const { server } of cluster) responses.push(await increment(server.port, `${session}-1`));
       for (const response of responses) assert.deepEqual([response.status, response.json], [200, responses[0]?.json]);
       const leader = cluster.find(({ node }) => node.service.leader.id === node.id);
       assert.ok(leader);
       await stopServedNode({ dir, ...leader });
       for (const { server, node } of cluster.filter((served) => served !== leader)) {
-        let retry = await increment(server.port, `${sessionId}-1`);
+        let retry = await increment(server.port, `${session}-1`);
         while (retry.status !== 200) {
           assert.equal(retry.json.retryable, true, retry.body.toString());
-          retry = await increment(server.port, `${sessionId}-1`);
+          retry = await increment(server.port, `${session}-1`);
         }
         assert.deepEqual(retry.json, responses[0]?.json);
         await node.ready(10_000);

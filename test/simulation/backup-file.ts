@@ -11,7 +11,7 @@ export interface BackupEntry {
 }
 
 // Offsets within a snapshot's header. The first is that of the field which holds the header's own size.
-const HEADER_BYTES_OFFSET = 12;
+const HEADER_SIZE_OFFSET = 12;
 const CONF_LENGTH_OFFSET = 120; // "conf" is the encoded Raft configuration; the start and end keys come after it
 const KEY_LENGTHS_OFFSET = 124;
 const CONF_OFFSET = 128;
@@ -62,7 +62,7 @@ function readKeyRange(file: Buffer, offset: number): { readonly start: string; r
  */
 function readSnapshotFile(file: Buffer, snapshotStart: number, entries: Map<string, BackupEntry>): number {
   assert.equal(file.toString('latin1', snapshotStart, snapshotStart + 8), 'ERAFTSNP');
-  let offset = snapshotStart + file.readUInt32LE(snapshotStart + HEADER_BYTES_OFFSET);
+  let offset = snapshotStart + file.readUInt32LE(snapshotStart + HEADER_SIZE_OFFSET);
   for (; file.toString('latin1', offset, offset + 4) === 'eCHK'; ) {
     const storedBytes = file.readUInt32LE(offset + 20);
     const bytes = file.subarray(offset + CHUNK_HEADER_BYTES, offset + CHUNK_HEADER_BYTES + storedBytes);
@@ -91,8 +91,8 @@ function readRows(rows: Buffer, entries: Map<string, BackupEntry>): void {
 }
 
 /** Decompresses one LZ4 block: a series of literal runs, each followed by a match that copies earlier output. */
-function decompressLz4(block: Buffer, length: number): Buffer {
-  const out = Buffer.alloc(length);
+function decompressLz4(block: Buffer, uncompressedLength: number): Buffer {
+  const out = Buffer.alloc(uncompressedLength);
   let [offset, outLength] = [0, 0];
   const readLength = (nibble: number): number => {
     let total = nibble;
@@ -116,6 +116,6 @@ function decompressLz4(block: Buffer, length: number): Buffer {
     const matchLength = 4 + readLength(token & 15);
     for (let i = 0; i < matchLength; i++) out[outLength++] = out[matchStart + i] ?? 0; // source and target may overlap
   }
-  assert.equal(outLength, length);
+  assert.equal(outLength, uncompressedLength);
   return out;
 }

@@ -216,17 +216,17 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
 
   terminate(): void {
     if (this.closed) return;
-    this.#release();
+    this.#markClosedAndNotifyServer();
   }
 
   /** Closes the connection and, unlike `terminate`, tells the client that it was lost. */
   break(reason: string): void {
     if (this.closed) return;
-    this.#release();
+    this.#markClosedAndNotifyServer();
     this.clientClock.poll(() => this.#events.onClosed(reason));
   }
 
-  #release(): void {
+  #markClosedAndNotifyServer(): void {
     this.closed = true;
     this.#network.unregister(this);
     this.notifyServer(() => this.#serverEnd?.onClientClosed());

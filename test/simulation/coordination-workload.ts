@@ -136,8 +136,8 @@ export class CoordinationWorkload {
     const key = prng.pick(KEYS);
     const ttlMs = 1 + prng.below(TTL_MS_MAX);
     // `placementEveryMs` is the mean time between shard splits and moves, or 0 for a single shard.
-    const hasShards = this.#deps.options.placementEveryMs > 0;
-    if (hasShards && prng.chance(0.25))
+    const isSharded = this.#deps.options.placementEveryMs > 0;
+    if (isSharded && prng.chance(0.25))
       await store.transact(
         prng
           .shuffled(KEYS)
@@ -153,7 +153,7 @@ export class CoordinationWorkload {
     if (entry !== undefined) this.#reads.push({ key, foundRevision: entry.revision, neighborRevision });
   }
 
-  async #lock(store: Store, work: () => Promise<void>): Promise<void> {
+  async #lock(store: Store, holdLock: () => Promise<void>): Promise<void> {
     const ttlMs = this.#prng.pick([300, 1_000, 3_000]);
     const { clockJumps } = this;
     const lock = await store.lock(LOCK_KEY, { ttlMs, timeoutMs: 5_000, signal: this.#abort.signal });
@@ -169,7 +169,7 @@ export class CoordinationWorkload {
         'LockExclusive',
         `token ${lock.token} was granted while the holder of token ${previousLock.token} still relied on the lock`,
       );
-    await work();
+    await holdLock();
     await lock.release();
   }
 

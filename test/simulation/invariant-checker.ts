@@ -36,14 +36,14 @@ export class InvariantChecker implements ReplicaObserver {
   readonly #groups = new Map<number, GroupChecker>();
   readonly #clusterInvariants: readonly Invariant[];
   /** The cluster invariants that implement `afterEvent`. */
-  readonly #afterEventHooks: ReturnType<typeof withHook<'afterEvent'>>;
+  readonly #afterEventInvariants: ReturnType<typeof withHook<'afterEvent'>>;
   /** The nodes that ran since the last check, without duplicates. There is nearly always only one. */
   readonly #activeNodes: SimulatedNode[] = [];
   #checkCount = 0;
 
   constructor() {
     this.#clusterInvariants = CLUSTER_INVARIANTS.map((createInvariant) => createInvariant(this));
-    this.#afterEventHooks = withHook(this.#clusterInvariants, 'afterEvent');
+    this.#afterEventInvariants = withHook(this.#clusterInvariants, 'afterEvent');
     this.#metaGroup = this.#addGroup(META_GROUP, { origin: null, range: ALL_KEYS, committed: [] });
   }
 
@@ -192,7 +192,7 @@ export class InvariantChecker implements ReplicaObserver {
     for (const replica of node.tracker.all) {
       if (replica.raft === null) continue;
       this.#groups.get(replica.group)?.afterEvent(replica);
-      for (const invariant of this.#afterEventHooks) invariant.afterEvent(replica);
+      for (const invariant of this.#afterEventInvariants) invariant.afterEvent(replica);
     }
     if (++this.#checkCount % DEEP_CHECK_INTERVAL === 0) this.#deepCheckNode(node);
   }

@@ -15,7 +15,7 @@ const WATCHDOG_MS = 15 * 60_000;
  * The Node.js flags of a worker. Most objects are short-lived, so the young generation (semi-space) is large. GC is
  * single-threaded because every core has a worker.
  */
-const NODE_OPTIONS = ['--enable-source-maps', '--no-warnings', '--max-semi-space-size=64', '--single-threaded-gc'];
+const WORKER_FLAGS = ['--enable-source-maps', '--no-warnings', '--max-semi-space-size=64', '--single-threaded-gc'];
 
 export interface JobsOptions {
   /** The number of worker processes. */
@@ -34,7 +34,7 @@ export async function runJobs(options: JobsOptions): Promise<void> {
 async function runWorker({ settings, next, onResult }: JobsOptions): Promise<void> {
   let child: ChildProcess | null = null;
   for (let seed = next(); seed !== null; seed = next()) {
-    child ??= fork(WORKER_PATH, { execArgv: NODE_OPTIONS });
+    child ??= fork(WORKER_PATH, { execArgv: WORKER_FLAGS });
     const result = await runInWorker(child, seed, settings);
     // An empty hash (of the run's events) comes only from `workerFailure`: the worker hung or died, and must be
     // replaced.

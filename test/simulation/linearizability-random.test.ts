@@ -80,7 +80,7 @@ function randomInput(random: Random, profile: HistoryProfile, uniqueNumber: numb
 function legalHistory(random: Random, profile: HistoryProfile): Operation[] {
   const planned = Array.from({ length: profile.operations }, (_, i) => {
     const call = random() * 10;
-    const end = call + random() * 4;
+    const returnTime = call + random() * 4;
     const input = randomInput(random, profile, i + 1);
     const isRead = input.op === 'get' || input.op === 'scan';
     // A negative roll makes the outcome unknown. Another 5% of the operations fail without effect.
@@ -88,8 +88,8 @@ function legalHistory(random: Random, profile: HistoryProfile): Operation[] {
     const outcome = roll < 0 ? 'unknown' : roll < 0.05 ? 'not-applied' : 'ok';
     const isApplied = outcome === 'ok' || (outcome === 'unknown' && random() < 0.6);
     // An operation with unknown outcome may take effect at any time after its call, here up to time 12.
-    const effectTime = outcome === 'ok' ? call + random() * (end - call) : call + random() * (12 - call);
-    return { input, client: i, call, end, outcome, isApplied, effectTime };
+    const effectTime = outcome === 'ok' ? call + random() * (returnTime - call) : call + random() * (12 - call);
+    return { input, client: i, call, end: returnTime, outcome, isApplied, effectTime };
   });
   let store: Store = new Map();
   const lastRevisions = new Map<string, number>();
@@ -106,10 +106,10 @@ function legalHistory(random: Random, profile: HistoryProfile): Operation[] {
     outputs.set(plan, output);
   }
   return planned.map((plan): Operation => {
-    const { client, call, end, input } = plan;
+    const { client, call, end: returnTime, input } = plan;
     const output = plan.outcome === 'ok' ? outputs.get(plan) : undefined;
     const outcome = output ?? (plan.outcome === 'not-applied' ? 'not-applied' : 'unknown');
-    return { client, call, return: outcome === 'unknown' ? Number.POSITIVE_INFINITY : end, input, outcome };
+    return { client, call, return: outcome === 'unknown' ? Number.POSITIVE_INFINITY : returnTime, input, outcome };
   });
 }
 
@@ -215,15 +215,15 @@ for (const [name, profile] of Object.entries(PROFILES)) {
       const omitRevisions = profile.revisionConditions !== true && random() < 0.5;
       const history = omitRevisions ? withoutRevisions(candidate) : candidate;
       const verdict = checkHistory(history);
-      const expected = isLinearizable(history);
-      counts[expected ? 'legal' : 'illegal']++;
+      const isLegal = isLinearizable(history);
+      counts[isLegal ? 'legal' : 'illegal']++;
       const describeCase = (): string => `round ${round}: ${explain(verdict)}\n${history.map(describe).join('\n')}`;
-      if (candidate === legal) assert.ok(expected, `the exhaustive search rejects a legal history: ${describeCase()}`);
+      if (candidate === legal) assert.ok(isLegal, `the exhaustive search rejects a legal history: ${describeCase()}`);
       // The checker examines unrelated keys separately, and compares only some revisions between them. With several
       // keys and with revisions, it may therefore miss an illegal history. It never rejects a legal one.
       const expectsExactVerdict = profile.keys.length === 1 || omitRevisions;
-      if (verdict.ok !== expected && (expectsExactVerdict || expected))
-        assert.fail(`${expected ? 'legal' : 'illegal'}, but: ${describeCase()}`);
+      if (verdict.ok !== isLegal && (expectsExactVerdict || isLegal))
+        assert.fail(`${isLegal ? 'legal' : 'illegal'}, but: ${describeCase()}`);
     }
     // Both verdicts must be common enough for the comparison to mean something.
     assert.ok(counts.legal > ROUNDS / 20 && counts.illegal > ROUNDS / 20, JSON.stringify(counts));
@@ -246,9 +246,9 @@ test(`the sharded checker accepts legal histories and agrees with an exhaustive 
     assert.ok(checkShardedHistory(legal).ok, describeCase(legal));
     const candidate = mutateHistory(random, legalHistory(random, { ...profile, operations: 7 }));
     const stripped = withoutRevisions(candidate);
-    const expected = isLinearizable(stripped);
-    assert.equal(checkShardedHistory(stripped).ok, expected, describeCase(stripped));
+    const isLegal = isLinearizable(stripped);
+    assert.equal(checkShardedHistory(stripped).ok, isLegal, describeCase(stripped));
     // A history that is illegal without its revisions must also be rejected with them.
-    assert.ok(expected || !checkShardedHistory(candidate).ok, describeCase(candidate));
+    assert.ok(isLegal || !checkShardedHistory(candidate).ok, describeCase(candidate));
   }
 });

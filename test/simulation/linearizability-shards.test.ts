@@ -67,7 +67,7 @@ for (const [name, history] of Object.entries(ILLEGAL_ACROSS_KEYS)) {
   });
 }
 
-const LEGAL: Readonly<Record<string, History>> = {
+const LEGAL_ONLY_WHEN_SHARDED: Readonly<Record<string, History>> = {
   'revisions decrease from one key to another': [
     by(1, 0, 1).put('x', 'a', ok(9)),
     by(1, 2, 3).put('y', 'b', ok(2)),
@@ -90,7 +90,7 @@ const LEGAL: Readonly<Record<string, History>> = {
   ],
 };
 
-for (const [name, history] of Object.entries(LEGAL)) {
+for (const [name, history] of Object.entries(LEGAL_ONLY_WHEN_SHARDED)) {
   test(`accepted only for a sharded store: ${name}`, () => {
     const verdict = checkShardedHistory(history);
     assert.ok(verdict.ok, explain(verdict));
@@ -100,7 +100,7 @@ for (const [name, history] of Object.entries(LEGAL)) {
 
 test('a stale read must include the completed writes to its key up to minRevision', () => {
   // The read returns the old value. At call time 8, `PUT_XY_2` is still running; at 10, it has completed.
-  const isLegal = (call: number, minRevision: number): boolean =>
-    checkShardedHistory([PUT_XY_1, PUT_XY_2, by(2, call, 11).get('y', '1@1', { stale: true, minRevision })]).ok;
+  const isLegal = (callTime: number, minRevision: number): boolean =>
+    checkShardedHistory([PUT_XY_1, PUT_XY_2, by(2, callTime, 11).get('y', '1@1', { stale: true, minRevision })]).ok;
   assert.deepEqual([isLegal(10, 1), isLegal(8, 2), isLegal(10, 2), isLegal(10, 7)], [true, true, false, false]);
 });

@@ -35,7 +35,7 @@ export class SimulatedListeners {
     this.#deps = deps;
     const { service, clock, random, limits, requestMicrotaskDrain } = deps;
     const defer = (run: () => void): void => {
-      if (this.#deferred.push(run) === 1) clock.endOfTurn(() => this.#flush());
+      if (this.#deferred.push(run) === 1) clock.endOfTurn(() => this.#runDeferred());
     };
     this.hub = new ConnectionHub(limits, SILENT_LOGGER, { clock, defer });
     this.hub.attach(service);
@@ -45,11 +45,11 @@ export class SimulatedListeners {
     responseMemory.onRead = () => service.resumeReads();
     this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, /* isLoopbackOnly */ true);
     const clientClock = drainingClock(clock, requestMicrotaskDrain);
-    const checkedService = observedService(deps);
+    const serviceWithChecker = observedService(deps);
     // The HTTP API reaches the service through an in-process client. `sendCapacityFor` tells the service what size of
     // response the client can accept now.
     const kv = new KeyValueClient({
-      transport: new LocalTransport(checkedService, () => responseMemory.sendCapacityFor(/* unreadBytes */ 0)),
+      transport: new LocalTransport(serviceWithChecker, () => responseMemory.sendCapacityFor(/* unreadBytes */ 0)),
       clock: clientClock,
       keepAliveClock: clientClock,
       random,
@@ -60,7 +60,7 @@ export class SimulatedListeners {
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
-      idempotentWriter: new IdempotentWriter(checkedService, random, clock),
+      idempotentWriter: new IdempotentWriter(serviceWithChecker, random, clock),
       status: () => service.clusterStatus(),
       trend: () => [], // The metrics history is empty in the simulator.
       metrics: async () => ({ type: 'text/plain', text: '' }),
@@ -84,12 +84,12 @@ export class SimulatedListeners {
 
   /** Shuts down gracefully: sends the pending responses, then closes the connections. */
   close(): void {
-    this.#flush();
+    this.#runDeferred();
     void this.hub.close();
-    this.#flush();
+    this.#runDeferred();
   }
 
-  #flush(): void {
+  #runDeferred(): void {
     const callbacks = this.#deferred;
     this.#deferred = [];
     for (const run of callbacks) run();

@@ -127,13 +127,13 @@ export class LivenessPhase {
       stepper,
       /* noShardLost */ this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
     );
-    if (this.#canRepair)
+    if (this.#mustRepairFinish)
       await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
     await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
     // The meta group was checked separately above.
-    const isShard = ({ group }: GroupChecker): boolean =>
+    const isLiveShard = ({ group }: GroupChecker): boolean =>
       group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
-    const shards = this.#deps.checker().groups.filter(isShard);
+    const shards = this.#deps.checker().groups.filter(isLiveShard);
     await stepper.runUntil('all replicas of each shard to apply its whole log', () =>
       shards.every((shard) => this.#hasShardConverged(shard)),
     );
@@ -215,7 +215,7 @@ export class LivenessPhase {
    * Whether log repair must finish in this run. (In log repair, a node with a damaged log receives its entries again.)
    * Repair may need all other members to be up, and two damaged nodes may wait for each other forever.
    */
-  get #canRepair(): boolean {
+  get #mustRepairFinish(): boolean {
     const { cluster, faultBudget, supervisor } = this.#deps;
     const members = this.#members;
     const lost = members.filter((node) => faultBudget().isLost(node));

@@ -9,7 +9,7 @@ import { shrink } from './shrink.js';
 import { Summary } from './summary.js';
 
 /** The command-line flags. `createCommand` describes them. */
-interface MainOptions {
+interface Flags {
   readonly seed?: number;
   readonly from: number;
   readonly count: number;
@@ -54,37 +54,37 @@ function createCommand(): Command {
 export async function main(argv: readonly string[]): Promise<number> {
   const program = createCommand(); // exits the process on --help and on unknown options
   program.parse(argv, { from: 'user' });
-  const options = program.opts<MainOptions>();
-  return options.seed === undefined ? runMany(options) : runOne(options, options.seed);
+  const flags = program.opts<Flags>();
+  return flags.seed === undefined ? runMany(flags) : runOne(flags, flags.seed);
 }
 
 function print(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
-async function runOne(args: MainOptions, seed: number): Promise<number> {
+async function runOne(flags: Flags, seed: number): Promise<number> {
   // The seed determines the simulation's options, and `--set` overrides some of them.
-  const options = applySettings(drawOptions(seed), args.set);
+  const options = applySettings(drawOptions(seed), flags.set);
   print(describeOptions(options));
-  const files: number[] = [];
+  const fileDescriptors: number[] = [];
   const openLineWriter = (path: string | undefined, terminator: string): ((line: string) => void) | null => {
     if (path === undefined) return null;
     const file = openSync(path, 'w');
-    files.push(file);
+    fileDescriptors.push(file);
     return (line) => writeSync(file, `${line}${terminator}`);
   };
   const result = await runSeed(options, {
-    write: openLineWriter(args.log, '\n'),
-    onHistory: openLineWriter(args.history, ''), // history lines already end with a newline
+    write: openLineWriter(flags.log, '\n'),
+    onHistory: openLineWriter(flags.history, ''), // history lines already end with a newline
   });
-  for (const file of files) closeSync(file);
+  for (const file of fileDescriptors) closeSync(file);
   const summary = new Summary();
   summary.add(result);
   print(summary.line);
   print(`trace ${result.hash}`); // a hash of all events, so equal for identical runs
   if (result.violation === null) return 0;
   printFailure(result);
-  if (args.shrink === true) {
+  if (flags.shrink === true) {
     const smaller = await shrink(options, (candidate, { violation }) =>
       print(`  ${replayCommand(candidate)}\n    ${violation}`),
     );
@@ -98,18 +98,18 @@ function printFailure({ seed, violation, details, options, replay }: RunResult):
   print(`\nseed ${seed} failed: ${violation}\n${options}\n${details}\nreplay: ${replay}`);
 }
 
-async function runMany(args: MainOptions): Promise<number> {
-  const deadline = args.minutes === undefined ? Number.POSITIVE_INFINITY : Date.now() + args.minutes * MINUTE;
-  const endSeed = args.minutes === undefined ? args.from + args.count : Number.POSITIVE_INFINITY;
+async function runMany(flags: Flags): Promise<number> {
+  const deadline = flags.minutes === undefined ? Number.POSITIVE_INFINITY : Date.now() + flags.minutes * MINUTE;
+  const endSeed = flags.minutes === undefined ? flags.from + flags.count : Number.POSITIVE_INFINITY;
   print(
-    `seeds from ${args.from}${endSeed === Number.POSITIVE_INFINITY ? ` for ${args.minutes} minutes` : ` to ${endSeed - 1}`}, ${args.jobs} processes`,
+    `seeds from ${flags.from}${endSeed === Number.POSITIVE_INFINITY ? ` for ${flags.minutes} minutes` : ` to ${endSeed - 1}`}, ${flags.jobs} processes`,
   );
-  let seed = args.from;
+  let seed = flags.from;
   let failures = 0;
   const summary = new Summary();
   await runJobs({
-    jobs: args.jobs,
-    settings: args.set,
+    jobs: flags.jobs,
+    settings: flags.set,
     next: () => (seed < endSeed && Date.now() < deadline ? seed++ : null),
     onResult: (result) => {
       summary.add(result);

@@ -41,10 +41,10 @@ export class ObservedLog implements LogStore {
    */
   submit(records: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number {
     const walSequence = this.#inner.submit(records, start, end, hardStates, hardStateCount);
-    const [stateGroup = 0, term = 0, vote = 0, commit = 0] = hardStates;
+    const [hardStateGroup = 0, term = 0, vote = 0, commit = 0] = hardStates;
     const group =
       hardStateCount > 0
-        ? stateGroup
+        ? hardStateGroup
         : new DataView(records.buffer, records.byteOffset).getUint32(start + GROUP_OFFSET, true);
     this.#observer.onRecords(records, start, end);
     const hardState = hardStateCount === 0 ? null : { term, vote, commit };

@@ -193,48 +193,48 @@ function drawNetwork(prng: Prng) {
  */
 function drawStorage(prng: Prng) {
   const useSmallLimits = prng.chance(0.7);
-  const smallOr = <T>(smallValues: readonly T[], defaultValue: T): T =>
+  const smallOrDefault = <T>(smallValues: readonly T[], defaultValue: T): T =>
     useSmallLimits && prng.chance(0.5) ? prng.pick(smallValues) : defaultValue;
   return {
     segmentBytes: prng.pick([128 * KiB, 128 * KiB, 256 * KiB, 1 * MiB]),
-    tailBytes: smallOr([1, 4 * KiB, 32 * KiB], 1 * MiB),
-    frameBytesMax: smallOr([1, 1 * KiB, 8 * KiB], 1 * MiB),
-    queueBytesMax: smallOr([128 * KiB], 16 * MiB),
+    tailBytes: smallOrDefault([1, 4 * KiB, 32 * KiB], 1 * MiB),
+    frameBytesMax: smallOrDefault([1, 1 * KiB, 8 * KiB], 1 * MiB),
+    queueBytesMax: smallOrDefault([128 * KiB], 16 * MiB),
     // Kept small: overwritten values stay in the memtable until a flush, and scans must skip them all.
-    flushLogBytes: smallOr([4 * KiB, 32 * KiB], 256 * KiB),
-    inlineBytesMax: smallOr([0, 512], 64 * KiB),
-    resultsBytesMax: smallOr([1, 1 * KiB], 16 * MiB),
-    readSnapshotsMax: smallOr([1, 2], 64),
-    readSnapshotIdleMs: smallOr([200], 30_000),
+    flushLogBytes: smallOrDefault([4 * KiB, 32 * KiB], 256 * KiB),
+    inlineBytesMax: smallOrDefault([0, 512], 64 * KiB),
+    resultsBytesMax: smallOrDefault([1, 1 * KiB], 16 * MiB),
+    readSnapshotsMax: smallOrDefault([1, 2], 64),
+    readSnapshotIdleMs: smallOrDefault([200], 30_000),
   };
 }
 
 /** Draws the limits of nodes and clients. Tiny values make runs reach the limits; -1 means no limit. */
 function drawLimits(prng: Prng) {
   const useSmallLimits = prng.chance(0.7);
-  const smallOr = <T>(smallValues: readonly T[], defaultValue: T): T =>
+  const smallOrDefault = <T>(smallValues: readonly T[], defaultValue: T): T =>
     useSmallLimits && prng.chance(0.4) ? prng.pick(smallValues) : defaultValue;
   return {
-    sessionsMax: smallOr([3, 6], LIMITS.sessionsMax),
-    maxLogBytes: prng.chance(0.3) ? 1 : smallOr([64 * KiB, 512 * KiB, -1], 512 * MiB),
-    maxLogEntries: smallOr([1, 100, 1_000], -1),
-    trailingLogBytes: prng.chance(0.5) ? 1 : smallOr([32 * KiB, 256 * KiB], 64 * MiB),
-    snapshotBytesPerSecondMax: smallOr([64 * KiB, 512 * KiB], 64 * MiB),
-    snapshotStreamsMax: smallOr([1], 2),
-    inflightMessagesMax: smallOr([1, 2, 8], 256),
-    inflightBytesMax: smallOr([1, 2 * KiB], 32 * MiB),
-    appendBytesMax: smallOr([1, 500, 4 * KiB], 1 * MiB),
-    uncommittedBytesMax: smallOr([1, 2 * KiB, 16 * KiB], 64 * MiB),
-    applyLagBytesMax: smallOr([1, 2 * KiB], 4 * MiB),
-    applyIdleMs: smallOr([1, 500], 50),
+    sessionsMax: smallOrDefault([3, 6], LIMITS.sessionsMax),
+    maxLogBytes: prng.chance(0.3) ? 1 : smallOrDefault([64 * KiB, 512 * KiB, -1], 512 * MiB),
+    maxLogEntries: smallOrDefault([1, 100, 1_000], -1),
+    trailingLogBytes: prng.chance(0.5) ? 1 : smallOrDefault([32 * KiB, 256 * KiB], 64 * MiB),
+    snapshotBytesPerSecondMax: smallOrDefault([64 * KiB, 512 * KiB], 64 * MiB),
+    snapshotStreamsMax: smallOrDefault([1], 2),
+    inflightMessagesMax: smallOrDefault([1, 2, 8], 256),
+    inflightBytesMax: smallOrDefault([1, 2 * KiB], 32 * MiB),
+    appendBytesMax: smallOrDefault([1, 500, 4 * KiB], 1 * MiB),
+    uncommittedBytesMax: smallOrDefault([1, 2 * KiB, 16 * KiB], 64 * MiB),
+    applyLagBytesMax: smallOrDefault([1, 2 * KiB], 4 * MiB),
+    applyIdleMs: smallOrDefault([1, 500], 50),
     replaceAfterMs: 600_000,
-    proposalFramesMax: smallOr([1, 4], 65_536),
-    readFramesMax: smallOr([1, 4], 65_536),
-    waitingFramesMax: smallOr([1, 4], 16_384),
-    forwardFramesMax: smallOr([1, 4], 65_536),
-    inflightBatchesMax: smallOr([1, 2], 256),
-    clientQueueCommandsMax: smallOr([2, 8], 131_072),
-    pauseBytes: smallOr([1, 1 * KiB], 4 * MiB),
+    proposalFramesMax: smallOrDefault([1, 4], 65_536),
+    readFramesMax: smallOrDefault([1, 4], 65_536),
+    waitingFramesMax: smallOrDefault([1, 4], 16_384),
+    forwardFramesMax: smallOrDefault([1, 4], 65_536),
+    inflightBatchesMax: smallOrDefault([1, 2], 256),
+    clientQueueCommandsMax: smallOrDefault([2, 8], 131_072),
+    pauseBytes: smallOrDefault([1, 1 * KiB], 4 * MiB),
   };
 }
 

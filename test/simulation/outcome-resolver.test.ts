@@ -34,9 +34,9 @@ function unknownAppendsIn(history: History): number[] {
  */
 async function runWithUnknownAppends(): Promise<ClusterHistory> {
   for (let seed = 1; seed <= 20; seed++) {
-    const outcome = await new Simulation(applySettings(drawOptions(seed), SETTINGS)).run();
-    assert.equal(outcome.violation, null, `seed ${seed} ${SETTINGS.join(' ')}`);
-    const [clusterHistory] = outcome.histories;
+    const runResult = await new Simulation(applySettings(drawOptions(seed), SETTINGS)).run();
+    assert.equal(runResult.violation, null, `seed ${seed} ${SETTINGS.join(' ')}`);
+    const [clusterHistory] = runResult.histories;
     if (clusterHistory !== undefined && unknownAppendsIn(clusterHistory.history).length > 0) return clusterHistory;
   }
   throw new Error('no seed left an append with an unknown outcome');
@@ -58,10 +58,10 @@ test('a write with unknown outcome resolves to its revision in the log, or to no
 
 test('an impossible read is rejected with and without resolved outcomes', async () => {
   const { history, resolved } = await runWithUnknownAppends();
-  const last = history.findLastIndex((op) => op.input.op === 'get' && typeof op.outcome === 'object');
+  const lastReadIndex = history.findLastIndex((op) => op.input.op === 'get' && typeof op.outcome === 'object');
   for (const ops of [history, resolved]) {
     const corrupted = ops.map((op, i) => {
-      if (i !== last || op.input.op !== 'get') return op;
+      if (i !== lastReadIndex || op.input.op !== 'get') return op;
       return { ...op, outcome: { entries: op.input.keys.map(() => ({ value: 'never', revision: 1 })) } };
     });
     assert.equal(checkHistory(corrupted).ok, false);

@@ -64,7 +64,7 @@ export class OutcomeResolver {
   addRecords(records: Uint8Array, start: number, end: number): void {
     const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
     for (let offset = start; offset < end; ) {
-      const next = offset + RECORD_HEADER_BYTES + padded(view.getUint32(offset + 4, true));
+      const next = offset + RECORD_HEADER_BYTES + paddedTo8(view.getUint32(offset + 4, true));
       const id = recordId(u64(view, offset + 16), u64(view, offset + 24), view.getUint32(offset, true));
       if (view.getUint8(offset + 9) === COMMANDS_RECORD_KIND && !this.#records.has(id))
         this.#records.set(id, records.slice(offset, next));
@@ -161,7 +161,7 @@ function* replayRecord(
           .map((part) => ({ ...part, revision, batch, time: u64(view, 32) }));
       commandIndex += 1 + partCount;
     }
-    offset += BATCH_PREFIX_BYTES + padded(length);
+    offset += BATCH_PREFIX_BYTES + paddedTo8(length);
   }
 }
 
@@ -184,13 +184,13 @@ class SessionModel {
   }
 
   /** Returns whether the batch whose first revision is `revision` is applied, and updates its session. */
-  acceptBatch(body: Uint8Array, revision: number, ownsKeys: boolean): boolean {
+  acceptBatch(body: Uint8Array, revision: number, canAccessKeys: boolean): boolean {
     const { session, sequence } = decodeBatchSummary(body);
-    if (session === 0) return ownsKeys; // the batch has no session
+    if (session === 0) return canAccessKeys; // the batch has no session
     const state = this.#sessions.get(session);
     if (state?.secret !== decodeSecret(body)) return false;
     state.lastUsed = revision;
-    if (sequence !== state.sequence + 1 || !ownsKeys) return false;
+    if (sequence !== state.sequence + 1 || !canAccessKeys) return false;
     state.sequence = sequence;
     return true;
   }
@@ -216,7 +216,7 @@ function recordId(index: number, term: number, crc: number): string {
   return `${index}/${term}/${crc}`;
 }
 
-function padded(bytes: number): number {
+function paddedTo8(bytes: number): number {
   return Math.ceil(bytes / 8) * 8;
 }
 

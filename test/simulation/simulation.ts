@@ -88,7 +88,7 @@ export interface ClusterHistory {
 /** The nodes start at random times within this interval. */
 const START_SPREAD_MS = 300;
 /** How long the simulator keeps splitting and moving shards in a recreated cluster. */
-const RECREATED_PLACEMENT_MS = 5_000;
+const PLACEMENT_AFTER_RECREATION_MS = 5_000;
 
 export class Simulation implements SimulationContext {
   readonly options: RunOptions;
@@ -128,11 +128,11 @@ export class Simulation implements SimulationContext {
   constructor(
     options: RunOptions,
     writeLogLine: ((line: string) => void) | null = null,
-    onHistory?: (line: string) => void,
+    writeHistoryLine?: (line: string) => void,
   ) {
     this.options = options;
     this.#outcomeResolver = new OutcomeResolver(options.sessionsMax);
-    this.history = new HistoryRecorder(onHistory);
+    this.history = new HistoryRecorder(writeHistoryLine);
     this.prng = new Prng(options.seed, 'faults');
     const clockPrng = new Prng(options.seed, 'clocks');
     const diskPrng = new Prng(options.seed, 'disks');
@@ -344,9 +344,9 @@ export class Simulation implements SimulationContext {
   #finishHistory(): void {
     const history = this.history.operations();
     const isSharded = this.#isSharded;
-    const log = isSharded ? [...this.#outcomeResolver.appliedCommands(this.checker.groups)] : [];
-    countLoggedCommands(this.#crossShardCounts, log);
-    for (const { batch } of log) this.checker.onBatchApplied(batch);
+    const appliedCommands = isSharded ? [...this.#outcomeResolver.appliedCommands(this.checker.groups)] : [];
+    countLoggedCommands(this.#crossShardCounts, appliedCommands);
+    for (const { batch } of appliedCommands) this.checker.onBatchApplied(batch);
     this.#histories.push({ history, isSharded, resolved: this.#outcomeResolver.resolve(history, this.checker.groups) });
   }
 
@@ -390,7 +390,7 @@ export class Simulation implements SimulationContext {
     this.workloadRunner.startCallers();
     if (this.options.placementEveryMs === 0) return;
     this.#placementChanger.start();
-    await this.#stepper.runFor(RECREATED_PLACEMENT_MS);
+    await this.#stepper.runFor(PLACEMENT_AFTER_RECREATION_MS);
     this.#placementChanger.stop();
   }
 

@@ -12,7 +12,7 @@ const EVENTS_MAX = 20_000_000;
 /** Advances virtual time, and runs promise continuations between its events. */
 export class TimeStepper {
   readonly #time: VirtualTime;
-  readonly #check: () => void;
+  readonly #checkInvariants: () => void;
   readonly #livenessTimeoutMs: number;
   readonly #tasks: (() => Promise<void>)[] = [];
   #isDrainRequested = false;
@@ -20,7 +20,7 @@ export class TimeStepper {
   /** @param check - Called after every event. An exception ends the run. */
   constructor(time: VirtualTime, check: () => void, livenessTimeoutMs: number) {
     this.#time = time;
-    this.#check = check;
+    this.#checkInvariants = check;
     this.#livenessTimeoutMs = livenessTimeoutMs;
   }
 
@@ -69,7 +69,7 @@ export class TimeStepper {
       time.step();
       if (time.eventsRun > EVENTS_MAX)
         throw new Violation('Liveness', `the run did not end within ${EVENTS_MAX} events`);
-      this.#check();
+      this.#checkInvariants();
       if (this.#isDrainRequested || this.#tasks.length > 0) break;
     }
     // No event is left before `end`, so this only moves the clock.
@@ -80,7 +80,7 @@ export class TimeStepper {
       if (nextTask !== undefined) await nextTask();
       await drainMicrotasks();
     }
-    this.#check();
+    this.#checkInvariants();
   }
 }
 

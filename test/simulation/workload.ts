@@ -87,12 +87,12 @@ export class Workload {
     const append = () => this.#append();
     const increment = () => this.#increment();
     const swap = () => this.#compareAndSwap();
-    const rare = prng.pick([
+    const rareWrite = prng.pick([
       () => this.#delete(),
       () => this.#deleteRange(),
       () => this.#transact(prng.chance(0.5) ? [this.#condition(this.#anyKey())] : [], /* changesMin */ 1),
     ]);
-    return prng.pick([put, put, put, append, append, append, append, increment, increment, swap, rare])();
+    return prng.pick([put, put, put, append, append, append, append, increment, increment, swap, rareWrite])();
   }
 
   /** Returns a request that reads all keys at once. */

@@ -43,12 +43,12 @@ async function assertVisible(
   keys: readonly string[],
   phase: string,
 ) {
-  for (const [reader, { get }] of Object.entries(interfaces)) {
+  for (const [interfaceName, { get }] of Object.entries(interfaces)) {
     const values = await Promise.all(keys.map((key) => get(key)));
     assert.deepEqual(
       values,
       keys.map((key) => `${key} ${phase}`),
-      `read through ${reader}`,
+      `read through ${interfaceName}`,
     );
   }
 }
@@ -84,7 +84,7 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
   // Increments are in flight when the leader dies. Each must return a different value, and none may be skipped.
   const returnedValues: number[] = [];
   let hasFailedOver = false;
-  const increment = async (): Promise<void> => {
+  const incrementUntilFailedOver = async (): Promise<void> => {
     // Each writer stops after one increment that started after the failover.
     for (let isLast = false; !isLast; ) {
       isLast = hasFailedOver;
@@ -97,7 +97,7 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
     await cluster.leader(/* excludedId */ leader);
     hasFailedOver = true;
   };
-  await Promise.all([failOver(), ...Array.from({ length: WRITERS }, increment)]);
+  await Promise.all([failOver(), ...Array.from({ length: WRITERS }, incrementUntilFailedOver)]);
   assert.deepEqual(
     returnedValues.toSorted((a, b) => a - b),
     returnedValues.map((_, i) => i + 1),

@@ -17,13 +17,13 @@ const IDS = [1, 2, 3];
 class ChildProcesses implements AsyncDisposable {
   /** The output lines of all processes. */
   readonly lines: string[] = [];
-  readonly #stops = new Map<number, (signal: NodeJS.Signals) => Promise<unknown[]>>();
+  readonly #stopFunctions = new Map<number, (signal: NodeJS.Signals) => Promise<unknown[]>>();
 
   /** Starts a child process, and resolves with line `lineNumber` of its output, counting from 1. */
   start(id: number, lineNumber: number, ...args: string[]): Promise<string> {
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] });
     const closed = once(child, 'close');
-    this.#stops.set(id, (signal) => {
+    this.#stopFunctions.set(id, (signal) => {
       child.kill(signal);
       return closed;
     });
@@ -39,7 +39,7 @@ class ChildProcesses implements AsyncDisposable {
 
   /** Resolves with the `[exit code, signal]` of each process. */
   stop(ids: readonly number[], signal: NodeJS.Signals = 'SIGKILL'): Promise<unknown[]> {
-    return Promise.all(ids.map((id) => this.#stops.get(id)?.(signal)));
+    return Promise.all(ids.map((id) => this.#stopFunctions.get(id)?.(signal)));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -30,10 +30,10 @@ test('a correct state machine passes runs that cover every fault, snapshots and 
       reports.some(({ faults }) => fault in faults),
       fault,
     );
-  for (const count of ['acknowledged', 'completedQueries', 'snapshots', 'restores', 'transfers'] as const)
+  for (const counterName of ['acknowledged', 'completedQueries', 'snapshots', 'restores', 'transfers'] as const)
     assert.ok(
-      reports.some((report) => report[count] > 0),
-      count,
+      reports.some((report) => report[counterName] > 0),
+      counterName,
     );
 });
 
@@ -105,7 +105,7 @@ test('the simulator detects a violated invariant, and diverging states whose res
   // `createdAt` differs between nodes, but affects no result. `state` selects the data to compare, here the whole
   // object.
   const stateMachine = () => Object.assign(new ChecksumStateMachine(), { createdAt: Math.random() });
-  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, stateMachine, state: (all) => all }), {
+  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, stateMachine, state: (machine) => machine }), {
     check: 'determinism',
   });
 });

@@ -11,7 +11,7 @@ import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { encodePart, putBatch, StorageDriver } from '../support/storage.js';
 
 /** With values of about 1 KB, this many keys overflow RocksDB's block cache. */
-const KEYS = 3_000;
+const KEY_COUNT = 3_000;
 const KEYS_PER_BATCH = 100;
 
 const valueFor = (key: number): string => createHash('sha512').update(`${key}`).digest('base64').repeat(11);
@@ -29,7 +29,7 @@ async function cacheHitPattern(memoryDisk: string): Promise<string> {
     while (storage.step());
     storage.poll();
   };
-  for (let first = 0; first < KEYS; first += KEYS_PER_BATCH) {
+  for (let first = 0; first < KEY_COUNT; first += KEYS_PER_BATCH) {
     const keys = Array.from({ length: KEYS_PER_BATCH }, (_, i) => first + i);
     driver.submit(putBatch(Object.fromEntries(keys.map((key) => [`k${key}`, valueFor(key)]))));
     runUntilIdle();
@@ -43,7 +43,7 @@ async function cacheHitPattern(memoryDisk: string): Promise<string> {
   let pattern = '';
   while (pattern.length < 10_000) {
     const keyBuffer = new ReadKeyBuffer();
-    keyBuffer.add(`k${Math.floor(random() * KEYS)}`);
+    keyBuffer.add(`k${Math.floor(random() * KEY_COUNT)}`);
     // The engine takes the body of a read frame, prefixed with its length and a request id (`tag`).
     const request = encodePart(
       /* tag */ 1,

@@ -42,7 +42,7 @@ function runUntilIdle(storage: Storage): void {
   while (storage.step());
 }
 
-async function populate(dir: string): Promise<void> {
+async function writeTwentyEntries(dir: string): Promise<void> {
   const driver = await StorageDriver.open({ dir });
   driver.storage.markInitialized();
   for (let n = 0; n < 20; n++) await driver.writeAndApply(putBatch({ [`key-${n}`]: `value-${n}` }));
@@ -51,7 +51,7 @@ async function populate(dir: string): Promise<void> {
 
 test('a bit flip in acknowledged entries fails the open and leaves the file unchanged', async (t) => {
   const dir = makeTempDir(t);
-  await populate(dir);
+  await writeTwentyEntries(dir);
   const logDir = join(dir, 'log');
   const segment = join(
     logDir,
@@ -78,7 +78,7 @@ test('a bit flip in acknowledged entries fails the open and leaves the file unch
 
 test('a corrupt RocksDB manifest fails the open with ERAFT_DATA_DAMAGED', async (t) => {
   const dir = makeTempDir(t);
-  await populate(dir);
+  await writeTwentyEntries(dir);
   const storeDir = join(dir, 'store');
   const manifest = readdirSync(storeDir).find((name) => name.startsWith('MANIFEST')) ?? '';
   writeFileSync(join(storeDir, manifest), 'no manifest');
@@ -90,7 +90,7 @@ test('a corrupt RocksDB manifest fails the open with ERAFT_DATA_DAMAGED', async 
 
 test('a missing WAL next to a non-empty store fails the open with ERAFT_DATA_DAMAGED', async (t) => {
   const dir = makeTempDir(t);
-  await populate(dir);
+  await writeTwentyEntries(dir);
   rmSync(join(dir, 'log'), { recursive: true });
   await assert.rejects(
     StorageDriver.open({ dir }),
@@ -103,19 +103,19 @@ test('after a power loss, every entry that was reported as durable is recovered'
     const name = `power-${seed}`;
     const driver = await StorageDriver.open(inMemoryOptions(name, seed));
     // The seed is also the number of entries to write.
-    let durable = 0;
+    let durableIndex = 0;
     for (let n = 0; n < seed; n++) {
       driver.submit(putBatch({ [`key-${n}`]: `value-${n}` }));
       if (n % 3 === 0) driver.storage.step();
       // Each entry is one submission, so the WAL sequence number equals the index.
-      durable = driver.storage.poll().durableSeq;
+      durableIndex = driver.storage.poll().durableSeq;
     }
     driver.storage.crash(seed);
     assert.equal(driver.storage.poll().failureCode, 12); // ERAFT_CLOSED
     const reopened = await StorageDriver.open(inMemoryOptions(name, seed + 100));
     assert.ok(
-      reopened.lastIndex >= durable && reopened.lastIndex <= seed,
-      `${durable} <= ${reopened.lastIndex} <= ${seed}, seed ${seed}`,
+      reopened.lastIndex >= durableIndex && reopened.lastIndex <= seed,
+      `${durableIndex} <= ${reopened.lastIndex} <= ${seed}, seed ${seed}`,
     );
     reopened.storage.stateMachine.apply(GROUP, reopened.lastIndex, /* wantResults */ false, /* isUrgent */ true);
     runUntilIdle(reopened.storage);
@@ -171,7 +171,7 @@ test('a failed WAL write fails the storage engine with its cause, and is never r
 });
 
 /** Runs a simulated workload with three crashes, and returns the observable state after each step. */
-async function trace(seed: number): Promise<string> {
+async function runAndTrace(seed: number): Promise<string> {
   const name = `trace-${seed}`;
   const lines: string[] = [];
   for (let restarts = 0; restarts < 3; restarts++) {
@@ -205,8 +205,8 @@ async function trace(seed: number): Promise<string> {
 }
 
 test('the same seed gives the same trace', async () => {
-  for (const seed of [1, 5, 8]) assert.equal(await trace(seed), await trace(seed), `seed ${seed}`);
-  assert.ok((await trace(1)) !== (await trace(5)), 'different seeds must give different traces');
+  for (const seed of [1, 5, 8]) assert.equal(await runAndTrace(seed), await runAndTrace(seed), `seed ${seed}`);
+  assert.ok((await runAndTrace(1)) !== (await runAndTrace(5)), 'different seeds must give different traces');
 });
 
 test('the in-memory disk supports a capacity limit, bit rot, durable-state queries and digests', async () => {
@@ -249,7 +249,7 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
 
 test('a corrupt WAL opens with the repair option, and is reported as damaged until setRepaired() is called', async (t) => {
   const dir = makeTempDir(t);
-  await populate(dir);
+  await writeTwentyEntries(dir);
   const logDir = join(dir, 'log');
   const name =
     readdirSync(logDir)

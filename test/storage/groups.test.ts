@@ -21,7 +21,7 @@ const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
  * Appends a split entry in term 1 at log time 5, and waits until it is applied. Log time is the leader's clock as
  * stored in the log.
  */
-async function split(driver: StorageDriver, splitRecord: Split): Promise<void> {
+async function applySplit(driver: StorageDriver, splitRecord: Split): Promise<void> {
   const payload = encodeSplit(splitRecord);
   const end = RECORD_HEADER_BYTES + payload.length;
   // A record is an encoded log entry, padded to a multiple of 8 bytes. `sealRecord` writes its header and checksum.
@@ -75,7 +75,7 @@ test('a split creates a child group with its own key range, which survives a reo
   await driver.writeAndApply(putBatch({ a: '1', z: '2' }));
   driver.takeResults();
   assert.equal(driver.storage.poll().splitCount, 0);
-  await split(driver, { group: 2, key: bytes('m'), conf: CONF });
+  await applySplit(driver, { group: 2, key: bytes('m'), conf: CONF });
   assert.equal(driver.storage.poll().splitCount, 1);
   // A child is unreported until `takeSplitChildren` returns it.
   assert.ok(driver.storage.hasUnreportedSplitChild());

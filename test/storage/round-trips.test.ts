@@ -148,14 +148,14 @@ test('reads from memory return synchronously, and scans and log fetches return a
   const requests = Buffer.concat([encodePart(7, encodeReadBatch('b', 'x')), encodePart(8, encodeReadBatch('a'))]);
   const out = new Uint8Array(4096);
   // If the output is too small, read() returns the required size, negated.
-  const needed = -stateMachine.read(GROUP, requests, 0, requests.length, out.subarray(0, 8), 0);
-  assert.ok(needed > 8);
+  const requiredBytes = -stateMachine.read(GROUP, requests, 0, requests.length, out.subarray(0, 8), 0);
+  assert.ok(requiredBytes > 8);
   assert.equal(
-    stateMachine.read(GROUP, requests, 0, requests.length, out.subarray(0, needed), 0),
-    needed,
+    stateMachine.read(GROUP, requests, 0, requests.length, out.subarray(0, requiredBytes), 0),
+    requiredBytes,
     'only the first response fits',
   );
-  assert.ok(stateMachine.read(GROUP, requests, 0, requests.length, out, 16) > needed);
+  assert.ok(stateMachine.read(GROUP, requests, 0, requests.length, out, 16) > requiredBytes);
   // The first response starts at offset 16: its length (u32), its tag (u32), and then its bytes.
   const view = new DataView(out.buffer);
   assert.deepEqual([view.getUint32(20, true)], [7]);
@@ -166,18 +166,18 @@ test('reads from memory return synchronously, and scans and log fetches return a
   assert.ok(read.entries.next() && !read.entries.present);
 
   // The first page opens a read snapshot. The request for the second page fails, because that snapshot was closed.
-  const first = fullScanRequest(/* limit */ 2, SNAPSHOT.open);
-  stateMachine.scan(GROUP, /* tag */ 21, first, 0, first.length);
+  const firstPageRequest = fullScanRequest(/* limit */ 2, SNAPSHOT.open);
+  stateMachine.scan(GROUP, /* tag */ 21, firstPageRequest, 0, firstPageRequest.length);
   const [response] = await driver.waitForResponses();
   assert.ok(response);
   assert.deepEqual([response.tag, response.status], [21, 0]);
   const page = decodeScanPage(response.bytes);
   assert.deepEqual([page.entries.count, page.more], [2, true]);
   stateMachine.closeReadSnapshot(page.snapshot);
-  const second = fullScanRequest(/* limit */ 2, page.snapshot);
-  stateMachine.scan(GROUP, /* tag */ 22, second, 0, second.length);
-  const [lost] = await driver.waitForResponses();
-  assert.equal(errorCodeFromWire(lost?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');
+  const secondPageRequest = fullScanRequest(/* limit */ 2, page.snapshot);
+  stateMachine.scan(GROUP, /* tag */ 22, secondPageRequest, 0, secondPageRequest.length);
+  const [lostSnapshotResponse] = await driver.waitForResponses();
+  assert.equal(errorCodeFromWire(lostSnapshotResponse?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');
 
   // `fetch` reads log entries from disk, and `readTail` from memory. Both take (group, from, to, maxBytes, ...).
   log.fetch(GROUP, 1, 1, MiB, /* tag */ 23);
@@ -266,13 +266,16 @@ test('an overloaded WAL rejects records but still accepts hard state', async (t)
 
 test('the error codes in Rust match those in TypeScript', () => {
   const source = readFileSync(join(import.meta.dirname, PACKAGE_ROOT, 'native/core/src/engine/error.rs'), 'utf8');
-  const numbers = new Map(
+  const wireCodeByVariant = new Map(
     [...source.matchAll(/^ {4}(\w+) = (\d+),$/gm)].map(([, name, wireCode]) => [name, Number(wireCode)]),
   );
-  const names = new Map([...source.matchAll(/ErrorCode::(\w+) => "(\w+)"/g)].map(([, name, code]) => [name, code]));
-  assert.ok(numbers.size > 10);
-  assert.equal(numbers.size, names.size);
-  for (const [name, wireCode] of numbers) assert.equal(errorCodeFromWire(wireCode ?? 0), names.get(name), name);
+  const errorCodeByVariant = new Map(
+    [...source.matchAll(/ErrorCode::(\w+) => "(\w+)"/g)].map(([, name, code]) => [name, code]),
+  );
+  assert.ok(wireCodeByVariant.size > 10);
+  assert.equal(wireCodeByVariant.size, errorCodeByVariant.size);
+  for (const [name, wireCode] of wireCodeByVariant)
+    assert.equal(errorCodeFromWire(wireCode ?? 0), errorCodeByVariant.get(name), name);
 });
 
 /** The package root, relative to build/test/storage. */

@@ -165,18 +165,18 @@ test('invalid snapshot calls and corrupt chunks are rejected, and the transfer c
   assert.equal(await nextErrorCode(leader), 'ERAFT_BAD_REQUEST');
   snapshots.install(GROUP, snapshot.index, snapshot.term, 1);
   assert.equal(await nextErrorCode(leader), 'ERAFT_BAD_REQUEST');
-  const empty = await open(makeTempDir(t), 2);
-  assert.equal(empty.storage.snapshots.latest(GROUP), null);
-  empty.storage.snapshots.create(GROUP, 1);
-  assert.equal(await nextErrorCode(empty), 'ERAFT_BAD_REQUEST');
-  await sendChunks(leader, snapshot, empty, 1);
+  const emptyNode = await open(makeTempDir(t), 2);
+  assert.equal(emptyNode.storage.snapshots.latest(GROUP), null);
+  emptyNode.storage.snapshots.create(GROUP, 1);
+  assert.equal(await nextErrorCode(emptyNode), 'ERAFT_BAD_REQUEST');
+  await sendChunks(leader, snapshot, emptyNode, 1);
   leader.storage.snapshots.readChunk(snapshot.id, 1, 3);
   const chunk = Uint8Array.from(await expectResponse(leader, 3));
   chunk[chunk.length >> 1] = (chunk[chunk.length >> 1] ?? 0) ^ 1;
-  empty.storage.snapshots.receiveChunk(GROUP, 1, chunk, 0, chunk.length, 4);
-  assert.equal(await nextErrorCode(empty), 'ERAFT_DATA_DAMAGED');
-  assert.equal(await sendChunks(leader, snapshot, empty), snapshot.chunks);
-  await empty.close();
+  emptyNode.storage.snapshots.receiveChunk(GROUP, 1, chunk, 0, chunk.length, 4);
+  assert.equal(await nextErrorCode(emptyNode), 'ERAFT_DATA_DAMAGED');
+  assert.equal(await sendChunks(leader, snapshot, emptyNode), snapshot.chunks);
+  await emptyNode.close();
   await leader.close();
 });
 

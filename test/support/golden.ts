@@ -29,8 +29,8 @@ export type AssertGolden = (label: string, text: string) => void;
  * assertGolden('restore from a pipe', result.stderr);
  */
 export function goldenFile(testModuleUrl: string): AssertGolden {
-  const test = relative(join(ROOT, 'build'), fileURLToPath(testModuleUrl));
-  const path = join(ROOT, test.replace(/(\.test)?\.js$/, '.golden'));
+  const compiledTestPath = relative(join(ROOT, 'build'), fileURLToPath(testModuleUrl));
+  const path = join(ROOT, compiledTestPath.replace(/(\.test)?\.js$/, '.golden'));
   const sections = parse(existsSync(path) ? readFileSync(path, 'utf8') : '');
   const updated = new Set<string>();
   return (label, text) => {
@@ -44,7 +44,7 @@ export function goldenFile(testModuleUrl: string): AssertGolden {
     }
     const expected = sections.get(label);
     if (actual === expected) return;
-    const hint = `If the change is intended, run: npm test -- ${test.replace(/\.js$/, '')} --update`;
+    const hint = `If the change is intended, run: npm test -- ${compiledTestPath.replace(/\.js$/, '')} --update`;
     const message = `"${label}" differs from ${relative(ROOT, path)}. ${hint}\nexpected: ${expected}\nactual:   ${actual}`;
     throw new assert.AssertionError({ message, actual, expected, operator: 'strictEqual' });
   };

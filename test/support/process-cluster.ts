@@ -110,7 +110,7 @@ export class ProcessCluster {
    * instead of those of the proxies.
    */
   peersFlag(from = 0): string {
-    return this.#nodes.map((peer) => `${peer.id}=127.0.0.1:${this.#portFrom(from, peer)}`).join(',');
+    return this.#nodes.map((peer) => `${peer.id}=127.0.0.1:${this.#peerPortSeenBy(from, peer)}`).join(',');
   }
 
   get ids(): readonly number[] {
@@ -194,7 +194,7 @@ export class ProcessCluster {
 
   /** Sends SIGKILL and waits for the process to exit. */
   async kill(id: number): Promise<void> {
-    const child = this.#running(id);
+    const child = this.#runningProcess(id);
     child.kill('SIGKILL');
     if (child.exitCode === null && child.signalCode === null) await once(child, 'exit');
     this.#node(id).process = undefined;
@@ -217,14 +217,14 @@ export class ProcessCluster {
 
   /** Waits for the node's process to exit, and returns its exit code. */
   async waitForExit(id: number): Promise<number | null> {
-    const child = this.#running(id);
+    const child = this.#runningProcess(id);
     if (child.exitCode === null && child.signalCode === null) await once(child, 'exit');
     this.#node(id).process = undefined;
     return child.exitCode;
   }
 
   signal(id: number, signal: 'SIGSTOP' | 'SIGCONT'): void {
-    this.#running(id).kill(signal);
+    this.#runningProcess(id).kill(signal);
   }
 
   /** Partitions the node from all its peers. Clients can still reach it. */
@@ -289,7 +289,7 @@ export class ProcessCluster {
   }
 
   /** Returns the port under which `peer` appears in the `--peers` flag of node `id`. */
-  #portFrom(id: number, peer: NodeProcess): number {
+  #peerPortSeenBy(id: number, peer: NodeProcess): number {
     // A node advertises the address that its own `--peers` flag lists for it. With the real port there, its peers would
     // bypass the proxies.
     if (this.#links.size > 0 && id === peer.id) return UNUSED_PORT;
@@ -310,7 +310,7 @@ export class ProcessCluster {
     return node;
   }
 
-  #running(id: number): ChildProcess {
+  #runningProcess(id: number): ChildProcess {
     const child = this.#node(id).process;
     assert.ok(child, `node ${id} is not running`);
     return child;

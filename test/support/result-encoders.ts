@@ -49,13 +49,13 @@ export function buildResultBatch(batch: ResultBatchFields): Uint8Array {
       number,
     );
   }
-  const vector = builder.endVector();
+  const resultsVector = builder.endVector();
   wire.ResultBatch.startResultBatch(builder);
   wire.ResultBatch.addStatus(builder, batch.status ?? 0);
   wire.ResultBatch.addFirstRevision(builder, BigInt(batch.firstRevision ?? 0));
   wire.ResultBatch.addCount(builder, batch.count ?? 0);
   wire.ResultBatch.addLastSequence(builder, BigInt(batch.lastSequence ?? 0));
-  wire.ResultBatch.addResults(builder, vector);
+  wire.ResultBatch.addResults(builder, resultsVector);
   wire.ResultBatch.addData(builder, data);
   builder.finish(wire.ResultBatch.endResultBatch(builder));
   return builder.asUint8Array();
@@ -79,13 +79,13 @@ export interface EntryFields {
 function buildEntryVectors(
   builder: Builder,
   entries: readonly EntryFields[],
-  startVector: (builder: Builder, count: number) => void,
+  startHeaderVector: (builder: Builder, count: number) => void,
 ): [number, number] {
   const bytes = Buffer.concat(entries.flatMap((entry) => [entry.key ?? EMPTY, entry.value ?? EMPTY]));
   builder.startVector(1, bytes.length, 1);
   for (let i = bytes.length - 1; i >= 0; i--) builder.addInt8(bytes[i] ?? 0);
   const data = builder.endVector();
-  startVector(builder, entries.length);
+  startHeaderVector(builder, entries.length);
   for (const entry of [...entries].reverse()) {
     // The two flags are stored in the top bits of the 32-bit key length.
     const flags = (entry.present ? 0x8000_0000 : 0) + (entry.valueOmitted ? 0x4000_0000 : 0);
@@ -97,10 +97,10 @@ function buildEntryVectors(
 
 export function buildReadResult(revision: number, entries: readonly EntryFields[]): Uint8Array {
   const builder = new Builder(256);
-  const [vector, data] = buildEntryVectors(builder, entries, wire.ReadResult.startEntriesVector);
+  const [headers, data] = buildEntryVectors(builder, entries, wire.ReadResult.startEntriesVector);
   wire.ReadResult.startReadResult(builder);
   wire.ReadResult.addRevision(builder, BigInt(revision));
-  wire.ReadResult.addEntries(builder, vector);
+  wire.ReadResult.addEntries(builder, headers);
   wire.ReadResult.addData(builder, data);
   builder.finish(wire.ReadResult.endReadResult(builder));
   return builder.asUint8Array();
@@ -117,12 +117,12 @@ export interface ScanPageFields {
 
 export function buildScanPage(page: ScanPageFields): Uint8Array {
   const builder = new Builder(256);
-  const [vector, data] = buildEntryVectors(builder, page.entries, wire.ScanPage.startEntriesVector);
+  const [headers, data] = buildEntryVectors(builder, page.entries, wire.ScanPage.startEntriesVector);
   wire.ScanPage.startScanPage(builder);
   wire.ScanPage.addRevision(builder, BigInt(page.revision));
   wire.ScanPage.addMore(builder, page.more);
   wire.ScanPage.addSnapshot(builder, BigInt(page.snapshot));
-  wire.ScanPage.addEntries(builder, vector);
+  wire.ScanPage.addEntries(builder, headers);
   wire.ScanPage.addData(builder, data);
   builder.finish(wire.ScanPage.endScanPage(builder));
   return builder.asUint8Array();

@@ -34,10 +34,10 @@ export interface Import {
  * `require()` calls with a literal argument.
  */
 export function importsOf(text: string): Import[] {
-  const code = text.replaceAll(/\/\*[\s\S]*?\*\//g, '').replaceAll(/^\s*\/\/.*$/gm, '');
+  const withoutComments = text.replaceAll(/\/\*[\s\S]*?\*\//g, '').replaceAll(/^\s*\/\/.*$/gm, '');
   const imports: Import[] = [];
-  const statements = /^\s*(?:import|export)\s(?<clause>[^;'"]*?\sfrom\s*)?['"](?<from>[^'"]+)['"]/gm;
-  for (const { groups } of code.matchAll(statements)) {
+  const statementPattern = /^\s*(?:import|export)\s(?<clause>[^;'"]*?\sfrom\s*)?['"](?<from>[^'"]+)['"]/gm;
+  for (const { groups } of withoutComments.matchAll(statementPattern)) {
     const clause = groups?.clause ?? '';
     const names = /^\{(?<list>[^}]*)\}/
       .exec(clause.trim())
@@ -46,7 +46,7 @@ export function importsOf(text: string): Import[] {
     const allNamesAreTypes = names?.every((name) => name === '' || name.startsWith('type ')) ?? false;
     imports.push({ specifier: groups?.from ?? '', typeOnly: /^type\s/.test(clause.trim()) || allNamesAreTypes });
   }
-  for (const match of code.matchAll(/\b(?:import|require)\(\s*['"]([^'"]+)['"]\s*\)/g)) {
+  for (const match of withoutComments.matchAll(/\b(?:import|require)\(\s*['"]([^'"]+)['"]\s*\)/g)) {
     imports.push({ specifier: match[1] ?? '', typeOnly: false });
   }
   return imports;

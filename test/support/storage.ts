@@ -58,14 +58,14 @@ export function putBatch(entries: Readonly<Record<string, string>>): Uint8Array 
   return frame.subarray(FRAME_HEADER_BYTES);
 }
 
-const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
+const paddedTo8 = (bytes: number): number => Math.ceil(bytes / 8) * 8;
 
 /**
  * Encodes one batch as it is framed inside a record: length, tag (an id that the caller chooses), bytes and padding to
  * a multiple of 8.
  */
 export function encodePart(tag: number, bytes: Uint8Array): Uint8Array {
-  const out = new Uint8Array(padded(BATCH_HEADER_BYTES + bytes.length));
+  const out = new Uint8Array(paddedTo8(BATCH_HEADER_BYTES + bytes.length));
   const view = new DataView(out.buffer);
   view.setUint32(0, bytes.length, true);
   view.setUint32(4, tag, true);
@@ -148,16 +148,16 @@ export class StorageDriver {
    * entry.
    */
   buildRecord(...batches: readonly Uint8Array[]): Uint8Array {
-    const payloadBytes = batches.reduce((sum, batch) => sum + BATCH_HEADER_BYTES + padded(batch.length), 0);
+    const payloadBytes = batches.reduce((sum, batch) => sum + BATCH_HEADER_BYTES + paddedTo8(batch.length), 0);
     const record = new Uint8Array(RECORD_HEADER_BYTES + payloadBytes);
     let offset = RECORD_HEADER_BYTES;
-    let count = 0;
+    let totalCommands = 0;
     for (const batch of batches) {
       record.set(encodePart(/* tag */ 0, batch), offset);
-      offset += BATCH_HEADER_BYTES + padded(batch.length);
+      offset += BATCH_HEADER_BYTES + paddedTo8(batch.length);
       const commandCount = this.storage.log.verifyBatch(batch, 0, batch.length);
       assert.ok(commandCount > 0, `verifyBatch rejected the batch with code ${commandCount}`);
-      count += commandCount;
+      totalCommands += commandCount;
     }
     this.lastIndex++;
     const kind = batches.length === 0 ? RECORD_KINDS.noop : RECORD_KINDS.commands;
@@ -172,10 +172,10 @@ export class StorageDriver {
       1, // term
       0, // timestamp
       this.nextRevision,
-      count,
+      totalCommands,
     );
     assert.equal(end, record.length);
-    this.nextRevision += count;
+    this.nextRevision += totalCommands;
     return record;
   }
 
@@ -234,10 +234,10 @@ export class StorageDriver {
     for (let offset = 0; offset < bytes; ) {
       const end = offset + RESULT_RECORD_HEADER_BYTES + view.getUint32(offset + 20, true);
       const batches: Uint8Array[] = [];
-      for (let partOffset = offset + RESULT_RECORD_HEADER_BYTES; partOffset < end; ) {
-        const length = view.getUint32(partOffset, true);
-        batches.push(out.slice(partOffset + BATCH_HEADER_BYTES, partOffset + BATCH_HEADER_BYTES + length));
-        partOffset += BATCH_HEADER_BYTES + padded(length);
+      for (let batchOffset = offset + RESULT_RECORD_HEADER_BYTES; batchOffset < end; ) {
+        const length = view.getUint32(batchOffset, true);
+        batches.push(out.slice(batchOffset + BATCH_HEADER_BYTES, batchOffset + BATCH_HEADER_BYTES + length));
+        batchOffset += BATCH_HEADER_BYTES + paddedTo8(length);
       }
       assert.equal(batches.length, view.getUint32(offset + 16, true));
       const u64 = (fieldOffset: number): number => Number(view.getBigUint64(offset + fieldOffset, true));
@@ -261,7 +261,7 @@ export class StorageDriver {
         status: view.getUint32(offset + 8, true),
         bytes: out.slice(offset + RESPONSE_HEADER_BYTES, offset + RESPONSE_HEADER_BYTES + length),
       });
-      offset += padded(RESPONSE_HEADER_BYTES + length);
+      offset += paddedTo8(RESPONSE_HEADER_BYTES + length);
     }
     return responses;
   }

@@ -72,8 +72,11 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
     const throwing = (message: string) => (): never => {
       throw new Error(message);
     };
-    const info = throwing('logger');
-    const store = await Store.open({ dir, logger: { debug: info, info, warn: info, error: info } });
+    const throwingLog = throwing('logger');
+    const store = await Store.open({
+      dir,
+      logger: { debug: throwingLog, info: throwingLog, warn: throwingLog, error: throwingLog },
+    });
     store.on('leader', throwing('listener')).on('state', throwing('listener'));
     await store.put('a', '1');
     await store.close();

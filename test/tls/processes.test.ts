@@ -44,13 +44,13 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
     // Creates a CA and three node certificates. Each argument lists the hosts of one node.
     const initResult = await cert('init', 'a.example', 'b.example,10.0.0.2', '::2');
     assert.equal(initResult.code, 0, initResult.stderr);
-    const [alice, secondInit, clientNamedAsNode] = await Promise.all([
+    const [aliceCertResult, secondInit, clientNamedAsNode] = await Promise.all([
       cert('client', 'alice'),
       cert('init', 'a'),
       cert('client', 'eraft-node-1'),
     ]);
     // Exit code 2 is a usage error: the CA exists already, and a client may not have a node's name.
-    assert.deepEqual([alice.code, secondInit.code, clientNamedAsNode.code], [0, 2, 2]);
+    assert.deepEqual([aliceCertResult.code, secondInit.code, clientNamedAsNode.code], [0, 2, 2]);
     // Each line that `eraft cert` prints has the name of a certificate, followed by the flags that use it.
     const flagsIn = (text: string, line = 0): string[] => text.split('\n')[line]?.split(' ').slice(1) ?? [];
 
@@ -96,7 +96,7 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
         await restartAll(client);
       });
       const asAlice = (...args: string[]) =>
-        eraft([...args, '-e', endpoints, '--timeout', '60000', ...flagsIn(alice.stdout)]);
+        eraft([...args, '-e', endpoints, '--timeout', '60000', ...flagsIn(aliceCertResult.stdout)]);
       assert.equal(Number((await asAlice('get', 'count')).stdout), plaintextWrites + encryptedWrites);
       assert.equal((await asAlice('backup', join(dir, 'backup'))).code, 0);
       const { stderr } = await eraft(['status', '-e', endpoints.split(',')[0] ?? '']);

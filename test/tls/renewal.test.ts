@@ -122,9 +122,9 @@ describe('renewal', { concurrency: true }, () => {
     'when the CA is replaced in a running cluster, clients of the old CA are disconnected and rejected',
     async (open, dir) => {
       const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
-      let renewals = 0;
+      let reloadCount = 0;
       const log: Logger['info'] = (_, fields) => {
-        if (fields?.event === 'tls-reloaded') renewals++;
+        if (fields?.event === 'tls-reloaded') reloadCount++;
       };
       const logger = { debug: log, info: log, warn: log, error: log };
       const start = async (id: number) =>
@@ -156,10 +156,10 @@ describe('renewal', { concurrency: true }, () => {
       ];
       for (const step of steps) {
         assert.equal(thief.destroyed, false);
-        renewals = 0;
+        reloadCount = 0;
         for (const id of [0, 1, 2]) await writePemFiles(join(dir, `${id}`), await step(id));
         // Keeps writing until both nodes have reloaded their files.
-        await pollUntil(async () => (await client.put('a', 'b').then(() => renewals)) === 2);
+        await pollUntil(async () => (await client.put('a', 'b').then(() => reloadCount)) === 2);
       }
       await client.put('a', 'c');
       await pollUntil(() => thief.destroyed);

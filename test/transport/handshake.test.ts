@@ -15,7 +15,7 @@ import { goldenFile } from '../support/golden.js';
 const assertGolden = goldenFile(import.meta.url);
 
 /** The first feature level (version of replicated behaviour), which every node supports. */
-const LEVEL = BUILD.levels[0];
+const FEATURE_LEVEL = BUILD.levels[0];
 
 /** Returns node 1, with the directory id 'new'. By default it knows no other member, as after its data was wiped. */
 function localIdentity(overrides: Partial<LocalIdentity>): LocalIdentity {
@@ -26,7 +26,7 @@ function localIdentity(overrides: Partial<LocalIdentity>): LocalIdentity {
     nodeId: 1,
     directoryId: 'new',
     highestNodeId: 1,
-    level: LEVEL,
+    level: FEATURE_LEVEL,
     memberDirectoryId,
     ...overrides,
   };

@@ -74,7 +74,7 @@ export class RecordingHandler implements NetworkHandler {
   }
 
   /** Returns null to accept the peer. `dialledId` is the node that was dialled, or null for an incoming connection. */
-  validateHello(peerHello: PeerHello, dialled: number | null): Refusal | null {
+  validateHello(peerHello: PeerHello, dialledId: number | null): Refusal | null {
     const { bootstrapId, cluster: clusterId, node, directoryId } = this.ownHello;
     return validateHello(
       {
@@ -90,7 +90,7 @@ export class RecordingHandler implements NetworkHandler {
         memberDirectoryId: (id) => this.members.get(id),
       },
       peerHello,
-      dialled,
+      dialledId,
     );
   }
 

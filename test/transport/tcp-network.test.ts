@@ -148,7 +148,7 @@ const hello = (overrides: object = {}): Uint8Array =>
  * Returns the frame with one byte overwritten. Bytes 0-3 are the frame's length, 4-7 its header's length, 12 its kind
  * and 13 its version. The body starts at byte 24.
  */
-function patched(frame: Uint8Array, offset: number, value: number): Uint8Array {
+function withByte(frame: Uint8Array, offset: number, value: number): Uint8Array {
   const copy = toWireBytes(frame);
   copy[offset] = value;
   return copy;
@@ -156,11 +156,11 @@ function patched(frame: Uint8Array, offset: number, value: number): Uint8Array {
 
 const invalidInputs: readonly [name: string, bytes: Uint8Array][] = [
   ['text', Buffer.from('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')],
-  ['an unsupported frame version', patched(hello(), 13, 2)],
-  ['an unknown frame kind', patched(hello(), 12, 77)],
-  ['a frame that fails its checksum', patched(hello(), 40, 0xaa)],
-  ['a header longer than the frame', patched(hello(), 7, 0x7f)],
-  ['a frame of 2 GiB', patched(hello(), 3, 0x7f)],
+  ['an unsupported frame version', withByte(hello(), 13, 2)],
+  ['an unknown frame kind', withByte(hello(), 12, 77)],
+  ['a frame that fails its checksum', withByte(hello(), 40, 0xaa)],
+  ['a header longer than the frame', withByte(hello(), 7, 0x7f)],
+  ['a frame of 2 GiB', withByte(hello(), 3, 0x7f)],
   ['a Raft frame before the hello', toWireBytes(encodeRaftFrame([]))],
   ['a Raft frame in the wrong direction', toWireBytes(hello(), encodeRaftFrame([]))],
   ['a second hello', toWireBytes(hello(), hello())],

@@ -267,14 +267,14 @@ class ConnectionTracker {
   lastLeader: { readonly id: number; readonly address: string } | undefined;
   /** The last connection error for each address. */
   readonly #connectErrors = new Map<string, EraftError>();
-  #onConnected: (() => void) | undefined;
-  #onPermanentFailure: ((reason: EraftError) => void) | undefined;
+  #resolveWait: (() => void) | undefined;
+  #rejectWait: ((reason: EraftError) => void) | undefined;
 
   /** `welcome` is the node's response to the handshake. */
   onConnected(welcome: { readonly cluster: string }): void {
     this.cluster = welcome.cluster;
     this.setState('connected');
-    this.#onConnected?.();
+    this.#resolveWait?.();
   }
 
   onDisconnected(): void {
@@ -297,7 +297,7 @@ class ConnectionTracker {
 
   /** Called on an error that retrying cannot fix, such as a rejected token. */
   onPermanentFailure(reason: EraftError): void {
-    this.#onPermanentFailure?.(reason);
+    this.#rejectWait?.(reason);
   }
 
   setState(state: ClientState): void {
@@ -320,11 +320,11 @@ class ConnectionTracker {
           }),
         );
       });
-      this.#onConnected = () => {
+      this.#resolveWait = () => {
         timer.cancel();
         resolve();
       };
-      this.#onPermanentFailure = (reason) => {
+      this.#rejectWait = (reason) => {
         timer.cancel();
         reject(reason);
       };

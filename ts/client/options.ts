@@ -161,8 +161,8 @@ export function conditionCommand(when: Condition): Command {
 /** Validates an operation of a transaction and converts it to a command. */
 export function operationCommand(operation: Operation): Command {
   if (typeof operation !== 'object' || operation === null) throw new TypeError('an operation must be an object');
-  const [fields, secondMatch] = OPERATION_FIELDS.filter(([kind]) => Object.hasOwn(operation, kind));
-  if (fields === undefined || secondMatch !== undefined)
+  const [fields, fieldsOfSecondKind] = OPERATION_FIELDS.filter(([kind]) => Object.hasOwn(operation, kind));
+  if (fields === undefined || fieldsOfSecondKind !== undefined)
     throw new TypeError('an operation must have exactly one of put, append, delete and increment');
   validateOptionNames(fields[0], operation, fields);
   if ('put' in operation) return commandWithValue(COMMAND.put, operation.put, operation.value, validateTtl(operation));

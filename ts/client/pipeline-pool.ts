@@ -80,10 +80,10 @@ export class PipelinePool<P extends Pipeline> {
   /** Flushes the active pipelines until `canSend` returns false. Those that were skipped go first next time. */
   flush(canSend: () => boolean): void {
     this.#lastUsed = undefined;
-    let flushedAndActive = 0;
+    let flushedStillActiveCount = 0;
     for (const pipeline of this.#active) {
       if (!canSend()) {
-        this.#rotate(flushedAndActive);
+        this.#moveToBack(flushedStillActiveCount);
         return;
       }
       pipeline.flush();
@@ -91,12 +91,12 @@ export class PipelinePool<P extends Pipeline> {
       // `#active` and `#idle` at every flush.
       const isOnlyPipeline = this.#byGroup.size === 1 && this.#byGroup.get(pipeline.group) === pipeline;
       if (!isOnlyPipeline && pipeline.isIdle) this.#markIdle(pipeline);
-      else flushedAndActive++;
+      else flushedStillActiveCount++;
     }
   }
 
   /** Moves the first `count` active pipelines to the end of the order. */
-  #rotate(count: number): void {
+  #moveToBack(count: number): void {
     let remaining = count;
     for (const pipeline of this.#active) {
       if (remaining-- === 0) return;

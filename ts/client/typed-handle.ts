@@ -62,7 +62,7 @@ import type { WatchDeps } from './watch/change-log.js';
 import { createWatch } from './watch/watch.js';
 import {
   APPEND_DECODER,
-  createDeleteRangeDecoder,
+  deleteRangeDecoderFor,
   INCREMENT_DECODER,
   PREVIOUS_DECODER,
   REVISION_ONLY_DECODER,
@@ -293,7 +293,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         validateFlag(options.reverse, 'reverse'),
       );
       // No commands are passed, because `deletion` produces one for each shard of the range.
-      this.#write(resolve, reject, createDeleteRangeDecoder(deletion), NO_RESULT_KEYS, [], options);
+      this.#write(resolve, reject, deleteRangeDecoderFor(deletion), NO_RESULT_KEYS, [], options);
     });
   }
 

@@ -77,7 +77,7 @@ export type StoreEnvironment = Pick<KvNodeOptions, 'access' | 'environment'>;
  */
 export class Store extends KeyValueClient {
   /** Access to the node. Its `node` is undefined while another process or thread owns the shared directory. */
-  readonly #handle: NodeHandle;
+  readonly #nodeHandle: NodeHandle;
   readonly #serveDefaults: ServeDefaults;
   readonly #events = new EventEmitter<StoreEvents>();
   #server: EmbeddedServer | undefined;
@@ -90,7 +90,7 @@ export class Store extends KeyValueClient {
     const readCached: ReadCached = (key, isLinearizable) =>
       handle.node === undefined ? null : handle.node.service.cachedReads.tryRead(key, isLinearizable);
     super({ transport, readCached, traceSource: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
-    this.#handle = handle;
+    this.#nodeHandle = handle;
     this.#serveDefaults = serveDefaults;
     // While this node is removed from the cluster, `leader` events have `removed` set and name any remaining member.
     // Pass on only the first of these.
@@ -200,7 +200,7 @@ export class Store extends KeyValueClient {
    * console.log(store.clusterId);
    */
   get clusterId(): string {
-    return this.#handle.state.clusterId;
+    return this.#nodeHandle.state.clusterId;
   }
 
   /**
@@ -210,7 +210,7 @@ export class Store extends KeyValueClient {
    * const isLeader = store.leader.id === store.id;
    */
   get id(): number {
-    return this.#handle.state.nodeId;
+    return this.#nodeHandle.state.nodeId;
   }
 
   /**
@@ -221,7 +221,7 @@ export class Store extends KeyValueClient {
    * if (store.leader.id === 0) console.log('no leader is known');
    */
   get leader(): { readonly id: number; readonly address: string } {
-    return this.#handle.state.leader;
+    return this.#nodeHandle.state.leader;
   }
 
   /**
@@ -231,7 +231,7 @@ export class Store extends KeyValueClient {
    * if (store.role === 'leader') console.log('this node is the leader');
    */
   get role(): NodeRole {
-    return this.#handle.state.role;
+    return this.#nodeHandle.state.role;
   }
 
   /**
@@ -242,7 +242,7 @@ export class Store extends KeyValueClient {
    * console.log(store.ownsDirectory ? 'owner' : 'IPC client');
    */
   get ownsDirectory(): boolean {
-    return this.#handle.node !== undefined;
+    return this.#nodeHandle.node !== undefined;
   }
 
   /**
@@ -256,7 +256,7 @@ export class Store extends KeyValueClient {
    * await store.ready({ timeoutMs: 10_000 });
    */
   async ready(options: { readonly timeoutMs?: number | undefined } = {}): Promise<void> {
-    await keepAliveUntil(this.#handle.ready(options.timeoutMs));
+    await keepAliveUntil(this.#nodeHandle.ready(options.timeoutMs));
   }
 
   /**
@@ -285,7 +285,7 @@ export class Store extends KeyValueClient {
     const server = new EmbeddedServer(options, this.#serveDefaults);
     this.#server = server;
     try {
-      await server.open(this.#handle.node);
+      await server.open(this.#nodeHandle.node);
       if (this.#isClosed) throw closedError();
       return server;
     } catch (error) {
@@ -306,7 +306,7 @@ export class Store extends KeyValueClient {
    */
   async metrics(): Promise<MetricsSnapshot> {
     if (this.#isClosed) throw closedError();
-    return await keepAliveUntil(this.#handle.metrics());
+    return await keepAliveUntil(this.#nodeHandle.metrics());
   }
 
   /**
@@ -336,7 +336,7 @@ export class Store extends KeyValueClient {
       );
     }
     if (this.#isClosed) throw closedError();
-    const { node } = this.#handle;
+    const { node } = this.#nodeHandle;
     return node === undefined ? null : node.service.getCached(key);
   }
 
@@ -412,7 +412,7 @@ export class Store extends KeyValueClient {
     this.#isClosed = true;
     this.#stopWatchingTls?.();
     if (this.#server !== undefined) await keepAliveUntil(this.#server.transferAndClose());
-    await keepAliveUntil(this.#handle.close());
+    await keepAliveUntil(this.#nodeHandle.close());
   }
 
   /** Makes closing `typedHandle`, or any handle derived from it, close the whole store. */

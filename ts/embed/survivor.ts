@@ -105,10 +105,10 @@ function roleOf({ role }: Member): NodeInfo['role'] {
  * Returns a problem message if the reachable voters, together with this node, still form a quorum. Otherwise returns an
  * empty array.
  */
-function checkQuorumIsLost(peers: readonly SurvivorPeer[], isVoter: boolean): string[] {
+function checkQuorumIsLost(peers: readonly SurvivorPeer[], isThisNodeVoter: boolean): string[] {
   const voters = peers.filter(({ role }) => role === 'voter');
   const reachable = voters.filter((voter) => voter.isReachable);
-  const ownVotes = isVoter ? 1 : 0;
+  const ownVotes = isThisNodeVoter ? 1 : 0;
   if (reachable.length === 0 || (reachable.length + ownVotes) * 2 <= voters.length + ownVotes) return [];
   const names = reachable.map(({ id, address }) => `node ${id} at ${address}`).join(', ');
   return [

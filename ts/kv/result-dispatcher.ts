@@ -3,7 +3,7 @@ import { readU64 } from '../proto/table-reader.js';
 import { RESULT_RECORD_HEADER_BYTES, type StateMachine } from '../storage/index.js';
 import type { WritePipeline } from './write-pipeline.js';
 
-const INITIAL_BYTES = 256 * 1024;
+const INITIAL_BUFFER_BYTES = 256 * 1024;
 /** If the result buffer has grown beyond this size, it is replaced by a small one after use. */
 const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 
@@ -13,18 +13,18 @@ const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
  */
 export class ResultDispatcher {
   readonly #stateMachine: StateMachine;
-  readonly #writesOf: (group: number) => WritePipeline | undefined;
+  readonly #pipelineOf: (group: number) => WritePipeline | undefined;
   readonly #pipelinesAwaitingResults = new Set<WritePipeline>();
-  #buffer = new Uint8Array(INITIAL_BYTES);
+  #buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
 
-  constructor(stateMachine: StateMachine, writesOf: (group: number) => WritePipeline | undefined) {
+  constructor(stateMachine: StateMachine, pipelineOf: (group: number) => WritePipeline | undefined) {
     this.#stateMachine = stateMachine;
-    this.#writesOf = writesOf;
+    this.#pipelineOf = pipelineOf;
   }
 
   /** Registers the pipeline of a group that has proposals waiting for results. */
-  markWaiting(writes: WritePipeline): void {
-    this.#pipelinesAwaitingResults.add(writes);
+  markWaiting(pipeline: WritePipeline): void {
+    this.#pipelinesAwaitingResults.add(pipeline);
   }
 
   /**
@@ -36,32 +36,32 @@ export class ResultDispatcher {
   drain(availableBytes: number): void {
     if (availableBytes === 0 && this.#pipelinesAwaitingResults.size === 0) return;
     for (;;) {
-      const written = this.#stateMachine.takeResults(this.#buffer, /* outStart */ 0);
-      if (written === 0) break;
+      const resultBytes = this.#stateMachine.takeResults(this.#buffer, /* outStart */ 0);
+      if (resultBytes === 0) break;
       // A negative value -n means that the buffer is too small and needs at least n bytes.
-      if (written < 0) this.#buffer = new Uint8Array(Math.max(-written, 2 * this.#buffer.length));
-      else this.#dispatch(written);
+      if (resultBytes < 0) this.#buffer = new Uint8Array(Math.max(-resultBytes, 2 * this.#buffer.length));
+      else this.#dispatch(resultBytes);
     }
-    if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BYTES);
-    for (const writes of this.#pipelinesAwaitingResults)
-      if (!writes.hasPendingProposals) this.#pipelinesAwaitingResults.delete(writes);
+    if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
+    for (const pipeline of this.#pipelinesAwaitingResults)
+      if (!pipeline.hasPendingProposals) this.#pipelinesAwaitingResults.delete(pipeline);
   }
 
   /**
    * Passes on the first `resultBytes` bytes of the buffer. For each log entry, they hold a header and then one result
    * for each client batch (the commands of one client request) in the entry.
    */
-  #dispatch(written: number): void {
+  #dispatch(resultBytes: number): void {
     const buffer = this.#buffer;
     let offset = 0;
-    while (offset < written) {
+    while (offset < resultBytes) {
       const index = readU64(buffer, offset);
       const term = readU64(buffer, offset + 8);
       const batchCount = u32At(buffer, offset + 16);
       const bodyBytes = u32At(buffer, offset + 20);
       const group = u32At(buffer, offset + 24);
       const start = offset + RESULT_RECORD_HEADER_BYTES;
-      this.#writesOf(group)?.onResults(index, term, buffer, start, batchCount);
+      this.#pipelineOf(group)?.onResults(index, term, buffer, start, batchCount);
       offset = start + bodyBytes;
     }
   }

@@ -28,19 +28,19 @@ export function prepareShutdown(
   service: KvService,
   clock: Clock,
 ): Promise<boolean> {
-  const pendingTimeWrites = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
+  const groupsWritingLogTime = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
   // Submit a write that only advances log time. The second argument stands in for a client that stays connected.
-  for (const group of pendingTimeWrites)
-    service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
+  for (const group of groupsWritingLogTime)
+    service.handle(logTimeFrame(group), { alive: true, reply: () => groupsWritingLogTime.delete(group) });
   const leadingRafts = multiRaft.replicas.map(({ raft }) => raft).filter((raft) => raft.role === 'leader');
   // `transferLeadership` chooses a follower, and returns whether it started a transfer.
-  const transferring = multiRaft.failure === null ? leadingRafts.filter((raft) => raft.transferLeadership()) : [];
-  if (transferring.length === 0 && pendingTimeWrites.size === 0) return Promise.resolve(false);
+  const transferringRafts = multiRaft.failure === null ? leadingRafts.filter((raft) => raft.transferLeadership()) : [];
+  if (transferringRafts.length === 0 && groupsWritingLogTime.size === 0) return Promise.resolve(false);
   const deadline = clock.now() + ELECTION_TIMEOUTS_MAX * multiRaft.electionTimeoutMs;
   // `transferee` is 0 once a transfer has ended, and `leader` is 0 while the new leader is unknown.
   const isBusy = (): boolean => {
-    if (pendingTimeWrites.size > 0 || transferring.some(({ transferee }) => transferee !== 0)) return true;
-    const steppedDown = transferring.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
+    if (groupsWritingLogTime.size > 0 || transferringRafts.some(({ transferee }) => transferee !== 0)) return true;
+    const steppedDown = transferringRafts.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
     const { framesWaitingForLeader, forwardsPending, proposalsInFlight, txnStepsInFlight } = service.gauges;
     const inFlight = framesWaitingForLeader + forwardsPending + proposalsInFlight + txnStepsInFlight;
     return steppedDown.some(({ leader }) => leader === 0) || (steppedDown.length > 0 && inFlight > 0);
@@ -48,7 +48,7 @@ export function prepareShutdown(
   return new Promise((resolve) => {
     const poll = (): void => {
       if (multiRaft.failure !== null || clock.now() >= deadline || !isBusy())
-        resolve(transferring.length > 0 && transferring.every(({ role }) => role !== 'leader'));
+        resolve(transferringRafts.length > 0 && transferringRafts.every(({ role }) => role !== 'leader'));
       else clock.after(POLL_MS, poll);
     };
     // Wake the replicas, so that they send the messages of the transfers.

@@ -12,7 +12,7 @@ import type { LoadMeter } from './split/load-meter.js';
 
 /** Finished proposals leave empty slots in `#proposed`. They are removed only if there are more than this. */
 const TRIM_SLOTS_MIN = 1024;
-const BATCH_PREFIX_BYTES = 8; // before each result: a u32 length and four zero bytes
+const RESULT_PREFIX_BYTES = 8; // before each result: a u32 length and four zero bytes
 
 /** The limits on the number and bytes of pending writes, which all groups of a node share. */
 export interface WriteBudgets {
@@ -153,14 +153,14 @@ export class WritePipeline {
    */
   onLeadershipChange(isLeader: boolean, term: number): void {
     const { raft } = this.#replica;
-    const safeIndex = isUnhealthy(raft.health) ? 0 : Math.min(raft.commit, raft.durableIndex);
+    const willApplyUpToIndex = isUnhealthy(raft.health) ? 0 : Math.min(raft.commit, raft.durableIndex);
     const kept: ProposedEntry[] = [];
     for (let i = this.#head; i < this.#proposed.length; i++) {
       const proposed = this.#proposed[i];
       if (proposed === undefined) continue;
       const { index, term: proposalTerm } = proposed;
       if (isLeader && proposalTerm === term) kept.push(proposed);
-      else if (index <= safeIndex && raft.termAt(index) === proposalTerm) kept.push(proposed);
+      else if (index <= willApplyUpToIndex && raft.termAt(index) === proposalTerm) kept.push(proposed);
       else this.#rejectOutcomeUnknown(proposed);
     }
     this.#proposed = kept;
@@ -219,7 +219,7 @@ export class WritePipeline {
         continue;
       }
       const length = u32At(buffer, offset);
-      const resultOffset = offset + BATCH_PREFIX_BYTES;
+      const resultOffset = offset + RESULT_PREFIX_BYTES;
       writeFrameHeader(
         buffer,
         resultOffset - FRAME_HEADER_BYTES,

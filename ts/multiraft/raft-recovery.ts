@@ -12,7 +12,7 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
     hardState: { term: recovery.term, vote: recovery.vote, commit: recovery.commit },
     compactedIndex: recovery.compactedIndex,
     compactedTerm: recovery.compactedTerm,
-    termRuns: toPairs(recovery.termRuns),
+    termRuns: toTermRunPairs(recovery.termRuns),
     sizes: recovery.sizes,
     confs,
     appliedIndex: recovery.appliedIndex,
@@ -33,7 +33,7 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
 export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPosition | null): GroupRecovery {
   if (snapshot === null || snapshot.index <= recovery.commit || snapshot.index > recovery.lastIndex) return recovery;
   // Check that the log's entry at the snapshot's index has the snapshot's term.
-  const termRun = toPairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
+  const termRun = toTermRunPairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
   return termRun?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;
 }
 
@@ -41,7 +41,7 @@ export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: Snapsho
  * Converts the flat `termRuns` array into `[first index, term]` pairs. Each describes a *run*: the consecutive log
  * entries of one term.
  */
-function toPairs(flat: Float64Array): [number, number][] {
+function toTermRunPairs(flat: Float64Array): [number, number][] {
   const pairs: [number, number][] = [];
   for (let i = 0; i + 1 < flat.length; i += 2) pairs.push([flat[i] ?? 0, flat[i + 1] ?? 0]);
   return pairs;

@@ -336,8 +336,8 @@ export class Replica<Waiter> implements AppendSource {
   get isSettled(): boolean {
     const { raft, applier, pendingWrites, proposals } = this;
     const { lastIndex, commit, durableIndex } = raft;
-    const isDone = commit === lastIndex && durableIndex === lastIndex && applier.applied === lastIndex;
-    return isDone && pendingWrites.isEmpty && proposals.isEmpty && !raft.hasReady() && !this.isDiskUnhealthy;
+    const isLogFullyApplied = commit === lastIndex && durableIndex === lastIndex && applier.applied === lastIndex;
+    return isLogFullyApplied && pendingWrites.isEmpty && proposals.isEmpty && !raft.hasReady() && !this.isDiskUnhealthy;
   }
 
   /** True if this replica leads an idle group, and every connected member has the whole log and a healthy disk. */
@@ -618,10 +618,10 @@ export class Replica<Waiter> implements AppendSource {
     const { persist } = ready;
     if (persist === null && this.pendingWrites.isEmpty) outbox.add(this, messages);
     else this.pendingWrites.add({ walSeq: this.#writer.lastWalSeq, persist, messages, submittedAt: clock.now() });
-    let bytes = 0;
-    for (const entry of ready.append) bytes += entry.bytes;
+    let appendedBytes = 0;
+    for (const entry of ready.append) appendedBytes += entry.bytes;
     // The applier is also told how many bytes were appended.
-    this.applier.allowUpTo(ready.applyUpTo, bytes);
+    this.applier.allowUpTo(ready.applyUpTo, appendedBytes);
     // Apply at once, and send the commit index at once, in three cases: an observer waits for entries; a new leader
     // needs its no-op entry applied to be fully functional; or a split has committed, and the new group needs a quorum
     // of replicas for its first election.

@@ -65,7 +65,7 @@ export class Scheduler<Waiter> {
   readonly #awaitingGroupCommit = new Set<Replica<Waiter>>();
   /** Replicas not yet checked in the current pass of `#compactQuiescentLogs`. */
   #compactionQueue: Replica<Waiter>[] = [];
-  #removedEntryCounts: EntryCounts = { committed: 0, applied: 0 };
+  #entryCountsOfRemovedReplicas: EntryCounts = { committed: 0, applied: 0 };
   /** The number of groups that splits have created, as of the last `onProgress`. */
   #splitCount = 0;
   /** The layer above, such as the key-value service. Null until `attachService`. */
@@ -135,7 +135,7 @@ export class Scheduler<Waiter> {
 
   /** The numbers of entries that all replicas, including removed ones, have committed and applied since startup. */
   get entryCounts(): EntryCounts {
-    return [...this.all].reduce(addEntryCounts, this.#removedEntryCounts);
+    return [...this.all].reduce(addEntryCounts, this.#entryCountsOfRemovedReplicas);
   }
 
   find(groupId: number): Replica<Waiter> | undefined {
@@ -291,19 +291,19 @@ export class Scheduler<Waiter> {
     // any other group, `conf.parent` is zero, so the lookup below finds no parent.
     const initialConfIndex = replica.confIndex;
     const replicas = this.#replicas;
-    const child = {
+    const pendingChild = {
       get hasCommitted() {
         // A replica is removed only by a membership change, so a removed child has also committed an entry.
         return raft.commit > initialConfIndex || replicas.get(replica.groupId) !== replica;
       },
     };
-    replicas.get(conf.parent)?.splits.onChildCreated(child);
+    replicas.get(conf.parent)?.splits.onChildCreated(pendingChild);
   }
 
   #onReplicaRemoved(replica: Replica<Waiter>): void {
     for (const set of [this.scheduled, this.#awaitingStorage, this.#awaitingGroupCommit]) set.delete(replica);
     this.#replicas.delete(replica.groupId);
-    this.#removedEntryCounts = addEntryCounts(this.#removedEntryCounts, replica);
+    this.#entryCountsOfRemovedReplicas = addEntryCounts(this.#entryCountsOfRemovedReplicas, replica);
     this.quiescence.remove(replica);
     this.#options.diskHealthLog.onReplicaRemoved(replica.groupId);
     this.descriptorBroadcast.onReplicaRemoved(replica.groupId);

@@ -141,32 +141,28 @@ export class Metrics {
     const roleSamples = (): Sample[] =>
       ROLES.map((name) => ({ value: this.#nodeMetrics.role === name ? 1 : 0, labels: { role: name } }));
     this.#add('eraft_role', '1 for the current role of this node, 0 for the other roles', 'gauge', roleSamples);
-    this.#gauge('eraft_term', 'Raft term', (snapshot) => snapshot.term);
-    this.#gauge('eraft_leader_id', 'Node id of the leader, or 0 if no leader is known', (snapshot) => snapshot.leader);
-    this.#gauge('eraft_commit_index', 'Last log index known to be committed', (snapshot) => snapshot.commitIndex);
-    this.#gauge('eraft_applied_index', 'Last log index applied to the store', (snapshot) => snapshot.appliedIndex);
-    this.#gauge('eraft_last_index', 'Last log index', (snapshot) => snapshot.lastIndex);
-    this.#gauge('eraft_revision', 'Last revision applied', (snapshot) => snapshot.revision);
-    this.#gauge(
-      'eraft_shard_replicas',
-      'Shards of which this node has a replica',
-      (snapshot) => snapshot.shardReplicas,
-    );
-    this.#gauge('eraft_shards_led', 'Shards that this node leads', (snapshot) => snapshot.shardsLed);
+    this.#gauge('eraft_term', 'Raft term', (metrics) => metrics.term);
+    this.#gauge('eraft_leader_id', 'Node id of the leader, or 0 if no leader is known', (metrics) => metrics.leader);
+    this.#gauge('eraft_commit_index', 'Last log index known to be committed', (metrics) => metrics.commitIndex);
+    this.#gauge('eraft_applied_index', 'Last log index applied to the store', (metrics) => metrics.appliedIndex);
+    this.#gauge('eraft_last_index', 'Last log index', (metrics) => metrics.lastIndex);
+    this.#gauge('eraft_revision', 'Last revision applied', (metrics) => metrics.revision);
+    this.#gauge('eraft_shard_replicas', 'Shards of which this node has a replica', (metrics) => metrics.shardReplicas);
+    this.#gauge('eraft_shards_led', 'Shards that this node leads', (metrics) => metrics.shardsLed);
     this.#gauge(
       'eraft_shards_behind',
       'Shards whose replica on this node has no leader or has not caught up',
-      (snapshot) => snapshot.shardsBehind,
+      (metrics) => metrics.shardsBehind,
     );
     this.#gauge(
       'eraft_shards_leaderless',
       'Shards for which this node has no known leader, if the store has several shards',
-      (snapshot) => snapshot.shardsLeaderless,
+      (metrics) => metrics.shardsLeaderless,
     );
     this.#counter(
       'eraft_leader_changes_total',
       'Leader changes in all shards on this node',
-      (snapshot) => snapshot.leaderChanges,
+      (metrics) => metrics.leaderChanges,
     );
     const perPeer = (read: (peer: MetricsSnapshot['peers'][number]) => number) => (): Sample[] =>
       this.#nodeMetrics.peers.map((peer) => ({ value: read(peer), labels: { peer: peer.id } }));
@@ -204,49 +200,45 @@ export class Metrics {
   }
 
   #registerRequests(): void {
-    this.#counter('eraft_proposals_total', 'Log entries proposed', (snapshot) => snapshot.proposals);
-    this.#counter('eraft_proposed_batches_total', 'Client batches proposed', (snapshot) => snapshot.proposedBatches);
-    this.#counter('eraft_proposed_commands_total', 'Commands proposed', (snapshot) => snapshot.proposedCommands);
-    this.#counter('eraft_proposed_bytes_total', 'Bytes of proposed log entries', (snapshot) => snapshot.proposedBytes);
-    this.#counter('eraft_committed_entries_total', 'Log entries committed', (snapshot) => snapshot.committedEntries);
-    this.#counter('eraft_applied_entries_total', 'Log entries applied', (snapshot) => snapshot.appliedEntries);
-    this.#counter('eraft_read_batches_total', 'Read batches', (snapshot) => snapshot.reads);
-    this.#counter('eraft_read_keys_total', 'Keys read, excluding scans', (snapshot) => snapshot.readKeys);
+    this.#counter('eraft_proposals_total', 'Log entries proposed', (metrics) => metrics.proposals);
+    this.#counter('eraft_proposed_batches_total', 'Client batches proposed', (metrics) => metrics.proposedBatches);
+    this.#counter('eraft_proposed_commands_total', 'Commands proposed', (metrics) => metrics.proposedCommands);
+    this.#counter('eraft_proposed_bytes_total', 'Bytes of proposed log entries', (metrics) => metrics.proposedBytes);
+    this.#counter('eraft_committed_entries_total', 'Log entries committed', (metrics) => metrics.committedEntries);
+    this.#counter('eraft_applied_entries_total', 'Log entries applied', (metrics) => metrics.appliedEntries);
+    this.#counter('eraft_read_batches_total', 'Read batches', (metrics) => metrics.reads);
+    this.#counter('eraft_read_keys_total', 'Keys read, excluding scans', (metrics) => metrics.readKeys);
     this.#counter(
       'eraft_read_index_rounds_total',
       'ReadIndex rounds that confirmed linearizable reads',
-      (snapshot) => snapshot.readIndexRounds,
+      (metrics) => metrics.readIndexRounds,
     );
-    this.#counter('eraft_scan_pages_total', 'Scan pages', (snapshot) => snapshot.scans);
-    this.#counter('eraft_forwards_sent_total', 'Frames forwarded to the leader', (snapshot) => snapshot.forwarded);
+    this.#counter('eraft_scan_pages_total', 'Scan pages', (metrics) => metrics.scans);
+    this.#counter('eraft_forwards_sent_total', 'Frames forwarded to the leader', (metrics) => metrics.forwarded);
     this.#counter(
       'eraft_forwards_received_total',
       'Frames that other nodes forwarded to this node',
-      (snapshot) => snapshot.forwardsReceived,
+      (metrics) => metrics.forwardsReceived,
     );
     this.#gauge(
       'eraft_proposals_in_flight',
       'Proposed batches awaiting a response',
-      (snapshot) => snapshot.proposalsInFlight,
+      (metrics) => metrics.proposalsInFlight,
     );
-    this.#gauge('eraft_reads_waiting', 'Read batches awaiting a response', (snapshot) => snapshot.readsWaiting);
-    this.#gauge('eraft_watchers', 'Watches and lock requests waiting for a change', (snapshot) => snapshot.watchers);
+    this.#gauge('eraft_reads_waiting', 'Read batches awaiting a response', (metrics) => metrics.readsWaiting);
+    this.#gauge('eraft_watchers', 'Watches and lock requests waiting for a change', (metrics) => metrics.watchers);
     this.#gauge(
       'eraft_frames_waiting_for_leader',
       'Frames waiting for a leader',
-      (snapshot) => snapshot.framesWaitingForLeader,
+      (metrics) => metrics.framesWaitingForLeader,
     );
-    this.#gauge(
-      'eraft_forwards_pending',
-      'Forwarded frames awaiting a response',
-      (snapshot) => snapshot.forwardsPending,
-    );
+    this.#gauge('eraft_forwards_pending', 'Forwarded frames awaiting a response', (metrics) => metrics.forwardsPending);
     this.#histogram(
       'eraft_commit_duration_seconds',
       'Write latency from proposal to response',
-      (snapshot) => snapshot.commitSeconds,
+      (metrics) => metrics.commitSeconds,
     );
-    this.#histogram('eraft_batch_commands', 'Commands per log entry', (snapshot) => snapshot.batchCommands);
+    this.#histogram('eraft_batch_commands', 'Commands per log entry', (metrics) => metrics.batchCommands);
     this.#add('eraft_rejected_requests_total', 'Rejected requests, by error code', 'counter', () =>
       this.#rejectionSamples(),
     );
@@ -254,62 +246,58 @@ export class Metrics {
 
   /** The *log* is the Raft log in the WAL, and the *store* is the RocksDB database with the key-value state. */
   #registerStorage(): void {
-    this.#gauge('eraft_log_bytes', 'Bytes of the log on disk', (snapshot) => snapshot.logBytes);
-    this.#gauge('eraft_store_bytes', 'Bytes of the store on disk', (snapshot) => snapshot.storeBytes);
-    this.#gauge('eraft_snapshot_bytes', 'Bytes of the last complete snapshot', (snapshot) => snapshot.snapshotBytes);
+    this.#gauge('eraft_log_bytes', 'Bytes of the log on disk', (metrics) => metrics.logBytes);
+    this.#gauge('eraft_store_bytes', 'Bytes of the store on disk', (metrics) => metrics.storeBytes);
+    this.#gauge('eraft_snapshot_bytes', 'Bytes of the last complete snapshot', (metrics) => metrics.snapshotBytes);
     this.#gauge(
       'eraft_snapshot_index',
       'Last log index in the last snapshot, or 0',
-      (snapshot) => snapshot.snapshotIndex,
+      (metrics) => metrics.snapshotIndex,
     );
-    this.#gauge('eraft_snapshot_streams', 'Snapshots being sent to followers', (snapshot) => snapshot.snapshotStreams);
+    this.#gauge('eraft_snapshot_streams', 'Snapshots being sent to followers', (metrics) => metrics.snapshotStreams);
     this.#gauge(
       'eraft_snapshot_installing',
       '1 while a snapshot is being installed',
-      (snapshot) => snapshot.snapshotInstalling,
+      (metrics) => metrics.snapshotInstalling,
     );
-    this.#counter('eraft_snapshots_created_total', 'Snapshots created', (snapshot) => snapshot.snapshotsCreated);
+    this.#counter('eraft_snapshots_created_total', 'Snapshots created', (metrics) => metrics.snapshotsCreated);
     this.#counter(
       'eraft_snapshots_sent_total',
       'Snapshots sent to and accepted by followers',
-      (snapshot) => snapshot.snapshotsSent,
+      (metrics) => metrics.snapshotsSent,
     );
-    this.#counter('eraft_snapshots_installed_total', 'Snapshots installed', (snapshot) => snapshot.snapshotsInstalled);
-    this.#counter(
-      'eraft_snapshot_sent_bytes_total',
-      'Bytes of snapshots sent',
-      (snapshot) => snapshot.snapshotSentBytes,
-    );
+    this.#counter('eraft_snapshots_installed_total', 'Snapshots installed', (metrics) => metrics.snapshotsInstalled);
+    this.#counter('eraft_snapshot_sent_bytes_total', 'Bytes of snapshots sent', (metrics) => metrics.snapshotSentBytes);
     this.#counter(
       'eraft_snapshot_received_bytes_total',
       'Bytes of snapshots received',
-      (snapshot) => snapshot.snapshotReceivedBytes,
+      (metrics) => metrics.snapshotReceivedBytes,
     );
-    this.#gauge('eraft_log_queued_bytes', 'Log bytes that are not yet durable', (snapshot) => snapshot.queuedBytes);
+    this.#gauge('eraft_log_queued_bytes', 'Log bytes that are not yet durable', (metrics) => metrics.queuedBytes);
     this.#gauge(
       'eraft_log_damaged',
       '1 while a corrupted log prevents this node from voting',
-      (snapshot) => snapshot.logDamaged,
+      (metrics) => metrics.logDamaged,
     );
     this.#gauge(
       'eraft_disk_size_bytes',
       'Size of the file system that holds the data directory',
-      (snapshot) => snapshot.disk?.bytes,
+      (metrics) => metrics.disk?.bytes,
     );
     this.#gauge(
       'eraft_disk_available_bytes',
       'Free space on the file system that holds the data directory',
-      (snapshot) => snapshot.disk?.freeBytes,
+      (metrics) => metrics.disk?.freeBytes,
     );
     this.#gauge(
       'eraft_disk_full',
       '1 while writes are rejected because the disk is full',
-      (snapshot) => snapshot.diskFull,
+      (metrics) => metrics.diskFull,
     );
     const syncPendingHelp = 'Time that the current WAL sync has been running, or 0 if none is in progress';
-    this.#gauge('eraft_log_sync_pending_seconds', syncPendingHelp, (snapshot) => snapshot.syncPendingSeconds);
-    this.#histogram('eraft_log_sync_duration_seconds', 'Duration of WAL syncs', (snapshot) =>
-      syncDurationBuckets(snapshot.storage),
+    this.#gauge('eraft_log_sync_pending_seconds', syncPendingHelp, (metrics) => metrics.syncPendingSeconds);
+    this.#histogram('eraft_log_sync_duration_seconds', 'Duration of WAL syncs', (metrics) =>
+      syncDurationBuckets(metrics.storage),
     );
     const storageGauge = (name: string, help: string, read: (stats: StorageStats) => number): void =>
       this.#gauge(name, help, ({ storage }) => storage && read(storage));
@@ -391,7 +379,7 @@ export class Metrics {
     this.#counter(
       'eraft_event_loop_polling_seconds_total',
       'Part of the busy time that the event loop spent busy polling (see pollMicros)',
-      (snapshot) => snapshot.busyPollSeconds,
+      (metrics) => metrics.busyPollSeconds,
     );
     this.#gauge(
       'process_start_time_seconds',
@@ -399,34 +387,37 @@ export class Metrics {
       () => performance.timeOrigin / 1e3,
     );
     this.#gauge('process_resident_memory_bytes', 'Resident memory of the process', () => process.memoryUsage.rss());
-    const cpu = (): number => (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
-    this.#counter('process_cpu_seconds_total', 'CPU time of the process', cpu);
-    this.#gauge('process_open_fds', 'Open file descriptors', (snapshot) => snapshot.files?.open);
-    this.#gauge('process_max_fds', 'Maximum number of open file descriptors', (snapshot) => snapshot.files?.max);
+    const cpuSeconds = (): number => (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
+    this.#counter('process_cpu_seconds_total', 'CPU time of the process', cpuSeconds);
+    this.#gauge('process_open_fds', 'Open file descriptors', (metrics) => metrics.files?.open);
+    this.#gauge('process_max_fds', 'Maximum number of open file descriptors', (metrics) => metrics.files?.max);
   }
 
   #rejectionSamples(): Sample[] {
-    const sum = new Map<string, number>(Object.entries({ ...INITIAL_REJECTIONS, ...this.#nodeMetrics.rejected }));
-    for (const [code, count] of this.#sources.connections.rejected) sum.set(code, (sum.get(code) ?? 0) + count);
+    const countsByCode = new Map<string, number>(
+      Object.entries({ ...INITIAL_REJECTIONS, ...this.#nodeMetrics.rejected }),
+    );
+    for (const [code, count] of this.#sources.connections.rejected)
+      countsByCode.set(code, (countsByCode.get(code) ?? 0) + count);
     // `http.rejected` counts only responses with status 429, which corresponds to ERAFT_OVERLOADED.
     const { rejected } = this.#sources.http;
-    if (rejected > 0) sum.set('ERAFT_OVERLOADED', (sum.get('ERAFT_OVERLOADED') ?? 0) + rejected);
-    return [...sum].map(([code, value]) => ({ value, labels: { code } }));
+    if (rejected > 0) countsByCode.set('ERAFT_OVERLOADED', (countsByCode.get('ERAFT_OVERLOADED') ?? 0) + rejected);
+    return [...countsByCode].map(([code, value]) => ({ value, labels: { code } }));
   }
 
   /** Registers a gauge, which has no sample while `read` returns undefined. */
-  #gauge(name: string, help: string, read: (snapshot: MetricsSnapshot) => number | undefined): void {
+  #gauge(name: string, help: string, read: (metrics: MetricsSnapshot) => number | undefined): void {
     this.#add(name, help, 'gauge', () => {
       const value = read(this.#nodeMetrics);
       return value === undefined ? [] : [{ value, labels: {} }];
     });
   }
 
-  #counter(name: string, help: string, read: (snapshot: MetricsSnapshot) => number): void {
+  #counter(name: string, help: string, read: (metrics: MetricsSnapshot) => number): void {
     this.#add(name, help, 'counter', () => [{ value: read(this.#nodeMetrics), labels: {} }]);
   }
 
-  #histogram(name: string, help: string, read: (snapshot: MetricsSnapshot) => Buckets | undefined): void {
+  #histogram(name: string, help: string, read: (metrics: MetricsSnapshot) => Buckets | undefined): void {
     this.#add(name, help, 'histogram', () => histogramSamples(name, read(this.#nodeMetrics)));
   }
 

@@ -90,14 +90,14 @@ export class Server implements AsyncDisposable {
   static async listen(options: ServerOptions = {}): Promise<Server> {
     const limits: ServerLimits = { ...DEFAULT_SERVER_LIMITS, ...options.limits };
     validateServerLimits(limits);
-    const { host = '127.0.0.1', port = 0, server = 'auto', logger = SILENT_LOGGER } = options;
+    const { host = '127.0.0.1', port = 0, server: backendChoice = 'auto', logger = SILENT_LOGGER } = options;
     const hub = new ConnectionHub(limits, logger);
     const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host));
     const listenerCount = options.redis === undefined ? 1 : 2;
     // The listeners share the file descriptors that the process can spare for clients.
     const socketsMax = clampToDescriptorLimit(limits.socketsMax, listenerCount);
     const backend = await openBackend(
-      server,
+      backendChoice,
       { ...backendOptions(host, port, { ...limits, socketsMax }, hub.requestMemory), tls: options.tls },
       backendHandlers(hub, http),
       logger,
@@ -249,8 +249,8 @@ function backendHandlers(hub: ConnectionHub, http: HttpApi): BackendHandlers {
     onRequest: (request, response) => http.handleRequest(request, response),
     // Returns the HTTP response that rejects a WebSocket upgrade, or undefined to accept it.
     checkUpgrade: (request) => {
-      const reason = http.checkOrigin(request);
-      return reason === undefined ? hub.checkUpgrade(request) : { status: 403, body: `${reason}\n` };
+      const rejectionReason = http.checkOrigin(request);
+      return rejectionReason === undefined ? hub.checkUpgrade(request) : { status: 403, body: `${rejectionReason}\n` };
     },
     onOpen: (connection) => hub.open(connection),
   };

@@ -6,8 +6,8 @@ import type { Prng } from './prng.js';
 
 // The mean extra delays of a reordered frame, a duplicate, and an occasional very late duplicate.
 const REORDER_DELAY_MS = 20;
-const DUPLICATE_MS = 10;
-const LATE_DUPLICATE_MS = 2_000;
+const DUPLICATE_DELAY_MS = 10;
+const LATE_DUPLICATE_DELAY_MS = 2_000;
 const LOST: DeliveryPlan = { delays: [], inOrder: true };
 
 export interface BitFlip {
@@ -31,13 +31,13 @@ export type NetworkProfile = Readonly<Record<'latencyMs' | 'jitterMs' | 'loss' |
 export class NetworkFaults {
   /** Whether Raft frames may be lost, duplicated or reordered. */
   isLossy = true;
-  readonly #options: NetworkProfile;
+  readonly #profile: NetworkProfile;
   readonly #prng: Prng;
   readonly #clogged = new Map<string, number>(); // extra delay in ms, by link
   readonly #pendingBitFlips = new Map<string, number>(); // the number of frames still to corrupt, by link
 
   constructor(options: NetworkProfile, prng: Prng) {
-    this.#options = options;
+    this.#profile = options;
     this.#prng = prng;
   }
 
@@ -70,7 +70,7 @@ export class NetworkFaults {
     // all flips.
     const section = prng.below(headEnd < frame.length ? 3 : 2);
     const byte = Math.floor(prng.between(boundaries[section] ?? 0, boundaries[section + 1] ?? 0));
-    return { byte, bit: 1 << prng.below(8), isInSelfChecksummedTail: byte >= headEnd && hasOwnChecksum(frame) };
+    return { byte, bit: 1 << prng.below(8), isInSelfChecksummedTail: byte >= headEnd && tailHasOwnChecksums(frame) };
   }
 
   /** Ends all faults. */
@@ -82,7 +82,7 @@ export class NetworkFaults {
 
   /** Returns one delay for each copy of the frame that is delivered, and no delays if the frame is lost. */
   planDelivery(from: number, to: number, frame: Uint8Array): DeliveryPlan {
-    const { latencyMs, jitterMs, loss, duplication, reordering } = this.#options;
+    const { latencyMs, jitterMs, loss, duplication, reordering } = this.#profile;
     const prng = this.#prng;
     let delay = latencyMs + jitterMs * prng.next();
     if (this.#clogged.size > 0) delay += this.#clogged.get(`${from}>${to}`) ?? 0;
@@ -92,7 +92,7 @@ export class NetworkFaults {
       return { delays: [delay + prng.exponential(REORDER_DELAY_MS)], inOrder: false };
     if (duplication > 0 && prng.chance(duplication))
       return {
-        delays: [delay, delay + prng.exponential(prng.chance(0.1) ? LATE_DUPLICATE_MS : DUPLICATE_MS)],
+        delays: [delay, delay + prng.exponential(prng.chance(0.1) ? LATE_DUPLICATE_DELAY_MS : DUPLICATE_DELAY_MS)],
         inOrder: false,
       };
     return { delays: [delay], inOrder: true };
@@ -100,6 +100,6 @@ export class NetworkFaults {
 }
 
 /** Returns whether the frame's tail has its own checksums. Byte 12 of the prefix is the frame kind. */
-function hasOwnChecksum(frame: Uint8Array): boolean {
+function tailHasOwnChecksums(frame: Uint8Array): boolean {
   return frame[12] === PEER_FRAME.raft || frame[12] === PEER_FRAME.snapshotChunk;
 }

@@ -119,7 +119,7 @@ export class Oracle {
       this.#world.fail(tracked.isRestored ? 'snapshot' : 'invariant', message, cause);
     }
     if (state === undefined) return;
-    const actual = formatValue(this.#callGuarded(tracked, 'state', () => state(machine)));
+    const actual = formatValue(this.#callOrFail(tracked, 'state', () => state(machine)));
     if (tracked === this.#reference) this.#states.set(appliedCount, abbreviate(actual));
     else if (abbreviate(actual) !== this.#states.get(appliedCount))
       this.#failMismatch(tracked, 'state', abbreviate(actual), this.#states.get(appliedCount));
@@ -147,7 +147,7 @@ export class Oracle {
           'consistency',
           `${tracked.name} applied only ${tracked.appliedCount} of ${this.appliedCount} commands`,
         );
-      await this.#compare(tracked, this.#reference);
+      await this.#checkSameState(tracked, this.#reference);
     }
     const restoreTarget = this.createMachine(/* name in failure messages */ 'a machine');
     // Restore the full state and then the initial state into the same instance, which must forget the former.
@@ -157,7 +157,7 @@ export class Oracle {
         this.failWithException('snapshot', 'restore', cause),
       );
       restoreTarget.appliedCount = source.appliedCount;
-      await this.#compare(restoreTarget, source);
+      await this.#checkSameState(restoreTarget, source);
     }
   }
 
@@ -166,7 +166,7 @@ export class Oracle {
     this.#world.fail(check, `${methodName} threw: ${errorMessage(cause)}`, cause);
   }
 
-  async #compare(tracked: TrackedMachine, reference: TrackedMachine): Promise<void> {
+  async #checkSameState(tracked: TrackedMachine, reference: TrackedMachine): Promise<void> {
     const [actual, expected] = [await this.#stateOf(tracked), await this.#stateOf(reference)];
     if (actual !== expected) this.#failMismatch(tracked, 'state', actual, expected);
   }
@@ -191,7 +191,7 @@ export class Oracle {
   #applyTo(tracked: TrackedMachine, commands: readonly Uint8Array[]): string[] {
     tracked.appliedCount += commands.length;
     const call = `apply([${commands.map(previewBytes).join(', ')}])`;
-    return this.#callGuarded(tracked, call, () =>
+    return this.#callOrFail(tracked, call, () =>
       applyChecked(
         tracked.machine,
         commands.map((command) => copyWithPadding(tracked.name, command)),
@@ -199,7 +199,7 @@ export class Oracle {
     ).map(formatValue);
   }
 
-  #callGuarded<T>({ isRestored }: TrackedMachine, call: string, run: () => T): T {
+  #callOrFail<T>({ isRestored }: TrackedMachine, call: string, run: () => T): T {
     try {
       return run();
     } catch (cause) {

@@ -1,7 +1,7 @@
 import type { Storage } from '../storage/index.js';
 import type { VirtualTime } from './virtual-clock.js';
 
-const CLOCK_UPDATE_MS = 100;
+const CLOCK_UPDATE_INTERVAL_MS = 100;
 
 export interface StorageDriverOptions {
   /** Returns false once the storage engine is closed. */
@@ -22,7 +22,7 @@ export class StorageDriver {
   readonly #storage: Storage;
   readonly #time: VirtualTime;
   readonly #options: StorageDriverOptions;
-  #isWorking = false;
+  #isStepScheduled = false;
 
   constructor(storage: Storage, time: VirtualTime, options: StorageDriverOptions) {
     this.#storage = storage;
@@ -34,10 +34,10 @@ export class StorageDriver {
   /** Runs storage steps one after another until no work remains. */
   runPendingSteps(): void {
     const options = this.#options;
-    if (this.#isWorking || !options.isOpen()) return;
-    this.#isWorking = true;
+    if (this.#isStepScheduled || !options.isOpen()) return;
+    this.#isStepScheduled = true;
     this.#time.at(this.#time.now() + options.stepDurationMs(), () => {
-      this.#isWorking = false;
+      this.#isStepScheduled = false;
       if (!options.isOpen() || options.isStalled() || !this.#storage.step()) return;
       options.onProgress();
       this.runPendingSteps();
@@ -52,6 +52,6 @@ export class StorageDriver {
     if (!this.#options.isOpen()) return;
     this.#storage.setNow(Math.floor(this.#time.now()));
     this.runPendingSteps();
-    this.#time.at(this.#time.now() + CLOCK_UPDATE_MS, () => this.#updateClock());
+    this.#time.at(this.#time.now() + CLOCK_UPDATE_INTERVAL_MS, () => this.#updateClock());
   }
 }

@@ -194,15 +194,15 @@ export async function restoreDataDir(
  *   `ERAFT_DISK_FULL`. Nothing has changed in these cases.
  */
 export async function recoverDataDir(
-  survivorToken: number,
-  snapshotIds: readonly string[],
+  storageHandle: number,
+  pendingSnapshotIds: readonly string[],
   conf: Uint8Array,
   options: Pick<StorageOptions, 'dir' | 'directoryId'>,
 ): Promise<string> {
   // The options type requires a node id and a bootstrap id. Zero and '' leave them unspecified.
   const nativeOptions = toEngineOptions({ ...options, nodeId: 0, bootstrapId: '', onProgress: () => undefined });
   try {
-    return await loadAddon().Engine.recover(survivorToken, [...snapshotIds], conf, nativeOptions);
+    return await loadAddon().Engine.recover(storageHandle, [...pendingSnapshotIds], conf, nativeOptions);
   } catch (error) {
     throw toEraftError(error);
   }

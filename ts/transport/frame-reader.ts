@@ -22,7 +22,7 @@ export class FrameReader {
   frameBytesMax: number;
   readonly #initialBytes: number;
   #buffer: Uint8Array;
-  #used = 0;
+  #usedBytes = 0;
   #prefix: PeerPrefix | null = null; // the parsed prefix of the incomplete frame, if it has arrived
   #nextFrameNumber = 0;
 
@@ -34,12 +34,12 @@ export class FrameReader {
 
   /** The total size of the partly received frame, as far as it is known. Zero if there is none. */
   get partialBytes(): number {
-    return this.#used === 0 ? 0 : PEER_PREFIX_BYTES + (this.#prefix?.length ?? 0);
+    return this.#usedBytes === 0 ? 0 : PEER_PREFIX_BYTES + (this.#prefix?.length ?? 0);
   }
 
   /** Returns the part of the buffer into which the next bytes must be received. It is never empty. */
   freeSpace(): Uint8Array {
-    return this.#buffer.subarray(this.#used);
+    return this.#buffer.subarray(this.#usedBytes);
   }
 
   /**
@@ -47,13 +47,13 @@ export class FrameReader {
    * frame's `head` and `tail` point into the buffer, so `sink` must not keep them.
    * @throws EraftError `ERAFT_BAD_REQUEST` if a frame is invalid.
    */
-  onReceived(bytes: number, sink: FrameSink): void {
-    this.#used += bytes;
+  onReceived(byteCount: number, sink: FrameSink): void {
+    this.#usedBytes += byteCount;
     let start = 0;
     for (;;) {
-      const available = this.#used - start;
+      const available = this.#usedBytes - start;
       if (available < PEER_PREFIX_BYTES) break;
-      this.#prefix ??= this.#nextPrefix(start);
+      this.#prefix ??= this.#readAndCheckPrefix(start);
       const { kind, length, headLength } = this.#prefix;
       if (available < PEER_PREFIX_BYTES + length) break;
       const headStart = start + PEER_PREFIX_BYTES;
@@ -80,7 +80,7 @@ export class FrameReader {
     }
   }
 
-  #nextPrefix(offset: number): PeerPrefix {
+  #readAndCheckPrefix(offset: number): PeerPrefix {
     const prefix = readPeerPrefix(this.#buffer, offset, this.frameBytesMax);
     if (prefix.sequence !== this.#nextFrameNumber)
       throw malformed(`received frame number ${prefix.sequence}, expected ${this.#nextFrameNumber}`);
@@ -94,15 +94,15 @@ export class FrameReader {
    * grown large, returns to the initial size.
    */
   #keepRemainder(start: number): void {
-    const remaining = this.#used - start;
+    const remaining = this.#usedBytes - start;
     const needed = this.#prefix === null ? this.#initialBytes : PEER_PREFIX_BYTES + this.#prefix.length;
     if (needed > this.#buffer.length || (remaining === 0 && this.#buffer.length > 4 * this.#initialBytes)) {
       const resized = new Uint8Array(Math.max(needed, this.#initialBytes));
-      resized.set(this.#buffer.subarray(start, this.#used));
+      resized.set(this.#buffer.subarray(start, this.#usedBytes));
       this.#buffer = resized;
     } else if (start > 0) {
-      this.#buffer.copyWithin(0, start, this.#used);
+      this.#buffer.copyWithin(0, start, this.#usedBytes);
     }
-    this.#used = remaining;
+    this.#usedBytes = remaining;
   }
 }

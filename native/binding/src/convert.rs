@@ -9,7 +9,7 @@ use napi::bindgen_prelude::Uint8ArraySlice;
 pub type JsResult<T> = Result<T, Error<ErrorCode>>;
 
 /// The largest safe integer in JavaScript.
-const INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
+const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 
 pub fn to_js_error(error: EngineError) -> Error<ErrorCode> {
     Error::new(error.code, error.message)
@@ -22,7 +22,7 @@ pub fn bad_request(message: String) -> Error<ErrorCode> {
 /// Converts a JavaScript number, which must be an integer from 0 to 2^53 - 1. `name` identifies the
 /// argument in the error message.
 pub fn to_u64(name: &str, value: f64) -> JsResult<u64> {
-    if (0.0..=INTEGER_MAX).contains(&value) && value.fract() == 0.0 {
+    if (0.0..=SAFE_INTEGER_MAX).contains(&value) && value.fract() == 0.0 {
         Ok(value as u64)
     } else {
         Err(bad_request(format!(
@@ -34,7 +34,7 @@ pub fn to_u64(name: &str, value: f64) -> JsResult<u64> {
 /// Converts a u64 for JavaScript. This is exact, because the value either came from JavaScript or
 /// is a count that cannot reach 2^53.
 pub fn to_js_number(value: u64) -> f64 {
-    debug_assert!(value as f64 <= INTEGER_MAX);
+    debug_assert!(value as f64 <= SAFE_INTEGER_MAX);
     value as f64
 }
 
@@ -54,7 +54,7 @@ pub fn input_slice<'a>(
 
 /// Returns `buffer[start..]` for writing, after a bounds check.
 pub fn output_slice<'a>(buffer: &'a mut Uint8ArraySlice<'_>, start: u32) -> JsResult<&'a mut [u8]> {
-    let bytes = buffer.len();
+    let length = buffer.len();
     // SAFETY: the call runs on the JavaScript thread, so no JavaScript code accesses the buffer
     // during it. No other thread does either, because ts/storage allocates the buffers and never
     // uses a SharedArrayBuffer. No other Rust slice aliases the buffer: calls that take two buffers
@@ -62,7 +62,7 @@ pub fn output_slice<'a>(buffer: &'a mut Uint8ArraySlice<'_>, start: u32) -> JsRe
     let memory = unsafe { buffer.as_mut() };
     memory.get_mut(start as usize..).ok_or_else(|| {
         bad_request(format!(
-            "the offset {start} is past the end of the buffer of {bytes} bytes"
+            "the offset {start} is past the end of the buffer of {length} bytes"
         ))
     })
 }

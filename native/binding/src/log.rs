@@ -70,22 +70,22 @@ impl Engine {
         };
         let payload_bytes =
             (payload_end as usize).checked_sub(start as usize + record::RECORD_HEADER_BYTES);
-        let payload_bytes =
-            payload_bytes.filter(|&bytes| bytes <= record::RECORD_PAYLOAD_BYTES_MAX && kind != 0);
+        let payload_bytes = payload_bytes
+            .filter(|&record_bytes| record_bytes <= record::RECORD_PAYLOAD_BYTES_MAX && kind != 0);
         let payload_bytes = payload_bytes.ok_or_else(|| {
             bad_request(format!(
                 "invalid record: kind {kind}, range {start}..{payload_end}"
             ))
         })?;
-        let bytes = record::padded_size(payload_bytes);
+        let record_bytes = record::padded_size(payload_bytes);
         let target = output_slice(&mut buffer, start)?;
-        let target = target.get_mut(..bytes).ok_or_else(|| {
+        let target = target.get_mut(..record_bytes).ok_or_else(|| {
             bad_request(format!(
-                "the buffer is too small for {bytes} bytes at offset {start}"
+                "the buffer is too small for {record_bytes} bytes at offset {start}"
             ))
         })?;
         record::seal_payload(target, payload_bytes, &header);
-        Ok(start + bytes as u32)
+        Ok(start + record_bytes as u32)
     }
 
     /// Validates the records in buffer[start..end), and writes eight numbers per record into `out`:

@@ -35,7 +35,7 @@ const SEGMENT_BYTES: u64 = 64 << 20;
 const QUEUE_DEPTH: u64 = 4;
 /// As in `eraft serve`, the WAL's writer thread and the thread that submits records busy-poll this
 /// long before they sleep.
-const POLL: Duration = Duration::from_millis(1);
+const BUSY_POLL_DURATION: Duration = Duration::from_millis(1);
 const WARM_UP: Duration = Duration::from_millis(300);
 
 struct BenchConfig {
@@ -117,9 +117,9 @@ struct Baseline {
     file: File,
     buffer: Vec<u8>,
     /// Offset of the first address in `buffer` that is aligned as `O_DIRECT` requires.
-    start: usize,
+    aligned_start: usize,
     bytes: usize,
-    offset: u64,
+    file_offset: u64,
     /// True if the file uses `O_DSYNC`, so that no separate sync is needed.
     uses_dsync: bool,
 }
@@ -128,7 +128,7 @@ impl Baseline {
     /// `dsync` has an effect only in direct mode.
     fn open(config: &BenchConfig, dsync: bool) -> AnyResult<Self> {
         let path = config.dir.join(format!("bare-{dsync}"));
-        write_file(&path)?;
+        create_zeroed_file(&path)?;
         let uses_dsync = config.direct && dsync;
         let mut flags = if config.direct { direct_flag()? } else { 0 };
         if uses_dsync {
@@ -144,34 +144,34 @@ impl Baseline {
         Ok(Self {
             file,
             buffer,
-            start,
+            aligned_start: start,
             bytes: config.bytes,
-            offset: 0,
+            file_offset: 0,
             uses_dsync,
         })
     }
 
     fn run(&mut self, duration: Duration) -> AnyResult<Vec<u64>> {
-        let record = &self.buffer[self.start..self.start + self.bytes];
+        let record = &self.buffer[self.aligned_start..self.aligned_start + self.bytes];
         let mut nanos = Vec::new();
         let started = Instant::now();
         while started.elapsed() < duration {
             let before = Instant::now();
-            self.file.write_all_at(record, self.offset)?;
+            self.file.write_all_at(record, self.file_offset)?;
             if !self.uses_dsync {
                 self.file.sync_data()?;
             }
             nanos.push(before.elapsed().as_nanos() as u64);
-            self.offset += self.bytes as u64;
-            if self.offset + self.bytes as u64 > BASELINE_FILE_BYTES {
-                self.offset = 0;
+            self.file_offset += self.bytes as u64;
+            if self.file_offset + self.bytes as u64 > BASELINE_FILE_BYTES {
+                self.file_offset = 0;
             }
         }
         Ok(nanos)
     }
 }
 
-fn write_file(path: &Path) -> AnyResult<()> {
+fn create_zeroed_file(path: &Path) -> AnyResult<()> {
     let file = File::create_new(path)?;
     let zeros = vec![0; MIB];
     for offset in (0..BASELINE_FILE_BYTES).step_by(MIB) {
@@ -197,7 +197,7 @@ struct WalBench {
     notified: Receiver<()>,
     /// True from when the WAL sends a progress notification until it is received. As in the storage
     /// engine, no further one is sent in that time.
-    pending: Arc<AtomicBool>,
+    is_notification_pending: Arc<AtomicBool>,
     payload: Vec<u8>,
     last_index: u64,
     /// The number of records between compactions. Compacting makes the WAL recycle its files, as it
@@ -220,7 +220,7 @@ impl WalBench {
             frame_bytes_max: 1,
             threads: true,
             direct_io: config.direct,
-            busy_poll: POLL,
+            busy_poll: BUSY_POLL_DURATION,
             // Normally random, to tell new frames from those left in a recycled file.
             salt: 1,
             repair_groups: Vec::new(),
@@ -242,7 +242,7 @@ impl WalBench {
         Ok(Self {
             wal,
             notified,
-            pending,
+            is_notification_pending: pending,
             payload: vec![0xa5; config.bytes - RECORD_HEADER_BYTES],
             last_index: 0,
             compact_every: SEGMENT_BYTES / 4 / config.bytes as u64,
@@ -261,7 +261,7 @@ impl WalBench {
         let mut before = started;
         while before - started < duration {
             self.wait_for_notification()?;
-            let now_durable = self.durable()?;
+            let now_durable = self.durable_seq()?;
             if now_durable == durable {
                 continue; // woken, but no further record is durable
             }
@@ -274,7 +274,7 @@ impl WalBench {
                 wal_seq = self.submit()?;
             }
         }
-        self.wait_for(wal_seq)?;
+        self.wait_until_durable(wal_seq)?;
         Ok(nanos)
     }
 
@@ -285,7 +285,7 @@ impl WalBench {
             let batch = self.next_batch();
             let before = Instant::now();
             let wal_seq = self.wal.submit(batch)?;
-            self.wait_for(wal_seq)?;
+            self.wait_until_durable(wal_seq)?;
             nanos.push(before.elapsed().as_nanos() as u64);
         }
         Ok(nanos)
@@ -319,15 +319,15 @@ impl WalBench {
         }
     }
 
-    fn durable(&self) -> AnyResult<u64> {
+    fn durable_seq(&self) -> AnyResult<u64> {
         match self.wal.failure() {
             Some(failure) => Err(failure.into()),
             None => Ok(self.wal.durable_seq()),
         }
     }
 
-    fn wait_for(&self, wal_seq: u64) -> AnyResult<()> {
-        while self.durable()? < wal_seq {
+    fn wait_until_durable(&self, wal_seq: u64) -> AnyResult<()> {
+        while self.durable_seq()? < wal_seq {
             self.wait_for_notification()?;
         }
         Ok(())
@@ -335,11 +335,13 @@ impl WalBench {
 
     fn wait_for_notification(&self) -> AnyResult<()> {
         let since = Instant::now();
-        while !self.pending.load(Ordering::Acquire) && since.elapsed() < POLL {
+        while !self.is_notification_pending.load(Ordering::Acquire)
+            && since.elapsed() < BUSY_POLL_DURATION
+        {
             std::thread::yield_now();
         }
         self.notified.recv()?;
-        self.pending.store(false, Ordering::Release);
+        self.is_notification_pending.store(false, Ordering::Release);
         Ok(())
     }
 }

@@ -84,8 +84,11 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine1.start(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('indexer/cursor')), /ready/);
     await machine1.retryUntil('curl 127.0.0.1:2460/v1/kv/indexer/cursor');
     await machine1.start(takeSnippet('eraft watch'), /changed/);
-    const report = takeSnippet('report/lock').replace('https://example.com/figures', 'http://127.0.0.1:2460/health');
-    await machine1.run(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('kv.touch'), report), /^true\n$/);
+    const reportSnippet = takeSnippet('report/lock').replace(
+      'https://example.com/figures',
+      'http://127.0.0.1:2460/health',
+    );
+    await machine1.run(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('kv.touch'), reportSnippet), /^true\n$/);
     await machine1.start(
       sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('kv.holder')),
       /value: '10.0.0.7:8080', token: \d+.*ready/s,
@@ -139,9 +142,9 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine2.run(`cd /var/lib && ${sandbox.programCommand(takeSnippet('const remote'))}`, /^Ada\n$/);
     await machine2.run(sandbox.programCommand(takeSnippet('billing'), 'await client.close()'), /closed/);
 
-    const calls = ['getMany', 'minRevision', 'kv.scan', 'deleteRange', 'Promise.all', 'compareAndSwap'];
+    const callFragments = ['getMany', 'minRevision', 'kv.scan', 'deleteRange', 'Promise.all', 'compareAndSwap'];
     // Each snippet gets its own block, so that their variable names cannot clash.
-    const blocks = [...calls, 'AbortSignal'].map((fragment) => `{\n${takeSnippet(fragment)}}`);
+    const blocks = [...callFragments, 'AbortSignal'].map((fragment) => `{\n${takeSnippet(fragment)}}`);
     const combinedProgram = sandbox.programCommand(
       OPEN_STORE_PRELUDE,
       ...blocks,
@@ -158,14 +161,14 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
       ),
     ]);
 
-    const remote = CONNECT_PRELUDE.replace(`'127.0.0.1:2460'`, `'10.0.0.2:2460', { timeoutMs: 60_000 }`);
+    const remotePrelude = CONNECT_PRELUDE.replace(`'127.0.0.1:2460'`, `'10.0.0.2:2460', { timeoutMs: 60_000 }`);
     for (const n of [4, 5])
       servers.push(
         await (await sandbox.addMachine(n)).start(`${serve(n)} --peer-listen 10.0.0.${n}:2470 --join 10.0.0.2:2460`),
       );
-    await machine1.run(sandbox.programCommand(remote, takeSnippet('cluster.replace')), /1 voter true/);
+    await machine1.run(sandbox.programCommand(remotePrelude, takeSnippet('cluster.replace')), /1 voter true/);
     await first.stop();
-    await machine1.run(sandbox.programCommand(remote, takeSnippet('cluster.split')), /^3 m /m);
+    await machine1.run(sandbox.programCommand(remotePrelude, takeSnippet('cluster.split')), /^3 m /m);
     await stopAll(servers);
     await machine1.run(
       sandbox.programCommand(takeSnippet('Store.recover'), 'console.log(oldDataDir)'),
@@ -190,13 +193,13 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
 
   async 'docs/redis.md'(sandbox, takeSnippet) {
     const [machine1, machine2] = await sandbox.addThreeMachines();
-    const set = takeSnippet('redis-cli set');
+    const setCommand = takeSnippet('redis-cli set');
     await machine2.run('cd /var/lib');
     await machine2.start(takeSnippet('eraft serve'));
     await machine2.retryUntil(READY_CHECK);
-    await machine2.run(set, /^OK/);
+    await machine2.run(setCommand, /^OK/);
     await machine1.start(takeSnippet('eraft cluster'));
-    await machine1.run(set, /^OK/);
+    await machine1.run(setCommand, /^OK/);
     const imports = `import { Redis } from 'ioredis'; import { createSentinel } from 'redis';`;
     // Assign the snippet's two clients to `a` and `b`. `$&` is the matched text.
     const clients = takeSnippet('sentinels')

@@ -16,7 +16,7 @@ import {
   votersPattern,
 } from './doc-test.js';
 
-const SERVE = `eraft serve --id 1 --data-dir /var/lib/eraft --listen 10.0.0.1:2460 --insecure --peers ${PEER_LIST}`;
+const SERVE_COMMAND = `eraft serve --id 1 --data-dir /var/lib/eraft --listen 10.0.0.1:2460 --insecure --peers ${PEER_LIST}`;
 
 async function testHealthAndBackup(machine1: Machine, takeSnippet: TakeSnippet): Promise<void> {
   const server = await machine1.start(takeSnippet('--label'));
@@ -55,9 +55,9 @@ async function testOperationsPage(sandbox: Sandbox, takeSnippet: TakeSnippet): P
   const machines = await sandbox.addThreeMachines();
   const [machine1, machine2, machine3] = machines;
   await testHealthAndBackup(machine1, takeSnippet);
-  const restore = takeSnippet('restore all.snap');
-  await Promise.all(machines.map((machine, i) => machine.run(forMachine(i + 1, restore))));
-  const servers = await startOnEach(machines, SERVE);
+  const restoreCommand = takeSnippet('restore all.snap');
+  await Promise.all(machines.map((machine, i) => machine.run(forMachine(i + 1, restoreCommand))));
+  const servers = await startOnEach(machines, SERVE_COMMAND);
   // Below, `/^2 \*/` matches a node list in which node 2 is marked as the leader.
   await machine1.run(takeSnippet('export ERAFT_ENDPOINTS'));
   await machine1.retryUntil('eraft get greeting', /^hello/);
@@ -65,11 +65,11 @@ async function testOperationsPage(sandbox: Sandbox, takeSnippet: TakeSnippet): P
 
   // Kill node 3, and replace it with node 4.
   await servers.pop()?.stop('KILL');
-  const join = takeSnippet('--listen 10.0.0.4');
-  servers.push(await (await sandbox.addMachine(4)).start(join));
+  const joinCommand = takeSnippet('--listen 10.0.0.4');
+  servers.push(await (await sandbox.addMachine(4)).start(joinCommand));
   await machine1.run(takeSnippet('node list'), /^4 +learner/m);
   await machine1.run(takeSnippet('node replace'), /^4 +voter/m);
-  for (const n of [5, 6]) servers.push(await (await sandbox.addMachine(n)).start(forMachine(n, join)));
+  for (const n of [5, 6]) servers.push(await (await sandbox.addMachine(n)).start(forMachine(n, joinCommand)));
   await machine1.run(takeSnippet('node voters'));
   await machine1.retryUntil('eraft node list', votersPattern(5));
   await testShardCommands(machine1, takeSnippet);
@@ -84,11 +84,11 @@ async function testOperationsPage(sandbox: Sandbox, takeSnippet: TakeSnippet): P
     `echo yes | script -qec 'bash recover.sh' /dev/null`,
     /\/var\/lib\/eraft\b.*\byes\b.*\/var\/lib\/eraft\/before-recovery/s,
   );
-  await machine1.start(SERVE);
-  const rejoin = takeSnippet('--listen 10.0.0.2');
+  await machine1.start(SERVE_COMMAND);
+  const rejoinCommand = takeSnippet('--listen 10.0.0.2');
   for (const [i, machine] of [machine2, machine3].entries()) {
     await machine.run('rm -r /var/lib/eraft');
-    await machine.start(forMachine(i + 2, rejoin));
+    await machine.start(forMachine(i + 2, rejoinCommand));
   }
   await machine1.retryUntil('eraft node list', votersPattern(3));
   await machine1.run('eraft get greeting', /^hello/);
@@ -100,7 +100,7 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
   async 'docs/recipes.md'(sandbox, takeSnippet) {
     const machines = await sandbox.addThreeMachines();
     const [machine1, machine2] = machines;
-    const servers = await startOnEach(machines, SERVE);
+    const servers = await startOnEach(machines, SERVE_COMMAND);
     await machine1.run('export ERAFT_ENDPOINTS=10.0.0.1:2460');
     await machine1.retryUntil('eraft put greeting moved');
     await machine1.run(takeSnippet('eraft backup'));

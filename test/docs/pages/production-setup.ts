@@ -12,8 +12,8 @@ export const PRODUCTION_SETUP_DOC_TESTS: DocTests = {
     const [machine1] = machines;
     await machine1.run(takeSnippet('cert init'));
     await machine1.run(takeSnippet('root.token'));
-    const serve = takeSnippet('eraft serve');
-    await startOnEach(machines, serve);
+    const serveCommand = takeSnippet('eraft serve');
+    await startOnEach(machines, serveCommand);
     await machine1.run(takeSnippet('export'));
     // Waits until three voters are connected.
     await machine1.retryUntil('eraft node list', votersPattern(3));
@@ -21,17 +21,17 @@ export const PRODUCTION_SETUP_DOC_TESTS: DocTests = {
 
     await machine1.run(takeSnippet('cert node 4'));
     // Adapts the `serve` command for a fourth machine, which joins the running cluster and is assigned an id.
-    const join = forMachine(4, serve)
+    const joinCommand = forMachine(4, serveCommand)
       .replace('--id 4', '')
       .replace(/--peers \S+/, '--peer-listen 10.0.0.4:2470 --join 10.0.0.1:2470');
-    await (await sandbox.addMachine(4)).start(join);
+    await (await sandbox.addMachine(4)).start(joinCommand);
 
     await machine1.run(takeSnippet('cert client'));
     await machine1.run(takeSnippet('user add'));
     // From here on, the client certificate alone must authenticate the user.
     await machine1.run('unset ERAFT_TOKEN_FILE');
-    const alice = '--tls-cert eraft-certs/client-alice.crt --tls-key eraft-certs/client-alice.key';
-    await machine1.retryUntil(`eraft node list ${alice}`, /^4 +learner +yes/m);
+    const aliceFlags = '--tls-cert eraft-certs/client-alice.crt --tls-key eraft-certs/client-alice.key';
+    await machine1.retryUntil(`eraft node list ${aliceFlags}`, /^4 +learner +yes/m);
 
     // Replaces the certificate of node 1, which must start to serve the new one without a restart.
     await machine1.run(takeSnippet('--force'));
@@ -50,14 +50,14 @@ export const PRODUCTION_SETUP_DOC_TESTS: DocTests = {
       await machine1.run(takeSnippet(fragment));
     await machine1.run(takeSnippet('user list'), /ada.*prometheus.*shop/s);
     await machine1.run(takeSnippet('eraft put'));
-    const read = takeSnippet('curl');
-    await machine1.run(read, /^yes$/);
+    const readCommand = takeSnippet('curl');
+    await machine1.run(readCommand, /^yes$/);
     await machine1.run(takeSnippet('user token'));
     await machine1.run(takeSnippet('user set'));
-    await machine1.run(read, /^yes$/);
+    await machine1.run(readCommand, /^yes$/);
     await machine1.run(takeSnippet('user revoke'));
     // The shell's `!` inverts the exit code: the read must now fail.
-    await machine1.run(`! ${read}`, /401/);
+    await machine1.run(`! ${readCommand}`, /401/);
     await machine1.run(takeSnippet('user remove'));
   },
 

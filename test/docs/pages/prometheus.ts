@@ -63,8 +63,8 @@ async function checkQueries(machine: Machine): Promise<void> {
   const { panels, templating } = JSON.parse(readText('deploy/grafana/eraft.json'));
   for (const { title, targets = [] } of panels) {
     // The test's own requests must make these panels nonzero.
-    const isUnderLoad = ['Writes', 'Reads', 'Event loop'].includes(title);
-    for (const { expr } of targets) await waitForData(machine, isUnderLoad ? `${expr} > 0` : expr);
+    const mustBeNonzero = ['Writes', 'Reads', 'Event loop'].includes(title);
+    for (const { expr } of targets) await waitForData(machine, mustBeNonzero ? `${expr} > 0` : expr);
   }
   // Also check the queries of the dashboard's variables. The first variable only selects the data source.
   for (const { query: variableQuery } of templating.list.slice(1)) {
@@ -93,9 +93,9 @@ export async function testPrometheus(sandbox: Sandbox, takeSnippet: TakeSnippet)
   await machine.run('eraft shard split m');
   await waitForData(machine, 'sum(up) == 3');
 
-  const asRoot = `${CURL} --oauth2-bearer $(cat $ERAFT_TOKEN_FILE) https://10.0.0.1:2460/v1`;
+  const curlAsRoot = `${CURL} --oauth2-bearer $(cat $ERAFT_TOKEN_FILE) https://10.0.0.1:2460/v1`;
   // Generate writes, reads and a scan. curl expands `[a-z]` to one request per letter.
-  await machine.retryUntil(`${asRoot}/kv/[a-z] -X PUT -d value && ${asRoot}/kv/[a-z] && ${asRoot}/scan`);
+  await machine.retryUntil(`${curlAsRoot}/kv/[a-z] -X PUT -d value && ${curlAsRoot}/kv/[a-z] && ${curlAsRoot}/scan`);
   const metricsText = await machine.run(
     `${CURL} --oauth2-bearer $(cat monitoring/eraft.token) https://10.0.0.1:2460/metrics | tee metrics`,
   );

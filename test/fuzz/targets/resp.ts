@@ -17,15 +17,15 @@ const isExpectedError = (error: unknown): boolean =>
 /** Returns the arguments of each complete command in the byte stream, or undefined if there is none. */
 function readRequests(chunks: readonly Buffer[]): string[][] | undefined {
   const reader = new RequestReader();
-  const results = [];
-  let bytes = 0;
+  const commands = [];
+  let receivedBytes = 0;
   for (const chunk of chunks) {
     reader.append(chunk);
-    bytes += chunk.length;
-    for (let args = reader.next(); args !== undefined; args = reader.next()) results.push(args);
-    assert.ok(reader.memoryBytes <= 2 * bytes, 'the reader allocated memory for bytes that have not arrived');
+    receivedBytes += chunk.length;
+    for (let args = reader.next(); args !== undefined; args = reader.next()) commands.push(args);
+    assert.ok(reader.memoryBytes <= 2 * receivedBytes, 'the reader allocated memory for bytes that have not arrived');
   }
-  return results.length === 0 ? undefined : results.map((args) => args.map(textOf));
+  return commands.length === 0 ? undefined : commands.map((args) => args.map(textOf));
 }
 
 const encode = (commands: readonly string[][]): string => commands.map((args) => array(args.map(bulk))).join('');

@@ -53,7 +53,7 @@ function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) =
   return results;
 }
 
-const entries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
+const readEntries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
 
 /** Builds a watch response with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
 function buildChangePage(): Uint8Array {
@@ -77,7 +77,7 @@ function readMessages(chunks: readonly Buffer[]): unknown[] {
     onCloseFrame: (code) => results.push(code),
   });
   const initialBufferBytes = reader.freeSpace().length;
-  for (const chunk of chunks) reader.push(chunk);
+  for (const chunk of chunks) reader.copyAndParse(chunk);
   assert.ok(
     reader.freeSpace().length <= initialBufferBytes,
     'the receive buffer grew for a message that exceeds the limit',
@@ -149,7 +149,7 @@ export const RESPONSES: Target = {
   },
   'read-result': {
     samples: [buildReadResult(8, [ENTRY, { present: false }, { present: true, valueOmitted: true, valueLength: 9 }])],
-    decode: (body) => entries(decodeReadResult(body).entries),
+    decode: (body) => readEntries(decodeReadResult(body).entries),
   },
   'scan-page': {
     samples: [
@@ -160,7 +160,7 @@ export const RESPONSES: Target = {
         entries: [KEY_A, KEY_M].map((key) => ({ ...ENTRY, key })),
       }),
     ],
-    decode: (body) => entries(decodeScanPage(body).entries),
+    decode: (body) => readEntries(decodeScanPage(body).entries),
   },
   'change-page': {
     samples: [buildChangePage()],

@@ -50,7 +50,7 @@ function fetchSources(workspace: Workspace): Promise<string> {
 }
 
 /** Copies the Redis tests to `directory` and adds the test filter to their runner. The test bodies are not changed. */
-function prepare(source: string, directory: string): void {
+function copyTestsWithFilter(source: string, directory: string): void {
   cpSync(join(source, 'tests'), join(directory, 'tests'), { recursive: true });
   const edit = (file: string, from: string, to: string): void => {
     const path = join(directory, 'tests', file);
@@ -72,8 +72,11 @@ function prepare(source: string, directory: string): void {
     .map((name) => `{${name}}`);
   // The Tcl variables that filter.tcl reads: a pattern of the unsupported commands, and substrings of the names of the
   // tests to skip.
-  const lists = `set ::absent {${redisCommands.filter((name) => !supportedCommands.has(name)).join('|')}}\nset ::differences {${differences.join(' ')}}`;
-  appendFileSync(join(directory, 'tests/support/test.tcl'), `\n${lists}\n${readText('test/redis/suite/filter.tcl')}`);
+  const tclVariables = `set ::absent {${redisCommands.filter((name) => !supportedCommands.has(name)).join('|')}}\nset ::differences {${differences.join(' ')}}`;
+  appendFileSync(
+    join(directory, 'tests/support/test.tcl'),
+    `\n${tclVariables}\n${readText('test/redis/suite/filter.tcl')}`,
+  );
 }
 
 const { values } = parseArgs({
@@ -82,7 +85,7 @@ const { values } = parseArgs({
 });
 const workspace = new Workspace('suite');
 try {
-  prepare(values.source ?? (await fetchSources(workspace)), workspace.dir);
+  copyTestsWithFilter(values.source ?? (await fetchSources(workspace)), workspace.dir);
   await using store = await Store.open({ dir: join(workspace.dir, 'data') });
   const port = await freePort();
   await store.serve({ listen: '127.0.0.1:0', redis: `127.0.0.1:${port}` });

@@ -21,7 +21,7 @@ const SPLITS = '369';
 /**
  * Simulates full send queues to `node`: all frames from other nodes are dropped until the returned function is called.
  */
-function fillQueues({ sim: { hub } }: ShardedHarness, node: number): () => void {
+function simulateFullQueuesTo({ sim: { hub } }: ShardedHarness, node: number): () => void {
   const transmit = hub.transmit.bind(hub);
   hub.transmit = (from, to, frame) => (to !== node || from.id === node) && transmit(from, to, frame);
   return () => {
@@ -57,7 +57,7 @@ test('when the meta leader misses the broadcast of a split, the new shard is sti
   const [maxGroupId, lastIndexBefore] = [Math.max(...groupIds()), lastIndex()];
   const split = cluster.split(`${digit}5`);
   await harness.runUntil(() => lastIndex() > lastIndexBefore, 'the shard leader to append the split entry');
-  const drainQueues = fillQueues(harness, metaLeader);
+  const drainQueues = simulateFullQueuesTo(harness, metaLeader);
   await harness.runUntil(() => Math.max(...groupIds()) > maxGroupId, 'the child shard');
   await harness.runFor(400);
   drainQueues();
@@ -71,7 +71,7 @@ test('when the meta leader misses the leader change of a quiesced shard, the sha
   const { id, digit, metaLeader } = await remoteShard(harness);
   await harness.runFor(5_000); // The shard quiesces.
   const oldLeader = leaderOf(harness, id);
-  const drainQueues = fillQueues(harness, metaLeader);
+  const drainQueues = simulateFullQueuesTo(harness, metaLeader);
   await harness.crash(oldLeader);
   const others = harness.sim.ids.filter((node) => node !== oldLeader);
   await harness.runUntil(() => leaderOf(harness, id, others) !== 0, 'a new leader');

@@ -6,15 +6,15 @@ import { DIGIT_KEYS, LONG_TIMEOUT_MS, type ShardedHarness } from '../../support/
 
 const OPTIONS = { timeoutMs: LONG_TIMEOUT_MS };
 /** The upper bound of a background writer's random pause between appends. */
-const THINK_TIME_MS = 100;
+const PAUSE_MS_MAX = 100;
 
 /** Appends to a set of keys, and checks that each key contains every append exactly once and in order. */
 export class AppendChecker {
   readonly #harness: ShardedHarness;
   readonly #client: Store;
   readonly #expected: Map<string, string>;
-  #appends = 0;
-  #writers: Promise<void> | null = null;
+  #appendCount = 0;
+  #writersDone: Promise<void> | null = null;
   #isStopped = false;
 
   /**
@@ -28,12 +28,14 @@ export class AppendChecker {
   }
 
   get appends(): number {
-    return this.#appends;
+    return this.#appendCount;
   }
 
   /** Appends once to each key. Each value has `paddingBytes` of pseudo-random padding. */
-  async append(bytes = 20): Promise<void> {
-    await this.#harness.runUntilDone(Promise.all([...this.#expected.keys()].map((key) => this.#append(key, bytes))));
+  async append(paddingBytes = 20): Promise<void> {
+    await this.#harness.runUntilDone(
+      Promise.all([...this.#expected.keys()].map((key) => this.#append(key, paddingBytes))),
+    );
   }
 
   /** Asserts that each key has its expected value. */
@@ -49,13 +51,15 @@ export class AppendChecker {
   /** Starts one background writer per key, which appends sequentially and occasionally checks the value. */
   start(): void {
     this.#isStopped = false;
-    this.#writers = Promise.all([...this.#expected.keys()].map((key) => this.#writeLoop(key))).then(() => undefined);
+    this.#writersDone = Promise.all([...this.#expected.keys()].map((key) => this.#writeLoop(key))).then(
+      () => undefined,
+    );
   }
 
   /** Stops the background writers and checks every key. */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    await this.#harness.runUntilDone(this.#writers ?? Promise.resolve(), 'responses to all appends');
+    await this.#harness.runUntilDone(this.#writersDone ?? Promise.resolve(), 'responses to all appends');
     await this.check();
   }
 
@@ -63,14 +67,17 @@ export class AppendChecker {
     while (!this.#isStopped) {
       await this.#append(key, 10);
       if (this.#harness.randomInt(4) === 0) await this.#check(key);
-      await this.#harness.sleep(this.#harness.randomInt(THINK_TIME_MS));
+      await this.#harness.sleep(this.#harness.randomInt(PAUSE_MS_MAX));
     }
   }
 
-  async #append(key: string, bytes: number): Promise<void> {
+  async #append(key: string, paddingBytes: number): Promise<void> {
     // `x` and `y` mark the start and end of each appended value, and the counter makes it unique.
-    const prefix = `x ${key} ${this.#appends++} `;
-    const padding = createHash('shake256', { outputLength: bytes }).update(prefix).digest('base64').slice(0, bytes);
+    const prefix = `x ${key} ${this.#appendCount++} `;
+    const padding = createHash('shake256', { outputLength: paddingBytes })
+      .update(prefix)
+      .digest('base64')
+      .slice(0, paddingBytes);
     const value = `${prefix}${padding} y`;
     await this.#client.append(key, value, OPTIONS);
     this.#expected.set(key, this.#expected.get(key) + value);

@@ -21,17 +21,21 @@ const assertGolden = goldenFile(import.meta.url);
 
 const SPLIT_AFTER_MS = 1_200;
 const VALUE = seededBytes(8 * KiB);
-const BY_SIZE = { by: 'size', limit: MiB };
+const SIZE_SPLIT_REASON = { by: 'size', limit: MiB };
 
 /** Starts a simulated cluster of `nodes` nodes that has not been split yet. */
-function open(seed: number, nodes: number, extraOptions: Partial<KvNodeOptions> = {}): Promise<ShardedHarness> {
+function openUnsplitCluster(
+  seed: number,
+  nodes: number,
+  extraOptions: Partial<KvNodeOptions> = {},
+): Promise<ShardedHarness> {
   const options = { limits: { splitAfterMs: SPLIT_AFTER_MS }, storage: { flushLogBytes: 256 * KiB }, ...extraOptions };
   return ShardedHarness.open({ seed, nodes, splits: '', options });
 }
 
 const paddedKey = (i: number): string => String(i).padStart(6, '0');
 const sortedLines = (text: string): string => text.split('\n').sort().join('\n');
-const startOf = ({ start }: ShardInfo): string => Buffer.from(start).toString();
+const startKeyOf = ({ start }: ShardInfo): string => Buffer.from(start).toString();
 
 /** Writes `mib` MiB of values under numbered keys that start with `prefix`. */
 async function fill(harness: ShardedHarness, prefix: string, mib: number, ttlMs?: number): Promise<void> {
@@ -56,7 +60,11 @@ async function splitWarnings(harness: ShardedHarness): Promise<string> {
 }
 
 /** Calls `sendRequest` 1,000 times per second of virtual time for `ms` milliseconds, and waits for all responses. */
-async function load(harness: ShardedHarness, ms: number, sendRequest: (i: number) => Promise<unknown>): Promise<void> {
+async function generateLoad(
+  harness: ShardedHarness,
+  ms: number,
+  sendRequest: (i: number) => Promise<unknown>,
+): Promise<void> {
   const calls: Promise<unknown>[] = [];
   while (calls.length < ms) {
     for (let i = 0; i < 20; i++) calls.push(sendRequest(calls.length));
@@ -66,12 +74,12 @@ async function load(harness: ShardedHarness, ms: number, sendRequest: (i: number
 }
 
 test('a store over the size limit splits between key prefixes, keeps five replicas, and persists the split reason', async () => {
-  await using harness = await open(/* seed */ 4701, /* nodes */ 5);
+  await using harness = await openUnsplitCluster(/* seed */ 4701, /* nodes */ 5);
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
   await fill(harness, 'apples/', 0.6);
   assert.equal((await stableShards(harness))[0]?.origin, null);
   await fill(harness, 'pears/', 0.6);
-  const layout = (await stableShards(harness)).map((shard) => [startOf(shard), shard.nodes.length]);
+  const layout = (await stableShards(harness)).map((shard) => [startKeyOf(shard), shard.nodes.length]);
   assert.deepEqual(layout, [
     ['', 5],
     ['p', 5],
@@ -83,8 +91,8 @@ test('a store over the size limit splits between key prefixes, keeps five replic
   await stableShards(harness);
   const { shards = [], splitLimits } = await harness.runUntilDone(harness.sim.kvNode(6).service.clusterStatus());
   const origins = [
-    { from: 1, ...BY_SIZE },
-    { from: 2, ...BY_SIZE },
+    { from: 1, ...SIZE_SPLIT_REASON },
+    { from: 2, ...SIZE_SPLIT_REASON },
     { from: 3, by: 'manual', limit: 0 },
   ];
   assert.deepEqual(
@@ -96,7 +104,7 @@ test('a store over the size limit splits between key prefixes, keeps five replic
 });
 
 test('a store far over the size limit splits into even shards despite crashes, and split keys reveal no full key', async () => {
-  await using harness = await open(/* seed */ 4702, /* nodes */ 3);
+  await using harness = await openUnsplitCluster(/* seed */ 4702, /* nodes */ 3);
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
   // Null disables the limit.
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: null }));
@@ -110,7 +118,7 @@ test('a store far over the size limit splits into even shards despite crashes, a
   }
   await harness.runFor(6_000); // Long enough for a request that was lost in a crash to time out.
   // A split key is only a prefix of a padded number, so pad it with zeros. A full key would parse as NaN.
-  const startIndexes = (await stableShards(harness)).map((shard) => Number(startOf(shard).padEnd(6, '0')));
+  const startIndexes = (await stableShards(harness)).map((shard) => Number(startKeyOf(shard).padEnd(6, '0')));
   // The 4 MiB are 512 values of 8 KiB, so the last shard ends at index 512.
   const sizesMiB = startIndexes.map((first, i) => (((startIndexes[i + 1] ?? 512) - first) * VALUE.length) / MiB);
   assert.ok(
@@ -120,7 +128,7 @@ test('a store far over the size limit splits into even shards despite crashes, a
 });
 
 test('overwritten, deleted and expired data that is still on disk does not cause a split', async () => {
-  await using harness = await open(/* seed */ 4703, /* nodes */ 1);
+  await using harness = await openUnsplitCluster(/* seed */ 4703, /* nodes */ 1);
   await fill(harness, 'deleted/', 1);
   await fill(harness, 'expired/', 1, 5_000);
   for (let i = 0; i < 2; i++) await fill(harness, 'replaced/', 0.8);
@@ -132,7 +140,9 @@ test('overwritten, deleted and expired data that is still on disk does not cause
 });
 
 test('a shard with a placement override splits only after its release, and a shard with one large value never splits', async () => {
-  await using harness = await open(/* seed */ 4704, /* nodes */ 1, { storage: { segmentBytes: 4 * MiB } });
+  await using harness = await openUnsplitCluster(/* seed */ 4704, /* nodes */ 1, {
+    storage: { segmentBytes: 4 * MiB },
+  });
   await harness.runUntilDone(harness.cluster.split('m'));
   await harness.runUntilDone(harness.cluster.move(2, [1]));
   await fill(harness, 'a', 1.2);
@@ -146,7 +156,7 @@ test('a shard with a placement override splits only after its release, and a sha
 });
 
 test('a split command for an outdated key range is ignored', async () => {
-  await using harness = await open(/* seed */ 4705, /* nodes */ 1);
+  await using harness = await openUnsplitCluster(/* seed */ 4705, /* nodes */ 1);
   await harness.runUntilDone(harness.cluster.split('m'));
   // `end` is the shard's end key as the sender knows it. '' (unbounded) is outdated after the split at 'm'.
   const command = { type: 'split', group: 2, id: 99, key: 'l' } as const;
@@ -157,32 +167,32 @@ test('a split command for an outdated key range is ignored', async () => {
 });
 
 test('the store of a replicated state machine never splits', async () => {
-  await using harness = await open(/* seed */ 4706, /* nodes */ 1, { kind: 'stateMachine' });
+  await using harness = await openUnsplitCluster(/* seed */ 4706, /* nodes */ 1, { kind: 'stateMachine' });
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
   await fill(harness, '', 1.5);
   assert.equal((await stableShards(harness)).length, 1);
 });
 
 test('a hot shard splits at the median of its load, once a node is available to take half of it', async () => {
-  await using harness = await open(/* seed */ 4707, /* nodes */ 3);
+  await using harness = await openUnsplitCluster(/* seed */ 4707, /* nodes */ 3);
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 750 }));
   await fill(harness, 'cold/', 0.5);
   const call = (i: number) =>
     i % 2 === 0
       ? harness.client.put(`hot/a${harness.randomInt(100)}`, 'v')
       : harness.client.get(`hot/b${harness.randomInt(100)}`);
-  await load(harness, 2 * SPLIT_AFTER_MS, call);
+  await generateLoad(harness, 2 * SPLIT_AFTER_MS, call);
   assertGolden('too few nodes', await splitWarnings(harness));
   await harness.addNode();
-  await load(harness, 3 * SPLIT_AFTER_MS, call);
+  await generateLoad(harness, 3 * SPLIT_AFTER_MS, call);
   const shards = await stableShards(harness);
-  assert.deepEqual(shards.map(startOf), ['', 'hot/b']);
+  assert.deepEqual(shards.map(startKeyOf), ['', 'hot/b']);
   assert.deepEqual(shards[1]?.origin, { from: 2, by: 'load', limit: 750 });
   assert.notEqual(shards[0]?.leader, shards[1]?.leader);
 });
 
 test('load that a split would not spread causes no split, and the status gives the reason while the load lasts', async () => {
-  await using harness = await open(/* seed */ 4708, /* nodes */ 3);
+  await using harness = await openUnsplitCluster(/* seed */ 4708, /* nodes */ 3);
   await harness.addNode();
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 500 }));
   const { client } = harness;
@@ -197,7 +207,7 @@ test('load that a split would not spread causes no split, and the status gives t
     [undefined, 0.5, () => client.put(randomKey(), 'a short burst')],
   ];
   for (const [label, durationFactor, call] of loads) {
-    await load(harness, durationFactor * SPLIT_AFTER_MS, call);
+    await generateLoad(harness, durationFactor * SPLIT_AFTER_MS, call);
     if (label === undefined) assert.equal(await splitWarnings(harness), '');
     else assertGolden(label, await splitWarnings(harness));
     assert.equal((await stableShards(harness)).length, 1, label);
@@ -206,12 +216,12 @@ test('load that a split would not spread causes no split, and the status gives t
 });
 
 test('load, even on missing keys, causes at most four splits per node', async () => {
-  await using harness = await open(/* seed */ 4709, /* nodes */ 2);
+  await using harness = await openUnsplitCluster(/* seed */ 4709, /* nodes */ 2);
   await harness.runUntilDone(harness.cluster.split('m'));
   await harness.runUntilDone(harness.cluster.setReplicas(1));
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 100 }));
   const read = () => harness.client.get(paddedKey(harness.randomInt(1_000)));
-  await load(harness, 10 * SPLIT_AFTER_MS, () => Promise.all([read(), read(), read()]));
+  await generateLoad(harness, 10 * SPLIT_AFTER_MS, () => Promise.all([read(), read(), read()]));
   const warnings = await splitWarnings(harness);
   // Each warning must name the limit of eight splits: four for each of the two nodes. Its first number is the shard id.
   for (const warning of warnings.split('\n')) assert.ok(numbersIn(warning).slice(1).includes(8), warning);
@@ -222,7 +232,7 @@ test('load, even on missing keys, causes at most four splits per node', async ()
 });
 
 test('a store with one voter and one learner does not split automatically', async () => {
-  await using harness = await open(/* seed */ 4710, /* nodes */ 1);
+  await using harness = await openUnsplitCluster(/* seed */ 4710, /* nodes */ 1);
   await harness.addNode();
   await fill(harness, '', 1.2);
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
@@ -231,7 +241,9 @@ test('a store with one voter and one learner does not split automatically', asyn
 });
 
 test('when the first split happens while a node is being replaced, the new shards also move off that node', async () => {
-  await using harness = await open(/* seed */ 2, /* nodes */ 1, { limits: { snapshotBytesPerSecondMax: 256 * KiB } });
+  await using harness = await openUnsplitCluster(/* seed */ 2, /* nodes */ 1, {
+    limits: { snapshotBytesPerSecondMax: 256 * KiB },
+  });
   for (let i = 0; i < 500; i++) await harness.runUntilDone(harness.client.put(paddedKey(i), seededBytes(8 * KiB, i)));
   // After log compaction the new node needs a snapshot, whose low rate limit keeps the replacement in progress.
   await harness.runUntilDone(harness.client.compact());
@@ -247,11 +259,11 @@ test('when the first split happens while a node is being replaced, the new shard
 });
 
 test('load from cross-shard transactions splits the coordinator shard', async () => {
-  await using harness = await open(/* seed */ 4711, /* nodes */ 3);
+  await using harness = await openUnsplitCluster(/* seed */ 4711, /* nodes */ 3);
   await harness.addNode();
   await harness.runUntilDone(harness.cluster.split('m'));
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 750 }));
-  await load(harness, 3 * SPLIT_AFTER_MS, () =>
+  await generateLoad(harness, 3 * SPLIT_AFTER_MS, () =>
     // The coordinator is the shard that executes a cross-shard transaction.
     harness.client.transact([{ delete: 'a' }, { delete: `n${paddedKey(harness.randomInt(1_000))}` }]),
   );

@@ -65,10 +65,10 @@ for (const seed of seeds(4321)) {
     for (let round = 0; round < 5; round++) {
       // Move each shard to three consecutive nodes of the five, starting one node further in each round.
       const moves = shards.map(({ id }, i) => {
-        const first = round + i;
+        const firstNodeOffset = round + i;
         return harness.cluster.move(
           id,
-          [0, 1, 2].map((n) => 1 + ((first + n) % 5)),
+          [0, 1, 2].map((n) => 1 + ((firstNodeOffset + n) % 5)),
           options,
         );
       });

@@ -68,8 +68,8 @@ test('scans, backups and getMany return a point-in-time view while shards split 
     () => getManyValues(harness.textKv),
     () => backupValues(harness),
   ];
-  const writer = repeatUntilStopped(harness, () => incrementInOrder(harness.textKv));
-  const readers = reads.map((read) => repeatUntilStopped(harness, () => read().then(assertPointInTime)));
+  const stopWriter = repeatUntilStopped(harness, () => incrementInOrder(harness.textKv));
+  const stopReaders = reads.map((read) => repeatUntilStopped(harness, () => read().then(assertPointInTime)));
   for (const key of ['15', '25', '35']) {
     await harness.runUntilDone(harness.cluster.split(key));
     // Makes a random node the leader of the third shard.
@@ -77,7 +77,7 @@ test('scans, backups and getMany return a point-in-time view while shards split 
     await harness.runFor(150);
   }
   // Stopping a loop returns how often it ran.
-  for (const stop of [writer, ...readers]) assert.ok((await stop()) > 2);
+  for (const stop of [stopWriter, ...stopReaders]) assert.ok((await stop()) > 2);
   await harness.runUntil(() => countReadSnapshots(harness) === 0, 'all read snapshots to be released', 100);
 });
 
@@ -145,7 +145,7 @@ test('a cross-shard snapshot is retried if a shard splits before its pin', async
 
 test('scans, backups and getMany never see a partially applied cross-shard transaction', async () => {
   await using harness = await openThreeShards(1922);
-  const transfers = harness.sim.ids.map((node) => {
+  const stopTransactions = harness.sim.ids.map((node) => {
     const kv = localClientOn(harness, node);
     return repeatUntilStopped(harness, () =>
       kv.transact([
@@ -161,9 +161,11 @@ test('scans, backups and getMany never see a partially applied cross-shard trans
     async () => (await node3Client.getMany(SHARD_KEYS, { consistency: 'stale' })).map((entry) => entry?.value),
   ];
   const sumOf = (values: readonly unknown[]): number => values.map(Number).reduce((a, b) => a + b);
-  const readers = reads.map((read) => repeatUntilStopped(harness, async () => assert.equal(sumOf(await read()), 0)));
+  const stopReaders = reads.map((read) =>
+    repeatUntilStopped(harness, async () => assert.equal(sumOf(await read()), 0)),
+  );
   await harness.runFor(1_000);
-  for (const stop of [...readers, ...transfers]) assert.ok((await stop()) > 5);
+  for (const stop of [...stopReaders, ...stopTransactions]) assert.ok((await stop()) > 5);
 });
 
 test('a snapshot scan of keys locked for an unavailable coordinator times out without pausing any writes', async () => {
@@ -181,12 +183,12 @@ test('a snapshot scan of keys locked for an unavailable coordinator times out wi
   await harness.crash(4, 5);
   const blockedTransaction = putBoth('after');
   await harness.runFor(200);
-  const snapshotCount = countSnapshotSteps(harness, 'drain');
+  const drainStepCount = countSnapshotSteps(harness, 'drain');
   await assert.rejects(
     harness.runUntilDone(scanValues(harness.textKv, { lt: '3', timeoutMs: 4_000 })),
     goldenError('scan blocked by a transaction with a dead shard', 'ERAFT_READ_TIMEOUT', { mask: maskNumbers }),
   );
-  assert.equal(snapshotCount(), 0);
+  assert.equal(drainStepCount(), 0);
   await harness.start(4, 5);
   await harness.runUntilDone(blockedTransaction);
   assert.deepEqual(await harness.runUntilDone(scanValues(harness.textKv)), ['0', 'after', 'after']);
@@ -219,13 +221,13 @@ test('a snapshot scan of an unavailable shard names it in the error, and does no
   const unavailableShard = await nthShardId(harness, 3);
   await harness.runUntilDone(harness.cluster.move(unavailableShard, [3, 4, 5]));
   await harness.crash(4, 5);
-  const snapshotCount = countSnapshotSteps(harness, 'drain');
+  const drainStepCount = countSnapshotSteps(harness, 'drain');
   const namesUnavailableShard = goldenError('scan of a dead shard', 'ERAFT_READ_TIMEOUT', {
     mentions: [unavailableShard],
     mask: maskNumbers,
   });
   await assert.rejects(harness.runUntilDone(scanValues(harness.textKv, { timeoutMs: 4_000 })), namesUnavailableShard);
-  assert.equal(snapshotCount(), 0);
+  assert.equal(drainStepCount(), 0);
   assert.deepEqual(await harness.runUntilDone(scanValues(harness.textKv, { lt: '3' })), ['0', '0']);
 });
 

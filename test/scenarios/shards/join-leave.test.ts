@@ -64,9 +64,9 @@ test('a node that joins at the address of a crashed learner does not evict it wh
    * Joins a node at the learner's address, with a new data directory id made of `hexDigit`. Returns the ids of all
    * nodes.
    */
-  const joinAs = async (directoryId: string): Promise<number[]> => {
+  const joinAs = async (hexDigit: string): Promise<number[]> => {
     const { nodes } = await harness.runUntilDone(
-      harness.cluster.join({ directoryId: directoryId.repeat(16), address, ...toBuildInfo(BUILD) }),
+      harness.cluster.join({ directoryId: hexDigit.repeat(16), address, ...toBuildInfo(BUILD) }),
     );
     return nodes.map(({ id }) => id);
   };

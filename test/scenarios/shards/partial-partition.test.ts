@@ -21,7 +21,7 @@ function leaderships({ sim }: ShardedHarness): string[] {
 }
 
 /** Returns the nodes that lead at least one group. The node id is the last character of a description. */
-const leadersOf = (harness: ShardedHarness): Set<number> =>
+const nodesThatLead = (harness: ShardedHarness): Set<number> =>
   new Set(leaderships(harness).map((text) => Number(text.at(-1))));
 
 function partitionPair({ sim: { hub } }: ShardedHarness, a: number, b: number): void {
@@ -34,13 +34,13 @@ for (const nodes of [3, 5]) {
   test(`when two of ${nodes} nodes lose their link, both give up their leaderships and cross-shard operations succeed`, async () => {
     await using harness = await ShardedHarness.open({ seed: nodes, nodes });
     const { sim, textKv } = harness;
-    await harness.runUntil(() => leadersOf(harness).size === nodes, 'every node to lead a shard');
+    await harness.runUntil(() => nodesThatLead(harness).size === nodes, 'every node to lead a shard');
     const a = sim.leader();
     const b = (a % nodes) + 1;
     partitionPair(harness, a, b);
     await harness.runFor(10_000);
     const stableLeaders = leaderships(harness);
-    assert.ok(!leadersOf(harness).has(a) && !leadersOf(harness).has(b), `${stableLeaders}`);
+    assert.ok(!nodesThatLead(harness).has(a) && !nodesThatLead(harness).has(b), `${stableLeaders}`);
 
     await harness.runUntilDone(
       textKv.transact(
@@ -58,7 +58,7 @@ for (const nodes of [3, 5]) {
     assert.deepEqual(leaderships(harness), stableLeaders, 'leadership must stay stable');
 
     sim.hub.heal();
-    await harness.runUntil(() => leadersOf(harness).size === nodes, 'both nodes to lead shards again');
+    await harness.runUntil(() => nodesThatLead(harness).size === nodes, 'both nodes to lead shards again');
   });
 }
 
@@ -127,7 +127,7 @@ test('in a partial partition, leadership moves to the third node even if its dis
   sim.node(c).isDiskStalled = false;
   await harness.runFor(5_000);
   partitionPair(harness, a, b);
-  await harness.runUntil(() => leadersOf(harness).has(c), 'the third node to lead', 15_000);
+  await harness.runUntil(() => nodesThatLead(harness).has(c), 'the third node to lead', 15_000);
 });
 
 test('partial partitions never leave a quiesced shard with two leaders', async () => {

@@ -35,8 +35,8 @@ export class RandomKeyWorkload {
     for (let n = 0; !this.#isStopped; n++) {
       // The value is unique. `x` and `y` delimit it among the other values that are appended to a key.
       const input = this.#randomInput(`x ${clientId} ${n} y`);
-      const call = this.#history.call(clientId, input, time.now());
-      this.#history.returned(call, await perform(client, input), time.now());
+      const operationId = this.#history.call(clientId, input, time.now());
+      this.#history.returned(operationId, await perform(client, input), time.now());
       await this.#harness.sleep(this.#harness.randomInt(THINK_TIME_MS));
     }
   }

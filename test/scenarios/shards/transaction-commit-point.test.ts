@@ -59,7 +59,7 @@ test('a key locked for a coordinator without a quorum blocks only the calls that
   delayMessages(harness, [isTxnStep(COMMAND.resolve)], []);
   await harness.runUntilDone(harness.textKv.transact([...'17'].map((put) => ({ put, value: 'a' }))));
   await harness.crash(...COORDINATOR.nodes);
-  const waiting = Promise.all([kv.append('1', 'b'), kv.append('1', 'c'), kv.get('1')]);
+  const blockedCalls = Promise.all([kv.append('1', 'b'), kv.append('1', 'c'), kv.get('1')]);
   for (let i = 0; i < 3; i++)
     await harness.runUntilDone(Promise.all([kv.put('0', '', { timeoutMs: 2_000 }), kv.get('3', { timeoutMs: 2_000 })]));
   await harness.runFor(3_000);
@@ -68,6 +68,6 @@ test('a key locked for a coordinator without a quorum blocks only the calls that
   // Compares the warning with the section of this name in the test's .golden file.
   assertGolden('keys locked by a dead coordinator', blockedTransactionWarnings(status)[0] ?? '');
   await harness.start(...COORDINATOR.nodes);
-  await harness.runUntilDone(waiting);
+  await harness.runUntilDone(blockedCalls);
   assert.equal(await harness.runUntilDone(kv.get('1')), 'abc');
 });

@@ -67,7 +67,7 @@ export function pickRunning(sim: SimulationContext): SimulatedNode | null {
  * if there is one, and otherwise a random node.
  */
 export function pickPreferringLeader(sim: SimulationContext): SimulatedNode | null {
-  const leader = sim.cluster.leader();
-  if (leader !== 0 && sim.prng.chance(0.5)) return sim.cluster.node(leader);
+  const leaderId = sim.cluster.leader();
+  if (leaderId !== 0 && sim.prng.chance(0.5)) return sim.cluster.node(leaderId);
   return pickRunning(sim);
 }

@@ -7,7 +7,7 @@ import { drawFaultDuration, type Fault, type SimulationContext } from './context
 import { healLinks, type Link, partitionClients, partitionLinks, peersOf } from './network.js';
 
 /** How many election timeouts to wait for the next leader before a series of isolations ends. */
-const LEADER_WAIT_TIMEOUTS = 10;
+const LEADER_WAIT_ELECTION_TIMEOUTS = 10;
 const POLL_MS = 1;
 const ISOLATIONS_MAX = 5;
 
@@ -114,7 +114,7 @@ function isolateLeader(
 }
 
 function leaderDeadline(sim: SimulationContext): number {
-  return sim.now() + LEADER_WAIT_TIMEOUTS * sim.options.electionTimeoutMs;
+  return sim.now() + LEADER_WAIT_ELECTION_TIMEOUTS * sim.options.electionTimeoutMs;
 }
 
 /** Slows the node's disk for a while, so that it catches up slowly. */

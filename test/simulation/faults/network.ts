@@ -96,10 +96,10 @@ export const clog: Fault = (sim) => {
   if (peers.length === 0) return null;
   const to = sim.prng.pick(peers);
   // The mean delay is one election timeout.
-  const ms = sim.prng.exponential(sim.options.electionTimeoutMs);
-  sim.networkFaults.clog(from, to, ms);
+  const delayMs = sim.prng.exponential(sim.options.electionTimeoutMs);
+  sim.networkFaults.clog(from, to, delayMs);
   sim.schedule(drawFaultDuration(sim), () => sim.networkFaults.unclog(from, to));
-  return `the link from node ${from} to node ${to} is delayed by ${ms.toFixed(0)} ms`;
+  return `the link from node ${from} to node ${to} is delayed by ${delayMs.toFixed(0)} ms`;
 };
 
 /** Breaks the connection between two nodes, which then reconnect. */
@@ -121,9 +121,9 @@ export const flipBits: Fault = (sim) => {
   const peers = peersOf(sim, from);
   if (peers.length === 0) return null;
   const to = sim.prng.pick(peers);
-  const frames = 1 + sim.prng.below(5);
-  sim.networkFaults.scheduleBitFlips(from, to, frames);
-  return `one bit flips in each of ${frames} frames from node ${from} to node ${to}`;
+  const frameCount = 1 + sim.prng.below(5);
+  sim.networkFaults.scheduleBitFlips(from, to, frameCount);
+  return `one bit flips in each of ${frameCount} frames from node ${from} to node ${to}`;
 };
 
 export const clientPartition: Fault = (sim) => {

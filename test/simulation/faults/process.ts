@@ -20,10 +20,10 @@ export const crash: Fault = (sim) => {
   const mode = prng.chance(0.8) ? 'power' : 'process';
   const crashesTwice = prng.chance(0.3);
   for (const victim of victims) {
-    const ms = drawFaultDuration(sim);
-    sim.killAndRestart(victim, mode, ms);
+    const downMs = drawFaultDuration(sim);
+    sim.killAndRestart(victim, mode, downMs);
     if (crashesTwice)
-      sim.schedule(ms + prng.exponential(5 * sim.options.diskMs), () =>
+      sim.schedule(downMs + prng.exponential(5 * sim.options.diskMs), () =>
         sim.killAndRestart(victim, 'power', drawFaultDuration(sim)),
       );
   }
@@ -70,7 +70,7 @@ export const crashWhenBusy: Fault = (sim) => {
   const { diskMs } = sim.options;
   const deadline = sim.now() + WAIT_FOR_BUSY_NODE_MS;
   const poll = (): void => {
-    const victim = sim.nodes.find(({ running, raft }) => running && isBusy(raft));
+    const victim = sim.nodes.find(({ running, raft }) => running && isCampaigningOrInstalling(raft));
     if (victim !== undefined) {
       sim.schedule(sim.prng.exponential(3 * diskMs), () => sim.killAndRestart(victim, 'power', drawFaultDuration(sim)));
     } else if (sim.now() < deadline) sim.schedule(2 * diskMs + 0.5, poll);
@@ -79,7 +79,7 @@ export const crashWhenBusy: Fault = (sim) => {
   return 'the next node that installs a snapshot or campaigns loses power';
 };
 
-function isBusy(raft: RaftNode | null): boolean {
+function isCampaigningOrInstalling(raft: RaftNode | null): boolean {
   return raft !== null && (raft.installing || raft.role === 'candidate');
 }
 

@@ -40,10 +40,10 @@ export class OneVote implements Invariant {
         'OneVote',
         `replica ${from.id} sends ${message.type} in term ${message.term}, but its durable term is ${term}`,
       );
-    const grants = message.type === 'voteReply' && message.granted;
-    if (!grants && message.type !== 'vote' && message.type !== 'append' && message.type !== 'heartbeat') return;
+    const isVoteGrant = message.type === 'voteReply' && message.granted;
+    if (!isVoteGrant && message.type !== 'vote' && message.type !== 'append' && message.type !== 'heartbeat') return;
     // A vote request, an append or a heartbeat implies that the sender voted for itself.
-    const candidate = grants ? message.to : from.id;
+    const candidate = isVoteGrant ? message.to : from.id;
     if (term === message.term && vote !== candidate)
       this.#context.fail(
         'OneVote',

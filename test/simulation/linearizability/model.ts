@@ -231,7 +231,7 @@ export class Model {
    * that the store would not apply makes no changes.
    */
   #overlayOf(state: State, input: Input, output: Output | null): Overlay | null {
-    if (input.op === 'deleteRange') return this.#deletedRange(state, input, output);
+    if (input.op === 'deleteRange') return this.#overlayOfRangeDeletion(state, input, output);
     if (input.op === 'put' || input.op === 'delete') {
       if (!matchesObserved(this.entryAt(state, input.key), output?.previous)) return null;
     }
@@ -268,7 +268,7 @@ export class Model {
   }
 
   /** Like `#overlayOf`, for a range deletion. */
-  #deletedRange(state: State, input: RangeInput, output: Output | null): Overlay | null {
+  #overlayOfRangeDeletion(state: State, input: RangeInput, output: Output | null): Overlay | null {
     const present = this.#existingKeysIn(state, input);
     const deleted = present.slice(0, input.limit ?? present.length);
     if (output?.count !== undefined && output.count !== deleted.length) return null;

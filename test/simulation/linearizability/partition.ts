@@ -30,9 +30,9 @@ export function partitionTasks(tasks: readonly Task[]): Partition[] {
   // Keyed by `of <root>`, where the root is the key that represents its set in `keySets`, or by 'none' for the tasks
   // without keys. The prefix avoids a clash with a key named "none".
   const partitions = new Map<string, { keys: string[]; tasks: Task[] }>();
-  const partitionFor = (root: string): { keys: string[]; tasks: Task[] } => {
-    const partition = partitions.get(root) ?? { keys: [], tasks: [] };
-    partitions.set(root, partition);
+  const partitionFor = (partitionId: string): { keys: string[]; tasks: Task[] } => {
+    const partition = partitions.get(partitionId) ?? { keys: [], tasks: [] };
+    partitions.set(partitionId, partition);
     return partition;
   };
   for (const key of keys) partitionFor(`of ${keySets.rootOf(key)}`).keys.push(key);
@@ -43,12 +43,12 @@ export function partitionTasks(tasks: readonly Task[]): Partition[] {
   return [...partitions.values()].filter((partition) => partition.tasks.length > 0);
 }
 
-function keysTouchedBy(task: Task, keys: readonly string[]): readonly string[] {
+function keysTouchedBy(task: Task, historyKeys: readonly string[]): readonly string[] {
   const range = rangeOf(task.op.input);
   if (range === null) return keysOf(task.op.input);
   // A faulty scan may return keys outside its range. Include them, so that the linearizability check sees the error.
   const returnedKeys = [...observationsOf(task.op)].map((observation) => observation.key);
-  return [...keysWithin(range, keys), ...returnedKeys];
+  return [...keysWithin(range, historyKeys), ...returnedKeys];
 }
 
 /** A union-find structure with path halving. */

@@ -3,7 +3,7 @@ import type { Condition, History, Input, ObservedEntry, Operation, Output } from
 import type { ModelEntry } from './model.js';
 import { changesOf, isWithin, keyOfChange, keysOf, observationsOf, outputOf, rangeOf } from './tasks.js';
 
-const TEXT_MAX = 60;
+const TEXT_LENGTH_MAX = 60;
 const RELATED_MAX = 12;
 
 /** Returns the name of the client method that `op` represents. */
@@ -103,7 +103,7 @@ function quote(text: string): string {
 
 /** Truncates long text at the front, because appends make the end more informative. */
 function shortened(text: string): string {
-  return text.length <= TEXT_MAX ? text : `…${text.slice(-TEXT_MAX)}`;
+  return text.length <= TEXT_LENGTH_MAX ? text : `…${text.slice(-TEXT_LENGTH_MAX)}`;
 }
 
 /** Returns the keys in an operation's request and result. */

@@ -69,7 +69,7 @@ class RevisionCheck {
   readonly #keys: readonly string[];
   /** The writes to each key. */
   readonly #timelines: Timelines;
-  readonly #checksClientOrder: boolean;
+  readonly #checksStaleReadsPerClient: boolean;
   /** For each operation, the highest revision that was returned to any client before its call. */
   readonly #globalFloors = new Map<Operation, RevisionFloor>();
   /** Like `#globalFloors`, but counts only the revisions returned to the operation's own client. */
@@ -83,7 +83,7 @@ class RevisionCheck {
     this.#tasks = tasks;
     this.#keys = keys;
     this.#timelines = new Timelines(tasks, keys);
-    this.#checksClientOrder = options.sessions;
+    this.#checksStaleReadsPerClient = options.sessions;
   }
 
   run(): RevisionViolation | null {
@@ -248,7 +248,7 @@ class RevisionCheck {
       return { from: before, to: before, reason: () => 'it must observe the state directly before its own revision' };
     }
     const floor =
-      isStale(input) && !this.#checksClientOrder
+      isStale(input) && !this.#checksStaleReadsPerClient
         ? NO_FLOOR
         : (isStale(input) ? this.#clientFloors : this.#globalFloors).get(op);
     const { revision, source } = floor ?? NO_FLOOR;

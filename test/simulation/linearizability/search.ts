@@ -222,8 +222,9 @@ class Search {
       (write) => !takenReads.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'dependent'),
     );
     // Prune if reads were taken, but an unknown write before them is still unused.
-    const hasUnusedRun = takenReads.length > 0 && unusedWrites.length > 0;
-    const candidates = !hasUnusedRun && this.#markVisited(window, unusedWrites, state) ? this.#candidates(window) : [];
+    const readsLeftWriteUnused = takenReads.length > 0 && unusedWrites.length > 0;
+    const candidates =
+      !readsLeftWriteUnused && this.#markVisited(window, unusedWrites, state) ? this.#candidates(window) : [];
     this.#frames.push({ state, takenReads, unusedWrites, candidates, nextCandidate: 0, transitions: [], taken: -1 });
     return false;
   }

@@ -197,12 +197,13 @@ function tokensOf(keyFacts: KeyFacts, value: string): string[] | null {
 function recordObservation(keyFacts: KeyFacts | undefined, observer: Task, value: string, revision: number): void {
   const tokens = keyFacts === undefined ? null : tokensOf(keyFacts, value);
   if (keyFacts === undefined || tokens === null) return;
-  let nextWriter: Task | null = null;
+  let followingTokenWriter: Task | null = null;
   for (let index = tokens.length - 1; index >= 0; index--) {
     const token = tokens[index] ?? '';
     const writer = keyFacts.writers.get(token) ?? null;
     const isLast = index === tokens.length - 1;
-    if (writer !== null && nextWriter !== null && writer !== nextWriter) nextWriter.predecessors.add(writer);
+    if (writer !== null && followingTokenWriter !== null && writer !== followingTokenWriter)
+      followingTokenWriter.predecessors.add(writer);
     const earliestObservation = keyFacts.firstObservedAt.get(token) ?? Number.POSITIVE_INFINITY;
     keyFacts.firstObservedAt.set(token, Math.min(earliestObservation, observer.effectiveBy));
     // A null output means that the write's outcome is unknown.
@@ -211,7 +212,7 @@ function recordObservation(keyFacts: KeyFacts | undefined, observer: Task, value
       if (isLast && revision > 0 && writer.knownRevision === 0) writer.knownRevision = revision;
     }
     if (writer !== null && earliestObservation <= observer.effectiveBy) return;
-    nextWriter = writer;
+    followingTokenWriter = writer;
   }
 }
 

@@ -128,9 +128,9 @@ export class MembershipChanger {
     const { intactNodes } = sim.faultBudget;
     const ids = [...conf.members.keys()];
     const isIntact = (id: number): boolean => intactNodes.some((node) => node.id === id);
-    const lost = ids.filter((id) => !isIntact(id));
+    const idsWithLostDisk = ids.filter((id) => !isIntact(id));
     const learners = ids.filter((id) => isIntact(id) && conf.members.get(id)?.role === ROLE.learner);
-    const id = prng.pick(lost.length > 0 ? lost : ids);
+    const id = prng.pick(idsWithLostDisk.length > 0 ? idsWithLostDisk : ids);
     // Whether an initial machine still runs an intact member once node `id` is gone.
     const keepsInitialMachine = intactNodes.some(
       (other) => other.id !== id && ids.includes(other.id) && initialMachines.includes(other.machineId),

@@ -198,7 +198,7 @@ export class GroupModel {
     // `count` is the condition's index in the result of a failed condition, and the number of failed conditions in the
     // transaction's own result.
     const failed = conditions.flatMap((c, index): CommandResultFields[] =>
-      conditionHolds(this.state, c) ? [] : [{ ...entryResult(this.#entry(c)), count: index }],
+      conditionHolds(this.state, c) ? [] : [{ ...entryResult(this.#storedEntryFor(c)), count: index }],
     );
     if (failed.length > 0)
       return [
@@ -223,7 +223,7 @@ export class GroupModel {
     return [{}];
   }
 
-  #entry(command: DecodedCommand): StoredEntry | undefined {
+  #storedEntryFor(command: DecodedCommand): StoredEntry | undefined {
     return this.state.get(hex(command.key));
   }
 

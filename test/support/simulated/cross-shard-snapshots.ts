@@ -112,13 +112,13 @@ export function countReadSnapshots({ sim }: ShardedHarness, nodes = sim.ids): nu
 /** Calls `action` in a loop. Returns a function that stops the loop and resolves with the number of calls. */
 export function repeatUntilStopped(harness: ShardedHarness, action: () => Promise<unknown>): () => Promise<number> {
   let [isRunning, count] = [true, 0];
-  const done = (async () => {
+  const finalCount = (async () => {
     for (; isRunning; count++) await action();
     return count;
   })();
   return () => {
     isRunning = false;
-    return harness.runUntilDone(done);
+    return harness.runUntilDone(finalCount);
   };
 }
 

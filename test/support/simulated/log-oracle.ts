@@ -68,22 +68,22 @@ export class LogOracle {
     this.#appliedIndexes.set(nodeId, stateMachine.appliedIndex(META_GROUP));
     const submit = log.submit.bind(log);
     log.submit = (records, start, end, hardStates, count) => {
-      this.#checkLogMatching(records, start, end);
+      this.#recordAndCheckLogMatching(records, start, end);
       return submit(records, start, end, hardStates, count);
     };
     const [execute, apply] = [stateMachine.execute.bind(stateMachine), stateMachine.apply.bind(stateMachine)];
     stateMachine.execute = (group, toIndex) => {
-      this.#checkApplied(nodeId, toIndex, raft());
+      this.#recordAndCheckApplied(nodeId, toIndex, raft());
       return execute(group, toIndex);
     };
     stateMachine.apply = (group, toIndex, wantResults, isUrgent) => {
-      this.#checkApplied(nodeId, toIndex, raft());
+      this.#recordAndCheckApplied(nodeId, toIndex, raft());
       return apply(group, toIndex, wantResults, isUrgent);
     };
   }
 
   /** Log Matching: two entries with the same index and term must have the same checksum. */
-  #checkLogMatching(records: Uint8Array, start: number, end: number): void {
+  #recordAndCheckLogMatching(records: Uint8Array, start: number, end: number): void {
     const bytes = Buffer.from(records.buffer, records.byteOffset, records.length);
     for (let offset = start; offset < end; ) {
       // Record header: checksum at byte 0, payload length at 4, index at 16, term at 24. Records are padded to 8 bytes.
@@ -110,7 +110,7 @@ export class LogOracle {
   }
 
   /** State Machine Safety: all replicas must apply the same entry at each index. */
-  #checkApplied(nodeId: number, toIndex: number, raft: RaftLogView): void {
+  #recordAndCheckApplied(nodeId: number, toIndex: number, raft: RaftLogView): void {
     // Entries before `firstIndex` arrived in a snapshot. `RaftHarness.verify` covers them by checking the stores.
     const first = Math.max(this.appliedIndexOf(nodeId) + 1, raft.firstIndex);
     this.#appliedIndexes.set(nodeId, Math.max(this.appliedIndexOf(nodeId), first - 1));

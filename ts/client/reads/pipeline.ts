@@ -131,7 +131,7 @@ export class ReadPipeline implements ReadLocation {
   /**
    * Counts this group's unanswered batches, including those that wait for a retry, against the shared in-flight limit.
    */
-  readonly #quota: GroupInflight;
+  readonly #groupInflight: GroupInflight;
   /** The unsent batches. New reads go to the last one with matching parameters. */
   #openBatches: OpenBatch[] = [];
   /**
@@ -145,7 +145,7 @@ export class ReadPipeline implements ReadLocation {
     this.group = group;
     this.#deps = deps;
     this.#owner = owner;
-    this.#quota = new GroupInflight(owner.inflight);
+    this.#groupInflight = new GroupInflight(owner.inflight);
     this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 500 });
   }
 
@@ -228,7 +228,7 @@ export class ReadPipeline implements ReadLocation {
         this.#deps.turn.scheduleEnd(); // Other batches may be waiting for the freed capacity.
       } else if (channel.isUp) this.#send(batch);
     }
-    while (this.#openBatches.length > 0 && channel.isUp && this.#quota.hasCapacity) {
+    while (this.#openBatches.length > 0 && channel.isUp && this.#groupInflight.hasCapacity) {
       const openBatch = this.#openBatches.shift();
       if (openBatch === undefined) return;
       const batch = this.#seal(openBatch);
@@ -240,7 +240,7 @@ export class ReadPipeline implements ReadLocation {
     const index = this.#sentBatches.indexOf(batch);
     if (index < 0) return;
     this.#sentBatches.splice(index, 1);
-    this.#quota.release(batch.frame.length);
+    this.#groupInflight.release(batch.frame.length);
   }
 
   /** Builds the batch's frame and registers it as sent. Returns undefined if none of its calls is still pending. */
@@ -254,7 +254,7 @@ export class ReadPipeline implements ReadLocation {
       batch = new ReadBatch(this, openBatch, scratch.encodeFrame(params.consistency, params.flags, params.minRevision));
       for (const call of calls) call.location = batch;
       this.#sentBatches.push(batch);
-      this.#quota.acquire(batch.frame.length);
+      this.#groupInflight.acquire(batch.frame.length);
     }
     backlog.scratchPool.release(scratch);
     return batch;
@@ -321,20 +321,20 @@ export class ReadPipeline implements ReadLocation {
       const start = index;
       index += call.keyCount;
       // The total size of the call's values, or 0 if none of them was omitted.
-      const bytes = entries.peekOmittedBytes(call.keyCount);
-      if (bytes === 0 || call.isSettled) {
+      const valueBytes = entries.peekOmittedBytes(call.keyCount);
+      if (valueBytes === 0 || call.isSettled) {
         this.#settle(call, entries);
         continue;
       }
       entries.skip(call.keyCount);
       if (batch.calls.length === 1) {
-        this.#deps.pending.reject(call, responseTooLarge(bytes, this.#deps.channel.limits.frameBytesMax));
+        this.#deps.pending.reject(call, responseTooLarge(valueBytes, this.#deps.channel.limits.frameBytesMax));
         continue;
       }
-      batchBytesLeft -= bytes;
+      batchBytesLeft -= valueBytes;
       if (batchBytesLeft < 0) {
         this.#startBatch(batch.shard, batch.params);
-        batchBytesLeft = this.#deps.channel.limits.frameBytesMax / 2 - bytes;
+        batchBytesLeft = this.#deps.channel.limits.frameBytesMax / 2 - valueBytes;
       }
       this.enqueue(batch.shard, call, keys.slice(start, index), batch.params);
       // This read is so large that it needs a batch of its own.
@@ -354,7 +354,7 @@ export class ReadPipeline implements ReadLocation {
     const allowsStaleData = batch.params.consistency === CONSISTENCY.stale;
     // Execution continues below: `ERAFT_KEY_LOCKED` is retryable, so the new batches are sent after the backoff.
     if (error.code === 'ERAFT_KEY_LOCKED' && (batch.calls.length > 1 || allowsStaleData))
-      this.#splitBlockedBatch(batch);
+      this.#rebatchBlockedReads(batch);
     if (isRetryableRead(error)) {
       // If the node itself has failed, drop the connection so that the retry can reach another node.
       if (isNodeFailure(error)) this.#deps.channel.fail(error);
@@ -371,7 +371,7 @@ export class ReadPipeline implements ReadLocation {
    * unaffected reads can proceed. If the batch is a single read that allows stale data, it is retried as linearizable:
    * the leader delays a linearizable read until the key is unlocked, instead of rejecting it.
    */
-  #splitBlockedBatch(batch: ReadBatch): void {
+  #rebatchBlockedReads(batch: ReadBatch): void {
     this.#removeBatch(batch);
     const reads = unbatchReads(batch).filter(({ call }) => !call.isSettled);
     const params = batch.calls.length > 1 ? batch.params : { ...batch.params, consistency: CONSISTENCY.linearizable };

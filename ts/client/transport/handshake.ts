@@ -57,8 +57,8 @@ export function rejectionBodyBytes(head: string): number {
  *   upgrade for `key`.
  */
 export function validateUpgradeResponse(head: string, body: string, key: string): void {
-  const [status = '', ...lines] = head.split('\r\n');
-  const code = /^HTTP\/1\.1 (\d{3})(?: |$)/.exec(status)?.[1];
+  const [statusLine = '', ...lines] = head.split('\r\n');
+  const code = /^HTTP\/1\.1 (\d{3})(?: |$)/.exec(statusLine)?.[1];
   if (code === undefined) throw invalidHandshake('the response is not HTTP');
   // An eraft node gives its reason in one short line of text. Drop any other body, such as a proxy's HTML error page.
   if (code !== '101')
@@ -68,12 +68,12 @@ export function validateUpgradeResponse(head: string, body: string, key: string)
     const colon = line.indexOf(':');
     headers.set(line.slice(0, colon).toLowerCase(), line.slice(colon + 1).trim());
   }
-  const upgrades = headers.get('upgrade')?.toLowerCase() === 'websocket';
-  const connection = headers
+  const isWebSocketUpgrade = headers.get('upgrade')?.toLowerCase() === 'websocket';
+  const connectionOptions = headers
     .get('connection')
     ?.toLowerCase()
     .split(/\s*,\s*/);
-  if (!upgrades || connection?.includes('upgrade') !== true)
+  if (!isWebSocketUpgrade || connectionOptions?.includes('upgrade') !== true)
     throw invalidHandshake('the response does not upgrade to WebSocket');
   const accept = createHash('sha1')
     .update(key + ACCEPT_GUID)

@@ -96,7 +96,7 @@ export class MessageReader {
   }
 
   /** Copies and parses bytes that were read into another buffer. @throws WebSocketProtocolError */
-  push(chunk: Uint8Array): void {
+  copyAndParse(chunk: Uint8Array): void {
     for (let offset = 0; offset < chunk.length; ) {
       const freeSpace = this.freeSpace();
       const count = Math.min(freeSpace.length, chunk.length - offset);

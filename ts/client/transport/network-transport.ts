@@ -374,16 +374,16 @@ export class NetworkTransport implements ClientTransport {
     this.#listener.onConnectFailed(reason, socket.address);
     this.#events?.onDown(reason);
     // A round dials both configured and discovered endpoints. The checks at its end use only the configured ones.
-    const { endpoints } = this.#options;
+    const { endpoints: configuredEndpoints } = this.#options;
     if (this.#attempts < this.#endpoints.length) {
       this.#dialNext();
       return;
     }
     if (this.#authError !== undefined) this.#events?.onAuthFailed?.(this.#authError);
-    if (this.#authError !== undefined || this.#permanentFailures >= endpoints.length)
+    if (this.#authError !== undefined || this.#permanentFailures >= configuredEndpoints.length)
       this.#listener.onPermanentFailure(this.#authError ?? reason);
     const [foreignError] = this.#foreignEndpoints.values();
-    const isClusterReplaced = endpoints.every((address) => this.#foreignEndpoints.has(address));
+    const isClusterReplaced = configuredEndpoints.every((address) => this.#foreignEndpoints.has(address));
     this.#beginRound();
     if (isClusterReplaced && this.#connectedAt > Number.NEGATIVE_INFINITY) {
       this.#end(reason);

@@ -88,7 +88,7 @@ export class NodeSocket {
     this.#events = events;
     this.#socket = this.#dial();
     this.#timer = options.clock.after(options.connectTimeoutMs, () => {
-      this.#end(connectionError(this.address, `no response within ${options.connectTimeoutMs} ms`));
+      this.#closeAndReport(connectionError(this.address, `no response within ${options.connectTimeoutMs} ms`));
     });
   }
 
@@ -111,7 +111,7 @@ export class NodeSocket {
 
   /** Closes the connection because of an error, and reports it through `onClosed`. */
   fail(reason: EraftError): void {
-    this.#end(reason);
+    this.#closeAndReport(reason);
   }
 
   #dial(): MessageSocket {
@@ -128,7 +128,7 @@ export class NodeSocket {
         onActivity: () => {
           this.#hasReceived = true;
         },
-        onClosed: (reason, cause) => this.#end(connectionError(address, reason, cause)),
+        onClosed: (reason, cause) => this.#closeAndReport(connectionError(address, reason, cause)),
       },
     );
   }
@@ -137,7 +137,7 @@ export class NodeSocket {
     if (this.#isClosed) return;
     this.#hasReceived = true;
     if (!isBinary) {
-      this.#end(malformed('text message instead of a binary frame'));
+      this.#closeAndReport(malformed('text message instead of a binary frame'));
       return;
     }
     if (this.#welcome !== undefined) {
@@ -148,7 +148,7 @@ export class NodeSocket {
       this.#handleWelcome(data);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.#end(error);
+      this.#closeAndReport(error);
     }
   }
 
@@ -174,7 +174,7 @@ export class NodeSocket {
       if (this.#isClosed) return;
       if (this.#hasReceived) this.#isPingPending = false;
       else if (this.#isPingPending) {
-        this.#end(connectionError(this.address, `no response for ${2 * this.#options.silenceMs} ms`));
+        this.#closeAndReport(connectionError(this.address, `no response for ${2 * this.#options.silenceMs} ms`));
         return;
       } else {
         this.#isPingPending = true;
@@ -184,7 +184,7 @@ export class NodeSocket {
     });
   }
 
-  #end(reason: EraftError): void {
+  #closeAndReport(reason: EraftError): void {
     if (this.#isClosed) return;
     this.close();
     this.#events.onClosed(this, reason);

@@ -180,7 +180,7 @@ export class WebSocketClient implements MessageSink {
     this.#state = 'open';
     this.#events.onOpen();
     // Any bytes after the headers are already WebSocket frames.
-    this.#reader.push(response.subarray(bodyOffset));
+    this.#reader.copyAndParse(response.subarray(bodyOffset));
   }
 
   /** Implements `MessageSink`. */
@@ -245,7 +245,7 @@ export class WebSocketClient implements MessageSink {
     if (this.#sendBufferBytes === 0) return;
     const socket = this.#socket;
     if (socket.writableLength > 0 || this.#isEncrypted) {
-      socket.write(this.#drainToCopy());
+      socket.write(this.#takeSendBufferCopy());
       return;
     }
     socket.write(this.#sendBuffer.subarray(0, this.#sendBufferBytes));
@@ -253,7 +253,7 @@ export class WebSocketClient implements MessageSink {
     if (socket.writableLength > 0) this.#sendBuffer = Buffer.allocUnsafeSlow(SEND_BUFFER_BYTES);
   }
 
-  #drainToCopy(): Buffer {
+  #takeSendBufferCopy(): Buffer {
     const copy = Buffer.from(this.#sendBuffer.subarray(0, this.#sendBufferBytes));
     this.#sendBufferBytes = 0;
     return copy;

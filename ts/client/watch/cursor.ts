@@ -42,14 +42,20 @@ export function firstKeyOf({ first }: Range): Uint8Array {
  * continue in the new shard, `group`, at the start of its change log. An empty `end` means that the range has no upper
  * bound.
  */
-export function splitShardCursor(shardCursor: ShardCursor, key: Uint8Array, group: number): ShardCursor[] {
+export function splitShardCursor(shardCursor: ShardCursor, splitKey: Uint8Array, group: number): ShardCursor[] {
   const { first, end, nextUnsentKey } = shardCursor;
-  if (end.length > 0 && compareBytes(end, key) <= 0) return [shardCursor];
-  if (compareBytes(key, first) <= 0) return [{ ...shardCursor, group, position: 0 }];
-  const isScanInLowerHalf = nextUnsentKey.length > 0 && compareBytes(nextUnsentKey, key) < 0;
+  if (end.length > 0 && compareBytes(end, splitKey) <= 0) return [shardCursor];
+  if (compareBytes(splitKey, first) <= 0) return [{ ...shardCursor, group, position: 0 }];
+  const isScanInLowerHalf = nextUnsentKey.length > 0 && compareBytes(nextUnsentKey, splitKey) < 0;
   return [
-    { ...shardCursor, end: key, nextUnsentKey: isScanInLowerHalf ? nextUnsentKey : EMPTY },
-    { ...shardCursor, group, position: 0, first: key, nextUnsentKey: isScanInLowerHalf ? key : nextUnsentKey },
+    { ...shardCursor, end: splitKey, nextUnsentKey: isScanInLowerHalf ? nextUnsentKey : EMPTY },
+    {
+      ...shardCursor,
+      group,
+      position: 0,
+      first: splitKey,
+      nextUnsentKey: isScanInLowerHalf ? splitKey : nextUnsentKey,
+    },
   ];
 }
 
@@ -80,8 +86,8 @@ export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
   const [cluster = '', encodedEnd, ...segments] = typeof cursor === 'string' ? cursor.split('~') : [];
   // A cluster id is 32 hexadecimal digits.
   if (!/^[\da-f]{32}$/.test(cluster) || segments.length === 0) throw invalidCursor();
-  const fields = segments.map((text) => SHARD_CURSOR_PATTERN.exec(text));
-  const shardCursors = fields.map((match, i) => {
+  const matches = segments.map((text) => SHARD_CURSOR_PATTERN.exec(text));
+  const shardCursors = matches.map((match, i) => {
     // Both are NaN if the segment does not match.
     const [group, position] = [Number(match?.[1]), Number(match?.[2])];
     if (match === null || group > UINT32_MAX) throw invalidCursor();
@@ -91,7 +97,7 @@ export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
       position,
       first: fromBase64Url(match[3]),
       // Each shard ends at the first key (capture 3) of the next one.
-      end: fromBase64Url(fields[i + 1]?.[3] ?? encodedEnd),
+      end: fromBase64Url(matches[i + 1]?.[3] ?? encodedEnd),
       nextUnsentKey: fromBase64Url(match[4]),
     };
   });

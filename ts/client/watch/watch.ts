@@ -119,19 +119,19 @@ async function* batchesUntilCancelled<K, V>(
   controller: AbortController,
 ): AsyncGenerator<ChangeBatch<K, V>, void> {
   const cancel = (): void => controller.abort();
-  let signal: AbortSignal | undefined;
+  let callerSignal: AbortSignal | undefined;
   let removeAbortListener: (() => void) | undefined;
   // Closing the client cancels the watch.
   deps.closeHooks.add(cancel);
   try {
     const [plan, shardCursors] = await started;
-    signal = plan.signal;
-    signal?.throwIfAborted();
-    removeAbortListener = onAbort(signal, cancel);
+    callerSignal = plan.signal;
+    callerSignal?.throwIfAborted();
+    removeAbortListener = onAbort(callerSignal, cancel);
     yield* streamBatches(deps, codec, { ...plan, signal: controller.signal }, shardCursors);
   } catch (error) {
     // An abort through the caller's signal is an error, but any other cancellation ends the watch silently.
-    if (signal?.aborted) throw abortError(signal, /* outcome */ undefined);
+    if (callerSignal?.aborted) throw abortError(callerSignal, /* outcome */ undefined);
     if (!controller.signal.aborted) throw error;
   } finally {
     deps.closeHooks.delete(cancel);
@@ -144,9 +144,9 @@ async function* streamBatches<K, V>(
   deps: WatchDeps,
   codec: Codec<K, V>,
   plan: WatchPlan & { readonly signal: AbortSignal },
-  initialCursors: readonly ShardCursor[],
+  startingCursors: readonly ShardCursor[],
 ): AsyncGenerator<ChangeBatch<K, V>, never> {
-  let cursors = initialCursors;
+  let cursors = startingCursors;
   // Fail before the first batch if the changes after the cursor have been discarded.
   if (plan.isResumed && !plan.initial)
     await assertChangesRetained(deps, cursors, deps.clock.now() + plan.timeoutMs, plan.signal);

@@ -86,7 +86,7 @@ export class WriteCall extends Call {
 
   /** Rejects the promise. If a deleteRange has already deleted some keys, the error says so. */
   override rejectNow(error: unknown): void {
-    super.rejectNow(this.decoder.deletion === undefined ? error : this.decoder.deletion.withPartialOutcome(error));
+    super.rejectNow(this.decoder.deletion === undefined ? error : this.decoder.deletion.errorForWholeCall(error));
   }
 
   timeoutError(outcome: Outcome | undefined): EraftError {
@@ -223,7 +223,7 @@ export const TOUCH_DECODER: ResultDecoder = {
   },
 };
 
-export function createDeleteRangeDecoder(deletion: RangeDeletion): ResultDecoder {
+export function deleteRangeDecoderFor(deletion: RangeDeletion): ResultDecoder {
   return {
     returnsOnlyRevision: false,
     deletion,

@@ -86,11 +86,11 @@ export class WritePipeline implements BatchOwner {
   readonly #encoder: WriteEncoder;
   readonly #backoff: Backoff;
   /** Congestion control: adapts the limit on this group's bytes in flight to the response times. */
-  readonly #window = new SendWindow();
+  readonly #sendWindow = new SendWindow();
   /**
    * This group's share of `owner.inflight`. It counts every copy in flight, even of a batch that has left its session.
    */
-  readonly #quota: GroupInflight;
+  readonly #groupInflight: GroupInflight;
   readonly #sessions = new WriteSessions();
   #isRegistering = false;
   /**
@@ -107,7 +107,7 @@ export class WritePipeline implements BatchOwner {
     this.#queue = new WriteQueue(owner.backlog, () => this.lastError);
     this.#encoder = new WriteEncoder(deps.channel, this.#queue);
     this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 1_000 });
-    this.#quota = new GroupInflight(owner.inflight);
+    this.#groupInflight = new GroupInflight(owner.inflight);
   }
 
   get group(): number {
@@ -185,7 +185,7 @@ export class WritePipeline implements BatchOwner {
   }
 
   #hasCapacity(): boolean {
-    return this.#window.canSend(this.#quota.bytes) && this.#quota.hasCapacity;
+    return this.#sendWindow.canSend(this.#groupInflight.bytes) && this.#groupInflight.hasCapacity;
   }
 
   #sendNew(session: WriteSession, contents: QueuedBatch, frame: Buffer): void {
@@ -209,7 +209,7 @@ export class WritePipeline implements BatchOwner {
     batch.isInFlight = true;
     batch.followsGap = false;
     batch.sentAt = turn.now();
-    this.#quota.acquire(batch.frame.length);
+    this.#groupInflight.acquire(batch.frame.length);
     const { deadline } = batch;
     // The deadline is 0 if no caller is waiting any more.
     const timeoutMs = deadline === 0 ? this.#deps.timeoutMs : deadline - turn.now();
@@ -237,9 +237,9 @@ export class WritePipeline implements BatchOwner {
     if (hasResultCount && result.count !== callCount)
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
     batch.isInFlight = false;
-    this.#releaseQuota(batch);
+    this.#releaseInflight(batch);
     this.#deps.turn.scheduleEnd();
-    this.#window.onResponse(batch.frame.length, batch.sentAt, this.#deps.turn.now());
+    this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.#deps.turn.now());
     if (batch.hasLeftSession) return;
     if (result.status === BATCH_STATUS.sequenceGap) this.#onSequenceGap(batch);
     else if (result.status === BATCH_STATUS.wrongShard) this.#onStaleRoute(batch);
@@ -289,7 +289,7 @@ export class WritePipeline implements BatchOwner {
   }
 
   onBatchRejected(batch: SessionBatch, error: EraftError): void {
-    this.#releaseQuota(batch);
+    this.#releaseInflight(batch);
     if (batch.hasLeftSession) return;
     if (error.code === 'ERAFT_SEQUENCE_GAP') {
       this.#onSequenceGap(batch);
@@ -301,7 +301,7 @@ export class WritePipeline implements BatchOwner {
     }
     this.#lastError = error;
     if (error.code === 'ERAFT_OVERLOADED' || error.code === 'ERAFT_TIMEOUT')
-      this.#window.onCongestion(batch.sentAt, this.#deps.turn.now());
+      this.#sendWindow.onCongestion(batch.sentAt, this.#deps.turn.now());
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
     // Without permission, no retry can reach the log, so the outcome of an earlier copy stays unknown.
     const isUnresolvable = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
@@ -347,12 +347,12 @@ export class WritePipeline implements BatchOwner {
   }
 
   onBatchLost(batch: SessionBatch): void {
-    this.#releaseQuota(batch);
+    this.#releaseInflight(batch);
     if (!batch.hasLeftSession && batch.session.isExpired) this.#onSessionUnknown(batch);
   }
 
-  #releaseQuota(batch: SessionBatch): void {
-    this.#quota.release(batch.frame.length);
+  #releaseInflight(batch: SessionBatch): void {
+    this.#groupInflight.release(batch.frame.length);
   }
 
   /**
@@ -431,11 +431,11 @@ export class WritePipeline implements BatchOwner {
     if (this.#isRegistering) return;
     this.#isRegistering = true;
     // The registration counts as one frame in flight, with no bytes.
-    this.#quota.acquire(0);
+    this.#groupInflight.acquire(0);
     const { shard } = this;
     registerSession(this.#deps, shard, (result) => {
       this.#isRegistering = false;
-      this.#quota.release(0);
+      this.#groupInflight.release(0);
       if (result === 'wrong-shard') this.#owner.onStaleRoute(this, shard, this.#queue.drain());
       else if (result instanceof WriteSession) {
         this.#sessions.current = result;

@@ -62,7 +62,7 @@ export class RangeDeletion {
    * Returns the error to report for the whole call when one shard fails. If earlier shards have already deleted keys,
    * it must not claim that nothing was applied.
    */
-  withPartialOutcome(error: unknown): unknown {
+  errorForWholeCall(error: unknown): unknown {
     if (this.count === 0 || !EraftError.is(error)) return error;
     const message = `the range was only partially deleted (${this.count} keys); call again to delete the remainder. The next shard failed: ${error.message}`;
     if (error.code === 'ERAFT_TIMEOUT') return new EraftError(error.code, message, { cause: error.cause });

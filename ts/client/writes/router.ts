@@ -89,8 +89,8 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     call.order = ++this.#lastOrder;
     const { onlyShard } = this.#shardMap;
     // `decoder.deletion` is set only for a deleteRange call, and holds its progress through the shards.
-    const isUnconstrained = call.decoder.deletion === undefined && !this.#hasBarriers();
-    if (onlyShard !== undefined && isUnconstrained)
+    const needsNoOrderingCheck = call.decoder.deletion === undefined && !this.#hasBarriers();
+    if (onlyShard !== undefined && needsNoOrderingCheck)
       this.#plainPipelines.getOrCreate(onlyShard).enqueue(call, commands); // Fast path: no routing is needed.
     else if (!this.#route(call, commands, this.#isQueueHalfFull())) {
       this.#waiting.add(call, commands);

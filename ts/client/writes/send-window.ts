@@ -31,10 +31,10 @@ export class SendWindow {
   }
 
   /** @param requestBytes - The size of the request that was answered. */
-  onResponse(bytes: number, sentAt: number, now: number): void {
+  onResponse(requestBytes: number, sentAt: number, now: number): void {
     if (now - sentAt > SLOW_MS) this.onCongestion(sentAt, now);
     else if (this.#windowBytes < INFLIGHT_BYTES_MAX)
-      this.#windowBytes = Math.min(INFLIGHT_BYTES_MAX, this.#windowBytes + bytes / 4);
+      this.#windowBytes = Math.min(INFLIGHT_BYTES_MAX, this.#windowBytes + requestBytes / 4);
   }
 
   /** Halves the window, unless it has already been halved since `sentAt`. */

@@ -140,7 +140,7 @@ export class SharedDirectory implements NodeHandle {
   }
 
   close(): Promise<void> {
-    this.#end(closedError());
+    this.#endWith(closedError());
     this.#closing ??= this.#ownershipLoop.then(() => this.#owner?.close());
     return this.#closing;
   }
@@ -233,8 +233,8 @@ export class SharedDirectory implements NodeHandle {
   #onMessage(message: IpcMessage, service: FrameService): void {
     if (this.#endReason !== undefined) return;
     if (message.kind === 'failed') this.#fail(deserializeError(message.error));
-    else if (message.kind === 'metrics') this.#resolveMetrics(message.metrics);
-    else if (message.kind === 'metricsError') this.#resolveMetrics(deserializeError(message.error));
+    else if (message.kind === 'metrics') this.#completeMetricsRequest(message.metrics);
+    else if (message.kind === 'metricsError') this.#completeMetricsRequest(deserializeError(message.error));
     else if (message.kind === 'status') {
       const ownerError = this.#validateOwner(message);
       if (ownerError === undefined) this.#applyStatus(message.status, service);
@@ -273,7 +273,7 @@ export class SharedDirectory implements NodeHandle {
       this.#isConnected = true;
       this.transport.attach(service);
       const { node } = this;
-      if (node !== undefined && this.#metricsRequest !== undefined) this.#resolveMetrics(node.metrics());
+      if (node !== undefined && this.#metricsRequest !== undefined) this.#completeMetricsRequest(node.metrics());
       if (node !== undefined) emitSafely(this.events, 'takeover', node);
     }
     if (!isDeepStrictEqual(status.leader, previous.leader)) emitSafely(this.events, 'leader', status.leader);
@@ -281,19 +281,19 @@ export class SharedDirectory implements NodeHandle {
       emitSafely(this.events, 'state', status.role, status.term);
   }
 
-  #resolveMetrics(result: MetricsSnapshot | EraftError): void {
+  #completeMetricsRequest(result: MetricsSnapshot | EraftError): void {
     if (this.#metricsRequest !== undefined) this.#metricsRequest.result = result;
     this.#metricsRequest = undefined;
   }
 
   #fail(error: EraftError): void {
     if (this.#endReason !== undefined) return;
-    this.#end(error);
+    this.#endWith(error);
     this.state = { ...this.state, role: 'failed' };
     emitSafely(this.events, 'failed', error);
   }
 
-  #end(reason: EraftError): void {
+  #endWith(reason: EraftError): void {
     this.#endReason ??= reason;
     this.#ipcClient?.channel.close();
     this.#stopWarmUp();

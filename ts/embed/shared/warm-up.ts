@@ -34,18 +34,18 @@ export function startWarmUp(dir: string, clock: Clock, isStandby: () => boolean)
  * the socket through which the processes communicate.
  */
 export async function warmUp(dir: string): Promise<void> {
-  const memoryStorageId = randomUUID();
+  const memoryDiskId = randomUUID();
   try {
     await using node = await KvNode.open({
       dir: join(dir, SOCKET_DIR, 'warm-up'),
       storage: { cacheBytes: MiB, memtableBytes: MiB },
-      environment: { openStorage: (options) => openStorage({ ...options, memoryDisk: memoryStorageId }) },
+      environment: { openStorage: (options) => openStorage({ ...options, memoryDisk: memoryDiskId }) },
     });
     await using kv = new KeyValueClient({ transport: new LocalTransport(node.service) });
     await kv.put('key', '');
     await kv.get('key');
     node.service.status();
   } finally {
-    deleteMemoryDisk(memoryStorageId);
+    deleteMemoryDisk(memoryDiskId);
   }
 }

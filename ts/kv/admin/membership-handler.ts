@@ -55,11 +55,11 @@ export class MembershipHandler {
       this.#context.clock.endOfTurn(() => this.#reply(pending, multiRaft.membership.conf));
       return true;
     }
-    const kind = clusterKindOf(this.#bootstrapId);
-    if (request.type === 'join' && (request.kind ?? 'store') !== kind)
+    const clusterKind = clusterKindOf(this.#bootstrapId);
+    if (request.type === 'join' && (request.kind ?? 'store') !== clusterKind)
       throw new EraftError(
         'ERAFT_WRONG_CLUSTER',
-        `cannot join: the cluster at this address runs ${CLUSTER_KIND_NAMES[kind]}. Check the address`,
+        `cannot join: the cluster at this address runs ${CLUSTER_KIND_NAMES[clusterKind]}. Check the address`,
       );
     if (request.type === 'join' && multiRaft.membership.addressOf(multiRaft.membership.id) === '') {
       const reason = `peers cannot reach node ${multiRaft.membership.id}, because it was started without --peer-listen (option: listen)`;

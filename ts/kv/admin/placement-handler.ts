@@ -52,7 +52,7 @@ export class PlacementHandler {
       // cluster metadata.
       isSharded: () => stateMachine.keyRange(multiRaft.metaReplica.groupId)?.system === true,
       isLeader: () => multiRaft.metaReplica.isEstablishedLeader,
-      nodes: () => this.#planNodes(),
+      nodes: () => this.#describeNodes(),
       sendCommand: (command) => multiRaft.sendPlacementCommand(command),
       scheduleTick: () => multiRaft.requestTurn(),
       logger,
@@ -143,7 +143,7 @@ export class PlacementHandler {
   }
 
   /** Describes each node, as input to the placement controller. */
-  #planNodes(): PlanNode[] {
+  #describeNodes(): PlanNode[] {
     const { multiRaft, limits } = this.#context;
     const { ids } = multiRaft.membership;
     const eligible = new Set(ids.filter((id) => this.#ineligibilityReason(id) === ''));
@@ -151,10 +151,10 @@ export class PlacementHandler {
     // that may come back is better than none.
     const canReplace = eligible.size >= this.#controller.replicationFactor;
     return ids.map((id) => {
-      const isReplaced =
+      const shouldBeReplaced =
         canReplace && !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
       const { machine = '', zone = '' } = multiRaft.labelsOf(id);
-      const remainsInCluster = !isReplaced && !this.#isDraining(id);
+      const remainsInCluster = !shouldBeReplaced && !this.#isDraining(id);
       return {
         id,
         machine,

@@ -28,7 +28,11 @@ export class SystemKeyClient implements SystemKeys {
     let [first, end] = [prefix, `${prefix}\x7f`];
     for (;;) {
       const count = Math.min(PAGE_KEYS_MAX, limit - entriesByKey.size);
-      const response = await requestBody(this.#submit, encodeSystemScan(first, end, count, reverse), FRAME.scanPage);
+      const response = await submitAndGetBody(
+        this.#submit,
+        encodeSystemScan(first, end, count, reverse),
+        FRAME.scanPage,
+      );
       const { entries, more } = decodeScanPage(response);
       let lastKey = '';
       while (entries.next()) {
@@ -55,7 +59,7 @@ export class SystemKeyClient implements SystemKeys {
   /** Returns the `COMMAND_STATUS` and the numeric result of the first command, or zeros if there is no command. */
   async #write(commands: readonly SystemCommand[], ifAbsentKey: string): Promise<{ status: number; number: number }> {
     const results = new ResultReader(
-      await requestBody(this.#submit, encodeSystemWrite(commands, ifAbsentKey), FRAME.writeReply),
+      await submitAndGetBody(this.#submit, encodeSystemWrite(commands, ifAbsentKey), FRAME.writeReply),
     );
     if (results.status !== BATCH_STATUS.applied)
       throw new EraftError('ERAFT_WRONG_SHARD', 'system keys are not available before the first split');
@@ -67,7 +71,7 @@ export class SystemKeyClient implements SystemKeys {
  * Submits `frame`, and resolves with a copy of the response body. `responseKind` is the expected `FRAME` value, which
  * is the first byte of a frame. Rejects with an EraftError if the node sends an error response.
  */
-export function requestBody(
+export function submitAndGetBody(
   submit: (frame: Uint8Array, requester: Requester) => void,
   frame: Uint8Array,
   responseKind: number,

@@ -62,12 +62,16 @@ export class FrameAuditor {
       case FRAME.members: {
         const request = decodeMembersRequest(frameBody(frame));
         // A `limits` request sets the thresholds for automatic shard splits, so it is audited under `shards`.
-        return changeAction(request.type === 'limits' ? 'shards' : 'nodes', request, /* readOnlyOperation */ 'list');
+        return actionUnlessReadOnly(
+          request.type === 'limits' ? 'shards' : 'nodes',
+          request,
+          /* readOnlyOperation */ 'list',
+        );
       }
       case FRAME.placement: {
         const request = decodePlacementRequest(frameBody(frame));
         const readableKey = 'key' in request && { key: toJsonBytes(Buffer.from(request.key, 'base64')) };
-        return changeAction('shards', { ...request, ...readableKey }, /* readOnlyOperation */ 'shards');
+        return actionUnlessReadOnly('shards', { ...request, ...readableKey }, /* readOnlyOperation */ 'shards');
       }
       case FRAME.users:
         return userAction(decodeUsersRequest(frameBody(frame)));
@@ -97,7 +101,7 @@ export class FrameAuditor {
  * Returns an audit action with a name such as `nodes.add`: the subject, followed by the request's type. Returns
  * undefined if that type is `readOnlyOperation`, because reads are not audited.
  */
-function changeAction(
+function actionUnlessReadOnly(
   subject: string,
   { type, ...details }: { readonly type: string },
   readOnlyOperation: string,

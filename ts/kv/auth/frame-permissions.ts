@@ -13,15 +13,16 @@ import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest } from '../../proto/users.js';
 import { ADMIN, ALL_KEYS, asStaleReads, keyPermission, OBSERVE, type Permission } from './access-control.js';
 
-const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
+const commandKindSet = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> =>
+  new Set(names.map((name) => COMMAND[name]));
 /** `register` opens a session. `transact` only groups the commands that follow it, which are checked individually. */
-const KEYLESS_COMMANDS = kinds('register', 'transact');
+const KEYLESS_COMMANDS = commandKindSet('register', 'transact');
 /**
  * The conditions of transactions, and `retainChanges`, which makes a shard record its changes for a watch. All of them
  * need read access to their key.
  */
-const READ_COMMANDS = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'retainChanges');
-const WRITE_COMMANDS = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
+const READ_COMMANDS = commandKindSet('revisionIs', 'valueIs', 'exists', 'absent', 'retainChanges');
+const WRITE_COMMANDS = commandKindSet('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
 /**
  * A bit mask of the change kinds that concern stored keys (`touch` changes a key's expiry). A watch for only these
  * needs read access just to the watched range. Redis pub/sub messages and lock grants are also delivered as changes,
@@ -86,14 +87,17 @@ function commandPermission({ kind, key, value }: DecodedCommand): Permission {
   return kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN;
 }
 
-function watchPermissions({ first, end, nextUnsentKey, kinds }: ChangeRequest): Permission[] {
-  const range: Permission = { right: 'read', keys: (kinds & ~KEY_CHANGE_KINDS) === 0 ? { first, end } : ALL_KEYS };
+function watchPermissions({ first, end, nextUnsentKey, kinds: commandKindSet }: ChangeRequest): Permission[] {
+  const range: Permission = {
+    right: 'read',
+    keys: (commandKindSet & ~KEY_CHANGE_KINDS) === 0 ? { first, end } : ALL_KEYS,
+  };
   // The watch's initial scan of current values resumes at `nextUnsentKey`. The client supplies that key, so check it
   // too.
   if (nextUnsentKey.length > 0) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
   // A client that waits for a lock watches a single key, the secret id of its own lock request, so it needs no
   // permission. The single-key range ends at the key plus a zero byte.
   const isOwnLockGrant =
-    kinds === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
+    commandKindSet === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
   return isOwnLockGrant ? [] : [range];
 }

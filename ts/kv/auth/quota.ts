@@ -12,7 +12,7 @@ type CountedResource = 'connections' | 'watches';
  * larger than the limit is served eventually.
  */
 export class Quota {
-  readonly #name: string;
+  readonly #userName: string;
   readonly #limits: UserLimits;
   readonly #clock: Clock;
   /** For a rate, the tokens taken from its bucket and not yet refilled. Otherwise, the number currently open. */
@@ -20,7 +20,7 @@ export class Quota {
   #refilledAt: number;
 
   constructor(name: string, limits: UserLimits, clock: Clock) {
-    this.#name = name;
+    this.#userName = name;
     this.#limits = limits;
     this.#clock = clock;
     this.#refilledAt = clock.now();
@@ -44,7 +44,7 @@ export class Quota {
     if (limit === undefined || this.#used[resource] + additional <= limit) return undefined;
     return new EraftError(
       'ERAFT_OVERLOADED',
-      `${this.#name} has reached a quota on this node: ${resource} is limited to ${limit}`,
+      `${this.#userName} has reached a quota on this node: ${resource} is limited to ${limit}`,
     );
   }
 

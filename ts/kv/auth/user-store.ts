@@ -6,7 +6,7 @@ import { ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import { requestBody } from '../admin/system-keys.js';
+import { submitAndGetBody } from '../admin/system-keys.js';
 import type { KvContext } from '../context.js';
 import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
 
@@ -25,12 +25,12 @@ export class UserStore {
 
   /**
    * Reads the table linearizably, which requires a quorum of the meta group. The table is read with a scan that returns
-   * at most one entry. `requestBody` submits a request to this node, and resolves with the body of the response, which
-   * must have the given frame type.
+   * at most one entry. `submitAndGetBody` submits a request to this node, and resolves with the body of the response,
+   * which must have the given frame type.
    */
   async readLatest(): Promise<VersionedUserTable> {
     return this.#decodeTable(
-      await requestBody(this.#context.submit, encodeUsersScan(/* keysOnly */ false), FRAME.scanPage),
+      await submitAndGetBody(this.#context.submit, encodeUsersScan(/* keysOnly */ false), FRAME.scanPage),
     );
   }
 
@@ -46,13 +46,15 @@ export class UserStore {
 
   /** Returns the table's revision from a linearizable read. */
   async latestRevision(): Promise<number> {
-    return revisionOf(await requestBody(this.#context.submit, encodeUsersScan(/* keysOnly */ true), FRAME.scanPage));
+    return revisionOf(
+      await submitAndGetBody(this.#context.submit, encodeUsersScan(/* keysOnly */ true), FRAME.scanPage),
+    );
   }
 
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
   async compareAndSwap(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
-    const results = new ResultReader(await requestBody(this.#context.submit, frame, FRAME.writeReply));
+    const results = new ResultReader(await submitAndGetBody(this.#context.submit, frame, FRAME.writeReply));
     // `next` moves to the only command's result. Its `number` is 1 if it replaced the table.
     return results.next() && results.number === 1;
   }

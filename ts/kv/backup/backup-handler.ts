@@ -144,7 +144,7 @@ export class BackupHandler {
       );
     }
     // The source retries an unavailable shard only while the session is still open.
-    const isWanted = (): boolean => this.#sessions.get(id) === session;
+    const isStillOpen = (): boolean => this.#sessions.get(id) === session;
     const metaGroup = this.#context.multiRaft.metaReplica.groupId;
     // Names the awaited shard in timeout errors. The default message is used for zero (no shard) and for the meta
     // group, which holds the cluster's metadata.
@@ -152,7 +152,7 @@ export class BackupHandler {
       session.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
     const session: BackupSession = new BackupSession(
       snapshotId === 0
-        ? this.#source.streamAll(isWanted, onWaitingFor)
+        ? this.#source.streamAll(isStillOpen, onWaitingFor)
         : this.#source.streamLocalShard(snapshotId, group),
       isSingleShard,
     );

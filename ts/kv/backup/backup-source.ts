@@ -42,13 +42,13 @@ export type ByteStream = AsyncGenerator<Uint8Array, void, undefined>;
  */
 export class BackupSource {
   readonly #context: KvContext;
-  readonly #snapshots: SnapshotHandler;
+  readonly #raftSnapshots: SnapshotHandler;
   readonly #snapshotCoordinator: SnapshotCoordinator;
 
   constructor(context: KvContext, snapshots: SnapshotHandler, snapshotCoordinator: SnapshotCoordinator) {
     this.#snapshotCoordinator = snapshotCoordinator;
     this.#context = context;
-    this.#snapshots = snapshots;
+    this.#raftSnapshots = snapshots;
   }
 
   /**
@@ -60,8 +60,8 @@ export class BackupSource {
    */
   async *streamAll(shouldRetry: () => boolean, onShard: (group: number) => void = () => undefined): ByteStream {
     // No data has been sent yet, so an overload is reported to the client instead of being retried.
-    const mayRetry = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
-    const firstChunk = yield* this.#streamWithRetry(() => this.#streamMetaGroup(), mayRetry);
+    const mayRetryMetaGroup = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
+    const firstChunk = yield* this.#streamWithRetry(() => this.#streamMetaGroup(), mayRetryMetaGroup);
     // The first chunk starts with the snapshot's header. If that shows client keys instead of cluster metadata (system
     // keys), the store is unsplit and the backup is complete.
     if (firstChunk !== undefined && !holdsSystemKeys(firstChunk)) return;
@@ -87,7 +87,7 @@ export class BackupSource {
    * `snapshotId`.
    */
   streamLocalShard(snapshotId: number, group: number): ByteStream {
-    return this.#snapshots.streamSnapshot(group, snapshotId);
+    return this.#raftSnapshots.streamSnapshot(group, snapshotId);
   }
 
   /**
@@ -108,7 +108,7 @@ export class BackupSource {
         revisionProbeFrame(group, ALL_KEYS, { linearizable: false, minRevision }, PROBE_TIMEOUT_MS),
       );
     } else if (!(await this.#hasUsers())) return;
-    yield* this.#snapshots.streamSnapshot(group);
+    yield* this.#raftSnapshots.streamSnapshot(group);
   }
 
   /** Streams a snapshot, and retries failures that occur before its first chunk. Returns the first chunk. */

@@ -96,12 +96,12 @@ export class SnapshotParticipant {
     await this.#waitUntil(leadership, deadline, () => applier.applied >= lastIndex);
     // Wait until the current locks of cross-shard transactions are released. A lock that is stuck would block the drain
     // step.
-    for (let lockNames = this.#txnLockNames(group); lockNames.length > 0; ) {
+    for (let lockIds = this.#txnLockIds(group); lockIds.length > 0; ) {
       const { applied } = applier;
       await this.#waitUntil(leadership, deadline, () => applier.applied > applied);
       if (clock.now() > deadline) throw snapshotError(group, 'has transaction locks that are not being resolved');
-      const remaining = new Set(this.#txnLockNames(group));
-      lockNames = lockNames.filter((name) => remaining.has(name));
+      const remaining = new Set(this.#txnLockIds(group));
+      lockIds = lockIds.filter((name) => remaining.has(name));
     }
     return { group, node: multiRaft.membership.id, ...this.#rangeOf(group) };
   }
@@ -268,7 +268,7 @@ export class SnapshotParticipant {
    * locks in other shards, for the transactions that this shard executes. Their `coordinator` (of the transaction, not
    * of a snapshot) is this group, and they are filtered out.
    */
-  #txnLockNames(group: number): string[] {
+  #txnLockIds(group: number): string[] {
     const locks = this.#context.stateMachine.transactionLocks(group);
     return locks.filter(({ coordinator }) => coordinator !== group).map(({ name }) => toHex(name));
   }

@@ -218,8 +218,8 @@ export class ReadExecutor {
     while (round.nextRead < round.reads.length) {
       const bytesLeft = isUnparked ? this.#unparkedTurnBytesLeft : this.#turnBytesLeft;
       if (bytesLeft <= 0 || this.#asyncReads.length >= ASYNC_READS_MAX) return false;
-      const end = this.#nextRunEnd(round, isUnparked);
-      if (end > round.nextOffset) this.#readRun(round, end);
+      const end = this.#selectNextRun(round, isUnparked);
+      if (end > round.nextOffset) this.#executeRun(round, end);
     }
     for (const scan of round.scans) {
       const { sink } = scan.pending;
@@ -252,7 +252,7 @@ export class ReadExecutor {
    * parked or are abandoned (already answered, or their client has disconnected). Sets `#isRunSmallOnly`, and returns
    * the offset in the round's buffer (`slab`) at which the run ends.
    */
-  #nextRunEnd(round: ReadRound, isUnparked: boolean): number {
+  #selectNextRun(round: ReadRound, isUnparked: boolean): number {
     const { reads, slab } = round;
     const runLengthMax = isUnparked ? 1 : CALL_READS_MAX; // an unparked read is likely to be large
     let end = round.nextOffset;
@@ -294,7 +294,7 @@ export class ReadExecutor {
    * length and a u32 tag. The engine returns the number of bytes written, or the negated required size if the output
    * buffer is too small. An empty result means that the read continues on a read thread.
    */
-  #readRun(round: ReadRound, end: number): void {
+  #executeRun(round: ReadRound, end: number): void {
     const { stateMachine, multiRaft } = this.#context;
     const { groupId: group } = round.replica;
     const { bytes } = round.slab;

@@ -60,7 +60,7 @@ export class ReadQueue {
   readonly #revisionWaits: RevisionWaits;
   readonly #expiry: KeyExpiry;
   /** Measures the shard's load, for automatic splits. */
-  readonly #meter: LoadMeter;
+  readonly #loadMeter: LoadMeter;
   #nextReadId = 1;
 
   constructor(
@@ -70,7 +70,7 @@ export class ReadQueue {
     expiry: KeyExpiry,
     meter: LoadMeter,
   ) {
-    this.#meter = meter;
+    this.#loadMeter = meter;
     this.#expiry = expiry;
     this.#context = context;
     this.#replica = replica;
@@ -91,7 +91,7 @@ export class ReadQueue {
    */
   addRead(body: Uint8Array, { linearizable, minRevision, keyCount }: ReadSummary, pending: PendingRequest): void {
     if (!this.#admit(pending, body.length)) return;
-    if (linearizable) this.#meter.onRead(body, keyCount);
+    if (linearizable) this.#loadMeter.onRead(body, keyCount);
     this.#context.counters.reads++;
     this.#context.counters.readKeys += keyCount;
     if (linearizable) this.#addToRound(this.#linearizableRound(), body, pending);
@@ -121,7 +121,7 @@ export class ReadQueue {
     onSnapshotMissing: (() => boolean) | null,
   ): void {
     if (!this.#admit(pending, body.length)) return;
-    if (linearizable) this.#meter.onScan(body);
+    if (linearizable) this.#loadMeter.onScan(body);
     this.#context.counters.scans++;
     const scan = { pending, body: copySlice(body, 0, body.length), onSnapshotMissing };
     if (linearizable) this.#linearizableRound().scans.push(scan);

@@ -64,10 +64,10 @@ export class Forwarder {
     if (!network.connected(target)) return false;
     const forwardId = this.#nextId;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
-    const copy = copySlice(frame, 0, frame.length);
+    const frameCopy = copySlice(frame, 0, frame.length);
     if (
-      !network.send(target, encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs }, copy), [
-        copy,
+      !network.send(target, encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs }, frameCopy), [
+        frameCopy,
       ])
     )
       return false;

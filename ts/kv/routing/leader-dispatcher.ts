@@ -44,7 +44,7 @@ export class LeaderDispatcher {
     // unknown.
     if (mustQueue || raft.transferee !== 0) leaderWaitQueue.enqueue(frame, pending);
     else if (raft.role === 'leader') handleLocally();
-    else if (isLeaderOnly && !this.#canReachTransferee(replica) && !isFromNonMember(replica, pending))
+    else if (isLeaderOnly && !this.#transferredToReachableSuccessor(replica) && !isFromNonMember(replica, pending))
       this.#context.rejectNotLeader(pending);
     else if (raft.leader !== 0 && this.#forwarder.forward(frame, pending, nodeOf(raft.leader))) {
       // Send the client the leader's address, so that it can avoid the extra hop.
@@ -56,7 +56,7 @@ export class LeaderDispatcher {
    * Returns whether this replica transferred its leadership in the previous term, and its successor is reachable. The
    * successor is the current leader if one is known, and otherwise the target of that transfer.
    */
-  #canReachTransferee({ raft }: Replica<PendingRequest>): boolean {
+  #transferredToReachableSuccessor({ raft }: Replica<PendingRequest>): boolean {
     return raft.transferredLastTerm && this.#context.network.connected(nodeOf(raft.leader || raft.lastTransferee));
   }
 }

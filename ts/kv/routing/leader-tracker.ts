@@ -20,7 +20,7 @@ export class LeaderTracker {
   readonly #options: LeaderTrackerOptions;
   readonly #shards: LocalShards;
   readonly #tickListeners = new Set<() => void>();
-  readonly #removedRedirect = new RemovedNodeRedirect();
+  readonly #redirectAfterRemoval = new RemovedNodeRedirect();
   #lastAddresses = '';
 
   constructor(options: LeaderTrackerOptions, shards: LocalShards) {
@@ -98,7 +98,7 @@ export class LeaderTracker {
     const shouldRedirect = leader === 0 && membershipState === 'removed';
     const others = membersWithAddress.filter((member) => member !== this.#options.nodeId);
     const id = shouldRedirect
-      ? this.#removedRedirect.currentTarget(this.#options.clock.now(), others, transferee)
+      ? this.#redirectAfterRemoval.currentTarget(this.#options.clock.now(), others, transferee)
       : leader;
     const endpoints = membersWithAddress.map((member) => this.addressOf(member)).join(',');
     const hint = { id, address: this.addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };

@@ -43,7 +43,7 @@ export class SizeSplitCheck {
   readonly #group: number;
   /** Counts the bytes that are written to the shard. */
   readonly #meter: LoadMeter;
-  readonly #limit: number;
+  readonly #sizeLimitBytes: number;
   /**
    * The indicators at the last two calls of `checkEstimate`, oldest first. Writes that were counted between the two
    * calls may not be applied yet, so a scan may miss them. `#rescanThreshold` is therefore based on the older
@@ -53,11 +53,11 @@ export class SizeSplitCheck {
   /** A new scan is due when the current `estimate` or `written` reaches the field of the same name here. */
   #rescanThreshold: SizeIndicators = { estimate: 0, written: 0 };
 
-  constructor(context: KvContext, group: number, meter: LoadMeter, limit: number) {
+  constructor(context: KvContext, group: number, meter: LoadMeter, sizeLimitBytes: number) {
     this.#context = context;
     this.#group = group;
     this.#meter = meter;
-    this.#limit = limit;
+    this.#sizeLimitBytes = sizeLimitBytes;
     const zero = { estimate: 0, written: 0 };
     this.#recentIndicators = [zero, zero];
   }
@@ -69,7 +69,7 @@ export class SizeSplitCheck {
   checkEstimate(estimate: number): 'small' | 'unchanged' | 'scanDue' {
     const written = this.#meter.writtenBytes;
     this.#recentIndicators = [this.#recentIndicators[1], { estimate, written }];
-    if (estimate + MEMTABLE_SLACK_BYTES < this.#limit) return 'small';
+    if (estimate + MEMTABLE_SLACK_BYTES < this.#sizeLimitBytes) return 'small';
     return written >= this.#rescanThreshold.written || estimate >= this.#rescanThreshold.estimate
       ? 'scanDue'
       : 'unchanged';
@@ -82,10 +82,10 @@ export class SizeSplitCheck {
    */
   async measure(start: string, isWanted: () => boolean): Promise<SplitDecision | null> {
     const [{ written }, { estimate }] = this.#recentIndicators;
-    const spanBytes = Math.ceil(SPAN_FRACTION * this.#limit);
+    const spanBytes = Math.ceil(SPAN_FRACTION * this.#sizeLimitBytes);
     const spans: WeightedKey[] = [];
     let bytes = 0;
-    for (let first = start; bytes < SCAN_FACTOR_MAX * this.#limit; ) {
+    for (let first = start; bytes < SCAN_FACTOR_MAX * this.#sizeLimitBytes; ) {
       if (!isWanted()) return null;
       const span = await this.#measureSpan(first, spanBytes);
       if (span === null) break;
@@ -97,10 +97,10 @@ export class SizeSplitCheck {
       // Appending a zero byte gives the next possible key.
       first = `${span.key}\0`;
     }
-    const isOverLimit = bytes > this.#limit;
+    const isOverLimit = bytes > this.#sizeLimitBytes;
     const key = isOverLimit ? findSplitKey(spans) : undefined;
     if (key !== undefined) return { key };
-    const growth = Math.max(this.#limit - bytes, RESCAN_GROWTH_FRACTION * this.#limit);
+    const growth = Math.max(this.#sizeLimitBytes - bytes, RESCAN_GROWTH_FRACTION * this.#sizeLimitBytes);
     this.#rescanThreshold = { written: written + growth, estimate: estimate + growth + MEMTABLE_SLACK_BYTES };
     return isOverLimit ? { reason: 'a single value is larger than half of the size limit. Raise the limit' } : null;
   }

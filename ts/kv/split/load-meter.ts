@@ -41,15 +41,15 @@ export class LoadMeter {
   /** `frame` is a whole request with its header. `onRead` and `onScan` receive only the body. */
   onWrite(frame: Uint8Array, commandCount: number): void {
     this.writtenBytes += frame.length;
-    this.#count(commandCount, frame, decodeWriteOperations);
+    this.#countAndSample(commandCount, frame, decodeWriteOperations);
   }
 
   onRead(body: Uint8Array, keyCount: number): void {
-    this.#count(keyCount, body, decodeReadOperations);
+    this.#countAndSample(keyCount, body, decodeReadOperations);
   }
 
   onScan(body: Uint8Array): void {
-    this.#count(1, body, decodeScanOperations);
+    this.#countAndSample(1, body, decodeScanOperations);
   }
 
   /** Starts a sample that is spread over the next `expectedOperations` operations. */
@@ -64,7 +64,7 @@ export class LoadMeter {
     return this.#sample.splice(0);
   }
 
-  #count(count: number, request: Uint8Array, operationsOf: OperationDecoder): void {
+  #countAndSample(count: number, request: Uint8Array, operationsOf: OperationDecoder): void {
     this.operations += count;
     if (this.operations <= this.#nextSampleAt) return;
     try {
@@ -78,15 +78,15 @@ export class LoadMeter {
    * Samples one of a request's operations, at random, for each sampling point that the counter passed with this
    * request.
    */
-  #addToSample(operations: ReturnType<OperationDecoder>): void {
+  #addToSample(requestOperations: ReturnType<OperationDecoder>): void {
     for (
       let drawn = 0;
-      this.#nextSampleAt < this.operations && drawn < Math.min(SAMPLE_SIZE, operations.length);
+      this.#nextSampleAt < this.operations && drawn < Math.min(SAMPLE_SIZE, requestOperations.length);
       drawn++
     ) {
       // A random interval avoids aliasing with a periodic load.
       this.#nextSampleAt += 2 * this.#sampleInterval * this.#random();
-      const keys = operations[Math.floor(this.#random() * operations.length)] ?? [];
+      const keys = requestOperations[Math.floor(this.#random() * requestOperations.length)] ?? [];
       if (keys.length > 0) this.#sample.push({ minKey: extremeKey(keys, -1), maxKey: extremeKey(keys, 1) });
     }
     this.#nextSampleAt = this.#sample.length < 2 * SAMPLE_SIZE ? Math.max(this.#nextSampleAt, this.operations) : NEVER;

@@ -9,7 +9,7 @@ import {
   type SplitLimits,
 } from '../../proto/splitting.js';
 import type { GroupRange } from '../../storage/index.js';
-import { requestBody } from '../admin/system-keys.js';
+import { submitAndGetBody } from '../admin/system-keys.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
@@ -142,7 +142,7 @@ export class ShardSplitMonitor {
     const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
     try {
       // Resolves when the controller's response, a `configuration` frame, arrives.
-      await requestBody(
+      await submitAndGetBody(
         this.#context.submit,
         encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys }),
         FRAME.configuration,

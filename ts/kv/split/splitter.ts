@@ -65,7 +65,7 @@ export class AutoSplitter {
     const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#context, shard, range);
     this.#monitors.set(shard, monitor);
     if (!monitor.isValid) return;
-    void this.#logFailure(monitor, monitor.checkLoad(now));
+    void this.#catchAndLog(monitor, monitor.checkLoad(now));
     if (!monitor.isSizeScanDue(now, range.bytes) || this.#sizeScanQueue.has(monitor)) return;
     // Start the scan loop if the queue was empty. Otherwise the loop is already running, and will reach this monitor.
     if (this.#sizeScanQueue.add(monitor).size === 1) void this.#runSizeScans();
@@ -73,12 +73,12 @@ export class AutoSplitter {
 
   async #runSizeScans(): Promise<void> {
     for (const monitor of this.#sizeScanQueue) {
-      await this.#logFailure(monitor, monitor.scanSize());
+      await this.#catchAndLog(monitor, monitor.scanSize());
       this.#sizeScanQueue.delete(monitor);
     }
   }
 
-  #logFailure(monitor: ShardSplitMonitor, work: Promise<void>): Promise<void> {
+  #catchAndLog(monitor: ShardSplitMonitor, work: Promise<void>): Promise<void> {
     return work.catch((error: unknown) => {
       if (monitor.isValid) this.#context.logger.warn('cannot measure a shard for automatic splitting', { error });
     });

@@ -31,12 +31,12 @@ export function listShards(shardMap: ShardMapCache): {
     if (bytes > LIST_BYTES_MAX) break;
     if (descriptor === undefined) continue;
     // `origin` describes the split that created the shard.
-    const { nodes, learners, leader, bytes: size, origin = null } = descriptor;
+    const { nodes, learners, leader, bytes: shardBytes, origin = null } = descriptor;
     const end = shards[i + 1]?.start;
     listed.push({
       ...{ id: group, start: toJsonBytes(start), end: end === undefined ? null : toJsonBytes(end) },
       nodes: [...nodes].sort((a, b) => a - b),
-      ...{ learners, leader: leader === 0 ? null : leader, bytes: size, origin },
+      ...{ learners, leader: leader === 0 ? null : leader, bytes: shardBytes, origin },
     });
   }
   return { shards: listed, shardCount: shards.length };

@@ -39,7 +39,7 @@ export class StatusCollector {
   readonly #shardProblems: ShardProblemsProvider;
   #failed = false;
   #isStorageClosed = false;
-  #inFlight: { readonly deadline: number; readonly result: Promise<ClusterStatus> } | null = null;
+  #collectionInFlight: { readonly deadline: number; readonly result: Promise<ClusterStatus> } | null = null;
 
   constructor(options: KvServiceOptions, shardProblems: ShardProblemsProvider, sendToPeer: SendToPeer) {
     this.#shardProblems = shardProblems;
@@ -129,14 +129,14 @@ export class StatusCollector {
    */
   clusterStatus(timeoutMs: number): Promise<ClusterStatus> {
     const deadline = this.#options.clock.now() + timeoutMs;
-    if (this.#inFlight === null || this.#inFlight.deadline > deadline) {
+    if (this.#collectionInFlight === null || this.#collectionInFlight.deadline > deadline) {
       const collection = { deadline, result: this.#collectClusterStatus(timeoutMs) };
-      this.#inFlight = collection;
+      this.#collectionInFlight = collection;
       void collection.result.finally(() => {
-        if (this.#inFlight === collection) this.#inFlight = null;
+        if (this.#collectionInFlight === collection) this.#collectionInFlight = null;
       });
     }
-    return this.#inFlight.result;
+    return this.#collectionInFlight.result;
   }
 
   /** Returns the status of every node, sorted by node id. */

@@ -34,7 +34,7 @@ const HEAD_WINDOW_BYTES = 256 * KiB;
  * While watchers are waiting, the feed has committed entries applied immediately, and then waits for a cooldown. The
  * cooldown lasts 1 ms, plus 1 ms per this many bytes of changes since the previous cooldown began.
  */
-const APPLY_DELAY_BYTES_PER_MS = 4 * KiB;
+const APPLY_COOLDOWN_BYTES_PER_MS = 4 * KiB;
 
 const UNBOUNDED = new Uint8Array(0);
 /**
@@ -156,7 +156,7 @@ export class ChangeFeed {
     if (this.#applyCooldown !== null || this.#replica.applier.isIdle) return;
     const { clock, limits } = this.#context;
     const cooldownMs = Math.min(
-      1 + (this.#endPosition - this.#lastApplyPosition) / APPLY_DELAY_BYTES_PER_MS,
+      1 + (this.#endPosition - this.#lastApplyPosition) / APPLY_COOLDOWN_BYTES_PER_MS,
       limits.applyIdleMs,
     );
     this.#lastApplyPosition = this.#endPosition;
@@ -182,7 +182,7 @@ export class ChangeFeed {
     // error message.
     const tag = multiRaft.tags.register((status, bytes, start, end) => {
       const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
-      if (status === 0) this.#onPage(body, applied);
+      if (status === 0) this.#onScannedPage(body, applied);
       else
         this.#fail(
           this.#watchers.atPosition(position),
@@ -212,7 +212,7 @@ export class ChangeFeed {
   }
 
   /** Serves the watchers that match a change in the scanned page, and advances the others past it. */
-  #onPage(body: Buffer, applied: number): void {
+  #onScannedPage(body: Buffer, applied: number): void {
     const { endPosition } = this.#watchers.advanceThrough(body, ({ request, pending }, position) =>
       this.#servePage({ ...request, position }, pending),
     );

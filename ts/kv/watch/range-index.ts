@@ -42,13 +42,13 @@ export class RangeIndex<T extends Interval> {
 
   /** Appends the ranges that contain `key` to `found`. */
   findContaining(key: string, found: T[]): void {
-    collect(this.#root, key, found);
+    collectContaining(this.#root, key, found);
   }
 }
 
-function collect<T extends Interval>(tree: Tree<T>, key: string, found: T[]): void {
+function collectContaining<T extends Interval>(tree: Tree<T>, key: string, found: T[]): void {
   for (let current = tree; current !== null && key < current.maxEnd; current = current.right) {
-    collect(current.left, key, found);
+    collectContaining(current.left, key, found);
     if (key < current.item.first) return;
     if (key < current.item.end) found.push(current.item);
   }
@@ -61,9 +61,11 @@ function isBefore(a: Interval, b: Interval): boolean {
 /** Splits a tree into the items that sort before `item`, and the remainder. */
 function split<T extends Interval>(tree: Tree<T>, item: T): [Tree<T>, Tree<T>] {
   if (tree === null) return [null, null];
-  const goesLeft = isBefore(tree.item, item);
-  const [before, after] = split(goesLeft ? tree.right : tree.left, item);
-  return goesLeft ? [withChildren(tree, tree.left, before), after] : [before, withChildren(tree, after, tree.right)];
+  const isRootBefore = isBefore(tree.item, item);
+  const [before, after] = split(isRootBefore ? tree.right : tree.left, item);
+  return isRootBefore
+    ? [withChildren(tree, tree.left, before), after]
+    : [before, withChildren(tree, after, tree.right)];
 }
 
 /** Joins two trees. All items of `a` must sort before all items of `b`. */

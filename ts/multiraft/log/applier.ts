@@ -167,14 +167,14 @@ export class Applier {
     this.#submittedForApply = to;
     this.#unappliedBytes = 0;
     this.#applyDue = false;
-    const done = this.#stateMachine.apply(this.#groupId, to, needsResults, this.#isUrgent);
+    const isAppliedSynchronously = this.#stateMachine.apply(this.#groupId, to, needsResults, this.#isUrgent);
     this.#isUrgent = false;
-    if (done) this.#applied = to;
+    if (isAppliedSynchronously) this.#applied = to;
     else {
       this.#pendingBatches.push(to);
       if (needsResults) this.#awaitedResultIndex = to;
     }
-    return done;
+    return isAppliedSynchronously;
   }
 
   /**

@@ -67,7 +67,7 @@ export class LogCompactor<Waiter> {
    */
   maybeCompact(now: number, disk: DiskState, isQuiescent: boolean): void {
     const { logBytes, diskFull } = disk;
-    const { storage, limits, logUsage: total } = this.#options;
+    const { storage, limits, logUsage: nodeUsage } = this.#options;
     const { groupId, raft, applier } = this.#replica;
     // `installing` is true while a snapshot is replacing the log.
     if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
@@ -84,7 +84,7 @@ export class LogCompactor<Waiter> {
     const { retainAfterIndex, logLimitFactor } = this.#snapshotRetention();
     const target = compactionIndex({
       raft,
-      total,
+      total: nodeUsage,
       limits,
       flushedIndex,
       retainAfterIndex,
@@ -96,10 +96,10 @@ export class LogCompactor<Waiter> {
       storage.log.compact(groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);
     if (flushedIndex >= this.#requestedIndex) this.#requestedIndex = 0;
-    const isTooLong = exceedsLogLimits(Math.max(logBytes, total.bytes), total.entries, limits);
+    const isTooLong = exceedsLogLimits(Math.max(logBytes, nodeUsage.bytes), nodeUsage.entries, limits);
     if (!isTooLong && !isRequested) return;
-    if (now - total.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= applier.applied) return;
-    total.lastFlushRequestAt = now;
+    if (now - nodeUsage.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= applier.applied) return;
+    nodeUsage.lastFlushRequestAt = now;
     storage.stateMachine.flush();
   }
 
@@ -111,9 +111,9 @@ export class LogCompactor<Waiter> {
 
   /** Returns whether a quiescent replica may have more to compact than at the last check. Does not call the storage. */
   #needsCheck({ logBytes, diskFull, flushCount }: DiskState): boolean {
-    const { limits, logUsage: total } = this.#options;
+    const { limits, logUsage: nodeUsage } = this.#options;
     const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#replica.raft.firstIndex;
-    const isLowOnSpace = diskFull || exceedsLogLimits(Math.max(logBytes, total.bytes), total.entries, limits);
+    const isLowOnSpace = diskFull || exceedsLogLimits(Math.max(logBytes, nodeUsage.bytes), nodeUsage.entries, limits);
     return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
   }
 

@@ -66,7 +66,7 @@ export class InboundAppends {
    */
   accept(
     { message, entries, group, start, end }: IncomingMessage,
-    tail: Uint8Array,
+    framePayload: Uint8Array,
     logEnd: LogEnd,
     hasPrevEntry: boolean,
   ): Message {
@@ -77,7 +77,7 @@ export class InboundAppends {
     if (this.#recordInfo.length < count * RECORD_INFO_LENGTH)
       this.#recordInfo = new Float64Array(2 * count * RECORD_INFO_LENGTH);
     const offset = this.slab.allocate(end - start);
-    this.slab.bytes.set(tail.subarray(start, end), offset);
+    this.slab.bytes.set(framePayload.subarray(start, end), offset);
     const validCount = this.#log.inspectRecords(
       this.slab.bytes,
       offset,

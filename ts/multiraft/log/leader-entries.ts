@@ -69,7 +69,7 @@ export class LeaderEntries {
     const next = this.#confEntries.nextProposal(raft, this.#areSplitsComplete());
     if (next === null) return;
     const record = proposals.internalRecord(next.payload);
-    const proposed = raft.proposeConf(sizeOf(record), next.configuration);
+    const proposed = raft.proposeConf(paddedSizeOf(record), next.configuration);
     if ('rejected' in proposed) return;
     this.#confEntries.onProposed(proposed.index);
     this.#seal(proposed.index, RECORD_KINDS.conf, record);
@@ -90,7 +90,7 @@ export class LeaderEntries {
     const { raft, proposals, splits } = this.#replica;
     const conf = encodeGroupConf(childConf(this.#membership.conf, this.#replica.groupId, origin));
     const record = proposals.internalRecord(encodeSplit({ group: childGroupId, key, conf }));
-    const proposed = raft.propose(sizeOf(record));
+    const proposed = raft.propose(paddedSizeOf(record));
     if ('rejected' in proposed) return 'too many log entries are waiting for a quorum';
     this.#seal(proposed.index, RECORD_KINDS.split, record);
     splits.onSplitAppended(proposed.index);
@@ -108,11 +108,11 @@ export class LeaderEntries {
 
   /** Completes the header of a proposed entry's record, and keeps the record for the WAL write. */
   #seal(index: number, kind: number, record: PendingRecord<unknown>): void {
-    this.#logTail.seal({ index, term: this.#replica.raft.term, bytes: sizeOf(record) }, kind, record);
+    this.#logTail.seal({ index, term: this.#replica.raft.term, bytes: paddedSizeOf(record) }, kind, record);
   }
 }
 
 /** Returns the record's size with header and padding. */
-function sizeOf(record: PendingRecord<unknown>): number {
+function paddedSizeOf(record: PendingRecord<unknown>): number {
   return recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
 }

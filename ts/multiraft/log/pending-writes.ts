@@ -47,15 +47,15 @@ export class PendingWrites {
   }
 
   /** Returns whether `confirm(durableSeq)` would remove an item. */
-  hasCompleted(walSeq: number): boolean {
-    return (this.#queue[0]?.walSeq ?? Number.POSITIVE_INFINITY) <= walSeq;
+  hasCompleted(durableSeq: number): boolean {
+    return (this.#queue[0]?.walSeq ?? Number.POSITIVE_INFINITY) <= durableSeq;
   }
 
   /** Given that the WAL is durable up to `durableSeq`, removes the completed items and calls `onDurable` for each. */
-  confirm(walSeq: number, onDurable: (write: PendingWrite) => void): void {
+  confirm(durableSeq: number, onDurable: (write: PendingWrite) => void): void {
     for (;;) {
       const first = this.#queue[0];
-      if (first === undefined || first.walSeq > walSeq) return;
+      if (first === undefined || first.walSeq > durableSeq) return;
       this.#queue.shift();
       onDurable(first);
     }

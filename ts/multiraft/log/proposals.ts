@@ -64,11 +64,11 @@ export class Proposals<Waiter> {
       this.#records.push(record);
     }
     const offset = this.#activeSlab.allocate(paddedLength);
-    const slab = this.#activeSlab.bytes;
-    putU32(slab, offset, length);
-    putU32(slab, offset + 4, 0);
-    slab.set(bytes.subarray(start, end), offset + BATCH_PREFIX_BYTES);
-    for (let i = offset + BATCH_PREFIX_BYTES + length; i < offset + paddedLength; i++) slab[i] = 0;
+    const slabBytes = this.#activeSlab.bytes;
+    putU32(slabBytes, offset, length);
+    putU32(slabBytes, offset + 4, 0);
+    slabBytes.set(bytes.subarray(start, end), offset + BATCH_PREFIX_BYTES);
+    for (let i = offset + BATCH_PREFIX_BYTES + length; i < offset + paddedLength; i++) slabBytes[i] = 0;
     record.end = offset + paddedLength;
     record.commandCount += commandCount;
     record.waiters.push(waiter);

@@ -66,13 +66,13 @@ export function compactionIndex({
   let target = compactionLimit;
   if (isRequested || exceedsLogLimits(total.bytes, total.entries, limits)) {
     // Keep at most half of the limit, so that the next compaction is not due immediately.
-    const bytes = maxLogBytes < 0 ? trailingLogBytes : Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
-    const entryLimitTarget =
+    const bytesToKeep = maxLogBytes < 0 ? trailingLogBytes : Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
+    const targetByEntryLimit =
       maxLogEntries < 0 ? 0 : lastIndex - groupShare(maxLogEntries / 2, entries, total.entries, total.groupCount);
     target = Math.max(
       target,
-      raft.suffixStart(groupShare(bytes, logBytes, total.bytes, total.groupCount)),
-      entryLimitTarget,
+      raft.suffixStart(groupShare(bytesToKeep, logBytes, total.bytes, total.groupCount)),
+      targetByEntryLimit,
     );
   }
   const exceedsExtendedLimit =

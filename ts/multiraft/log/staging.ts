@@ -125,9 +125,9 @@ export function contiguous(records: readonly StagedRecord[]): ByteRange {
   const first = records[0];
   if (first === undefined) return { bytes: NO_BYTES, start: 0, end: 0 };
   let end = first.start;
-  for (const { slab, start, end: next } of records) {
+  for (const { slab, start, end: recordEnd } of records) {
     if (slab !== first.slab || start !== end) return concatenate(records);
-    end = next;
+    end = recordEnd;
   }
   return { bytes: first.slab.bytes, start: first.start, end };
 }

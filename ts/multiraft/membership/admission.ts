@@ -196,10 +196,10 @@ export class Admission {
    * @param correctedPeers - The peers whose directory id in the configuration differs from the one that this node had
    *   recorded.
    */
-  onConfCommitted(corrected: readonly ReplicaId[]): void {
+  onConfCommitted(correctedPeers: readonly ReplicaId[]): void {
     this.#persistence.saveMembers();
     this.repair.onConfAdopted(this.membership.index);
-    for (const id of corrected) this.#options.network.disconnect(id);
+    for (const id of correctedPeers) this.#options.network.disconnect(id);
     this.syncPeers();
     const { state: membershipState } = this.membership;
     if (membershipState === 'removed') {

@@ -131,16 +131,16 @@ export class MembershipChanges {
   next(conf: GroupConf, view: MemberView, mayBegin: (wanted: GroupConf) => boolean): GroupConf | null {
     if (this.#queue.length === 0 && !this.#promotionCheckDue) return null;
     this.#promotionCheckDue = false;
-    let next: GroupConf | null = null;
+    let toPropose: GroupConf | null = null;
     this.#queue = this.#queue.filter((pending) => {
-      if (next !== null) return true;
+      if (toPropose !== null) return true;
       if (!pending.isWanted()) return false;
       const result = tryChange(conf, pending, view, mayBegin);
-      if (result !== null && result !== conf && mayBegin(result) && pending.isReady?.() !== false) next = result;
+      if (result !== null && result !== conf && mayBegin(result) && pending.isReady?.() !== false) toPropose = result;
       // Keep the request queued unless it has finished, which `tryChange` signals by returning `conf` itself.
       return result !== conf;
     });
-    if (next !== null) return next;
+    if (toPropose !== null) return toPropose;
     if (conf === this.#confWithoutLearners) return null;
     const afterPromotion = promoteLearners(conf, view);
     if (afterPromotion !== conf) return afterPromotion;
@@ -197,12 +197,12 @@ function tryChange(
 
 /** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */
 export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
-  const voters = membersWithRole(conf, ROLE.voter).length;
-  const ready = membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id));
-  const maxVoters = Math.min(conf.voters, voters + ready.length);
+  const voterCount = membersWithRole(conf, ROLE.voter).length;
+  const caughtUpLearners = membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id));
+  const maxVoters = Math.min(conf.voters, voterCount + caughtUpLearners.length);
   const targetVoters = maxVoters % 2 === 1 ? maxVoters : maxVoters - 1;
-  if (targetVoters <= voters) return conf;
-  return withRoles(conf, new Map(ready.slice(0, targetVoters - voters).map((id) => [id, ROLE.voter])));
+  if (targetVoters <= voterCount) return conf;
+  return withRoles(conf, new Map(caughtUpLearners.slice(0, targetVoters - voterCount).map((id) => [id, ROLE.voter])));
 }
 
 /**
@@ -283,15 +283,15 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
  * Returns the error for a joining node whose certificate does not name the next node id. If its id is too high, the
  * error is retryable, because the nodes with lower ids may be starting too.
  */
-function wrongJoinIdError({ members }: GroupConf, requestedId: ReplicaId, next: ReplicaId): EraftError {
+function wrongJoinIdError({ members }: GroupConf, requestedId: ReplicaId, nextId: ReplicaId): EraftError {
   const reason =
-    requestedId > next
-      ? `node ${next} must join first`
+    requestedId > nextId
+      ? `node ${nextId} must join first`
       : members.has(requestedId)
         ? 'that node is a member with a different data directory'
         : 'that node was removed';
-  const message = `the certificate is for node ${requestedId}, but ${reason}. To join as the next node, run: eraft cert node ${next} HOST`;
-  return new EraftError(requestedId > next ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS', message);
+  const message = `the certificate is for node ${requestedId}, but ${reason}. To join as the next node, run: eraft cert node ${nextId} HOST`;
+  return new EraftError(requestedId > nextId ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS', message);
 }
 
 /** @throws EraftError `ERAFT_BAD_REQUEST` if `id` never was a member. */
@@ -365,13 +365,13 @@ function checkReplaceArguments(
  */
 function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Member>): GroupConf {
   const neverStarted = [...conf.members].filter(([, { directoryId }]) => directoryId === null).map(([id]) => id);
-  const [first] = neverStarted.filter((id) => members.has(id));
-  if (first !== undefined) {
+  const [remainingNeverStarted] = neverStarted.filter((id) => members.has(id));
+  if (remainingNeverStarted !== undefined) {
     const explanation = `nodes ${neverStarted.join(' and ')} have never run, so none of them can be removed first`;
-    const isDeadlocked = neverStarted.some((id) => !members.has(id));
-    const reason = isDeadlocked
+    const isRemovingNeverStarted = neverStarted.some((id) => !members.has(id));
+    const reason = isRemovingNeverStarted
       ? `${explanation}: start all but one of them, at least briefly, and then remove them`
-      : `node ${first} has never run: start it, or remove it first`;
+      : `node ${remainingNeverStarted} has never run: start it, or remove it first`;
     throw new EraftError('ERAFT_UNAVAILABLE', reason);
   }
   return { ...conf, members, nextId: Math.max(conf.nextId, ...[...conf.members.keys()].map((id) => id + 1)) };

@@ -126,8 +126,8 @@ export class Incarnations {
     // Record the peer's incarnation if it is the first one seen, or if the peer has confirmed the previous one.
     const peer = this.#peers.get(node);
     const previous = peer?.directoryId === directoryId ? peer.incarnations : [];
-    const last = previous.at(-1);
-    if (last === undefined || (last === confirmedIncarnation && last !== peerIncarnation)) {
+    const lastRecorded = previous.at(-1);
+    if (lastRecorded === undefined || (lastRecorded === confirmedIncarnation && lastRecorded !== peerIncarnation)) {
       this.#peers.set(node, {
         directoryId,
         incarnations: [...previous, peerIncarnation].slice(-KNOWN_INCARNATIONS_MAX),
@@ -135,11 +135,11 @@ export class Incarnations {
       this.#save();
     }
     // `knownIncarnations` are the incarnations of this node that the peer has recorded.
-    const incarnation = knownIncarnations.at(-1);
-    if (incarnation === undefined) return '';
+    const latestReported = knownIncarnations.at(-1);
+    if (latestReported === undefined) return '';
     this.#reportedByPeer.set(node, knownIncarnations);
-    if (this.#isOwn(incarnation)) return '';
-    return `node ${node} saw an incarnation of this node (${incarnation}) that the data directory does not know, so the directory is an older copy`;
+    if (this.#isOwn(latestReported)) return '';
+    return `node ${node} saw an incarnation of this node (${latestReported}) that the data directory does not know, so the directory is an older copy`;
   }
 
   /**

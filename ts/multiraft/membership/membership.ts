@@ -228,7 +228,7 @@ export class Membership {
     // If only a peer has reported the mismatch, confirmations from other peers can still admit this node. A mismatch
     // with the configuration is final.
     const awaitsAdmission =
-      this.#state === 'uninitialized' || (this.#state === 'identityMismatch' && !this.#hasIdentityMismatch);
+      this.#state === 'uninitialized' || (this.#state === 'identityMismatch' && !this.#conflictsWithConf);
     const isKnown = this.isInitialCluster
       ? this.#confirmations.size >= this.requiredConfirmations
       : this.durableDirectoryIdOf(this.id) === this.directoryId;
@@ -288,23 +288,23 @@ export class Membership {
     let hasUpdate = level !== this.#conf.level || this.#mustRepublishConf;
     for (const [id, { address }] of this.#conf.members) {
       hasUpdate ||=
-        this.#currentAddress(id) !== address ||
-        (this.isInitialCluster && !this.#publishedDirectoryIds.has(id) && this.#currentDirectoryId(id) !== null);
+        this.#addressToPublish(id) !== address ||
+        (this.isInitialCluster && !this.#publishedDirectoryIds.has(id) && this.#directoryIdToPublish(id) !== null);
     }
     if (!hasUpdate) return null; // the common case
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => [
       id,
       {
         ...member,
-        directoryId: this.isInitialCluster ? this.#currentDirectoryId(id) : member.directoryId,
-        address: this.#currentAddress(id),
+        directoryId: this.isInitialCluster ? this.#directoryIdToPublish(id) : member.directoryId,
+        address: this.#addressToPublish(id),
       },
     ]);
     return { ...this.#conf, members: new Map(members), level };
   }
 
   /** Returns the address to publish for a node, preferring the one that the node itself reports. */
-  #currentAddress(id: ReplicaId): string {
+  #addressToPublish(id: ReplicaId): string {
     return (
       this.#initializedPeers.get(id)?.peerAddress ||
       (id === this.id ? this.#addresses.get(id) : '') ||
@@ -313,7 +313,7 @@ export class Membership {
   }
 
   /** Returns the directory id to publish for a node, or null if the node has not reported itself as initialized. */
-  #currentDirectoryId(id: ReplicaId): Member['directoryId'] {
+  #directoryIdToPublish(id: ReplicaId): Member['directoryId'] {
     return id === this.id ? this.directoryId : (this.#initializedPeers.get(id)?.directoryId ?? null);
   }
 
@@ -374,11 +374,11 @@ export class Membership {
     const { members, nextId } = this.#conf;
     // Ids are assigned in ascending order, so an id below `nextId` belonged to a member once.
     if (!members.has(this.id) && this.id < nextId) this.#state = 'removed';
-    else if (this.#hasIdentityMismatch) this.#state = 'identityMismatch';
+    else if (this.#conflictsWithConf) this.#state = 'identityMismatch';
   }
 
   /** True if the configuration has a different directory id for this node, or does not list it. */
-  get #hasIdentityMismatch(): boolean {
+  get #conflictsWithConf(): boolean {
     const own = this.#conf.members.get(this.id);
     return own === undefined || (own.directoryId !== null && own.directoryId !== this.directoryId);
   }

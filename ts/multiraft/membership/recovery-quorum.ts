@@ -65,7 +65,7 @@ export class RecoveryQuorum {
   }
 
   get allResponded(): boolean {
-    return this.#missing.length === 0;
+    return this.#awaitedPeers.length === 0;
   }
 
   /**
@@ -83,10 +83,10 @@ export class RecoveryQuorum {
   describe(needsAll: boolean): string {
     if (!needsAll && this.#isInitialCluster)
       return `it needs responses from ${this.#requiredCount} peers and has ${this.#terms.size}`;
-    return `it is waiting for node ${this.#missing.join(', ')} (if a node is permanently lost, remove it with eraft node remove)`;
+    return `it is waiting for node ${this.#awaitedPeers.join(', ')} (if a node is permanently lost, remove it with eraft node remove)`;
   }
 
-  get #missing(): readonly ReplicaId[] {
+  get #awaitedPeers(): readonly ReplicaId[] {
     const others = [...this.#members].filter((id) => id !== this.#nodeId && !this.#removed.has(id));
     return others.filter((id) => !this.#terms.has(id)).sort((a, b) => a - b);
   }

@@ -8,7 +8,7 @@ import type { CoalescingTimer } from '../coalescing-timer.js';
 const DELAY_PER_GROUP_MS = 5;
 const NO_MESSAGES: readonly Message[] = [];
 
-interface FollowerSlot {
+interface FollowerState {
   /**
    * The term and ReadIndex round of the last message sent to this follower. The round is a number that the leader
    * increments to confirm its leadership for a new batch of reads.
@@ -37,9 +37,9 @@ export class CommitPiggyback {
   readonly #timer: CoalescingTimer;
   readonly #delayMsMax: number;
   readonly #scheduleReplica: () => void;
-  readonly #followers = new Map<ReplicaId, FollowerSlot>();
+  readonly #followers = new Map<ReplicaId, FollowerState>();
   /** True if the delay has ended, and `takeDue` has not been called since. */
-  #due = false;
+  #isDue = false;
 
   /**
    * @param timer - Shared by all groups of the node, so that their delayed heartbeats are sent together.
@@ -66,14 +66,14 @@ export class CommitPiggyback {
 
   /** Ends the delay, so that the delayed heartbeats are sent when the replica next runs. */
   readonly flushSoon = (): void => {
-    this.#due = true;
+    this.#isDue = true;
     this.#scheduleReplica();
   };
 
   /** Removes and returns the heartbeats whose delay has ended. */
   takeDue(): readonly Message[] {
-    if (!this.#due) return NO_MESSAGES;
-    this.#due = false;
+    if (!this.#isDue) return NO_MESSAGES;
+    this.#isDue = false;
     const due: Message[] = [];
     for (const follower of this.#followers.values()) {
       if (follower.delayed !== null) due.push(follower.delayed);

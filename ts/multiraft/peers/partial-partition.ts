@@ -60,7 +60,7 @@ export class PartitionDetector<Waiter> {
   /** The time at which each node was last found to have a broken link. */
   readonly #brokenAt = new Map<number, number>();
   /** The peers that were disconnected at the last check. */
-  #disconnected: readonly number[] = [];
+  #disconnectedPeers: readonly number[] = [];
   /** The log index of the meta group's configuration (the list of nodes) to which the counts refer. */
   #confIndex = 0;
   #lastCheckAt = 0;
@@ -96,7 +96,7 @@ export class PartitionDetector<Waiter> {
     const peers = nodes().filter((node) => node !== nodeId);
     const connected = peers.filter((node) => network.connected(node));
     this.flapDetector.keepOnly(peers);
-    this.#notifyOneWayLinks(peers.filter((node) => !connected.includes(node)));
+    this.#requestReconnects(peers.filter((node) => !connected.includes(node)));
     // A peer whose link breaks repeatedly (flaps) counts as unreachable even while it is connected.
     const count = peers.length - connected.filter((node) => !this.flapDetector.isFlapping(node, now)).length;
     for (const [node, { at }] of this.#unreachableCounts)
@@ -110,7 +110,7 @@ export class PartitionDetector<Waiter> {
       this.#options.logger.warn(YIELD_WARNING, {
         event: 'yielding-leadership',
         node: nodeId,
-        unreachable: this.#disconnected,
+        unreachable: this.#disconnectedPeers,
       });
     if ([...this.#unreachableCounts.values()].some((report) => report.count > 0))
       for (const node of connected)
@@ -130,12 +130,12 @@ export class PartitionDetector<Waiter> {
    * firewall blocks only the direction from the peer to this node, and the peer would otherwise consider the link
    * healthy.
    */
-  #notifyOneWayLinks(disconnected: readonly number[]): void {
+  #requestReconnects(disconnected: readonly number[]): void {
     const { metaReplica, controlMessages } = this.#options;
     for (const node of disconnected)
-      if (this.#disconnected.includes(node))
+      if (this.#disconnectedPeers.includes(node))
         controlMessages.send(node, { type: 'reconnect', group: metaReplica.groupId });
-    this.#disconnected = disconnected;
+    this.#disconnectedPeers = disconnected;
   }
 
   #updateBrokenLinks(now: number): void {

@@ -72,9 +72,9 @@ export class DescriptorBroadcast<Waiter> {
    * broadcasts its descriptor just once, when it starts, in case no other node knows the group. Returns whether the
    * local shard map has changed.
    */
-  broadcastChanges(scheduled: Iterable<Replica<Waiter>>): boolean {
+  broadcastChanges(processedReplicas: Iterable<Replica<Waiter>>): boolean {
     const { version } = this.#options.shardMap;
-    for (const replica of scheduled) {
+    for (const replica of processedReplicas) {
       if (replica.isEstablishedLeader || !this.#lastBroadcast.has(replica.groupId)) this.#broadcastIfChanged(replica);
       else this.#retractLeadership(replica.groupId);
     }

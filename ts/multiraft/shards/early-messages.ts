@@ -22,8 +22,8 @@ interface BufferedVote {
  */
 export class EarlyMessages {
   readonly #clock: Clock;
-  readonly #votes = new Map<number, BufferedVote[]>();
-  readonly #leaders = new Map<number, number>();
+  readonly #votesByGroup = new Map<number, BufferedVote[]>();
+  readonly #leaderNodeByGroup = new Map<number, number>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -31,30 +31,30 @@ export class EarlyMessages {
 
   bufferVote(groupId: number, vote: VoteRequest): void {
     const now = this.#clock.now();
-    if (this.#votes.size >= GROUPS_MAX) this.#votes.clear();
-    const others = (this.#votes.get(groupId) ?? []).filter(
+    if (this.#votesByGroup.size >= GROUPS_MAX) this.#votesByGroup.clear();
+    const others = (this.#votesByGroup.get(groupId) ?? []).filter(
       ({ vote: { from, type } }) => from !== vote.from || type !== vote.type,
     );
-    this.#votes.set(groupId, [...others, { vote, receivedAt: now }].slice(-VOTES_MAX));
+    this.#votesByGroup.set(groupId, [...others, { vote, receivedAt: now }].slice(-VOTES_MAX));
   }
 
   recordDroppedLeaderMessage(groupId: number, { from }: Message): void {
-    if (this.#leaders.size >= GROUPS_MAX) this.#leaders.clear();
-    this.#leaders.set(groupId, nodeOf(from));
+    if (this.#leaderNodeByGroup.size >= GROUPS_MAX) this.#leaderNodeByGroup.clear();
+    this.#leaderNodeByGroup.set(groupId, nodeOf(from));
   }
 
   /** Removes and returns the unexpired vote requests for a group whose replica now exists. */
   takeVotes(groupId: number): readonly VoteRequest[] {
-    const buffered = this.#votes.get(groupId) ?? [];
-    this.#votes.delete(groupId);
+    const buffered = this.#votesByGroup.get(groupId) ?? [];
+    this.#votesByGroup.delete(groupId);
     const now = this.#clock.now();
     return buffered.filter(({ receivedAt }) => now - receivedAt <= VOTE_TTL_MS).map(({ vote }) => vote);
   }
 
   /** Removes and returns the id of the node whose leader messages were dropped, or zero if there is none. */
   takeLeader(groupId: number): number {
-    const node = this.#leaders.get(groupId) ?? 0;
-    this.#leaders.delete(groupId);
+    const node = this.#leaderNodeByGroup.get(groupId) ?? 0;
+    this.#leaderNodeByGroup.delete(groupId);
     return node;
   }
 }

@@ -118,7 +118,7 @@ export class ReplicaLifecycle<Waiter> {
 
   /** A warning about replicas that may have lost data, or an empty string if there are none. */
   get problem(): string {
-    return this.#lostReplicas.problem;
+    return this.#lostReplicas.warning;
   }
 
   /** Stops all shard replicas and marks them as lost. Called when this node suspects a data loss. */

@@ -57,7 +57,7 @@ export class LostReplicas {
   }
 
   /** A warning for the operator, or an empty string if no replica is lost. */
-  get problem(): string {
+  get warning(): string {
     const groups = [...this.#replicaIdByGroup.keys()];
     if (groups.length === 0) return '';
     // List the ids only if there are few.

@@ -65,8 +65,8 @@ export class PlacementCommandHandler<Waiter> {
       replica.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
     else if (command.type === 'transferLeadership')
       replica.transferLeadership(replicaOnNode(replica.conf, command.node));
-    else if (command.type === 'place') isUpToDate = this.#place(replica, command);
-    else if (command.type === 'replicaLost') this.#drop(replica, command.replica);
+    else if (command.type === 'place') isUpToDate = this.#moveReplicas(replica, command);
+    else if (command.type === 'replicaLost') this.#removeLostReplica(replica, command.replica);
     // Have the event loop process the replica, so that the command takes effect.
     replica.schedule();
     return isUpToDate;
@@ -77,7 +77,7 @@ export class PlacementCommandHandler<Waiter> {
    * configuration than the current one (`confIndex` is its log index), so that a delayed command cannot undo a later
    * change.
    */
-  #place(replica: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
+  #moveReplicas(replica: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
     if (replica.groupId === this.#metaGroupId || replica.confIndex !== confIndex) return false;
     requestLatest(replica.changes, { type: 'place', nodes }, this.#latestRequests, `${replica.groupId}`);
     return true;
@@ -91,7 +91,7 @@ export class PlacementCommandHandler<Waiter> {
     return end === undefined || end === toLatin1(this.#stateMachine.keyRange(groupId)?.end ?? new Uint8Array(0));
   }
 
-  #drop(replica: Replica<Waiter>, replicaId: ReplicaId): void {
+  #removeLostReplica(replica: Replica<Waiter>, replicaId: ReplicaId): void {
     if (replica.groupId === this.#metaGroupId || !replica.conf.members.has(replicaId)) return;
     requestLatest(
       replica.changes,

@@ -65,7 +65,7 @@ interface QuiesceRequest {
 export class Quiescence<Waiter> {
   readonly activeReplicas = new Set<Replica<Waiter>>();
   readonly #options: QuiescenceOptions;
-  readonly #idle = new Map<Replica<Waiter>, IdlePeriod>();
+  readonly #idlePeriods = new Map<Replica<Waiter>, IdlePeriod>();
   readonly #quiesceRequests = new Map<Replica<Waiter>, QuiesceRequest>();
   /** For each quiescent replica, the time at which it last agreed to quiesce, oldest first. */
   readonly #quiescentSince = new Map<Replica<Waiter>, number>();
@@ -120,7 +120,7 @@ export class Quiescence<Waiter> {
   }
 
   unquiesce(replica: Replica<Waiter>): void {
-    this.#idle.delete(replica);
+    this.#idlePeriods.delete(replica);
     this.#quiesceRequests.delete(replica);
     if (this.#quiescentSince.delete(replica))
       for (const replicas of this.#quiescentByPeer.values()) replicas.delete(replica);
@@ -150,10 +150,10 @@ export class Quiescence<Waiter> {
   tick(now: number, mayQuiesce: (replica: Replica<Waiter>) => boolean): void {
     for (const replica of this.activeReplicas) {
       const { lastIndex: index } = replica.raft;
-      const idle = this.#idle.get(replica);
+      const idle = this.#idlePeriods.get(replica);
       // `canQuiesce` is true only for an idle leader whose connected followers have the whole log.
-      if (!mayQuiesce(replica) || !replica.canQuiesce) this.#idle.delete(replica);
-      else if (idle?.index !== index) this.#idle.set(replica, { since: now, index });
+      if (!mayQuiesce(replica) || !replica.canQuiesce) this.#idlePeriods.delete(replica);
+      else if (idle?.index !== index) this.#idlePeriods.set(replica, { since: now, index });
       else if (now - idle.since >= IDLE_MS) this.#requestQuiesce(replica, now);
     }
     // Four times per election timeout, send keep-alives, and wake the followers whose leader's node is silent.
@@ -204,7 +204,7 @@ export class Quiescence<Waiter> {
     const { raft, groupId: group, conf } = replica;
     const { term, lastIndex: index } = raft;
     // restart the idle period, so that `tick` asks again if a follower does not reply
-    this.#idle.set(replica, { since: now, index });
+    this.#idlePeriods.set(replica, { since: now, index });
     const peers = [...conf.members.keys()].filter((id) => id !== raft.id).map(nodeOf);
     const pendingNodes = new Set(peers.filter((peer) => this.#options.isConnected(peer)));
     // `voteResult` serves as a quorum test below: it returns 'won' if the predicate holds for a quorum.

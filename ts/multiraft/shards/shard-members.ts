@@ -20,14 +20,14 @@ export class ShardMembers implements GroupMembers {
   /** The payload of a new leader's no-op entry, which is empty in a shard. */
   readonly noopPayload = NO_BYTES;
   #conf: GroupConf;
-  #index: number;
+  #confIndex: number;
 
   /** @param index - The log index of `conf`. */
   constructor(id: ReplicaId, build: Build, conf: GroupConf, index: number) {
     this.id = id;
     this.build = build;
     this.#conf = conf;
-    this.#index = index;
+    this.#confIndex = index;
   }
 
   get conf(): GroupConf {
@@ -35,7 +35,7 @@ export class ShardMembers implements GroupMembers {
   }
 
   get index(): number {
-    return this.#index;
+    return this.#confIndex;
   }
 
   /** The member ids, and `nextId`, which is above all ids used so far, or zero if membership has never changed. */
@@ -53,9 +53,9 @@ export class ShardMembers implements GroupMembers {
    * nodes must be disconnected, which is never necessary for a shard.
    */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[] {
-    if (index > this.#index) {
+    if (index > this.#confIndex) {
       this.#conf = conf;
-      this.#index = index;
+      this.#confIndex = index;
     }
     return [];
   }

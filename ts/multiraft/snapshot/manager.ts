@@ -262,9 +262,9 @@ export class SnapshotManager {
         logger.info('created a snapshot', { index: info.index, bytes: info.bytes });
       }
       // Newer requests wait for the next snapshot. The others get this result, even if it is an error.
-      const satisfied = this.#createRequests.filter((request) => request.minIndex <= appliedIndex);
+      const answered = this.#createRequests.filter((request) => request.minIndex <= appliedIndex);
       this.#createRequests = this.#createRequests.filter((request) => request.minIndex > appliedIndex);
-      for (const { done } of satisfied) done(error, info);
+      for (const { done } of answered) done(error, info);
       if (this.#stopped) return;
       if (this.#createRequests.length > 0 && !this.#isCreating) this.#startCreate();
       this.sender.advance();

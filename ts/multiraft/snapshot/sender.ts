@@ -150,8 +150,8 @@ export class SnapshotSender {
     const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
     if (transfer === undefined || snapshot === null || phase === 'queued') return;
     // Id 0 means that the follower has lost the snapshot after delivery, and with it the transfer's id.
-    const refersToAnyTransfer = transferId === 0 && phase === 'delivered';
-    if (!refersToAnyTransfer && transferId !== transfer.id) return;
+    const hasLostDeliveredSnapshot = transferId === 0 && phase === 'delivered';
+    if (!hasLostDeliveredSnapshot && transferId !== transfer.id) return;
     if (rejection !== '') {
       this.#fail(transfer, rejection);
       return;
@@ -178,11 +178,11 @@ export class SnapshotSender {
     if (this.#transfers.size === 0) return;
     for (const transfer of [...this.#transfers.values()]) {
       if (!this.#options.raft.needsSnapshot(transfer.to)) this.#end(transfer);
-      else this.#advance(transfer);
+      else this.#advanceTransfer(transfer);
     }
   }
 
-  #advance(transfer: Transfer): void {
+  #advanceTransfer(transfer: Transfer): void {
     const { phase, snapshot } = transfer;
     if (phase === 'delivered') return;
     if (phase === 'queued') {

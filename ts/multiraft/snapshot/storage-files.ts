@@ -34,7 +34,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
   create(done: Callback<SnapshotInfo>): void {
     this.#store.create(
       this.#groupId,
-      this.#register(done, () => this.#requireLatest()),
+      this.#tagFor(done, () => this.#requireLatest()),
     );
   }
 
@@ -43,13 +43,13 @@ export class StorageSnapshotFiles implements SnapshotFiles {
    * point-in-time view of several shards (not a Raft snapshot), or the current applied state if it is zero.
    */
   openStream(done: Callback<number>, { snapshotId, group } = { snapshotId: 0, group: this.#groupId }): void {
-    this.#store.openStream(group, snapshotId, this.#register(done, readU32));
+    this.#store.openStream(group, snapshotId, this.#tagFor(done, readU32));
   }
 
   readStream(stream: number, done: Callback<Uint8Array>): void {
     this.#store.readStream(
       stream,
-      this.#register(done, (bytes) => bytes.slice()),
+      this.#tagFor(done, (bytes) => bytes.slice()),
     );
   }
 
@@ -61,7 +61,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     this.#store.readChunk(
       id,
       chunk,
-      this.#register(done, (bytes) => bytes.slice()),
+      this.#tagFor(done, (bytes) => bytes.slice()),
     );
   }
 
@@ -69,16 +69,16 @@ export class StorageSnapshotFiles implements SnapshotFiles {
    * Starts or resumes receiving a snapshot. Like `receiveChunk`, it passes the next missing chunk's number to `done`.
    */
   receive(offered: OfferedSnapshot, done: Callback<number>): void {
-    this.#store.beginReceive(this.#groupId, offered, this.#register(done, readU32));
+    this.#store.beginReceive(this.#groupId, offered, this.#tagFor(done, readU32));
   }
 
   receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void {
-    this.#store.receiveChunk(this.#groupId, chunk, bytes, /* start */ 0, bytes.length, this.#register(done, readU32));
+    this.#store.receiveChunk(this.#groupId, chunk, bytes, /* start */ 0, bytes.length, this.#tagFor(done, readU32));
   }
 
   /** `conf` is the encoded Raft configuration to save with the snapshot. */
   install({ index, term }: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void {
-    const tag = this.#register(done, () => true as const);
+    const tag = this.#tagFor(done, () => true as const);
     this.#store.install(this.#groupId, index, term, tag, { index, bytes: conf });
   }
 
@@ -92,7 +92,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
    * Returns a request tag whose response calls `done`.
    * @param decode - Converts the response bytes, which are valid only during the call.
    */
-  #register<T>(done: Callback<T>, decode: (bytes: Uint8Array) => T): number {
+  #tagFor<T>(done: Callback<T>, decode: (bytes: Uint8Array) => T): number {
     return this.#tags.register((status, buffer, start, end) => {
       const bytes = buffer.subarray(start, end);
       // A non-zero status is an error code, and the bytes are then the error message.

@@ -14,7 +14,7 @@ export class UwsBackendRequest implements BackendRequest {
   /** True if the request has two different Content-Length headers, so that the start of the next request is unknown. */
   readonly hasConflictingLengths: boolean;
   readonly #headers = new Map<string, string>();
-  readonly #native: UwsResponse;
+  readonly #nativeResponse: UwsResponse;
   readonly #response: UwsBackendResponse;
   readonly #options: BackendOptions;
 
@@ -30,14 +30,14 @@ export class UwsBackendRequest implements BackendRequest {
       this.#headers.set(name, previous === undefined || name === 'content-length' ? value : `${previous}, ${value}`);
     });
     this.hasConflictingLengths = hasConflictingLengths;
-    this.#native = native;
+    this.#nativeResponse = native;
     this.#response = response;
     this.#options = options;
   }
 
   /** The client's IP address, or '' after a disconnect. */
   get remote(): string {
-    return this.#response.aborted ? '' : Buffer.from(this.#native.getRemoteAddressAsText()).toString();
+    return this.#response.aborted ? '' : Buffer.from(this.#nativeResponse.getRemoteAddressAsText()).toString();
   }
 
   header(name: string): string {
@@ -51,7 +51,7 @@ export class UwsBackendRequest implements BackendRequest {
     const { httpRequestMs, requestMemory } = this.#options;
     const body = new BodyCollector({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
     this.#response.setAbortListener(() => body.abort());
-    this.#native.onData((chunk, isLast) => {
+    this.#nativeResponse.onData((chunk, isLast) => {
       // Copy the chunk, because it is valid only during this callback.
       body.append(new Uint8Array(chunk.slice(0)));
       if (isLast) body.end();
@@ -74,7 +74,7 @@ export class UwsBackendResponse implements BackendResponse {
   started = false;
   readonly #native: UwsResponse;
   /** True for a HEAD request, whose response has no body. */
-  readonly #headOnly: boolean;
+  readonly #isHeadRequest: boolean;
   /** The connection is closed if the client accepts no pending data for this long. */
   readonly #idleMs: number;
   /** True once the handler has supplied the whole response. Part of it may still be unsent. */
@@ -82,7 +82,7 @@ export class UwsBackendResponse implements BackendResponse {
   /** True once the native response has ended or was aborted. It must not be called after that. */
   #isNativeReleased = false;
   /** Fails the reading of the request body. It is separate from `onAborted`, which belongs to the handler. */
-  #abortListener: (() => void) | undefined;
+  #abortBodyRead: (() => void) | undefined;
   #resolveDrained: (() => void) | undefined;
   #resolveFinished: (() => void) | undefined;
   /** Set while a write is waiting for the client to read. */
@@ -92,13 +92,13 @@ export class UwsBackendResponse implements BackendResponse {
 
   constructor(native: UwsResponse, headOnly: boolean, idleMs: number) {
     this.#native = native;
-    this.#headOnly = headOnly;
+    this.#isHeadRequest = headOnly;
     this.#idleMs = idleMs;
     native.onAborted(() => this.#handleAbort());
   }
 
   setAbortListener(listener: () => void): void {
-    this.#abortListener = listener;
+    this.#abortBodyRead = listener;
   }
 
   get #isUnwritable(): boolean {
@@ -110,13 +110,13 @@ export class UwsBackendResponse implements BackendResponse {
     this.#isHandlerDone = true;
     const closeConnection = headers.Connection === 'close';
     const bytes = typeof body === 'string' ? Buffer.from(body) : body;
-    if (!this.#headOnly && !closeConnection && bytes.length > SINGLE_WRITE_BYTES_MAX) {
+    if (!this.#isHeadRequest && !closeConnection && bytes.length > SINGLE_WRITE_BYTES_MAX) {
       this.#sendWithBackpressure(status, headers, bytes);
       return;
     }
     this.#native.cork(() => {
       this.#writeHead(status, headers);
-      if (!this.#headOnly) this.#native.end(bytes, closeConnection);
+      if (!this.#isHeadRequest) this.#native.end(bytes, closeConnection);
       else if (closeConnection) this.#native.endWithoutBody(bytes.length, closeConnection);
       // Set the length as a header. If the length is passed to `endWithoutBody` instead, uWebSockets.js aborts the
       // connection at the next request.
@@ -187,7 +187,7 @@ export class UwsBackendResponse implements BackendResponse {
     if (this.#isUnwritable) return;
     this.#isHandlerDone = true;
     this.#native.cork(() => {
-      if (this.#headOnly) this.#native.endWithoutBody();
+      if (this.#isHeadRequest) this.#native.endWithoutBody();
       else this.#native.end();
     });
     this.#finish();
@@ -247,7 +247,7 @@ export class UwsBackendResponse implements BackendResponse {
   #handleAbort(): void {
     if (this.#isNativeReleased) return;
     this.aborted = true;
-    this.#abortListener?.();
+    this.#abortBodyRead?.();
     this.onAborted?.();
     this.#finish();
   }

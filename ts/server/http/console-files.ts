@@ -65,7 +65,7 @@ export class ConsoleFiles {
   }
 
   #load(path: string): Promise<LoadedFile> {
-    return load(path === '/' ? '/index.html' : path).catch(() => {
+    return readAndCompress(path === '/' ? '/index.html' : path).catch(() => {
       this.#cache.delete(path);
       const message =
         'cannot read the files of the web console; if your program is bundled, exclude eraft from the bundle';
@@ -74,7 +74,7 @@ export class ConsoleFiles {
   }
 }
 
-async function load(path: string): Promise<LoadedFile> {
+async function readAndCompress(path: string): Promise<LoadedFile> {
   const plain = await readFile(new URL(`../../console${path}`, import.meta.url));
   const etag = `W/"${createHash('sha256').update(plain).digest('hex').slice(0, 16)}"`;
   return { plain, gzipped: await promisify(gzip)(plain), etag };

@@ -22,12 +22,12 @@ export function health(deps: HttpDeps | undefined): HttpResponse {
 export function ready({ deps }: Pick<RequestContext, 'deps'>): HttpResponse {
   const { role } = deps.service.status();
   // The leader of the Raft group that stores the cluster's metadata. The id is 0 if no leader is known.
-  const { id } = deps.service.leader;
+  const { id: metaLeaderId } = deps.service.leader;
   const isReady =
     deps.service.canReachLeader && !['failed', 'identityMismatch', 'uninitialized', 'removed'].includes(role);
   return jsonResponse(
     isReady ? 200 : 503,
-    { ready: isReady, role, leader: id === 0 ? null : id },
+    { ready: isReady, role, leader: metaLeaderId === 0 ? null : metaLeaderId },
     isReady ? {} : { 'Retry-After': '1' },
   );
 }

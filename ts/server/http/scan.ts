@@ -41,11 +41,11 @@ export async function scan(context: RequestContext): Promise<HttpResponse | unde
   // If many HTTP requests are in progress, fail at once rather than wait for a shard to elect a leader. Only the shard
   // at the range's lower bound is checked. '' is the start of the key space.
   rejectIfBusyAndLeaderless(context, options.gte ?? options.gt ?? options.prefix ?? '');
-  let started = false;
+  let hasSentHeaders = false;
   try {
     for await (const page of deps.kv.scan({ ...options, signal }).pages()) {
-      if (!started) response.start(200, HEADERS);
-      started = true;
+      if (!hasSentHeaders) response.start(200, HEADERS);
+      hasSentHeaders = true;
       let lines = '';
       for (const { key, value, revision } of page) {
         lines += `${JSON.stringify(jsonEntry({ key, value: options.keysOnly ? undefined : value, revision }))}\n`;
@@ -57,12 +57,12 @@ export async function scan(context: RequestContext): Promise<HttpResponse | unde
       if (response.aborted) return undefined;
     }
   } catch (error) {
-    if (!started) throw error;
+    if (!hasSentHeaders) throw error;
     const { body } = errorResponse(error);
     response.abortStream(`{"error":${String(body).trim()}}\n`);
     return undefined;
   }
-  if (!started) return { status: 200, headers: HEADERS, body: '' };
+  if (!hasSentHeaders) return { status: 200, headers: HEADERS, body: '' };
   response.end();
   return undefined;
 }

@@ -57,9 +57,9 @@ function parseOperation(value: unknown, index: number): Operation {
   if (kind === undefined || kinds.length > 1)
     throw badRequest(`${path} must have exactly one of put, append, delete, increment`);
   const key = requireJsonBytes(op[kind], `${path}.${kind}`);
-  const allowedField = kind === 'increment' ? 'by' : kind === 'delete' ? undefined : 'value';
+  const operandField = kind === 'increment' ? 'by' : kind === 'delete' ? undefined : 'value';
   for (const field of ['value', 'by']) {
-    if (field in op && field !== allowedField) throw badRequest(`${path}: ${kind} does not accept ${field}`);
+    if (field in op && field !== operandField) throw badRequest(`${path}: ${kind} does not accept ${field}`);
   }
   const expiry = 'ttlMs' in op ? { ttlMs: parseInteger(op.ttlMs, `${path}.ttlMs`, /* min */ 1) } : {};
   if ('ttlMs' in op && (kind === 'delete' || kind === 'append'))

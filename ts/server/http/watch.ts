@@ -38,7 +38,9 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
   caller.setWatchCount(1);
   const watchAbort = new AbortController();
   // Stop when the client disconnects (`signal`) or the server shuts down (`closing`).
-  const unsubscribers = [context.signal, context.closing].map((signal) => onAbort(signal, () => watchAbort.abort()));
+  const abortListenerRemovers = [context.signal, context.closing].map((signal) =>
+    onAbort(signal, () => watchAbort.abort()),
+  );
   let isWaitingForChanges = false;
   const keepaliveTimer = setInterval(() => {
     if (!isWaitingForChanges) return;
@@ -63,7 +65,7 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
     if (!watchAbort.signal.aborted) response.write(problemEvent(errorResponse(error)));
   } finally {
     clearInterval(keepaliveTimer);
-    for (const unsubscribe of unsubscribers) unsubscribe();
+    for (const removeListener of abortListenerRemovers) removeListener();
   }
   response.end();
   return undefined;

@@ -83,8 +83,8 @@ export function jsonEntry({ key, value, revision }: CurrentEntry): JsonEntry {
  */
 export function conditionFailed(status: 409 | 412, failed: readonly FailedCondition[]): HttpProblem {
   const current = failed.map(({ index, current }) => ({ index, current: current ? jsonEntry(current) : null }));
-  const revision = failed[0]?.current?.revision;
-  const headers = status === 412 && revision !== undefined ? { ETag: `"${revision}"` } : {};
+  const currentRevision = failed[0]?.current?.revision;
+  const headers = status === 412 && currentRevision !== undefined ? { ETag: `"${currentRevision}"` } : {};
   const message = 'a condition failed, and nothing was written; see `failed` for the current entries';
   return new HttpProblem(status, 'CONDITION_FAILED', 'not-applied', message, { failed: current }, headers);
 }

@@ -28,7 +28,7 @@ const CONCURRENT_READS_MAX = 128;
  * No command is started while this many reply bytes wait to be flushed to the socket. The limit is large, because some
  * clients send a whole pipeline before they read.
  */
-const PAUSE_BYTES = 16 * MiB;
+const UNFLUSHED_PAUSE_BYTES = 16 * MiB;
 /** A subscriber with more unflushed bytes than this is disconnected. */
 const SUBSCRIBER_BYTES_MAX = 32 * MiB;
 /** The time allowed for sending the last replies when the connection is closing. */
@@ -56,7 +56,7 @@ export class RedisConnection implements SessionConnection {
   readonly #replySlots: { reply: Reply | undefined }[] = [];
   /** The ordering class of the commands in flight, or undefined if there are none. */
   #activeOrdering: OrderingClass | undefined;
-  #inFlight = 0;
+  #inFlightCount = 0;
   #queuedWriteCount = 0;
   /** The memory of the queued and running commands. */
   #requestBytes = 0;
@@ -164,8 +164,8 @@ export class RedisConnection implements SessionConnection {
     this.#sendReadyReplies();
     const isParsingPaused = this.#parseRequests();
     this.#startQueued();
-    const mustWait = (isParsingPaused || this.#queued.length > 0) && this.#context.timeSlicer.isExhausted;
-    if (mustWait) this.#context.timeSlicer.defer(this.#pump);
+    const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#context.timeSlicer.isExhausted;
+    if (needsAnotherSlice) this.#context.timeSlicer.defer(this.#pump);
     if (isParsingPaused) this.#socket.pause();
     else this.#socket.resume();
     const shouldClose = this.#isEnding || (this.#finalReply !== undefined && this.#queued.length === 0);
@@ -207,7 +207,11 @@ export class RedisConnection implements SessionConnection {
     if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {
-      if (this.#isEnding || this.#replySlots.length >= PIPELINE_COMMANDS_MAX || this.#unflushedBytes >= PAUSE_BYTES)
+      if (
+        this.#isEnding ||
+        this.#replySlots.length >= PIPELINE_COMMANDS_MAX ||
+        this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES
+      )
         break;
       // The last argument is true between writes. A GET is then ordered as a write, so that it does not stall the
       // pipeline.
@@ -229,7 +233,7 @@ export class RedisConnection implements SessionConnection {
     if (this.#activeOrdering === undefined) return true;
     if (
       this.#activeOrdering === 'exclusive' ||
-      (this.#activeOrdering === 'read' && this.#inFlight >= CONCURRENT_READS_MAX)
+      (this.#activeOrdering === 'read' && this.#inFlightCount >= CONCURRENT_READS_MAX)
     )
       return false;
     // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store, so it may start at
@@ -240,7 +244,7 @@ export class RedisConnection implements SessionConnection {
   #run(parsed: ParsedCommand, ordering: OrderingClass | undefined): void {
     const fillSlot = this.#reserveReplySlot();
     const complete = (reply: Reply): void => {
-      if (ordering !== undefined && --this.#inFlight === 0) this.#activeOrdering = undefined;
+      if (ordering !== undefined && --this.#inFlightCount === 0) this.#activeOrdering = undefined;
       if (reply.startsWith('-')) this.#context.stats.errors++;
       this.#trackRequestBytes(-estimateMemoryBytes(parsed.args));
       fillSlot(reply);
@@ -248,7 +252,7 @@ export class RedisConnection implements SessionConnection {
     this.#context.stats.commands++;
     if (ordering !== undefined) {
       this.#activeOrdering = ordering;
-      this.#inFlight++;
+      this.#inFlightCount++;
     }
     try {
       const reply = dispatch(this.#session, parsed, ordering);
@@ -275,7 +279,7 @@ export class RedisConnection implements SessionConnection {
   #sendReadyReplies(): void {
     let [text, count] = ['', 0];
     for (const { reply } of this.#replySlots) {
-      if (reply === undefined || text.length > PAUSE_BYTES) break;
+      if (reply === undefined || text.length > UNFLUSHED_PAUSE_BYTES) break;
       text += reply;
       count++;
     }
@@ -283,7 +287,7 @@ export class RedisConnection implements SessionConnection {
     this.#replySlots.splice(0, count);
     const bytes = text.length;
     this.#socket.write(text, 'latin1', () => {
-      const wasPaused = this.#unflushedBytes >= PAUSE_BYTES;
+      const wasPaused = this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES;
       this.#unflushedBytes -= bytes;
       this.trackMemory(-bytes);
       if (wasPaused || this.#finalReply !== undefined) this.#schedulePump();

@@ -40,7 +40,7 @@ const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
  * Quotas never reject these commands. MULTI, EXEC and DISCARD are included because client and server must agree on
  * whether a transaction is open.
  */
-const EXEMPT_FROM_LIMITS = new Set([...ALLOWED_BEFORE_AUTH, 'multi', 'exec', 'discard']);
+const EXEMPT_FROM_QUOTAS = new Set([...ALLOWED_BEFORE_AUTH, 'multi', 'exec', 'discard']);
 const noPermissions = (): [] => [];
 const ALLOWED_WHILE_SUBSCRIBED = new Set([
   'subscribe',
@@ -144,7 +144,7 @@ function validateCommand(session: Session, { name, command, args }: ParsedComman
   if (session.caller === undefined && !ALLOWED_BEFORE_AUTH.has(name)) throwRedisError(NO_AUTH);
   const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
   // `authorize` checks the user's permissions and quota, and returns an error if the command is refused.
-  const rejection = EXEMPT_FROM_LIMITS.has(name) ? undefined : session.caller?.authorize(permissions, args, bytes);
+  const rejection = EXEMPT_FROM_QUOTAS.has(name) ? undefined : session.caller?.authorize(permissions, args, bytes);
   if (rejection !== undefined) throw rejection;
   if (session.isInSubscriberMode && !ALLOWED_WHILE_SUBSCRIBED.has(name))
     throwRedisError(

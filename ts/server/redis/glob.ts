@@ -65,8 +65,8 @@ function matchItem(pattern: string, patternIndex: number, byte: string): number 
     const from = skipEscape(index);
     // A range such as `a-c` has its bounds at `from` and `to`, in either order. For a single character, they are equal.
     const to = from === index && pattern[index + 1] === '-' && index + 2 < pattern.length ? index + 2 : from;
-    const [a, b] = [pattern.charAt(from), pattern.charAt(to)];
-    isInClass ||= (a <= byte && byte <= b) || (b <= byte && byte <= a);
+    const [fromChar, toChar] = [pattern.charAt(from), pattern.charAt(to)];
+    isInClass ||= (fromChar <= byte && byte <= toChar) || (toChar <= byte && byte <= fromChar);
     index = to + 1;
   }
   return isInClass === isPositiveClass ? index + 1 : -1;

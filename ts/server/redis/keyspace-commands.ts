@@ -103,7 +103,7 @@ async function dbSize(session: Session): Promise<Reply> {
   return integer(count);
 }
 
-async function flush({ context }: Session, args: Args): Promise<Reply> {
+async function flushDb({ context }: Session, args: Args): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
   const deleteBatch = async (): Promise<boolean> =>
     (await context.store.deleteRange({ gte: '', limit: FLUSH_BATCH_KEYS })).count === FLUSH_BATCH_KEYS;
@@ -133,7 +133,7 @@ function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'order
 }
 
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
-const FLUSH: Command = { ...ALL_KEYS_COMMAND, arity: -1, permissions: requireWriteAll, isAudited: true, run: flush };
+const FLUSH: Command = { ...ALL_KEYS_COMMAND, arity: -1, permissions: requireWriteAll, isAudited: true, run: flushDb };
 
 /** As in Redis, `arity` includes the command name, and a negative arity is a minimum. */
 export const KEYSPACE_COMMANDS: Commands = {

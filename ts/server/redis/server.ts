@@ -27,8 +27,8 @@ import { TimeSlicer } from './time-slicer.js';
 export type { RedisService, RedisStats };
 
 /** The sizes of the caches for script sources and for SCAN cursors. */
-const SCRIPTS_BYTES_MAX = 16 * MiB;
-const CURSORS_BYTES_MAX = 8 * MiB;
+const SCRIPT_CACHE_BYTES_MAX = 16 * MiB;
+const CURSOR_CACHE_BYTES_MAX = 8 * MiB;
 const TCP_KEEP_ALIVE_MS = 60_000;
 /**
  * With TLS, this many connections beyond `connectionsMax` may complete the handshake, so that they can be told that the
@@ -124,7 +124,7 @@ export class RedisServer {
     const timeSlicer = new TimeSlicer(this.#clock);
     const broker = new Broker({ service, store, stats, timeSlicer, logger });
     const sentinel = new Sentinel(service, broker);
-    const [scripts, cursors] = [new LruCache(SCRIPTS_BYTES_MAX), new LruCache(CURSORS_BYTES_MAX)];
+    const [scripts, cursors] = [new LruCache(SCRIPT_CACHE_BYTES_MAX), new LruCache(CURSOR_CACHE_BYTES_MAX)];
     this.#context = {
       service,
       store,

@@ -106,13 +106,13 @@ export class Transaction {
     const keys = requestedKeys.filter((key) => isValidKey(key) && !this.#watched.has(toByteString(key)));
     try {
       // In the state machine, the `watch` command returns the key's stamp.
-      const result = await this.#session.context.store.run({
+      const watchResult = await this.#session.context.store.run({
         commands: keys.map((key) => [WATCH, key]),
         keys,
         resp3: false,
       });
       // Each reply is a bulk string, which ends with the stamp and CRLF.
-      for (const [i, reply] of result.replies().entries())
+      for (const [i, reply] of watchResult.replies().entries())
         this.#watched.set(toByteString(keys[i]), reply.slice(-STAMP_BYTES - 2, -2));
     } catch (error) {
       this.invalidateWatch(); // a pipelined EXEC must not run without the protection of this WATCH

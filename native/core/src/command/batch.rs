@@ -220,13 +220,13 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         return malformed("the batch has no commands");
     }
     let mut sub_commands = SubCommandState::default();
-    let mut bytes = 0usize;
+    let mut data_bytes = 0usize;
     let mut delete_range_count = 0usize;
-    for raw in batch.headers {
-        let header = Header::read(raw);
+    for header_bytes in batch.headers {
+        let header = Header::read(header_bytes);
         check_lengths(&header)?;
         // The sum cannot overflow: the number of commands and each length are bounded.
-        bytes += header.key_length + header.value_length;
+        data_bytes += header.key_length + header.value_length;
         if header.reserved != 0 {
             return malformed("a reserved field is not 0");
         }
@@ -246,12 +246,12 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     if sub_commands.remaining > 0 {
         return malformed("a transaction has fewer sub-commands than its header declares");
     }
-    if bytes != batch.data.len() {
+    if data_bytes != batch.data.len() {
         return malformed("the key and value lengths do not add up to the data length");
     }
     if delete_range_count > BATCH_RANGES_MAX {
         return Err(BatchError::TooLarge {
-            bytes,
+            bytes: data_bytes,
             commands: delete_range_count,
         });
     }

@@ -161,8 +161,9 @@ fn check_lock(header: &Header) -> Result<(), BatchError> {
     require_key(header)?;
     // The value starts with the id of the lock request. Only `LOCK` may append more bytes, which
     // are stored as the key's value.
-    let has_value = header.kind == kind::LOCK && header.value_length > LOCK_REQUEST_ID_BYTES;
-    if header.value_length != LOCK_REQUEST_ID_BYTES && !has_value {
+    let has_value_to_store =
+        header.kind == kind::LOCK && header.value_length > LOCK_REQUEST_ID_BYTES;
+    if header.value_length != LOCK_REQUEST_ID_BYTES && !has_value_to_store {
         return malformed("the value of a lock command is not a 16-byte request id");
     }
     match header.kind {

@@ -8,18 +8,18 @@ use super::root::verify_root;
 use crate::generated::command::eraft::command as fbs;
 
 /// A bit of `ReadBatch.flags`: omit values from the response.
-const NO_VALUES: u8 = 1;
+const FLAG_NO_VALUES: u8 = 1;
 /// The default value of the `consistency` field. Value 1 is a stale read.
-const LINEARIZABLE: u8 = 0;
+const CONSISTENCY_LINEARIZABLE: u8 = 0;
 /// A bit of `ReadBatch.flags`: see `ReadRequest::wants_absence_tokens`.
-const ABSENCE_TOKENS: u8 = 2;
+const FLAG_ABSENCE_TOKENS: u8 = 2;
 /// A bit of `ReadBatch.flags`: never return part of a cross-shard transaction, even in a stale
 /// read. The read fails if such a transaction has locked one of its keys, because that key's value
 /// may be older than the others.
-const POINT_IN_TIME: u8 = 4;
+const FLAG_POINT_IN_TIME: u8 = 4;
 /// The highest value of the `consistency` field: read from a snapshot of several shards that was
 /// opened earlier. The request's `min_revision` field then holds the id of that snapshot.
-const CROSS_SHARD_SNAPSHOT: u8 = 2;
+const CONSISTENCY_CROSS_SHARD_SNAPSHOT: u8 = 2;
 
 /// A validated batch of point reads.
 #[derive(Clone, Copy, Debug)]
@@ -100,9 +100,9 @@ pub struct ParsedChangeRequest<'a> {
 pub fn parse_changes(bytes: &[u8]) -> Result<ParsedChangeRequest<'_>, BatchError> {
     let table =
         verify_root::<fbs::ChangeRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ChangeRequest")?;
-    let keys = [table.first(), table.end(), table.next_unsent_key()];
+    let bounds = [table.first(), table.end(), table.next_unsent_key()];
     let [first, end, next_unsent_key] =
-        keys.map(|key| key.map_or(&[][..], |vector| vector.bytes()));
+        bounds.map(|key| key.map_or(&[][..], |vector| vector.bytes()));
     let bytes = first.len().max(end.len()).max(next_unsent_key.len());
     // A bound may be the successor of the longest key, which is one byte longer.
     if bytes > KEY_BYTES_MAX + 1 {
@@ -126,7 +126,7 @@ pub fn parse_changes(bytes: &[u8]) -> Result<ParsedChangeRequest<'_>, BatchError
 
 fn required_revision(consistency: u8, min_revision: u64) -> u64 {
     match consistency {
-        LINEARIZABLE => u64::MAX,
+        CONSISTENCY_LINEARIZABLE => u64::MAX,
         _ => min_revision,
     }
 }
@@ -157,20 +157,20 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     if !rest.is_empty() || sum != data.len() {
         return malformed("the key lengths do not add up to the data length");
     }
-    if table.consistency() > CROSS_SHARD_SNAPSHOT
-        || table.flags() & !(NO_VALUES | ABSENCE_TOKENS | POINT_IN_TIME) != 0
+    if table.consistency() > CONSISTENCY_CROSS_SHARD_SNAPSHOT
+        || table.flags() & !(FLAG_NO_VALUES | FLAG_ABSENCE_TOKENS | FLAG_POINT_IN_TIME) != 0
     {
         return malformed("unknown consistency level or flag");
     }
     Ok(ReadRequest {
-        no_values: table.flags() & NO_VALUES != 0,
+        no_values: table.flags() & FLAG_NO_VALUES != 0,
         // With `u64::MAX`, the read fails if any of its keys is locked by a transaction.
-        required_revision: match table.flags() & POINT_IN_TIME {
+        required_revision: match table.flags() & FLAG_POINT_IN_TIME {
             0 => required_revision(table.consistency(), table.min_revision()),
             _ => u64::MAX,
         },
-        wants_absence_tokens: table.flags() & ABSENCE_TOKENS != 0,
-        cross_shard_snapshot_id: (table.consistency() == CROSS_SHARD_SNAPSHOT)
+        wants_absence_tokens: table.flags() & FLAG_ABSENCE_TOKENS != 0,
+        cross_shard_snapshot_id: (table.consistency() == CONSISTENCY_CROSS_SHARD_SNAPSHOT)
             .then(|| table.min_revision()),
         system: table.system(),
         key_lengths: lengths,

@@ -19,14 +19,14 @@ const FLIPPED_BITS_MAX: u64 = 3;
 ///
 /// @throws ERAFT_DATA_LOCKED if an engine has the disk open
 pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
-    let files = memory_disk::disk(name)?.files;
-    if files.is_locked() {
+    let disk = memory_disk::disk(name)?.files;
+    if disk.is_locked() {
         return Err(EngineError::new(
             ErrorCode::DataLocked,
             format!("cannot inject bit rot into the disk '{name}' while it is open"),
         ));
     }
-    let frames = corruptible_frames(&files)?;
+    let frames = corruptible_frames(&disk)?;
     if frames.is_empty() {
         return Ok(String::new());
     }
@@ -34,7 +34,7 @@ pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
     let frame = &frames[random.below(frames.len() as u64) as usize];
     let flip_count = 1 + random.below(FLIPPED_BITS_MAX);
     let length = frame.bytes.end - frame.bytes.start;
-    let bits: BTreeSet<(u64, u8)> = (0..flip_count)
+    let flipped_bits: BTreeSet<(u64, u8)> = (0..flip_count)
         .map(|_| {
             (
                 frame.bytes.start + random.below(length),
@@ -42,22 +42,22 @@ pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
             )
         })
         .collect();
-    for &(offset, bit) in &bits {
-        files.flip_bits(&frame.file, offset, 1 << bit);
+    for &(offset, bit) in &flipped_bits {
+        disk.flip_bits(&frame.file, offset, 1 << bit);
     }
-    Ok(describe(frame, &bits))
+    Ok(describe(frame, &flipped_bits))
 }
 
-fn corruptible_frames(files: &MemoryFileSystem) -> Result<Vec<FrameLocation>, EngineError> {
-    let paths = files.paths();
+fn corruptible_frames(disk: &MemoryFileSystem) -> Result<Vec<FrameLocation>, EngineError> {
+    let paths = disk.paths();
     let segments = paths
         .iter()
         .filter(|path| path.extension().is_some_and(|name| name == "log"));
     let dirs: BTreeSet<&Path> = segments.filter_map(|path| path.parent()).collect();
-    let files_copy = files.clean_copy(); // injected faults count file operations, so read a copy
+    let disk_copy = disk.clean_copy(); // injected faults count file operations, so read a copy
     let mut frames = Vec::new();
     for dir in dirs {
-        let found = durable_frames(&files_copy, dir)
+        let found = durable_frames(&disk_copy, dir)
             .map_err(|error| EngineError::new(ErrorCode::Io, error.to_string()))?;
         frames.extend(found);
     }

@@ -171,17 +171,18 @@ impl CompletionQueues {
     pub fn take_results(&self, out: &mut [u8]) -> i64 {
         let mut results = self.results.lock();
         let mut written = 0;
-        let mut taken_total = 0;
+        let mut consumed_total = 0;
         while let Some(group_results) = results.front_mut() {
-            let (copied_bytes, taken) = copy_entry_results(group_results, &mut out[written..]);
+            let (copied_bytes, consumed_bytes) =
+                copy_entry_results(group_results, &mut out[written..]);
             written += copied_bytes;
-            taken_total += taken;
+            consumed_total += consumed_bytes;
             if group_results.taken < group_results.bytes.len() {
                 break;
             }
             results.pop_front();
         }
-        let needed = match results.front() {
+        let first_entry_bytes = match results.front() {
             Some(group_results) if written == 0 => {
                 entry_results_length(&group_results.bytes[group_results.taken..])
                     + RESULT_HEADER_BYTES
@@ -189,12 +190,13 @@ impl CompletionQueues {
             }
             _ => 0,
         };
-        self.results_bytes.fetch_sub(taken_total, Ordering::Relaxed);
+        self.results_bytes
+            .fetch_sub(consumed_total, Ordering::Relaxed);
         if self.has_results_capacity() {
             self.results_taken.notify_all();
         }
-        if needed > 0 {
-            -(needed as i64)
+        if first_entry_bytes > 0 {
+            -(first_entry_bytes as i64)
         } else {
             written as i64
         }
@@ -239,10 +241,10 @@ impl CompletionQueues {
 
     /// Queues a response and releases the request's `reserved_bytes`, which is `None` if the
     /// request was rejected without a reservation.
-    pub fn push_response(&self, response: Response, reserved: Option<usize>) {
+    pub fn push_response(&self, response: Response, reserved_bytes: Option<usize>) {
         let bytes = response.finish();
         let mut responses = self.responses.lock();
-        if let Some(bytes) = reserved {
+        if let Some(bytes) = reserved_bytes {
             responses.in_flight -= 1;
             responses.in_flight_bytes -= bytes;
         }

@@ -16,7 +16,7 @@ use crate::sys::FileSystem;
 /// The paths that must stay in the data directory, each with its (device, inode) id at the time the
 /// directory was opened.
 pub(crate) struct DirWatch {
-    watched: Vec<(PathBuf, (u64, u64))>,
+    expected_ids: Vec<(PathBuf, (u64, u64))>,
 }
 
 impl DirWatch {
@@ -26,7 +26,7 @@ impl DirWatch {
         let paths = names.iter().map(|name| dir.join(name));
         let found = paths.filter_map(|path| fs.id(&path).ok().map(|id| (path, id)));
         DirWatch {
-            watched: found.collect(),
+            expected_ids: found.collect(),
         }
     }
 
@@ -35,7 +35,7 @@ impl DirWatch {
     ///
     /// @throws ERAFT_FAILED if a path was deleted or replaced
     pub fn check(&self, fs: &dyn FileSystem) -> Result<(), EngineError> {
-        for (path, expected_id) in &self.watched {
+        for (path, expected_id) in &self.expected_ids {
             let reason = match fs.id(path) {
                 Ok(found) if found != *expected_id => {
                     "it was replaced by another file or directory"

@@ -64,7 +64,7 @@ pub(crate) fn run(core: &Core) {
         if reclaimer.shrinker.is_empty() {
             reclaimer.scan();
         }
-        let in_progress = reclaimer.shrinker.shrink_next_chunk();
+        let is_truncating = reclaimer.shrinker.shrink_next_chunk();
         // On a full disk, close all queued files, which frees their space at once.
         if core.store_full.load(Ordering::Relaxed) {
             reclaimer.shrinker.keep_newest(0);
@@ -73,7 +73,7 @@ pub(crate) fn run(core: &Core) {
         if !core.stopped() {
             core.reclaim_signal.wake.wait_for(
                 &mut guard,
-                if in_progress {
+                if is_truncating {
                     TRUNCATE_INTERVAL
                 } else {
                     SCAN_INTERVAL

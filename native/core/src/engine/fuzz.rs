@@ -7,7 +7,7 @@ use std::path::Path;
 use super::incarnations::Incarnations;
 use super::{ErrorCode, Hex, Identity, parse_id};
 use crate::fuzz::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
-use crate::snapshot::{parse_snapshot_name, snapshot_name};
+use crate::snapshot::{snapshot_key_from_name, snapshot_name};
 
 /// The formats of this fuzz target. Each has a name, a function that returns valid sample inputs,
 /// and a function that checks one input.
@@ -30,7 +30,7 @@ pub(crate) const FILES: Target = &[
         || vec![snapshot_name((1, 0xabc, 3)).into()],
         |bytes| {
             let text = String::from_utf8_lossy(bytes);
-            parse_snapshot_name(&text)
+            snapshot_key_from_name(&text)
                 .map(|key| assert!(text.eq_ignore_ascii_case(&snapshot_name(key))))
                 .is_some()
         },

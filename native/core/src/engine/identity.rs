@@ -158,12 +158,12 @@ impl Identity {
 
     /// Atomically and durably replaces the identity file.
     pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-        self.write_with_io_error(fs, dir)
+        self.write_returning_io_error(fs, dir)
             .map_err(|e| io_error(dir, &e))
     }
 
     /// Like `write`, but returns the raw I/O error.
-    pub fn write_with_io_error(&self, fs: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+    pub fn write_returning_io_error(&self, fs: &dyn FileSystem, dir: &Path) -> io::Result<()> {
         sys::write_file_durably(fs, &dir.join(IDENTITY_FILE), &self.encode())
     }
 

@@ -9,7 +9,7 @@ use super::identity::{Hex, IDENTITY_FILE, Identity};
 use super::lock::io_error;
 use super::open::{LOG_DIR, STORE_DIR, log_error, store_open_error};
 use super::snapshots::{SNAPSHOT_DIR, find_backup_defect, snapshot_error};
-use crate::snapshot::{Reader, parse_snapshot_name};
+use crate::snapshot::{Reader, snapshot_key_from_name};
 use crate::store::{Store, inspect_store};
 use crate::sys::{FileSystem, RealFileSystem};
 use crate::wal::{GroupState, inspect_log};
@@ -57,7 +57,7 @@ impl JsonObject {
     }
 
     fn string_field(&mut self, name: &str, value: &str) -> &mut JsonObject {
-        self.raw_field(name, quoted(value))
+        self.raw_field(name, json_string(value))
     }
 
     fn finish(mut self) -> String {
@@ -66,7 +66,7 @@ impl JsonObject {
     }
 }
 
-fn quoted(text: &str) -> String {
+fn json_string(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
         match c {
@@ -261,12 +261,13 @@ fn snapshots_json(fs: &dyn FileSystem, path: &Path) -> Result<Vec<String>, Engin
         return Ok(Vec::new());
     }
     let names = fs.list(path).map_err(|e| io_error(path, &e))?;
-    let complete = names
+    let snapshot_names = names
         .iter()
-        .filter(|name| parse_snapshot_name(name).is_some());
-    complete
+        .filter(|name| snapshot_key_from_name(name).is_some());
+    snapshot_names
         .map(|name| {
-            let mut reader = Reader::open(fs, &path.join(name)).map_err(|e| snapshot_error(&e))?;
+            let mut reader = Reader::open_file_with_length(fs, &path.join(name))
+                .map_err(|e| snapshot_error(&e))?;
             inspect_snapshot(&mut reader).map(JsonObject::finish)
         })
         .collect()

@@ -37,9 +37,9 @@ impl DirLock {
     pub fn acquire(
         fs: &dyn FileSystem,
         dir: &Path,
-        disk: Option<&str>,
+        memory_disk_name: Option<&str>,
     ) -> Result<DirLock, EngineError> {
-        let key = match disk {
+        let key = match memory_disk_name {
             // Do not use `join`: an absolute path would replace the disk's name.
             Some(name) => PathBuf::from(format!("memory:{name}:{}", dir.display())),
             None => dir.canonicalize().map_err(|e| io_error(dir, &e))?,

@@ -118,10 +118,11 @@ fn open_locked(
         reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
     // If corruption has left a log inconsistent with the store, make the log start after the
     // store's flushed index. Returns the groups whose log ended before that index.
-    let store_ahead = repair::rebase_damaged_logs(&dir, &wal, options.stepped, &store, &mut logs)?;
+    let groups_with_store_ahead =
+        repair::rebase_damaged_logs(&dir, &wal, options.stepped, &store, &mut logs)?;
     let mut recovered = check_log_matches_store(&dir, &store, logs)?;
     for group in &mut recovered {
-        group.store_ahead = store_ahead.contains(&group.log.group);
+        group.store_ahead = groups_with_store_ahead.contains(&group.log.group);
         // A non-empty `rollback_reason` means that this directory is suspected to be an older copy.
         // Every log may then lack entries, so report each one as damaged.
         if group.log.damage.is_none() && !incarnations.rollback_reason.is_empty() {

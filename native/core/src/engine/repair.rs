@@ -38,7 +38,7 @@ pub(super) fn rebase_damaged_logs(
     store: &Store,
     logs: &mut [GroupState],
 ) -> Result<BTreeSet<u32>, EngineError> {
-    let mut store_ahead = BTreeSet::new();
+    let mut groups_lacking_flushed_entry = BTreeSet::new();
     for log in logs {
         if log.damage.is_none() {
             continue;
@@ -47,7 +47,7 @@ pub(super) fn rebase_damaged_logs(
         let (time, next_revision) = (applied.time, applied.revision + 1);
         let term_matches = term_at(log, flushed) == Some(applied.term);
         // False in case (3) above. Meaningful only if the term matches.
-        let tail_is_consistent =
+        let counters_match =
             flushed < log.last_index || (log.last_time, log.next_revision) == (time, next_revision);
         let wait_durable = |submitted: Result<u64, WalError>| {
             await_durable(wal, stepped, submitted).map_err(|error| repair_error(dir, &error))
@@ -63,7 +63,7 @@ pub(super) fn rebase_damaged_logs(
         }
         // Keep the log if it agrees with the store, or if there is nothing to compare: the store is
         // empty, or is behind the start of the log.
-        if flushed == 0 || flushed < log.compacted_index || term_matches && tail_is_consistent {
+        if flushed == 0 || flushed < log.compacted_index || term_matches && counters_match {
             continue;
         }
         // `None`: no new membership configuration is recorded.
@@ -76,10 +76,10 @@ pub(super) fn rebase_damaged_logs(
         log.term_runs.clear();
         log.sizes.clear();
         if !term_matches {
-            store_ahead.insert(log.group);
+            groups_lacking_flushed_entry.insert(log.group);
         }
     }
-    Ok(store_ahead)
+    Ok(groups_lacking_flushed_entry)
 }
 
 /// Returns the term of the entry at `index`, or `None` if it is compacted or beyond the end of the

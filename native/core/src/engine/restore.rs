@@ -42,7 +42,7 @@ pub const RESTORING_FILE: &str = "restoring";
 const REVISIONS_SKIPPED: u64 = 1 << 32;
 /// A backup's revision must be below this limit. JavaScript's integers are exact up to 2^53, so
 /// half of that range is left for the new cluster.
-const NEXT_REVISION_MAX: u64 = 1 << 52;
+const BACKUP_REVISION_LIMIT: u64 = 1 << 52;
 
 /// Restores the backup `file` into `options.dir`, which must be missing or empty. The node gets the
 /// ids in `options` and the Raft configuration `conf`. The backup's shards are merged into the meta
@@ -128,7 +128,7 @@ pub(super) fn check_restorable(
     if conf.len() > CONF_BYTES_MAX {
         return reject("the membership configuration is too large".to_owned());
     }
-    if applied.revision >= NEXT_REVISION_MAX {
+    if applied.revision >= BACKUP_REVISION_LIMIT {
         let source = source.display();
         return reject(format!(
             "cannot restore {source}: its revision has reached the limit of 2^52"

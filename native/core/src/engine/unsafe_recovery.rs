@@ -124,7 +124,8 @@ fn surviving_shards(
         let Some(found) = found else {
             return Err(EngineError::bad_request("the snapshot does not exist"));
         };
-        let reader = Reader::open(&*core.fs, found.path()).map_err(|e| snapshot_error(&e))?;
+        let reader = Reader::open_file_with_length(&*core.fs, found.path())
+            .map_err(|e| snapshot_error(&e))?;
         shards.push(SurvivingShard {
             group: reader.header().group,
             key_range: key_range_of(reader.header()),

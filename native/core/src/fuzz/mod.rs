@@ -153,21 +153,21 @@ pub(crate) fn fix_trailing_checksum(bytes: &mut [u8]) -> Option<u32> {
 fn mutate(input: &mut Vec<u8>, other: &[u8], random_below: &mut impl FnMut(usize) -> usize) {
     let offset = random_below(input.len() + 1);
     let end = input.len().min(offset + random_below(16));
-    let mut put = |offset: usize, bytes: &[u8]| {
+    let mut overwrite = |offset: usize, bytes: &[u8]| {
         input[offset..]
             .iter_mut()
             .zip(bytes)
             .for_each(|(old, new)| *old = *new)
     };
     match random_below(6) {
-        0 => put(offset, &[random_below(256) as u8]),
+        0 => overwrite(offset, &[random_below(256) as u8]),
         // Small values are likely to be valid tags and lengths.
-        1 => put(offset, &[random_below(16) as u8]),
+        1 => overwrite(offset, &[random_below(16) as u8]),
         2 | 3 => {
             // A field of 2, 4 or 8 bytes is set to a power of two, or to one less.
             let width = 2 << random_below(3);
             let boundary_value = (1u128 << random_below(8 * width + 1)) - random_below(2) as u128;
-            put(
+            overwrite(
                 offset - offset % width,
                 &boundary_value.to_le_bytes()[..width],
             );

@@ -100,12 +100,12 @@ impl Request<'_> {
             ("decrby", [key, delta]) => self.decr_by(key, integer(delta)?),
             ("incrbyfloat", [key, delta]) => self.incr_by_float(key, delta),
             ("del" | "unlink", [_, ..]) | ("delex", [_]) => {
-                self.count_existing(args, /* should_delete */ true)
+                self.count_and_maybe_delete(args, /* should_delete */ true)
             }
             ("delex", [key, condition, value]) => self.delete_if(key, condition, value),
             ("delex", _) => command_error("wrong number of arguments for 'delex' command"),
             ("exists" | "touch", [_, ..]) => {
-                self.count_existing(args, /* should_delete */ false)
+                self.count_and_maybe_delete(args, /* should_delete */ false)
             }
             ("type", [key]) => Ok(Reply::status(
                 self.keys.get(key)?.map_or("none", |_| "string"),
@@ -203,7 +203,7 @@ impl Request<'_> {
     }
 
     /// Implements EXISTS, and DEL if `should_delete` is set.
-    fn count_existing(&mut self, keys: &[&[u8]], should_delete: bool) -> RedisResult {
+    fn count_and_maybe_delete(&mut self, keys: &[&[u8]], should_delete: bool) -> RedisResult {
         let mut count = 0;
         for key in keys {
             if self.keys.get(key)?.is_some() {
@@ -271,16 +271,16 @@ impl Request<'_> {
 
     /// Returns all matching keys in one page. Redis allows that, because COUNT is only a hint.
     fn scan(&mut self, options: &[&[u8]]) -> RedisResult {
-        let (mut pattern, mut type_matches) = (&b"*"[..], true);
+        let (mut pattern, mut type_filter_matches) = (&b"*"[..], true);
         for option in options.chunks(2) {
             match (lowercase_name(option[0]).as_str(), option.get(1)) {
                 ("match", Some(value)) => pattern = value,
-                ("type", Some(value)) => type_matches = lowercase_name(value) == "string",
+                ("type", Some(value)) => type_filter_matches = lowercase_name(value) == "string",
                 ("count", Some(value)) if integer(value)? > 0 => {}
                 _ => return command_error(SYNTAX_ERROR),
             }
         }
-        let keys = if type_matches {
+        let keys = if type_filter_matches {
             self.matching_keys(pattern)?
         } else {
             Vec::new()

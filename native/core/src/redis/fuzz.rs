@@ -4,7 +4,7 @@
 //! regardless of the input's size.
 //!
 //! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. Covered
-//! indirectly: json::decode
+//! indirectly: `json::decode` and `parse_set_options`.
 
 use std::collections::BTreeMap;
 
@@ -88,7 +88,7 @@ const SCRIPTS: &[&str] = &[
 /// an error, whose encoding starts with `-`.
 fn fuzz_command(bytes: &mut [u8]) -> bool {
     let args: Vec<&[u8]> = bytes.split(|&byte| byte == b' ').collect();
-    let mut keys = MockKeys::new(4 * 1024);
+    let mut keys = MockKeys::with_budget(4 * 1024);
     match keys.request().run(args[0], &args[1..]) {
         Ok(Reply::Error(_)) if !args[0].eq_ignore_ascii_case(b"eval") => {
             assert!(keys.written.is_empty())
@@ -104,7 +104,7 @@ fn fuzz_command(bytes: &mut [u8]) -> bool {
 /// replicas.
 fn fuzz_script(source: &mut [u8]) -> bool {
     let run = || {
-        let mut keys = MockKeys::new(64 * 1024);
+        let mut keys = MockKeys::with_budget(64 * 1024);
         let reply = keys
             .request()
             .run(b"eval", &[source, /* key count */ b"1", b"n", b"word"]);
@@ -125,7 +125,11 @@ fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
         Value::Number(0.0),
         Value::Boolean(false),
     ];
-    let result = call_library(&mut MockKeys::new(2 * 1024).request(), b"search", &args);
+    let result = call_library(
+        &mut MockKeys::with_budget(2 * 1024).request(),
+        b"search",
+        &args,
+    );
     if let Ok([Value::Number(from), Value::Number(to), ..]) = result.as_deref() {
         // Lua's positions are 1-based and inclusive, so an empty match has `to == from - 1`.
         assert!(*from - 1.0 <= *to && *to <= text.len() as f64);
@@ -135,7 +139,7 @@ fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
 
 fn fuzz_json(text: &mut [u8]) -> bool {
     let call = |name: &[u8], args: &[Value<'_>]| {
-        call_library(&mut MockKeys::new(4 * 1024).request(), name, args)
+        call_library(&mut MockKeys::with_budget(4 * 1024).request(), name, args)
     };
     let Ok(value) = call(b"decode", &[Value::text(text)]) else {
         return false;
@@ -173,7 +177,7 @@ struct MockKeys {
 }
 
 impl MockKeys {
-    fn new(budget: usize) -> MockKeys {
+    fn with_budget(budget: usize) -> MockKeys {
         MockKeys {
             written: BTreeMap::new(),
             budget,

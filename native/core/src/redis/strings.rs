@@ -20,11 +20,11 @@ fn to_float(arg: &[u8]) -> RedisResult<f64> {
 
 /// The name and argument of the option chosen from a set of mutually exclusive ones. The name is
 /// empty if none was given. `'w` is the lifetime of the request's arguments.
-type OptionGroup<'w> = (String, &'w [u8]);
+type ChosenOption<'w> = (String, &'w [u8]);
 
 /// Parses the options of SET into three groups: the condition, the TTL and GET.
-fn parse_set_options<'w>(args: &[&'w [u8]]) -> RedisResult<[OptionGroup<'w>; 3]> {
-    let mut chosen = <[OptionGroup<'w>; 3]>::default();
+fn parse_set_options<'w>(args: &[&'w [u8]]) -> RedisResult<[ChosenOption<'w>; 3]> {
+    let mut chosen = <[ChosenOption<'w>; 3]>::default();
     let mut args = args.iter().copied();
     while let Some(name) = args.next().map(lowercase_name) {
         let no_argument = Some(&[][..]);
@@ -76,10 +76,13 @@ impl Request<'_> {
         value: &[u8],
         options: &[&[u8]],
     ) -> RedisResult {
-        let [(condition, expected), (ttl_option, time), (get_option, _)] =
-            parse_set_options(options)?;
+        let [
+            (condition, comparison_value),
+            (ttl_option, ttl_argument),
+            (get_option, _),
+        ] = parse_set_options(options)?;
         let expires_at = TimeUnit::from_option(&ttl_option)
-            .map(|unit| self.positive_expiry_time(command_name, unit, time))
+            .map(|unit| self.positive_expiry_time(command_name, unit, ttl_argument))
             .transpose()?;
         // `positive_expiry_time` rejects a time that is not positive, and turns any time in the
         // past into the current time.
@@ -92,7 +95,9 @@ impl Request<'_> {
         } else {
             self.keys.get(key)?
         };
-        let is_equal = old.as_ref().is_some_and(|old| old.value == expected);
+        let is_equal = old
+            .as_ref()
+            .is_some_and(|old| old.value == comparison_value);
         let condition_holds = match condition.as_str() {
             "nx" => old.is_none(),
             "xx" => old.is_some(),

@@ -8,7 +8,7 @@ use super::format::{COMPRESSION_LZ4, COMPRESSION_NONE};
 
 /// LZ4's maximum compression ratio. A `raw_length` that implies a higher ratio is rejected before
 /// memory is allocated for it.
-const LZ4_GROWTH_MAX: usize = 255;
+const LZ4_RATIO_MAX: usize = 255;
 
 /// Appends `raw` to `out`, compressed if that makes it smaller. Returns the compression type used.
 pub(super) fn compress(raw: &[u8], out: &mut Vec<u8>) -> u32 {
@@ -39,7 +39,7 @@ pub(super) fn decompress(
             out.extend_from_slice(stored);
             stored.len() == raw_length
         }
-        COMPRESSION_LZ4 if raw_length <= stored.len() * LZ4_GROWTH_MAX => {
+        COMPRESSION_LZ4 if raw_length <= stored.len() * LZ4_RATIO_MAX => {
             out.resize(raw_length, 0);
             lz4_decompress(stored, out) == Some(raw_length)
         }

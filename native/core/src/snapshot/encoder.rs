@@ -14,7 +14,7 @@ use super::verify::Summary;
 /// parts.
 pub struct Encoder {
     /// The uncompressed rows of the current chunk.
-    raw: Vec<u8>,
+    raw_rows: Vec<u8>,
     chunk_rows: u32,
     /// The totals of the finished chunks, for the trailer.
     summary: Summary,
@@ -37,7 +37,7 @@ impl Encoder {
         let checksum = get_u32(&encoded, encoded.len() - 8);
         out.extend_from_slice(&encoded);
         Ok(Encoder {
-            raw: Vec::with_capacity(CHUNK_TARGET_BYTES),
+            raw_rows: Vec::with_capacity(CHUNK_TARGET_BYTES),
             chunk_rows: 0,
             summary: Summary::default(),
             combined_checksum: crc32c::crc32c(&checksum.to_le_bytes()),
@@ -54,9 +54,9 @@ impl Encoder {
             row_bytes(key, value) <= CHUNK_BYTES_MAX - CHUNK_TARGET_BYTES,
             "row exceeds the key and value size limits"
         );
-        push_row(&mut self.raw, key, value);
+        push_row(&mut self.raw_rows, key, value);
         self.chunk_rows += 1;
-        self.raw.len() >= CHUNK_TARGET_BYTES
+        self.raw_rows.len() >= CHUNK_TARGET_BYTES
     }
 
     /// Appends the buffered rows as a chunk. Does nothing if there are none.
@@ -67,12 +67,12 @@ impl Encoder {
         let start = out.len();
         out.resize(start + CHUNK_HEADER_BYTES, 0);
         // Appends the rows after the space reserved for the header, and returns the method used.
-        let compression = compress(&self.raw, out);
+        let compression = compress(&self.raw_rows, out);
         let chunk_header = ChunkHeader {
             sequence: self.summary.chunks,
             compression,
             rows: self.chunk_rows,
-            raw_length: self.raw.len() as u32,
+            raw_length: self.raw_rows.len() as u32,
             stored_length: (out.len() - start - CHUNK_HEADER_BYTES) as u32,
         };
         // Adds the padding.
@@ -83,7 +83,7 @@ impl Encoder {
         self.summary.chunks += 1;
         self.summary.rows += u64::from(self.chunk_rows);
         self.summary.raw_bytes += u64::from(chunk_header.raw_length);
-        self.raw.clear();
+        self.raw_rows.clear();
         self.chunk_rows = 0;
     }
 

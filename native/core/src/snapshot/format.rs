@@ -207,18 +207,22 @@ pub fn snapshot_name((group, index, term): SnapshotKey) -> String {
 }
 
 /// The inverse of `snapshot_name`. The name must end in `.snap`.
-pub fn parse_snapshot_name(name: &str) -> Option<SnapshotKey> {
-    let mut numbers = name.strip_suffix(".snap")?.split('-');
-    let mut number = |length: usize| {
-        let digits = numbers.next()?;
+pub fn snapshot_key_from_name(name: &str) -> Option<SnapshotKey> {
+    let mut hex_fields = name.strip_suffix(".snap")?.split('-');
+    let mut next_hex_number = |length: usize| {
+        let digits = hex_fields.next()?;
         let is_valid = digits.len() == length && digits.bytes().all(|b| b.is_ascii_hexdigit());
         is_valid
             .then(|| u64::from_str_radix(digits, 16).ok())
             .flatten()
     };
     // The arguments are the numbers of hex digits.
-    let key = (number(8)? as u32, number(16)?, number(16)?);
-    numbers.next().is_none().then_some(key)
+    let key = (
+        next_hex_number(8)? as u32,
+        next_hex_number(16)?,
+        next_hex_number(16)?,
+    );
+    hex_fields.next().is_none().then_some(key)
 }
 
 pub(super) fn is_zero(bytes: &[u8]) -> bool {

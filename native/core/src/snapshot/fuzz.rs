@@ -2,6 +2,9 @@
 //! the parts that a peer sends (header, chunks and trailer), and `FILE` treats it as a backup file.
 //! A `Decoder` is a fuzzer: a name, valid sample inputs, and a function that returns true if an
 //! input is accepted.
+//!
+//! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. Covered
+//! indirectly: `Header::decode`, `ChunkHeader::decode`, `decode_verified` and `Trailer::decode`.
 
 use std::path::Path;
 
@@ -50,11 +53,11 @@ fn fuzz_file(bytes: &mut [u8]) -> bool {
     let (fs, path) = (MemoryFileSystem::new(), Path::new("/data/backup"));
     fs.create_dir(Path::new("/data")).unwrap();
     write_file_durably(&fs, path, bytes).unwrap();
-    let read = Reader::open_all(&fs, path)
+    let snapshot_count = Reader::open_all(&fs, path)
         .and_then(|mut readers| readers[0].verify_all(&mut |_| true).map(|()| readers.len()));
-    assert!(read.as_ref().err().is_none_or(is_format_error));
-    assert_eq!(read == Ok(1), is_complete_snapshot(bytes));
-    read.is_ok()
+    assert!(snapshot_count.as_ref().err().is_none_or(is_format_error));
+    assert_eq!(snapshot_count == Ok(1), is_complete_snapshot(bytes));
+    snapshot_count.is_ok()
 }
 
 fn is_format_error(error: &SnapshotError) -> bool {
@@ -70,14 +73,14 @@ fn fix_checksums(mut bytes: &mut [u8]) -> Option<u32> {
     let length = part_bytes(bytes, /* is_first */ true)?;
     // The header ends with its checksum and four zero bytes.
     let mut checksum = fix_trailing_checksum(&mut bytes.split_off_mut(..length)?[..length - 4])?;
-    let mut combined = 0;
+    let mut combined_checksum = 0;
     loop {
-        combined = crc32c::crc32c_append(combined, &checksum.to_le_bytes());
+        combined_checksum = crc32c::crc32c_append(combined_checksum, &checksum.to_le_bytes());
         let length = part_bytes(bytes, /* is_first */ false)?;
         let part = bytes.split_off_mut(..length)?;
         if is_trailer(part) {
             // The trailer ends with the combined checksum of all parts, and then its own checksum.
-            fix_checksum(part, length - 8, combined);
+            fix_checksum(part, length - 8, combined_checksum);
             return fix_trailing_checksum(part);
         }
         // A chunk's checksum is the last 4 bytes of its header.

@@ -66,7 +66,7 @@ pub struct Header {
 }
 
 impl Header {
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn encoded_len(&self) -> usize {
         let variable_bytes = self.conf.len() + self.start.len() + self.end.len();
         HEADER_BYTES_MIN + variable_bytes.next_multiple_of(8)
     }
@@ -80,7 +80,7 @@ impl Header {
             self.conf.len()
         );
         assert!(self.start.len().max(self.end.len()) <= KEY_BYTES_MAX);
-        let bytes = self.bytes();
+        let bytes = self.encoded_len();
         let mut out = vec![0; bytes];
         out[0..8].copy_from_slice(&HEADER_MAGIC);
         put_u32(&mut out, 8, VERSION);

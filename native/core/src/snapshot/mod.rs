@@ -29,7 +29,7 @@ mod writer;
 pub use encoder::Encoder;
 pub use error::SnapshotError;
 pub use format::{
-    CHUNK_BYTES_MAX, CHUNK_TARGET_BYTES, PART_BYTES_MAX, SnapshotKey, parse_snapshot_name,
+    CHUNK_BYTES_MAX, CHUNK_TARGET_BYTES, PART_BYTES_MAX, SnapshotKey, snapshot_key_from_name,
     snapshot_name,
 };
 pub use header::{CONF_BYTES_MAX, Header, SnapshotId, VERSION};

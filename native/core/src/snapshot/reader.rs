@@ -33,8 +33,11 @@ impl Reader {
     /// header.
     ///
     /// Errors: `Damaged`, `Version` (unsupported format version), `Io`.
-    pub fn open(fs: &dyn FileSystem, path: &Path) -> Result<Reader, SnapshotError> {
-        let (file, length) = open(fs, path)?;
+    pub fn open_file_with_length(
+        fs: &dyn FileSystem,
+        path: &Path,
+    ) -> Result<Reader, SnapshotError> {
+        let (file, length) = open_file_with_length(fs, path)?;
         let reader = Reader::open_at(&file, path, /* from */ 0, length)?;
         if reader.end() < length {
             return Err(SnapshotError::Damaged {
@@ -50,7 +53,7 @@ impl Reader {
     ///
     /// Errors: the same as `open`.
     pub fn open_all(fs: &dyn FileSystem, path: &Path) -> Result<Vec<Reader>, SnapshotError> {
-        let (file, length) = open(fs, path)?;
+        let (file, length) = open_file_with_length(fs, path)?;
         let mut readers = vec![Reader::open_at(&file, path, /* from */ 0, length)?];
         while let Some(from) = readers.last().map(Reader::end).filter(|end| *end < length) {
             readers.push(Reader::open_at(&file, path, from, length)?);
@@ -75,7 +78,7 @@ impl Reader {
         // The third value is the header's checksum.
         let (header, raw_bytes_max, _) = decoded?;
         let mut offsets = vec![from];
-        let mut end = from + header.bytes() as u64;
+        let mut end = from + header.encoded_len() as u64;
         let summary = loop {
             offsets.push(end);
             // `offsets` now holds the header's offset, one offset per earlier chunk, and `end`.
@@ -228,7 +231,10 @@ impl Reader {
     }
 }
 
-fn open(fs: &dyn FileSystem, path: &Path) -> Result<(Arc<dyn File>, u64), SnapshotError> {
+fn open_file_with_length(
+    fs: &dyn FileSystem,
+    path: &Path,
+) -> Result<(Arc<dyn File>, u64), SnapshotError> {
     let file = fs
         .open(path, OpenMode::Read)
         .map_err(SnapshotError::io("open", path))?;
@@ -323,7 +329,7 @@ pub fn verify(
     path: &Path,
     is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
 ) -> Result<(Header, Summary), SnapshotError> {
-    let mut reader = Reader::open(fs, path)?;
+    let mut reader = Reader::open_file_with_length(fs, path)?;
     reader.verify_all(is_valid_row)?;
     Ok((reader.header().clone(), reader.summary()))
 }

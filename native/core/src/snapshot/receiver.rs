@@ -207,19 +207,19 @@ impl Receiver {
         &mut self,
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
-        let length = self
+        let file_length = self
             .file
             .len()
             .map_err(SnapshotError::io("stat", &self.partial_path))?;
         // After a failed sync, the file's length may exist only in memory, like its pages. Change
         // the length and change it back, so that the next sync persists it.
-        for bytes in [length + 1, length] {
+        for bytes in [file_length + 1, file_length] {
             self.set_len(bytes)?;
         }
         let mut part = Vec::new();
         while self.next_part < self.announcement.part_count {
             let offset = self.verifier.offset();
-            if !self.read_existing_part(offset, length, &mut part)?
+            if !self.read_existing_part(offset, file_length, &mut part)?
                 || self.verify_part(&part, is_valid_row).is_err()
             {
                 break;
@@ -229,7 +229,7 @@ impl Receiver {
             self.sync_if_due()?;
         }
         let end = self.verifier.offset();
-        match length > end {
+        match file_length > end {
             true => self.set_len(end),
             false => Ok(()),
         }
@@ -245,7 +245,7 @@ impl Receiver {
     fn read_existing_part(
         &self,
         offset: u64,
-        length: u64,
+        file_length: u64,
         part: &mut Vec<u8>,
     ) -> Result<bool, SnapshotError> {
         let read = |bytes: usize, part: &mut Vec<u8>| {
@@ -254,7 +254,7 @@ impl Receiver {
             sys::read_exact_at(&*self.file, offset, part)
                 .map_err(SnapshotError::io("read", &self.partial_path))
         };
-        let remaining = length - offset;
+        let remaining = file_length - offset;
         // Read just enough for `part_bytes` to determine the part's length, and then the whole
         // part.
         read(remaining.min(HEADER_BYTES_MIN as u64) as usize, part)?;

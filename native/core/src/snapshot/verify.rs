@@ -42,7 +42,7 @@ pub(super) struct Verifier {
     /// The last key of the most recent chunk. All later keys must be greater.
     last_key: Vec<u8>,
     /// The uncompressed rows of the most recent chunk.
-    raw: Vec<u8>,
+    raw_rows: Vec<u8>,
     complete: bool,
 }
 
@@ -56,7 +56,7 @@ impl Verifier {
             combined_checksum: 0,
             summary: Summary::default(),
             last_key: Vec::new(),
-            raw: Vec::new(),
+            raw_rows: Vec::new(),
             complete: false,
         }
     }
@@ -121,14 +121,24 @@ impl Verifier {
         let stored = &part[CHUNK_HEADER_BYTES..][..chunk_header.stored_length as usize];
         let raw_length = chunk_header.raw_length as usize;
         if chunk_header.rows == 0
-            || !decompress(chunk_header.compression, stored, raw_length, &mut self.raw)
+            || !decompress(
+                chunk_header.compression,
+                stored,
+                raw_length,
+                &mut self.raw_rows,
+            )
         {
             return Err((
                 /* offset of `compression` */ 8,
                 "a chunk cannot be decompressed",
             ));
         }
-        let last_key = check_rows(&self.raw, chunk_header.rows, &self.last_key, is_valid_row)?;
+        let last_key = check_rows(
+            &self.raw_rows,
+            chunk_header.rows,
+            &self.last_key,
+            is_valid_row,
+        )?;
         self.last_key.clear();
         self.last_key.extend_from_slice(last_key);
         self.combined_checksum =
@@ -160,7 +170,7 @@ impl Verifier {
     /// Returns the rows of the chunk that `verify_part` has just accepted. The result is
     /// meaningless after a rejected part.
     pub fn rows(&self) -> Rows<'_> {
-        Rows::of(&self.raw)
+        Rows::of(&self.raw_rows)
     }
 
     /// Converts a `FormatError` (a byte offset within the current part, and a description) into a
@@ -177,7 +187,7 @@ impl Verifier {
 /// Checks that there are `count` rows, that their keys ascend from `previous_key`, and that
 /// `is_valid_row` accepts them. Returns the last key.
 fn check_rows<'a>(
-    raw: &'a [u8],
+    raw_rows: &'a [u8],
     count: u32,
     previous_key: &[u8],
     is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
@@ -187,7 +197,7 @@ fn check_rows<'a>(
     let malformed = (CHUNK_HEADER_BYTES, "the rows of a chunk are malformed");
     let mut row_count = 0u32;
     let mut last: Option<&[u8]> = None;
-    for row in Rows::of(raw) {
+    for row in Rows::of(raw_rows) {
         let (key, value) = row.ok_or(malformed)?;
         if key <= last.unwrap_or(previous_key) {
             return Err((CHUNK_HEADER_BYTES, "the rows of a chunk are not in order"));

@@ -38,8 +38,8 @@ impl Writer {
         temp_path: &Path,
         header: &Header,
     ) -> Result<Writer, SnapshotError> {
-        let mut encoded = Vec::new();
-        let encoder = Encoder::begin(header, &mut encoded)?;
+        let mut encoded_header = Vec::new();
+        let encoder = Encoder::begin(header, &mut encoded_header)?;
         remove_if_exists(fs, temp_path)?;
         let file = fs
             .open(temp_path, OpenMode::Create)
@@ -53,7 +53,7 @@ impl Writer {
             encoder,
             chunk_buffer: Vec::new(),
         };
-        match writer.write(&encoded) {
+        match writer.write(&encoded_header) {
             Ok(()) => Ok(writer),
             Err(error) => {
                 writer.abandon(fs);

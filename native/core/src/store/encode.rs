@@ -26,13 +26,13 @@ const TABLE_OFFSET: usize = 20;
 /// Appends the root offset, the vtable, and a zeroed table of `table_bytes` that points to the
 /// vtable. `field_offsets` holds the offset of each field from `TABLE_OFFSET`, in the schema's
 /// field order, or 0 for an omitted field. Returns the message's offset in `out`.
-fn begin_message(out: &mut Vec<u8>, vtable: &[u16], table_bytes: usize) -> usize {
+fn begin_message(out: &mut Vec<u8>, field_offsets: &[u16], table_bytes: usize) -> usize {
     let start = out.len();
     out.extend_from_slice(&(TABLE_OFFSET as u32).to_le_bytes());
     // A vtable starts with its own size and the table's size, two bytes each.
-    out.extend_from_slice(&(4 + 2 * vtable.len() as u16).to_le_bytes());
+    out.extend_from_slice(&(4 + 2 * field_offsets.len() as u16).to_le_bytes());
     out.extend_from_slice(&(table_bytes as u16).to_le_bytes());
-    for field in vtable {
+    for field in field_offsets {
         out.extend_from_slice(&field.to_le_bytes());
     }
     out.resize(start + TABLE_OFFSET + table_bytes, 0);
@@ -228,7 +228,7 @@ impl ScanPageWriter {
 
     /// Returns the size that the page would have with one more entry, whose key and value total
     /// `bytes`.
-    pub(super) fn bytes_with(&self, bytes: usize) -> usize {
+    pub(super) fn bytes_with_entry(&self, bytes: usize) -> usize {
         PAGE_ENTRIES_OFFSET + self.entries.len() + ENTRY_BYTES + 4 + self.data.len() + bytes
     }
 
@@ -327,7 +327,7 @@ mod tests {
         let mut page = ScanPageWriter::default();
         page.push(b"key", 8, b"value");
         let mut out = Vec::new();
-        let expected_bytes = page.bytes_with(6);
+        let expected_bytes = page.bytes_with_entry(6);
         page.push(b"k", 9, b"12345");
         page.finish(
             &mut out,

@@ -48,7 +48,7 @@ pub(crate) const ROWS: Target = &[
             vec![
                 Tombstone {
                     replica_id: 3,
-                    is_in_progress: true,
+                    is_removal_in_progress: true,
                 }
                 .encode()
                 .into(),
@@ -77,21 +77,21 @@ pub(crate) const EXECUTE: Decoder = Decoder::new("execute", sample_batches, |bat
         .map(|_| with_store(|store| execute_and_undo(store, &[&*batch]).unwrap()))
         .is_ok()
 })
-.with_base_allowance(STORE_BYTES);
+.with_base_allowance(STORE_ALLOWANCE_BYTES);
 pub(crate) const READ_REQUESTS: Decoder = Decoder::new(
     "read-request",
     || vec![sample_read(), sample_scan(), sample_changes()],
     |request| with_store(|store| fuzz_read_request(store, request)),
 )
-.with_base_allowance(STORE_BYTES);
+.with_base_allowance(STORE_ALLOWANCE_BYTES);
 pub(crate) const FORGED_ROWS: Decoder = Decoder::new("forged-row", sample_rows, |bytes| {
     fuzz_row(bytes) && with_store(|store| fuzz_forged_row(store, bytes))
 })
-.with_base_allowance(STORE_BYTES);
+.with_base_allowance(STORE_ALLOWANCE_BYTES);
 
 const GROUP: u32 = 1;
 /// The memory that a target with a store may allocate, regardless of the input's size.
-const STORE_BYTES: usize = 16 << 20;
+const STORE_ALLOWANCE_BYTES: usize = 16 << 20;
 /// The store is recreated after this many inputs, because overwritten rows accumulate in it.
 const USES_MAX: usize = 2_000;
 

@@ -95,8 +95,8 @@ pub struct Store {
     pub(super) cached_digest: Mutex<Option<CachedDigest>>,
     pub(super) deletions_since_flush: AtomicU32,
     pub(super) bytes_since_flush: AtomicU64,
-    /// RocksDB's super version number as of the last `refresh_flushed`. Each flush changes the
-    /// number, so it shows whether there has been a flush since then.
+    /// RocksDB's super version number as of the last `refresh_flushed_indexes`. Each flush changes
+    /// the number, so it shows whether there has been a flush since then.
     pub(super) checked_super_version: AtomicU64,
     limits: StoreLimits,
 }
@@ -198,7 +198,7 @@ impl Store {
     }
 
     /// Returns the applied index that would survive a crash, as last seen by `open`, `flush` or
-    /// `refresh_flushed`. Does no I/O.
+    /// `refresh_flushed_indexes`. Does no I/O.
     pub fn flushed_index(&self, group: u32) -> u64 {
         self.published
             .lock()
@@ -227,11 +227,11 @@ impl Store {
         mode: ApplyMode,
         results: &mut Vec<u8>,
     ) -> Result<AppliedPosition, StoreError> {
-        let slot = self.apply_states.find_or_create(group, || {
+        let group_slot = self.apply_states.find_or_create(group, || {
             let descriptor = self.published.lock().create_group(group);
             ApplyState::new(descriptor, AppliedPosition::default(), ChangeLog::default())
         });
-        let state = &mut *slot.lock();
+        let state = &mut *group_slot.lock();
         if state.open_batch.split.is_some() {
             return Err(StoreError::Busy);
         }
@@ -246,7 +246,7 @@ impl Store {
         };
         let results_start = results.len();
         let savepoint = state.open_batch.begin();
-        let first_timer = state.open_batch.timers.writes().len();
+        let timers_start = state.open_batch.timers.writes().len();
         let mut executor = Executor::new(context, &mut state.open_batch);
         let result = catch_panic(|| {
             while !executor.is_full(results.len() - results_start) {
@@ -266,16 +266,17 @@ impl Store {
             state.open_batch.undo(savepoint);
             results.truncate(results_start);
             self.apply_states
-                .set_open_bytes(&slot, state.open_batch.memory_bytes());
+                .set_open_bytes(&group_slot, state.open_batch.memory_bytes());
             return Err(error);
         }
         self.apply_states
-            .set_open_bytes(&slot, state.open_batch.memory_bytes());
+            .set_open_bytes(&group_slot, state.open_batch.memory_bytes());
         // Add the expiry timers that this call has set to the index by which expired keys are
         // found.
-        slot.expiry_index
+        group_slot
+            .expiry_index
             .lock()
-            .on_executed(&state.open_batch.timers.writes()[first_timer..]);
+            .on_executed(&state.open_batch.timers.writes()[timers_start..]);
         Ok(state.open_batch.applied)
     }
 

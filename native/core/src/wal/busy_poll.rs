@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// thread polls while the score is above half of `SCORE_MAX`, which holds if at least four in five
 /// waits are short.
 const SCORE_MAX: u8 = 16;
-const MISS_PENALTY: u8 = 4;
+const LONG_WAIT_PENALTY: u8 = 4;
 /// The thread yields the CPU in each round of spinning. A yield that takes this long means that
 /// another thread ran. After `PREEMPTIONS_MAX` such yields in one wait, the thread stops spinning,
 /// because other threads need the CPU.
@@ -81,7 +81,7 @@ impl BusyPoller {
             Some(idle_since) if idle_since.elapsed() < self.max_duration => {
                 SCORE_MAX.min(self.score + 1)
             }
-            Some(_) => self.score.saturating_sub(MISS_PENALTY),
+            Some(_) => self.score.saturating_sub(LONG_WAIT_PENALTY),
         };
     }
 }

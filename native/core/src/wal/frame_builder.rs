@@ -169,12 +169,14 @@ impl Frame {
             .iter()
             .map(|(.., conf)| conf_bytes(conf.len()))
             .sum();
-        let reset_bytes = submission.base.map_or(0, |_| BASE_BYTES)
+        let base_and_removal_bytes = submission.base.map_or(0, |_| BASE_BYTES)
             + submission.removed_group.map_or(0, |_| REMOVE_GROUP_BYTES);
-        if self.body_bytes + hard_states_bytes + confs_bytes + reset_bytes > hard_limit_bytes {
+        if self.body_bytes + hard_states_bytes + confs_bytes + base_and_removal_bytes
+            > hard_limit_bytes
+        {
             return false;
         }
-        self.body_bytes += confs_bytes + reset_bytes;
+        self.body_bytes += confs_bytes + base_and_removal_bytes;
         self.bases.extend(submission.base);
         self.removed_groups.extend(submission.removed_group);
         self.confs.extend(submission.confs.iter().cloned());
@@ -300,7 +302,7 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
         *commit = base.index.max(*commit);
     }
     for group in frame.removed_groups {
-        remove_group::publish(state, group);
+        remove_group::drop_from_memory(state, group);
     }
     // A group stays in the list if its term or vote changed again while the frame was being
     // written.
@@ -331,7 +333,7 @@ fn publish_base(
         .expect("the group of a base must exist");
     // The group's view of its submitted log has included the base since it was queued. This updates
     // the view of its durable log.
-    group_log.publish_base(base, *keeps_entries);
+    group_log.on_base_durable(base, *keeps_entries);
     if !keeps_entries {
         // The base discards the group's whole log, including entries above the base's index, so no
         // segment holds live entries of the group any more.

@@ -316,7 +316,7 @@ impl GroupLog {
     }
 
     /// Applies a base to the persisted state once it is durable.
-    pub fn publish_base(&mut self, base: &Base, keeps_entries: bool) {
+    pub fn on_base_durable(&mut self, base: &Base, keeps_entries: bool) {
         self.pending_bases -= 1;
         self.persisted.apply_base(base, keeps_entries);
         self.released_index = self.released_index.max(base.index);

@@ -148,11 +148,11 @@ impl Preallocator {
     ) -> Result<(), WalError> {
         let bytes = segment.bytes.load(Ordering::Relaxed);
         let min_bytes = shared.state.lock().next_segment_bytes(&shared.options);
-        let fits = (min_bytes..=shared.options.segment_bytes).contains(&bytes);
+        let has_suitable_size = (min_bytes..=shared.options.segment_bytes).contains(&bytes);
         // A file must not be reused while a reader still holds it. No new reader can appear,
         // because the segment is no longer in `State::segments`.
         let has_no_readers = Arc::strong_count(segment) == 1;
-        if !(needs_spare && fits && has_no_readers) {
+        if !(needs_spare && has_suitable_size && has_no_readers) {
             shared
                 .fs
                 .remove(&segment.path)

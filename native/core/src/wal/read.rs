@@ -112,19 +112,19 @@ fn locate(
         });
     }
     let mut runs: Vec<ReadRun> = Vec::new();
-    let mut bytes = 0;
+    let mut total_bytes = 0;
     for index in from..=to.min(group.last_index()) {
         let location = group.location(index).expect("the index is within the log");
-        if index > from && bytes + location.length as usize > bytes_max {
+        if index > from && total_bytes + location.length as usize > bytes_max {
             break;
         }
         // Segment zero means that this record and all later ones are not durable yet.
         if location.segment == 0 {
-            let tail = group.chunks(index, to, bytes_max.saturating_sub(bytes));
+            let tail = group.chunks(index, to, bytes_max.saturating_sub(total_bytes));
             let (chunks, _) = tail.expect("a record that is not durable must be in memory");
             return Ok((runs, chunks));
         }
-        bytes += location.length as usize;
+        total_bytes += location.length as usize;
         let segment = &state.segments[&u64::from(location.segment)].segment;
         add_to_runs(&mut runs, segment, index, location);
     }

@@ -264,7 +264,7 @@ impl Replayer {
         rewritten.insert(header.index, (header.term, location));
         let conf_records = &mut group.conf_records;
         let position = conf_records.partition_point(|(index, _)| *index < header.index);
-        let is_superseded = group
+        let is_conf_superseded = group
             .persisted
             .conf
             .as_ref()
@@ -272,7 +272,7 @@ impl Replayer {
         let existing = conf_records
             .get(position)
             .is_some_and(|(index, _)| *index == header.index);
-        if header.kind == record::KIND_CONF && !is_superseded && !existing {
+        if header.kind == record::KIND_CONF && !is_conf_superseded && !existing {
             conf_records.insert(position, (header.index, payload.to_vec()));
         }
         true
@@ -302,8 +302,8 @@ impl Replayer {
         let rewritten = self.rewritten.get(&group_id);
         let term_at = |index: u64| {
             let term = rewritten.and_then(|rewritten| rewritten.get(&index));
-            let existing = || group.term_at(index).filter(|term| *term > 0);
-            term.map(|(term, _)| *term).or_else(existing)
+            let replayed_term = || group.term_at(index).filter(|term| *term > 0);
+            term.map(|(term, _)| *term).or_else(replayed_term)
         };
         match term_at(base.index) {
             Some(term) => term == base.term,

@@ -93,10 +93,10 @@ pub fn recover(
     fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
     let repair_state =
         repair_state.filter(|repair_state| repair_state.intact.last_segment == last_segment);
-    let mut newest_file_bytes = read_segment(&newest)?;
+    let mut newest_contents = read_segment(&newest)?;
     let oldest = match repair_state {
         Some(repair_state) => repair_state.intact.first_segment,
-        None => oldest_needed_segment(&newest, &newest_file_bytes, &replayer)?,
+        None => oldest_needed_segment(&newest, &newest_contents, &replayer)?,
     };
     let mut segment_files = Vec::new();
     for number in oldest..last_segment {
@@ -112,7 +112,7 @@ pub fn recover(
             .map(|next_header| &next_header.header);
         let bytes = match next_header {
             Some(_) => read_segment(segment_file)?,
-            None => std::mem::take(&mut newest_file_bytes),
+            None => std::mem::take(&mut newest_contents),
         };
         replayer.begin_segment(segment_file.number, &segment_file.path);
         let scan_end = match (next_header, repair_state) {
@@ -158,7 +158,7 @@ pub fn recover(
         end_position.expect("at least one segment was read");
     let groups = replayer.finish()?;
     let newest = segment_files.pop().expect("at least one segment was read");
-    let newest_bytes = newest.bytes;
+    let newest_file_size = newest.bytes;
     let active = ActiveSegment {
         segment: segments[&last_segment].segment.clone(),
         output: SegmentOutput::buffered(newest.file),
@@ -186,7 +186,7 @@ pub fn recover(
             groups,
             segments,
             // The space after the last frame. It is truncated when the next segment starts.
-            recovered_unused_bytes: newest_bytes - offset as u64,
+            recovered_unused_bytes: newest_file_size - offset as u64,
             repair_items,
             ..State::default()
         },

@@ -71,7 +71,7 @@ pub fn reject_if_removing(
 }
 
 /// Drops the group from memory. Called once the `RemoveGroup` item is durable.
-pub fn publish(state: &mut State, group_id: u32) {
+pub fn drop_from_memory(state: &mut State, group_id: u32) {
     if let Some(group) = state.groups.remove(&group_id) {
         // Checkpoints no longer need space for the group's Raft configuration.
         state.total_conf_item_bytes -= group.conf_item_bytes;

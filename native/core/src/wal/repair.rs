@@ -104,7 +104,7 @@ pub fn plan(
     segment_numbers: &[u64],
     previous_state: Option<&RepairState>,
     error: &WalError,
-    (required_groups, repair_id): (&[u32], u64),
+    (known_groups, repair_id): (&[u32], u64),
 ) -> Result<RepairState, WalError> {
     let read_results = segment_numbers
         .iter()
@@ -152,7 +152,7 @@ pub fn plan(
     let listed_groups = previous
         .iter()
         .map(|group| &group.group)
-        .chain(required_groups);
+        .chain(known_groups);
     let groups: BTreeSet<u32> = full_scan
         .groups
         .keys()
@@ -349,14 +349,14 @@ pub fn open(
     fs: &dyn FileSystem,
     dir: &Path,
     list_segments: impl Fn() -> Result<Vec<u64>, WalError>,
-    (required_groups, repair_id): (&[u32], u64),
+    (known_groups, repair_id): (&[u32], u64),
 ) -> Result<(Recovered, Option<RepairState>), WalError> {
     let mut repair_state = RepairState::read(fs, dir)?;
     if let Some(repair_state) = &mut repair_state {
         quarantine(fs, dir, repair_state)?;
     }
     let result = match recover(fs, dir, &list_segments()?, repair_state.as_ref()) {
-        Err(error @ WalError::Corrupted { .. }) if !required_groups.is_empty() => {
+        Err(error @ WalError::Corrupted { .. }) if !known_groups.is_empty() => {
             let previous_state = repair_state.as_ref();
             let mut planned = plan(
                 fs,
@@ -364,7 +364,7 @@ pub fn open(
                 &list_segments()?,
                 previous_state,
                 &error,
-                (required_groups, repair_id),
+                (known_groups, repair_id),
             )?;
             planned.write(fs, dir)?;
             quarantine(fs, dir, &mut planned)?;

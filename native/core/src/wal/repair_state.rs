@@ -269,10 +269,10 @@ impl GroupRepairState {
     /// Returns the state and its encoded length.
     fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
         let header = bytes.get(..GROUP_HEADER_BYTES)?;
-        let length = get_u32(header, 92) as usize;
-        let description = bytes.get(GROUP_HEADER_BYTES..GROUP_HEADER_BYTES + length)?;
+        let description_len = get_u32(header, 92) as usize;
+        let description = bytes.get(GROUP_HEADER_BYTES..GROUP_HEADER_BYTES + description_len)?;
         let conf_index = get_u64(header, 80);
-        let conf_start = GROUP_HEADER_BYTES + length.next_multiple_of(8);
+        let conf_start = GROUP_HEADER_BYTES + description_len.next_multiple_of(8);
         let conf_end = conf_start + get_u32(header, 88) as usize;
         let conf = bytes.get(conf_start..conf_end)?;
         let repair_state = Self {

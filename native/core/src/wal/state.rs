@@ -310,9 +310,9 @@ impl State {
 
     /// Evicts the oldest durable batches until the cache fits in `cached_bytes_max`. The caller
     /// should drop the result after releasing the lock, because freeing large buffers is slow.
-    pub fn evict(&mut self, tail_bytes: usize) -> Vec<CachedBatch> {
+    pub fn evict(&mut self, cached_bytes_max: usize) -> Vec<CachedBatch> {
         let mut evicted = Vec::new();
-        while self.cached_bytes > tail_bytes {
+        while self.cached_bytes > cached_bytes_max {
             match self.cached_batches.front() {
                 Some(oldest) if oldest.wal_seq <= self.durable_seq => {}
                 _ => break,

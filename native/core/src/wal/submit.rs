@@ -272,15 +272,15 @@ pub fn check_checkpoint_size(
     new_groups.sort_unstable();
     new_groups.dedup();
     // A checkpoint holds a fixed-size item for each group, plus the group's configuration.
-    let mut bytes = state.checkpoint_bytes() + new_groups.len() * items::GROUP_BYTES;
+    let mut checkpoint_bytes = state.checkpoint_bytes() + new_groups.len() * items::GROUP_BYTES;
     for (group, _, conf) in &batch.confs {
         let reserved_bytes = state
             .groups
             .get(group)
             .map_or(0, |group| group.conf_item_bytes);
-        bytes += items::conf_bytes(conf.len()).saturating_sub(reserved_bytes);
+        checkpoint_bytes += items::conf_bytes(conf.len()).saturating_sub(reserved_bytes);
     }
-    if bytes as u64 > segment_bytes / 8 {
+    if checkpoint_bytes as u64 > segment_bytes / 8 {
         let group = new_groups
             .first()
             .copied()

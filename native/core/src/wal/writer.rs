@@ -281,7 +281,7 @@ impl Writer {
         let Some(batch) = batch else {
             return Ok(false);
         };
-        let mut offset = 0;
+        let mut records_offset = 0;
         if !batch.is_empty() {
             let Ok(records) = batch.read() else {
                 return Ok(false); // a later read of these entries reports the error
@@ -290,11 +290,16 @@ impl Writer {
                 .active
                 .as_ref()
                 .expect("a rewrite was planned, so a segment must be active");
-            offset = active.offset + FRAME_HEADER_BYTES;
+            records_offset = active.offset + FRAME_HEADER_BYTES;
             self.write_frame(shared, FrameKind::Rewrite, &[], &[&records], None)?;
         }
         // From now on, read these records from their copies.
-        rewrite::publish(&mut shared.state.lock(), batch, self.segment, offset as u32);
+        rewrite::publish(
+            &mut shared.state.lock(),
+            batch,
+            self.segment,
+            records_offset as u32,
+        );
         Ok(true)
     }
 

@@ -186,23 +186,23 @@ fn invalid_reads_and_scans_are_rejected() {
     assert_eq!(error_code(&vec![&b"k"[..]; limits::READ_KEYS_MAX + 1]), 23);
     assert!(parse_read(b"garbage").is_err());
 
-    let request = |change: fn(&mut ScanRequest)| {
+    let scan_error_code = |change: fn(&mut ScanRequest)| {
         let mut scan = ScanRequest::default();
         change(&mut scan);
         parse_scan(&scan.encode()).map_or_else(BatchError::error_code, |_| 0)
     };
-    assert_eq!(request(|_| {}), 0);
+    assert_eq!(scan_error_code(|_| {}), 0);
     assert_eq!(
-        request(|scan| scan.first = vec![b'k'; limits::KEY_BYTES_MAX + 1]),
+        scan_error_code(|scan| scan.first = vec![b'k'; limits::KEY_BYTES_MAX + 1]),
         0
     );
     assert_eq!(
-        request(|scan| scan.end = vec![b'k'; limits::KEY_BYTES_MAX + 2]),
+        scan_error_code(|scan| scan.end = vec![b'k'; limits::KEY_BYTES_MAX + 2]),
         21
     );
-    assert_eq!(request(|scan| scan.limit = 0), 25);
+    assert_eq!(scan_error_code(|scan| scan.limit = 0), 25);
     // A page holds at most 16,384 entries.
-    assert_eq!(request(|scan| scan.limit = 16_385), 25);
+    assert_eq!(scan_error_code(|scan| scan.limit = 16_385), 25);
     assert!(parse_scan(&encode_read_batch(&[b"x"], false)[..16]).is_err());
 }
 
@@ -254,13 +254,13 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
         );
     }
     prop_assert_eq!(count, batch.count);
-    let sum: usize = batch
+    let data_bytes: usize = batch
         .commands()
         .map(|command| command.key.len() + command.value.len())
         .sum();
     // Each command header has 24 bytes, and the encoding adds at most 128 bytes.
-    prop_assert!(sum + batch.header_count() * 24 <= bytes.len());
-    prop_assert!(sum + batch.header_count() * 24 + 128 >= bytes.len());
+    prop_assert!(data_bytes + batch.header_count() * 24 <= bytes.len());
+    prop_assert!(data_bytes + batch.header_count() * 24 + 128 >= bytes.len());
     Ok(())
 }
 

@@ -48,7 +48,7 @@ fn read_to_end(handle: &EngineHandle, stream: u32) -> Vec<u8> {
 }
 
 /// Verifies the snapshot in `bytes`, and returns its log index.
-fn index_of(bytes: &[u8]) -> u64 {
+fn verified_snapshot_index(bytes: &[u8]) -> u64 {
     let fs = MemoryFileSystem::new();
     fs.create_dir(Path::new("/s")).unwrap();
     let path = Path::new("/s/backup.snap");
@@ -72,8 +72,8 @@ fn a_stream_contains_the_state_at_the_time_it_was_opened() {
     fill(&handle, &mut log, 22, 20, 50_000);
     let late = open_stream(&handle);
     bytes.extend(read_to_end(&handle, early));
-    assert_eq!(index_of(&bytes), 21);
-    assert_eq!(index_of(&read_to_end(&handle, late)), 41);
+    assert_eq!(verified_snapshot_index(&bytes), 21);
+    assert_eq!(verified_snapshot_index(&read_to_end(&handle, late)), 41);
     // Streams write no files. The only file is the snapshot at index 20 (hex 14).
     let files = memory_files(&name).unwrap();
     let names = files.list(Path::new("/data/snapshots")).unwrap();

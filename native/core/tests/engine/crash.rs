@@ -20,7 +20,7 @@ struct Observed {
     directory_id: Option<u64>,
     /// True once `mark_initialized` has returned. That call durably records that the node may have
     /// voted or acknowledged entries.
-    member_known: bool,
+    is_initialized: bool,
     /// The highest term reported as durable.
     term: u64,
     /// The last log index reported as durable.
@@ -110,7 +110,7 @@ fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
     observed.directory_id = Some(handle.identity()?.directory_id);
     let mut log = LogBuilder::default();
     handle.mark_initialized()?;
-    observed.member_known = true;
+    observed.is_initialized = true;
     for term in 1..=4 {
         let seq = handle.submit(&[], hard_state(term, 1, log.index))?;
         observed.submissions.push((seq, term, 0));
@@ -157,7 +157,7 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
         );
     }
     assert!(
-        !observed.member_known || !identity.uninitialized,
+        !observed.is_initialized || !identity.uninitialized,
         "the node is uninitialized again, seed {seed}"
     );
     let Some(group) = handle.recovered().first().cloned() else {
@@ -292,7 +292,7 @@ fn a_power_loss_at_any_file_operation_loses_nothing_acknowledged() {
 
 #[test]
 fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
-    for steps in 0..60 {
+    for steps_before_crash in 0..60 {
         let name = disk_name("between");
         let handle = open(small_options(&name)).unwrap();
         let mut observed = Observed {
@@ -302,7 +302,7 @@ fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
         let mut log = LogBuilder::default();
         let seq = handle.submit(&[], hard_state(1, 1, 0)).unwrap();
         observed.submissions.push((seq, 1, 0));
-        for n in 0..steps {
+        for n in 0..steps_before_crash {
             let (seq, index) = submit_next(&handle, &mut log).unwrap();
             observed.submitted = index;
             observed.submissions.push((seq, 1, index));
@@ -317,12 +317,12 @@ fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
                 handle.flush().unwrap();
             }
         }
-        handle.engine().crash(steps).unwrap();
+        handle.engine().crash(steps_before_crash).unwrap();
         assert_eq!(
             handle.poll().failure_code,
             eraft_core::engine::ErrorCode::Closed.wire_code()
         );
-        check_recovery(&name, &observed, steps);
+        check_recovery(&name, &observed, steps_before_crash);
         delete_memory_disk(&name);
     }
 }

@@ -13,14 +13,17 @@ use crate::support::engines::*;
 fn must_exist_does_not_create_a_missing_directory() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("not/there");
-    let must_exist = |exists| Options {
+    let options_with_must_exist = |exists| Options {
         must_exist: exists,
         ..options(&path, /* memory_disk */ None)
     };
-    assert_eq!(error_code(open(must_exist(true))), ErrorCode::DataMissing);
+    assert_eq!(
+        error_code(open(options_with_must_exist(true))),
+        ErrorCode::DataMissing
+    );
     assert!(!dir.path().join("not").exists());
-    close(open(must_exist(false)).unwrap());
-    close(open(must_exist(true)).unwrap());
+    close(open(options_with_must_exist(false)).unwrap());
+    close(open(options_with_must_exist(true)).unwrap());
 }
 
 #[test]
@@ -87,11 +90,11 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     }
     let before = handle.durable_log(GROUP).unwrap().last_index;
     close(handle);
-    for (term, last) in (1..20).zip(before..) {
+    for (term, last_index) in (1..20).zip(before..) {
         let handle = open(large_segments()).unwrap();
-        assert_eq!(handle.recovered()[0].log.last_index, last);
+        assert_eq!(handle.recovered()[0].log.last_index, last_index);
         let mut log = LogBuilder {
-            index: last,
+            index: last_index,
             ..LogBuilder::default()
         };
         let record = log.record(&[put(1, term)]);
@@ -123,7 +126,7 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     handle.set_membership_record(b"of others").unwrap();
     run_until_idle(&handle);
     close(handle);
-    let old = memory_files(&name).unwrap().clean_copy();
+    let old_disk = memory_files(&name).unwrap().clean_copy();
     let handle = start_with_entropy(2);
     let second = handle.incarnation().unwrap();
     assert!(first != second && handle.has_incarnation(first).unwrap());
@@ -132,7 +135,7 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     // Restores an older copy of the incarnations file, as from a backup.
     let files = memory_files(&name).unwrap();
     let path = Path::new("/data").join(INCARNATIONS_FILE);
-    let bytes = eraft_core::sys::read_file(&old, &path).unwrap();
+    let bytes = eraft_core::sys::read_file(&old_disk, &path).unwrap();
     eraft_core::sys::write_file_durably(&*files, &path, &bytes).unwrap();
     let handle = start_with_entropy(3);
     assert!(handle.has_incarnation(first).unwrap() && !handle.has_incarnation(second).unwrap());

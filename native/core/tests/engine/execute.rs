@@ -48,7 +48,7 @@ fn get_cached(handle: &EngineHandle, key: &[u8]) -> Result<Vec<u8>, i64> {
 }
 
 /// A value that is too large to be written inline.
-const LARGE: [u8; 5000] = [7; 5000];
+const LARGE_VALUE: [u8; 5000] = [7; 5000];
 
 #[test]
 fn execute_returns_results_without_advancing_the_applied_index() {
@@ -85,7 +85,11 @@ fn apply_writes_executed_entries_of_any_size() {
     }
     assert!(handle.apply(GROUP, 3, /* want_results */ false).unwrap());
     assert_eq!(applied(&handle), 3);
-    execute(&handle, &mut log, &[Batch::new().put(b"large", &LARGE)]);
+    execute(
+        &handle,
+        &mut log,
+        &[Batch::new().put(b"large", &LARGE_VALUE)],
+    );
     assert!(
         !handle.apply(GROUP, 4, /* want_results */ false).unwrap(),
         "a large batch is written by the apply thread"
@@ -106,14 +110,18 @@ fn a_read_never_misses_a_write_whose_result_was_returned() {
     assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()));
     execute(&handle, &mut log, &[put(1, 2)]);
     assert_eq!(get_cached(&handle, b"key-0001"), Ok(b"value-2".to_vec()));
-    execute(&handle, &mut log, &[Batch::new().put(b"large", &LARGE)]);
+    execute(
+        &handle,
+        &mut log,
+        &[Batch::new().put(b"large", &LARGE_VALUE)],
+    );
     assert_eq!(
         get_cached(&handle, b"large"),
         Err(-2),
         "a cached read misses while the write is pending"
     );
     run_until_idle(&handle);
-    assert_eq!(get_cached(&handle, b"large"), Ok(LARGE.to_vec()));
+    assert_eq!(get_cached(&handle, b"large"), Ok(LARGE_VALUE.to_vec()));
     // A cached read does not miss because of a pending write (to "l") whose result was not
     // returned.
     submit_durably(
@@ -122,7 +130,7 @@ fn a_read_never_misses_a_write_whose_result_was_returned() {
         &[Batch::new().put(b"large", b"small now")],
     );
     handle.apply(GROUP, 4, /* want_results */ false).unwrap();
-    let index = submit_durably(&handle, &mut log, &[Batch::new().put(b"l", &LARGE)]);
+    let index = submit_durably(&handle, &mut log, &[Batch::new().put(b"l", &LARGE_VALUE)]);
     assert!(
         !handle
             .apply(GROUP, index, /* want_results */ false)
@@ -137,13 +145,13 @@ fn a_failed_store_write_is_retried_without_losing_data() {
     let handle = open(memory_options(&name)).unwrap();
     let store = memory_store(&name).unwrap();
     let mut log = LogBuilder::default();
-    for attempts in 1..=4 {
+    for failed_attempts in 1..=4 {
         let n = log.index + 1;
         execute(&handle, &mut log, &[put(n, n)]);
         let before = applied(&handle);
-        store.fail_next_writes(attempts);
+        store.fail_next_writes(failed_attempts);
         assert!(!handle.apply(GROUP, n, /* want_results */ false).unwrap());
-        for _ in 1..attempts {
+        for _ in 1..failed_attempts {
             assert!(!handle.step().unwrap());
         }
         assert_eq!(applied(&handle), before);
@@ -286,10 +294,11 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
         let name = disk_name("crash");
         let mut handle = open(memory_options(&name)).unwrap();
         let mut log = LogBuilder::default();
-        let id = execute(&handle, &mut log, &[Batch::register()])[0].first_revision;
+        let session_id = execute(&handle, &mut log, &[Batch::register()])[0].first_revision;
         // The last argument is always 0: the client acknowledges no reply, so the session keeps all
         // of them.
-        let batch = |n: u64| Batch::in_session(id, n, n.saturating_sub(30)).increment(b"n", 1);
+        let batch =
+            |n: u64| Batch::in_session(session_id, n, n.saturating_sub(30)).increment(b"n", 1);
         let mut original_replies = Vec::new();
         for n in 1..=24u64 {
             original_replies.push(execute(
@@ -409,9 +418,9 @@ fn execution_concurrent_with_store_writes_keeps_log_order() {
             // records, which makes its revision even, and it sees at least the applied revision.
             // There is nothing to read before the first write.
             let (revision, entries) = read(&handle, &[b"count"]);
-            let count = entries[0].as_ref().map(|entry| entry.revision);
+            let count_revision = entries[0].as_ref().map(|entry| entry.revision);
             assert!(revision >= before && revision % 2 == 0);
-            assert_eq!(count, Some(revision - 1));
+            assert_eq!(count_revision, Some(revision - 1));
         }
         drain_results(&handle);
     }

@@ -81,12 +81,12 @@ const PANIC_PAYLOAD: &str = "injected panic";
 
 /// Returns a notification callback that panics the first time the named thread calls it.
 fn notify_that_panics_in(thread: &'static str) -> (Notify, Receiver<()>) {
-    let (inner, notifications) = notify_channel();
-    let done = AtomicBool::new(false);
+    let (send_notification, notifications) = notify_channel();
+    let has_panicked = AtomicBool::new(false);
     let notify = move || {
-        inner(); // Notify before panicking, or the test would wait forever.
+        send_notification(); // Notify before panicking, or the test would wait forever.
         let current = std::thread::current();
-        if current.name() == Some(thread) && !done.swap(true, Ordering::SeqCst) {
+        if current.name() == Some(thread) && !has_panicked.swap(true, Ordering::SeqCst) {
             panic!("{PANIC_PAYLOAD}");
         }
     };
@@ -140,7 +140,7 @@ fn a_full_wal_queue_rejects_records_but_accepts_votes() {
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[Batch::new().put(b"k", &[0; 2000])]).unwrap();
     // A rejected submission still advances the builder's index, so save a copy to go back to.
-    let before = log;
+    let log_before_rejection = log;
     assert_eq!(
         error_code(submit(&handle, &mut log, &[put(1, 1)])),
         ErrorCode::Overloaded
@@ -149,7 +149,7 @@ fn a_full_wal_queue_rejects_records_but_accepts_votes() {
         .submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))
         .unwrap();
     run_until_idle(&handle);
-    log = before;
+    log = log_before_rejection;
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     run_until_idle(&handle);
     handle.apply(GROUP, 2, /* want_results */ false).unwrap();
@@ -164,11 +164,11 @@ fn invalid_records_are_rejected_and_not_queued() {
         ErrorCode::BadRequest
     );
     // The next record has index 6, but the log is empty.
-    let mut gap = LogBuilder {
+    let mut log_with_gap = LogBuilder {
         index: 5,
         ..LogBuilder::default()
     };
-    let record = gap.raw_record(KIND_NOOP, b"", 0);
+    let record = log_with_gap.raw_record(KIND_NOOP, b"", 0);
     assert_eq!(
         error_code(handle.submit(&record, Vec::new())),
         ErrorCode::BadRequest

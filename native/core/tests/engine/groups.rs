@@ -40,10 +40,10 @@ fn write(handle: &EngineHandle, group: u32, log: &mut LogBuilder, keys: std::ops
 
 fn value_in(handle: &EngineHandle, group: u32, key: u64) -> Option<Vec<u8>> {
     let mut buffer = vec![0; MIB];
-    let keys = format!("key-{key:04}");
+    let key_name = format!("key-{key:04}");
     let request = frame(
         /* tag */ 9,
-        &encode_read_batch(&[keys.as_bytes()], /* no_values */ false),
+        &encode_read_batch(&[key_name.as_bytes()], /* no_values */ false),
     );
     let outcome = handle.read(group, &request, &mut buffer);
     assert!(matches!(outcome, Ok(ReadOutcome::Written(_))));
@@ -213,10 +213,10 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
     handle
         .submit(&record_of(1, &mut log, 1), Vec::new())
         .unwrap();
-    let mut large = LogBuilder::default();
+    let mut large_log = LogBuilder::default();
     // Exceeds the engine's limit of 16 MiB of executed but unwritten entries.
     for _ in 0..17 {
-        let record = large.record(&[Batch::default().put(b"large", &vec![7; MIB - 4096])]);
+        let record = large_log.record(&[Batch::default().put(b"large", &vec![7; MIB - 4096])]);
         let parsed = record::parse(&record).unwrap();
         let header = Header {
             group: OTHER_GROUP,
@@ -226,7 +226,7 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
             .submit(&record::build(parsed.payload(), &header), Vec::new())
             .unwrap();
         run_until_idle(&handle);
-        handle.execute(OTHER_GROUP, large.index).unwrap();
+        handle.execute(OTHER_GROUP, large_log.index).unwrap();
         run_until_idle(&handle);
         take_results(&handle);
     }

@@ -17,9 +17,9 @@ use crate::support::snapshots::*;
 
 #[test]
 fn an_install_replaces_keys_sessions_and_log() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, log) = leader(&from);
-    let (handle, _) = follower(&to, 6, 2);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, log) = leader(&leader_disk);
+    let (handle, _) = follower(&follower_disk, 6, 2);
     // Reading the key first puts it into the row cache, which the installation must invalidate.
     assert_eq!(value(&handle, 101), Some(b"value-1".to_vec()));
     let info = transfer_snapshot(&leader, &handle);
@@ -62,7 +62,7 @@ fn an_install_replaces_keys_sessions_and_log() {
     }
     assert_eq!(digest(&handle), digest(&leader));
     close(handle);
-    let reopened = open(follower_options(&to)).unwrap();
+    let reopened = open(follower_options(&follower_disk)).unwrap();
     let group = &reopened.recovered()[0];
     assert_eq!(
         (
@@ -88,9 +88,9 @@ fn an_install_replaces_keys_sessions_and_log() {
 fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
     let mut empty_log_cases = 0;
     for seed in 0..40 {
-        let (from, to) = (disk_name("from"), disk_name("to"));
-        let (leader, mut log) = leader(&from);
-        let handle = open(follower_options(&to)).unwrap();
+        let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+        let (leader, mut log) = leader(&leader_disk);
+        let handle = open(follower_options(&follower_disk)).unwrap();
         let info = transfer_snapshot(&leader, &handle);
         install_snapshot(&handle, &info);
         let mut handle = handle;
@@ -99,16 +99,16 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
             run_until_idle(&handle);
             if n % 2 == 1 {
                 handle.engine().crash(seed).unwrap();
-                handle = open(follower_options(&to)).unwrap();
+                handle = open(follower_options(&follower_disk)).unwrap();
             }
         }
         handle.engine().crash(seed).unwrap();
-        inject_bit_rot(&to, seed).unwrap();
+        inject_bit_rot(&follower_disk, seed).unwrap();
         let repairing = Options {
             // As on any node that has peers: record each start of the data directory.
             track_incarnations: true,
             repair: true,
-            ..follower_options(&to)
+            ..follower_options(&follower_disk)
         };
         let handle = open(repairing).unwrap();
         let group = &handle.recovered()[0];
@@ -129,7 +129,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
         assert_eq!(group.log.last_time, info.time, "seed {seed}");
         handle.set_repaired(GROUP).unwrap();
         close(handle);
-        let handle = open(follower_options(&to)).unwrap();
+        let handle = open(follower_options(&follower_disk)).unwrap();
         let log = &handle.recovered()[0].log;
         assert_eq!((&log.damage, log.last_index), (&None, 20), "seed {seed}");
         let position = (log.last_time, log.next_revision);
@@ -140,9 +140,9 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
 
 #[test]
 fn an_install_on_an_empty_replica_copies_the_whole_state() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, log) = leader(&from);
-    let handle = open(follower_options(&to)).unwrap();
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, log) = leader(&leader_disk);
+    let handle = open(follower_options(&follower_disk)).unwrap();
     let info = transfer_snapshot(&leader, &handle);
     // The caller supplies a configuration that overrides the snapshot's.
     handle
@@ -161,7 +161,7 @@ fn an_install_on_an_empty_replica_copies_the_whole_state() {
         1
     );
     close(handle);
-    let reopened = open(follower_options(&to)).unwrap();
+    let reopened = open(follower_options(&follower_disk)).unwrap();
     let group = &reopened.recovered()[0];
     assert_eq!(
         (
@@ -176,10 +176,10 @@ fn an_install_on_an_empty_replica_copies_the_whole_state() {
 
 #[test]
 fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, mut log) = leader(&from);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, mut log) = leader(&leader_disk);
     let info = create_snapshot(&leader);
-    let handle = open(follower_options(&to)).unwrap();
+    let handle = open(follower_options(&follower_disk)).unwrap();
     handle
         .submit(&[], hard_state(/* term */ 3, /* vote */ 0, /* commit */ 0))
         .unwrap();
@@ -203,9 +203,9 @@ fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
 
 #[test]
 fn reads_during_an_install_see_the_old_or_the_new_state() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, _) = leader(&from);
-    let (handle, _) = follower(&to, 6, 2);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, _) = leader(&leader_disk);
+    let (handle, _) = follower(&follower_disk, 6, 2);
     let info = transfer_snapshot(&leader, &handle);
     let scan = |snapshot: u64| {
         ScanRequest {
@@ -252,9 +252,9 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
 
 #[test]
 fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, _) = leader(&from);
-    let (handle, _) = follower(&to, 6, 2);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, _) = leader(&leader_disk);
+    let (handle, _) = follower(&follower_disk, 6, 2);
     let info = transfer_snapshot(&leader, &handle);
     handle.create_snapshot(GROUP, 40).unwrap();
     handle.step().unwrap();
@@ -293,14 +293,14 @@ fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
 
 #[test]
 fn an_install_works_with_background_threads() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, mut log) = leader(&from);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, mut log) = leader(&leader_disk);
     let info = create_snapshot(&leader);
     let parts = read_parts(&leader, &info);
     let (notify, notifications) = notify_channel();
     let engine = eraft_core::engine::Engine::open(Options {
         node_id: 2,
-        ..threaded_options(&to)
+        ..threaded_options(&follower_disk)
     })
     .unwrap();
     let handle = EngineHandle::new(engine, Some(notify)).unwrap();

@@ -11,7 +11,7 @@ use crate::support::batches::{self, GROUP, LogBuilder};
 use crate::support::engines::*;
 
 /// Writes 20 entries, each in its own WAL frame (one checksummed write), and shuts down cleanly.
-fn fill(name: &str) {
+fn write_20_entries(name: &str) {
     let handle = open(memory_options(name)).unwrap();
     let mut log = LogBuilder::default();
     handle
@@ -30,7 +30,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
     let name = disk_name("rot");
     let mut distinct = std::collections::BTreeSet::new();
     for seed in 0..60 {
-        fill(&name);
+        write_20_entries(&name);
         let before = memory_files(&name).unwrap().operation_count();
         let description = inject_bit_rot(&name, seed).unwrap();
         let files = memory_files(&name).unwrap();
@@ -49,7 +49,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
             "seed {seed}: {description}"
         );
         delete_memory_disk(&name);
-        fill(&name);
+        write_20_entries(&name);
         assert_eq!(
             inject_bit_rot(&name, seed).unwrap(),
             description,
@@ -68,7 +68,7 @@ fn bit_rot_is_rejected_on_an_open_disk_and_does_nothing_on_an_empty_one() {
     let handle = open(memory_options(&name)).unwrap();
     assert_eq!(error_code(inject_bit_rot(&name, 1)), ErrorCode::DataLocked);
     drop(handle);
-    fill(&name);
+    write_20_entries(&name);
     assert_ne!(inject_bit_rot(&name, 1).unwrap(), "");
 }
 
@@ -104,12 +104,12 @@ fn a_copied_disk_has_the_same_contents_and_is_independent() {
     write(&copy, &mut log, 3);
     copy_memory_disk(&copy, &name).unwrap();
     write(&name, &mut log, 4);
-    let found = |disk: &str| {
+    let keys_present = |disk: &str| {
         let handle = open(memory_options(disk)).unwrap();
         [1, 2, 3, 4].map(|key| value(&handle, key).is_some())
     };
-    assert_eq!(found(&copy), [true, false, true, false]);
-    assert_eq!(found(&name), [true, false, true, true]);
+    assert_eq!(keys_present(&copy), [true, false, true, false]);
+    assert_eq!(keys_present(&name), [true, false, true, true]);
 }
 
 #[test]
@@ -120,21 +120,21 @@ fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
     run_until_idle(&handle);
     let engine = handle.engine();
     engine.set_capacity(Some(0)).unwrap();
-    let mut seq = 0;
+    let mut wal_sequence = 0;
     let big = vec![7; 20_000];
     for _ in 0..10 {
         let batch = batches::Batch::new().put(b"key", &big);
-        seq = submit(&handle, &mut log, &[batch]).unwrap().0;
+        wal_sequence = submit(&handle, &mut log, &[batch]).unwrap().0;
         run_until_idle(&handle);
     }
     let full = handle.poll();
     assert!(
-        full.disk_full && full.durable_seq < seq && full.failure_code == 0,
+        full.disk_full && full.durable_seq < wal_sequence && full.failure_code == 0,
         "{full:?}"
     );
     engine.set_capacity(None).unwrap();
     run_until_idle(&handle);
-    assert!(!handle.poll().disk_full && handle.poll().durable_seq >= seq);
+    assert!(!handle.poll().disk_full && handle.poll().durable_seq >= wal_sequence);
 
     // The store hits the full disk during a flush, and then rejects writes, as RocksDB does.
     handle.apply(GROUP, 5, /* want_results */ false).unwrap();
@@ -212,22 +212,25 @@ fn a_crash_preserves_everything_reported_as_durable() {
         assert!(seed < 4 || durable.last_index > 0);
         handle.engine().crash(seed).unwrap();
         let reopened = open(memory_options(&name)).unwrap();
-        let Some(found) = reopened.recovered().first() else {
+        let Some(recovered) = reopened.recovered().first() else {
             assert_eq!(durable.last_index, 0);
             continue;
         };
-        assert!(found.log.last_index >= durable.last_index, "seed {seed}");
         assert!(
-            found.log.hard_state.term >= durable.hard_state.term,
+            recovered.log.last_index >= durable.last_index,
             "seed {seed}"
         );
         assert!(
-            found.log.hard_state.commit >= durable.hard_state.commit,
+            recovered.log.hard_state.term >= durable.hard_state.term,
+            "seed {seed}"
+        );
+        assert!(
+            recovered.log.hard_state.commit >= durable.hard_state.commit,
             "seed {seed}"
         );
         assert_eq!(
             reopened.durable_log(GROUP).unwrap().last_index,
-            found.log.last_index
+            recovered.log.last_index
         );
         delete_memory_disk(&name);
     }

@@ -17,7 +17,7 @@ use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
 
-fn set(key: &str, value: &str) -> Batch {
+fn put_text(key: &str, value: &str) -> Batch {
     Batch::new().put(key.as_bytes(), value.as_bytes())
 }
 
@@ -49,7 +49,7 @@ fn apply(handle: &EngineHandle, log: &LogBuilder) {
 
 /// Returns the client keys and values of an engine with one group, and the number of its other
 /// RocksDB rows, such as client sessions. Reads them from a new snapshot.
-fn content(
+fn read_contents(
     handle: &EngineHandle,
     fs: &dyn FileSystem,
     dir: &Path,
@@ -57,7 +57,7 @@ fn content(
     assert_eq!(handle.recovered().len(), 1);
     let info = create_snapshot(handle);
     let name = snapshot_name((GROUP, info.index, info.term));
-    let mut reader = Reader::open(fs, &dir.join("snapshots").join(name)).unwrap();
+    let mut reader = Reader::open_file_with_length(fs, &dir.join("snapshots").join(name)).unwrap();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let (mut values, mut others) = (BTreeMap::new(), 0);
     let mut collect_row = |(key, value): (&[u8], &[u8])| {
@@ -73,7 +73,7 @@ fn content(
     (values, others)
 }
 
-fn values(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+fn to_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     let owned = pairs
         .iter()
         .map(|(key, value)| (key.to_string(), value.to_string()));
@@ -88,17 +88,21 @@ fn backup() -> Vec<Vec<u8>> {
     write(
         &handle,
         &mut first,
-        &[set("a", "1"), set("h", "2"), set("p", "3")],
+        &[put_text("a", "1"), put_text("h", "2"), put_text("p", "3")],
     );
     let mut second = split(&handle, &mut first, 2, "h");
     apply(&handle, &first);
     let mut third = split(&handle, &mut second, 3, "p");
     apply(&handle, &second);
     for (log, key) in [(&mut first, "b"), (&mut third, "q")] {
-        write(&handle, log, &[Batch::register(), set(key, "4")]);
+        write(&handle, log, &[Batch::register(), put_text(key, "4")]);
         apply(&handle, log);
     }
-    write(&handle, &mut third, &[set("r", "5"), set("q", "6")]);
+    write(
+        &handle,
+        &mut third,
+        &[put_text("r", "5"), put_text("q", "6")],
+    );
     apply(&handle, &third);
     let snapshot = |group| read_parts(&handle, &create_snapshot_of(&handle, group)).concat();
     [1, 2, 3].map(snapshot).to_vec()
@@ -120,7 +124,8 @@ fn a_backup_of_several_shards_is_restored_as_one_shard() {
     let name = disk_name("restored");
     restore(&name, &backup().concat()).unwrap();
     let handle = open(memory_options(&name)).unwrap();
-    let (found, sessions) = content(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
+    let (found, sessions) =
+        read_contents(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
     let all = [
         ("a", "1"),
         ("b", "4"),
@@ -131,7 +136,7 @@ fn a_backup_of_several_shards_is_restored_as_one_shard() {
     ];
     assert_eq!(
         (found, sessions),
-        (values(&all), 1),
+        (to_map(&all), 1),
         "only the session of group 1 is kept"
     );
     // `recovered` lists the groups found at startup. The third shard has the longest log, of 5
@@ -190,14 +195,14 @@ fn an_incomplete_backup_is_rejected_with_the_affected_key_range() {
 /// Runs unsafe recovery on the directory, and returns the resulting keys and values.
 fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String> {
     // Different random bytes, so that the new cluster gets new ids.
-    let other = Options {
+    let new_options = Options {
         entropy: [9; 32],
         ..options(dir, None)
     };
-    recover_data_dir(handle.engine(), &[], b"alone".to_vec(), other).unwrap();
+    recover_data_dir(handle.engine(), &[], b"alone".to_vec(), new_options).unwrap();
     close(handle);
     let handle = open(options(dir, None)).unwrap();
-    let (found, _) = content(&handle, &RealFileSystem, dir);
+    let (found, _) = read_contents(&handle, &RealFileSystem, dir);
     close(handle);
     found
 }
@@ -210,22 +215,26 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
         let handle = open(options(&dir, None)).unwrap();
         handle.mark_initialized().unwrap();
         let mut first = LogBuilder::default();
-        write(&handle, &mut first, &[set("a", "1"), set("m", "2")]);
+        write(
+            &handle,
+            &mut first,
+            &[put_text("a", "1"), put_text("m", "2")],
+        );
         apply(&handle, &first);
         let mut second = split(&handle, &mut first, 2, "m");
         write(
             &handle,
             &mut first,
-            &[set("b", "3"), set("n", "not here any more")],
+            &[put_text("b", "3"), put_text("n", "not here any more")],
         );
-        write(&handle, &mut first, &[set("c", "4")]);
+        write(&handle, &mut first, &[put_text("c", "4")]);
         let mut all = vec![("a", "1"), ("b", "3"), ("c", "4"), ("m", "2")];
         if apply_split {
             apply(&handle, &first);
             write(
                 &handle,
                 &mut second,
-                &[Batch::new().delete(b"m"), set("o", "5")],
+                &[Batch::new().delete(b"m"), put_text("o", "5")],
             );
             all[3] = ("o", "5");
         }
@@ -233,7 +242,7 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
         // because that key has moved to the child.
         assert_eq!(
             recover_and_read(handle, &dir),
-            values(&all),
+            to_map(&all),
             "{apply_split}"
         );
     }
@@ -251,12 +260,12 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
     write(
         &ahead,
         &mut log,
-        &[set("a", "1"), set("m", "2"), set("n", "3")],
+        &[put_text("a", "1"), put_text("m", "2"), put_text("n", "3")],
     );
     write(
         &behind,
         &mut initial_log.clone(),
-        &[set("a", "1"), set("m", "2"), set("n", "3")],
+        &[put_text("a", "1"), put_text("m", "2"), put_text("n", "3")],
     );
     apply(&behind, &log);
     let mut second = split(&ahead, &mut log, 2, "m");
@@ -264,7 +273,7 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
     write(
         &ahead,
         &mut second,
-        &[Batch::new().delete(b"m"), set("n", "4")],
+        &[Batch::new().delete(b"m"), put_text("n", "4")],
     );
     apply(&ahead, &second);
     let info = create_snapshot_of(&ahead, 2);
@@ -272,7 +281,7 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
     install_snapshot(&behind, &info);
     assert_eq!(
         recover_and_read(behind, &dir),
-        values(&[("a", "1"), ("n", "4")])
+        to_map(&[("a", "1"), ("n", "4")])
     );
 }
 
@@ -285,7 +294,11 @@ fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
     let mut second = split(&handle, &mut first, 2, "h");
     apply(&handle, &first);
     for _ in 0..50 {
-        write(&handle, &mut second, &[set("p", "a millisecond later")]);
+        write(
+            &handle,
+            &mut second,
+            &[put_text("p", "a millisecond later")],
+        );
     }
     apply(&handle, &second);
     let name = disk_name("timed-restored");
@@ -297,7 +310,7 @@ fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
     )
     .unwrap();
     let handle = open(memory_options(&name)).unwrap();
-    let (found, _) = content(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
+    let (found, _) = read_contents(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
     assert_eq!(
         // The value is empty, so only its stored expiry time remains. "a" had 9 ms left, which now
         // count from the second shard's log time: 1 ms per entry.

@@ -15,12 +15,12 @@ use crate::support::batches::{self, GROUP, LogBuilder};
 use crate::support::engines::*;
 
 /// Options for a directory on the real file system, with node id 1 and bootstrap id `[7; 16]`.
-fn on_disk(dir: &Path) -> Options {
+fn disk_options(dir: &Path) -> Options {
     options(dir, None)
 }
 
 /// Writes, applies and flushes ten entries.
-fn fill(handle: &EngineHandle) {
+fn write_ten_entries(handle: &EngineHandle) {
     let mut log = LogBuilder::default();
     handle.mark_initialized().unwrap();
     handle
@@ -45,11 +45,11 @@ fn open_error(options: Options) -> EngineError {
 fn a_directory_is_initialized_once_and_keeps_its_identity() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("new/data");
-    let handle = open(on_disk(&path)).unwrap();
+    let handle = open(disk_options(&path)).unwrap();
     let first = handle.identity().unwrap();
     assert!(first.uninitialized && handle.recovered().is_empty());
     assert_eq!((first.bootstrap_id, first.node_id), ([7; 16], 1));
-    fill(&handle);
+    write_ten_entries(&handle);
     assert!(!handle.identity().unwrap().uninitialized);
     close(handle);
 
@@ -58,7 +58,7 @@ fn a_directory_is_initialized_once_and_keeps_its_identity() {
     let reopened = open(Options {
         entropy: [9; 32],
         bootstrap_id: None,
-        ..on_disk(&path)
+        ..disk_options(&path)
     })
     .unwrap();
     let second = reopened.identity().unwrap();
@@ -72,16 +72,16 @@ fn a_directory_is_initialized_once_and_keeps_its_identity() {
 #[test]
 fn a_different_cluster_or_node_id_is_rejected_without_changes() {
     let dir = tempfile::tempdir().unwrap();
-    close(open(on_disk(dir.path())).unwrap());
+    close(open(disk_options(dir.path())).unwrap());
     let before = fs::read(dir.path().join(IDENTITY_FILE)).unwrap();
     let foreign_cluster = Options {
         bootstrap_id: Some([8; 16]),
-        ..on_disk(dir.path())
+        ..disk_options(dir.path())
     };
     assert_eq!(error_code(open(foreign_cluster)), ErrorCode::DataMismatch);
     let other = Options {
         node_id: 2,
-        ..on_disk(dir.path())
+        ..disk_options(dir.path())
     };
     let cause = Cause::WrongNode {
         found: 1,
@@ -89,27 +89,27 @@ fn a_different_cluster_or_node_id_is_rejected_without_changes() {
     };
     assert_error(&open_error(other), ErrorCode::DataMismatch, cause);
     assert_eq!(fs::read(dir.path().join(IDENTITY_FILE)).unwrap(), before);
-    drop(open(on_disk(dir.path())).expect("the failed opens released the lock"));
+    drop(open(disk_options(dir.path())).expect("the failed opens released the lock"));
 }
 
 #[test]
 fn a_directory_cannot_be_opened_twice_in_one_process() {
     let dir = tempfile::tempdir().unwrap();
-    let handle = open(on_disk(dir.path())).unwrap();
+    let handle = open(disk_options(dir.path())).unwrap();
     // A different path to the same directory.
-    let error = open_error(on_disk(
+    let error = open_error(disk_options(
         &dir.path().join("../").join(dir.path().file_name().unwrap()),
     ));
     let pid = Some(std::process::id());
     assert_error(&error, ErrorCode::DataLocked, Cause::Locked { pid });
     close(handle);
-    drop(open(on_disk(dir.path())).unwrap());
+    drop(open(disk_options(dir.path())).unwrap());
 }
 
 #[test]
 fn a_corrupted_or_newer_identity_file_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    close(open(on_disk(dir.path())).unwrap());
+    close(open(disk_options(dir.path())).unwrap());
     let path = dir.path().join(IDENTITY_FILE);
     let good = fs::read(&path).unwrap();
     for offset in 0..good.len() {
@@ -117,14 +117,14 @@ fn a_corrupted_or_newer_identity_file_is_rejected() {
         bad[offset] ^= 0x10;
         fs::write(&path, &bad).unwrap();
         assert_eq!(
-            error_code(open(on_disk(dir.path()))),
+            error_code(open(disk_options(dir.path()))),
             ErrorCode::DataDamaged,
             "byte {offset}"
         );
     }
     fs::write(&path, &good[..40]).unwrap();
     assert_eq!(
-        error_code(open(on_disk(dir.path()))),
+        error_code(open(disk_options(dir.path()))),
         ErrorCode::DataDamaged
     );
     let mut newer = good.clone();
@@ -134,19 +134,19 @@ fn a_corrupted_or_newer_identity_file_is_rejected() {
     newer[60..].copy_from_slice(&checksum.to_le_bytes());
     fs::write(&path, &newer).unwrap();
     assert_eq!(
-        error_code(open(on_disk(dir.path()))),
+        error_code(open(disk_options(dir.path()))),
         ErrorCode::DataVersion
     );
     fs::write(&path, &good).unwrap();
-    drop(open(on_disk(dir.path())).unwrap());
+    drop(open(disk_options(dir.path())).unwrap());
 }
 
 #[test]
 fn data_without_an_identity_file_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    close(open(on_disk(dir.path())).unwrap());
+    close(open(disk_options(dir.path())).unwrap());
     fs::remove_file(dir.path().join(IDENTITY_FILE)).unwrap();
-    let error = open_error(on_disk(dir.path()));
+    let error = open_error(disk_options(dir.path()));
     let cause = Cause::IdentityMissing {
         subdirectory: "log",
     };
@@ -156,37 +156,37 @@ fn data_without_an_identity_file_is_rejected() {
 #[test]
 fn a_missing_or_empty_wal_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let handle = open(on_disk(dir.path())).unwrap();
-    fill(&handle);
+    let handle = open(disk_options(dir.path())).unwrap();
+    write_ten_entries(&handle);
     close(handle);
     fs::rename(dir.path().join("log"), dir.path().join("elsewhere")).unwrap();
-    let error = open_error(on_disk(dir.path()));
+    let error = open_error(disk_options(dir.path()));
     assert_error(&error, ErrorCode::DataDamaged, Cause::LogMissing);
     // With the empty WAL of another directory, the store is ahead of the log.
     let other = tempfile::tempdir().unwrap();
-    close(open(on_disk(other.path())).unwrap());
+    close(open(disk_options(other.path())).unwrap());
     fs::rename(other.path().join("log"), dir.path().join("log")).unwrap();
-    let error = open_error(on_disk(dir.path()));
+    let error = open_error(disk_options(dir.path()));
     assert_error(&error, ErrorCode::DataDamaged, Cause::GroupMissingFromLog);
     // With the original WAL, the directory opens again.
     fs::remove_dir_all(dir.path().join("log")).unwrap();
     fs::rename(dir.path().join("elsewhere"), dir.path().join("log")).unwrap();
-    drop(open(on_disk(dir.path())).unwrap());
+    drop(open(disk_options(dir.path())).unwrap());
 }
 
 #[test]
 fn a_wal_older_than_the_store_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (log_dir, copy) = (dir.path().join("log"), dir.path().join("copy"));
-    let handle = open(on_disk(dir.path())).unwrap();
-    fill(&handle);
+    let handle = open(disk_options(dir.path())).unwrap();
+    write_ten_entries(&handle);
     close(handle);
     fs::create_dir(&copy).unwrap();
     for file in fs::read_dir(&log_dir).unwrap() {
         let file = file.unwrap();
         fs::copy(file.path(), copy.join(file.file_name())).unwrap();
     }
-    let handle = open(on_disk(dir.path())).unwrap();
+    let handle = open(disk_options(dir.path())).unwrap();
     let mut log = LogBuilder {
         index: 10,
         next_revision: 11,
@@ -199,7 +199,7 @@ fn a_wal_older_than_the_store_is_rejected() {
     close(handle);
     fs::remove_dir_all(&log_dir).unwrap();
     fs::rename(&copy, &log_dir).unwrap();
-    let error = open_error(on_disk(dir.path()));
+    let error = open_error(disk_options(dir.path()));
     let cause = Cause::LogBehindStore {
         group: GROUP,
         flushed_index: 11,
@@ -211,12 +211,12 @@ fn a_wal_older_than_the_store_is_rejected() {
 #[test]
 fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
     let dir = tempfile::tempdir().unwrap();
-    let handle = open(on_disk(dir.path())).unwrap();
-    fill(&handle);
+    let handle = open(disk_options(dir.path())).unwrap();
+    write_ten_entries(&handle);
     close(handle);
     // The log is complete, so the store is rebuilt from it.
     fs::remove_dir_all(dir.path().join("store")).unwrap();
-    let handle = open(on_disk(dir.path())).unwrap();
+    let handle = open(disk_options(dir.path())).unwrap();
     assert_eq!(handle.recovered()[0].applied.index, 0);
     handle.apply(GROUP, 10, /* want_results */ false).unwrap();
     run_until_idle(&handle);
@@ -244,7 +244,7 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
     }
     close(handle);
     fs::remove_dir_all(dir.path().join("store")).unwrap();
-    let error = open_error(on_disk(dir.path()));
+    let error = open_error(disk_options(dir.path()));
     assert_eq!(error.code, ErrorCode::DataDamaged);
     let Some(Cause::StoreBehindLog {
         group,
@@ -261,10 +261,10 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
 #[test]
 fn a_store_from_another_directory_is_rejected() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    close(open(on_disk(one.path())).unwrap());
+    close(open(disk_options(one.path())).unwrap());
     let second = Options {
         entropy: [5; 32],
-        ..on_disk(two.path())
+        ..disk_options(two.path())
     };
     close(open(second.clone()).unwrap());
     fs::remove_dir_all(two.path().join("store")).unwrap();
@@ -280,14 +280,14 @@ fn a_directory_without_permission_is_an_io_error() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("file"), "").unwrap();
         assert_eq!(
-            error_code(open(on_disk(&dir.path().join("file")))),
+            error_code(open(disk_options(&dir.path().join("file")))),
             ErrorCode::Io
         );
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o500)).unwrap();
-    let error = open_error(on_disk(&dir.path().join("data")));
+    let error = open_error(disk_options(&dir.path().join("data")));
     let cause = Cause::Io(std::io::ErrorKind::PermissionDenied);
     assert_error(&error, ErrorCode::Io, cause);
 }
@@ -298,10 +298,10 @@ fn node_id_zero_opens_only_an_existing_directory() {
     // Node id 0 means "use the id that the directory has".
     let without_node_id = || Options {
         node_id: 0,
-        ..on_disk(dir.path())
+        ..disk_options(dir.path())
     };
     assert_eq!(error_code(open(without_node_id())), ErrorCode::DataMissing);
-    close(open(on_disk(dir.path())).unwrap());
+    close(open(disk_options(dir.path())).unwrap());
     close(open(without_node_id()).unwrap());
 }
 

@@ -147,9 +147,11 @@ fn synchronous_reads_are_bounded_by_the_buffer_size() {
     run_until_idle(&handle);
     handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     run_until_idle(&handle);
-    let one = frame(1, &encode_read_batch(&[b"large"], /* no_values */ false));
+    let request = frame(1, &encode_read_batch(&[b"large"], /* no_values */ false));
     let mut buffer = vec![0; 35_000];
-    let outcome = handle.read(GROUP, &one.repeat(1_000), &mut buffer).unwrap();
+    let outcome = handle
+        .read(GROUP, &request.repeat(1_000), &mut buffer)
+        .unwrap();
     assert!(
         matches!(outcome, ReadOutcome::Written(bytes) if (30_000..35_000).contains(&bytes)),
         "{outcome:?}"

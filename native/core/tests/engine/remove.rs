@@ -198,7 +198,7 @@ fn removal_is_atomic_under_a_crash_between_any_two_steps() {
         let name = disk_name("steps");
         let handle = open_with_three_groups(&name, &mut scenario);
         handle.remove_group(2, REPLICA_ID, 9).unwrap();
-        let more = (0..steps).all(|_| handle.step().unwrap());
+        let has_more_steps = (0..steps).all(|_| handle.step().unwrap());
         let acknowledged = take_responses(&handle)
             .iter()
             .any(|response| response.0 == 9);
@@ -213,7 +213,7 @@ fn removal_is_atomic_under_a_crash_between_any_two_steps() {
             &format!("after {steps} steps"),
         );
         delete_memory_disk(&name);
-        if !more {
+        if !has_more_steps {
             break;
         }
         steps += 1;

@@ -22,7 +22,7 @@ const ENTRIES: u64 = 40;
 
 /// Writes `ENTRIES` entries, and applies and flushes the first `flushed` of them. Then shuts down
 /// cleanly if `clean` is set, and crashes otherwise.
-fn write_entries(name: &str, flushed: u64, clean: bool) {
+fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
     let handle = open(memory_options(name)).unwrap();
     handle.mark_initialized().unwrap();
     let mut log = LogBuilder::default();
@@ -41,7 +41,7 @@ fn write_entries(name: &str, flushed: u64, clean: bool) {
             run_until_idle(&handle);
         }
     }
-    match clean {
+    match shut_down_cleanly {
         true => close(handle),
         false => handle.engine().crash(1).unwrap(),
     }
@@ -57,7 +57,7 @@ fn repair_options(name: &str) -> Options {
 }
 
 /// Reads a value from memory or from disk.
-fn value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
+fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
     let key = format!("key-{key:04}");
     let mut buffer = vec![0; 4096];
     // 9 is an arbitrary request id. Requests and responses start with an 8-byte header of length
@@ -155,7 +155,7 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         store_ahead_cases += u32::from(first.store_ahead);
         for key in 1..=flushed {
             assert_eq!(
-                value(&handle, key),
+                read_value(&handle, key),
                 Some(format!("value-{key}").into_bytes()),
                 "{context}"
             );
@@ -190,7 +190,7 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         handle.set_repaired(GROUP).unwrap();
         for key in 1..=ENTRIES + 2 {
             assert_eq!(
-                value(&handle, key),
+                read_value(&handle, key),
                 Some(format!("value-{key}").into_bytes()),
                 "{context}"
             );

@@ -47,26 +47,26 @@ fn backup() -> Vec<u8> {
     let handle = open(memory_options(&name)).unwrap();
     write_entries(&handle);
     let info = create_snapshot(&handle);
-    let found = read_parts(&handle, &info).concat();
+    let bytes = read_parts(&handle, &info).concat();
     drop(handle);
     delete_memory_disk(&name);
-    found
+    bytes
 }
 
 /// Returns every RocksDB key-value pair in a snapshot: user keys, client sessions and their saved
 /// results.
-fn rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn snapshot_rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let name = disk_name("rows");
-    let file = put_file(&name, bytes);
-    let mut reader = Reader::open(&*memory_files(&name).unwrap(), &file).unwrap();
-    let mut rows = Vec::new();
+    let file = write_backup_file(&name, bytes);
+    let mut reader = Reader::open_file_with_length(&*memory_files(&name).unwrap(), &file).unwrap();
+    let mut snapshot_rows = Vec::new();
     loop {
-        let last = reader.verify_next(&mut |_| true).unwrap();
+        let is_last_part = reader.verify_next(&mut |_| true).unwrap();
         let part = reader.rows().flatten();
-        rows.extend(part.map(|(key, value)| (key.to_vec(), value.to_vec())));
-        if last {
+        snapshot_rows.extend(part.map(|(key, value)| (key.to_vec(), value.to_vec())));
+        if is_last_part {
             delete_memory_disk(&name);
-            return rows;
+            return snapshot_rows;
         }
     }
 }
@@ -80,7 +80,7 @@ fn restored_options(name: &str) -> Options {
 }
 
 /// Durably writes `bytes` as the backup file on the disk `name`, and returns its path.
-fn put_file(name: &str, bytes: &[u8]) -> PathBuf {
+fn write_backup_file(name: &str, bytes: &[u8]) -> PathBuf {
     let fs = memory_files(name).unwrap();
     fs.create_dir(Path::new("/backup")).unwrap();
     let path = PathBuf::from("/backup/file");
@@ -96,7 +96,7 @@ fn put_file(name: &str, bytes: &[u8]) -> PathBuf {
 fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     let bytes = backup();
     let name = disk_name("restored");
-    let file = put_file(&name, &bytes);
+    let file = write_backup_file(&name, &bytes);
     restore_data_dir(&file, b"new members".to_vec(), restored_options(&name)).unwrap();
     let handle = open(Options {
         // Opening with different random bytes must not matter.
@@ -113,8 +113,8 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     );
     let second_snapshot = create_snapshot(&handle);
     assert_eq!(
-        rows(&read_parts(&handle, &second_snapshot).concat()),
-        rows(&bytes)
+        snapshot_rows(&read_parts(&handle, &second_snapshot).concat()),
+        snapshot_rows(&bytes)
     );
     let group = handle.recovered()[0].clone();
     assert_eq!(
@@ -172,7 +172,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
     for offset in [0, 8, 60, bytes.len() / 2, bytes.len() - 1] {
         let mut bad = bytes.clone();
         bad[offset] ^= 0x20;
-        let file = put_file(&name, &bad);
+        let file = write_backup_file(&name, &bad);
         let error = restore_data_dir(&file, Vec::new(), restored_options(&name)).unwrap_err();
         assert_eq!(error.code, ErrorCode::DataDamaged, "byte {offset}");
         assert!(
@@ -185,7 +185,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
             "the data directory was not created"
         );
     }
-    let file = put_file(&name, &bytes);
+    let file = write_backup_file(&name, &bytes);
     let without_bootstrap_id = Options {
         bootstrap_id: None,
         ..restored_options(&name)
@@ -222,7 +222,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
 /// and the resulting applied index and digest.
 fn restore_without_faults(bytes: &[u8]) -> (RangeInclusive<u64>, (u64, String)) {
     let name = disk_name("count");
-    let file = put_file(&name, bytes);
+    let file = write_backup_file(&name, bytes);
     let start = memory_files(&name).unwrap().operation_count();
     restore_data_dir(&file, b"m".to_vec(), restored_options(&name)).unwrap();
     let end = memory_files(&name).unwrap().operation_count();
@@ -241,7 +241,7 @@ fn a_failed_restore_can_be_retried_without_cleanup() {
     let mut failed = 0;
     for operation in operations {
         let name = disk_name("again");
-        let file = put_file(&name, &bytes);
+        let file = write_backup_file(&name, &bytes);
         let disk = memory_files(&name).unwrap();
         disk.fail_at(operation, Fault::Full);
         let restore = || restore_data_dir(&file, b"m".to_vec(), restored_options(&name));
@@ -272,7 +272,7 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
     let (mut empty, mut rejected, mut complete) = (0, 0, 0);
     for operation in operations {
         let name = disk_name("restoring");
-        let file = put_file(&name, &bytes);
+        let file = write_backup_file(&name, &bytes);
         memory_files(&name)
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);

@@ -29,7 +29,7 @@ fn large_segment_options(name: &str) -> Options {
 
 /// Submits and applies the next entry. It has two puts, and so uses two revisions: a small value,
 /// and an incompressible one of `bytes` bytes.
-fn write(handle: &EngineHandle, log: &mut LogBuilder, bytes: usize) {
+fn write_entry(handle: &EngineHandle, log: &mut LogBuilder, bytes: usize) {
     let n = log.index + 1;
     let mut state = n;
     let noise: Vec<u8> = (0..bytes)
@@ -47,7 +47,7 @@ fn write(handle: &EngineHandle, log: &mut LogBuilder, bytes: usize) {
     run_until_idle(handle);
 }
 
-fn files(name: &str) -> Vec<String> {
+fn snapshot_files(name: &str) -> Vec<String> {
     memory_files(name)
         .unwrap()
         .list(Path::new(SNAPSHOT_DIR))
@@ -76,7 +76,7 @@ fn a_snapshot_records_its_position_and_configuration() {
     let handle = open(large_segment_options(&name)).unwrap();
     let mut log = LogBuilder::default();
     for _ in 0..3 {
-        write(&handle, &mut log, 10);
+        write_entry(&handle, &mut log, 10);
     }
     // Configurations at log indexes 2 and 9. The snapshot at index 3 must contain the first.
     handle.save_conf(GROUP, 2, b"two members").unwrap();
@@ -84,7 +84,7 @@ fn a_snapshot_records_its_position_and_configuration() {
     let info = create_snapshot(&handle);
     assert_eq!((info.index, info.term, info.next_revision), (3, 1, 7));
     assert_eq!((info.conf_index, &info.conf[..]), (2, &b"two members"[..]));
-    assert_eq!(files(&name), [snapshot_name((GROUP, 3, 1))]);
+    assert_eq!(snapshot_files(&name), [snapshot_name((GROUP, 3, 1))]);
     let (header, _) = verify_single_snapshot(&memory_files(&name).unwrap());
     assert_eq!(
         (header.bootstrap_id, header.group, header.revision),
@@ -102,8 +102,8 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
     let other = open(large_segment_options(&idle_name)).unwrap();
     let (mut log, mut other_log) = (LogBuilder::default(), LogBuilder::default());
     for _ in 0..60 {
-        write(&handle, &mut log, 100_000);
-        write(&other, &mut other_log, 100_000);
+        write_entry(&handle, &mut log, 100_000);
+        write_entry(&other, &mut other_log, 100_000);
     }
     handle.create_snapshot(GROUP, 5).unwrap();
     let mut concurrent_writes = 0;
@@ -150,9 +150,9 @@ fn time_and_term_are_those_of_the_last_applied_record() {
     let name = disk_name("time");
     let handle = open(large_segment_options(&name)).unwrap();
     let mut log = LogBuilder::default();
-    write(&handle, &mut log, 10);
+    write_entry(&handle, &mut log, 10);
     log.term = 5;
-    write(&handle, &mut log, 10);
+    write_entry(&handle, &mut log, 10);
     // This entry is in the log, but is not applied.
     log.term = 6;
     submit(&handle, &mut log, &[put(8, 8)]).unwrap();
@@ -181,22 +181,22 @@ fn a_new_snapshot_replaces_the_old_one_unless_that_is_held() {
     let name = disk_name("held");
     let handle = open(large_segment_options(&name)).unwrap();
     let mut log = LogBuilder::default();
-    write(&handle, &mut log, 10);
+    write_entry(&handle, &mut log, 10);
     let first = create_snapshot(&handle);
     assert!(handle.hold_snapshot(&first.id).unwrap());
-    write(&handle, &mut log, 10);
+    write_entry(&handle, &mut log, 10);
     let second = create_snapshot(&handle);
-    assert_eq!(files(&name).len(), 2);
+    assert_eq!(snapshot_files(&name).len(), 2);
     read_part(&handle, &first, 1);
     handle.release_snapshot(&first.id).unwrap();
     run_until_idle(&handle);
-    assert_eq!(files(&name), [snapshot_name((GROUP, 2, 1))]);
+    assert_eq!(snapshot_files(&name), [snapshot_name((GROUP, 2, 1))]);
     handle.read_snapshot_part(&first.id, 1, 9).unwrap();
     assert_eq!(expect_error(&handle, 9), ErrorCode::SnapshotLost);
     assert!(!handle.hold_snapshot(&first.id).unwrap());
-    write(&handle, &mut log, 10);
+    write_entry(&handle, &mut log, 10);
     create_snapshot(&handle);
-    assert_eq!(files(&name), [snapshot_name((GROUP, 3, 1))]);
+    assert_eq!(snapshot_files(&name), [snapshot_name((GROUP, 3, 1))]);
     handle.read_snapshot_part(&second.id, 1, 9).unwrap();
     assert_eq!(expect_error(&handle, 9), ErrorCode::SnapshotLost);
 }
@@ -213,7 +213,7 @@ fn a_rejected_or_failed_creation_leaves_no_file() {
     );
     let mut log = LogBuilder::default();
     for _ in 0..20 {
-        write(&handle, &mut log, 100_000);
+        write_entry(&handle, &mut log, 100_000);
     }
     handle.create_snapshot(GROUP, 2).unwrap();
     handle.step().unwrap();
@@ -229,14 +229,14 @@ fn a_rejected_or_failed_creation_leaves_no_file() {
     run_until_idle(&handle);
     assert!(expect_ok(&handle, 2).is_empty());
 
-    write(&handle, &mut log, 10);
+    write_entry(&handle, &mut log, 10);
     let fs = memory_files(&name).unwrap();
     fs.set_capacity(Some(fs.used_bytes() + 100_000));
     handle.create_snapshot(GROUP, 4).unwrap();
     assert_eq!(expect_error(&handle, 4), ErrorCode::DiskFull);
     fs.set_capacity(None);
     assert_eq!(
-        files(&name),
+        snapshot_files(&name),
         [snapshot_name((GROUP, 20, 1))],
         "only the older snapshot remains"
     );
@@ -254,7 +254,11 @@ fn a_rejected_or_failed_creation_leaves_no_file() {
             assert!(operation > 5, "{operation}");
             break;
         }
-        assert_eq!(files(&name), [snapshot_name((GROUP, 20, 1))], "{operation}");
+        assert_eq!(
+            snapshot_files(&name),
+            [snapshot_name((GROUP, 20, 1))],
+            "{operation}"
+        );
     }
 }
 
@@ -263,10 +267,10 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
     let name = disk_name("tidy");
     let handle = open(large_segment_options(&name)).unwrap();
     let mut log = LogBuilder::default();
-    write(&handle, &mut log, 10);
+    write_entry(&handle, &mut log, 10);
     let first = create_snapshot(&handle);
     handle.hold_snapshot(&first.id).unwrap();
-    write(&handle, &mut log, 10);
+    write_entry(&handle, &mut log, 10);
     let second = create_snapshot(&handle);
     close(handle);
     let fs = memory_files(&name).unwrap();
@@ -292,7 +296,7 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
         Some(second.clone())
     );
     assert_eq!(
-        files(&name),
+        snapshot_files(&name),
         [
             snapshot_name((GROUP, 2, 1)),
             format!("{}.part", snapshot_name((GROUP, 8, 1))),
@@ -310,12 +314,12 @@ fn a_snapshot_older_than_the_compacted_log_is_deleted_once_released() {
     let name = disk_name("outrun");
     let handle = open(large_segment_options(&name)).unwrap();
     let mut log = LogBuilder::default();
-    write(&handle, &mut log, 10);
+    write_entry(&handle, &mut log, 10);
     let info = create_snapshot(&handle);
     handle.hold_snapshot(&info.id).unwrap();
     let compact_log = |log: &mut LogBuilder| {
         for _ in 0..40 {
-            write(&handle, log, 100_000); // Fills several 1 MiB segments.
+            write_entry(&handle, log, 100_000); // Fills several 1 MiB segments.
         }
         handle.flush().unwrap();
         run_until_idle(&handle);
@@ -328,7 +332,7 @@ fn a_snapshot_older_than_the_compacted_log_is_deleted_once_released() {
     handle.release_snapshot(&info.id).unwrap();
     compact_log(&mut log);
     assert_eq!(handle.latest_snapshot(GROUP).unwrap(), None);
-    assert_eq!(files(&name), [""; 0]);
+    assert_eq!(snapshot_files(&name), [""; 0]);
     let next = create_snapshot(&handle);
     handle.allow_compaction(GROUP, log.index).unwrap();
     run_until_idle(&handle);
@@ -344,10 +348,10 @@ fn a_corrupted_snapshot_is_detected_on_read_and_discarded() {
     let name = disk_name("rotten");
     let handle = open(large_segment_options(&name)).unwrap();
     let mut log = LogBuilder::default();
-    write(&handle, &mut log, 1000);
+    write_entry(&handle, &mut log, 1000);
     let info = create_snapshot(&handle);
     let fs = memory_files(&name).unwrap();
-    let path = Path::new(SNAPSHOT_DIR).join(&files(&name)[0]);
+    let path = Path::new(SNAPSHOT_DIR).join(&snapshot_files(&name)[0]);
     let mut bytes = sys::read_file(&*fs, &path).unwrap();
     bytes[500] ^= 1;
     let file = fs.open(&path, OpenMode::Write).unwrap();
@@ -415,7 +419,7 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     assert!(info.index >= 300 && info.part_count > 5);
     verify(
         &*memory_files(&name).unwrap(),
-        &Path::new(SNAPSHOT_DIR).join(&files(&name)[0]),
+        &Path::new(SNAPSHOT_DIR).join(&snapshot_files(&name)[0]),
         &mut |_| true,
     )
     .unwrap();

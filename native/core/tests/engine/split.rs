@@ -256,7 +256,7 @@ fn snapshots_of_split_children_can_be_installed_on_another_node() {
     let handle = open(small_options(&source_disk)).unwrap();
     let mut scenario = SplitScenario::new(/* flushes */ true);
     scenario.run(&handle, &mut BTreeMap::new()).unwrap();
-    let target = open(second(&target_disk)).unwrap();
+    let target = open(second_node_options(&target_disk)).unwrap();
     for group in [3, 2] {
         let info = create_snapshot_of(&handle, group);
         send_snapshot(&read_parts(&handle, &info), &info, &target);
@@ -269,12 +269,12 @@ fn snapshots_of_split_children_can_be_installed_on_another_node() {
     }
     assert!(target.descriptor(GROUP).unwrap().is_none());
     close(target);
-    let target = open(second(&target_disk)).unwrap();
+    let target = open(second_node_options(&target_disk)).unwrap();
     assert_eq!(target.digest(2).unwrap(), handle.digest(2).unwrap());
 }
 
 /// Returns the options for a second node.
-fn second(name: &str) -> Options {
+fn second_node_options(name: &str) -> Options {
     Options {
         node_id: 2,
         ..small_options(name)

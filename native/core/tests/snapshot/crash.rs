@@ -25,7 +25,7 @@ struct SentSnapshot {
 
 /// Returns a snapshot in term 3 with a client session and `entries` data entries, each with a value
 /// of `bytes` bytes.
-fn sent(entries: u64, bytes: usize) -> SentSnapshot {
+fn build_snapshot(entries: u64, bytes: usize) -> SentSnapshot {
     let name = disk_name("sender");
     let handle = open(Options {
         segment_bytes: 256 * 1024,
@@ -45,14 +45,14 @@ fn sent(entries: u64, bytes: usize) -> SentSnapshot {
     .unwrap();
     fill(&handle, &mut log, 500, entries, bytes);
     let info = create_snapshot(&handle);
-    let sent = SentSnapshot {
+    let build_snapshot = SentSnapshot {
         parts: read_parts(&handle, &info),
         digest: digest(&handle),
         info,
     };
     drop(handle);
     delete_memory_disk(&name);
-    sent
+    build_snapshot
 }
 
 /// Returns options with small memtables, so that RocksDB flushes on its own during a test.
@@ -69,7 +69,7 @@ fn small_options(name: &str) -> Options {
 
 /// Returns the engine that will receive the snapshot, and its digest. It has five entries of its
 /// own. The first registers a client session, and the first two are flushed.
-fn receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
+fn open_receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
     let handle = open(small_options(name))?;
     handle.mark_initialized()?;
     let mut log = LogBuilder {
@@ -94,19 +94,25 @@ fn receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
     Ok((handle, before))
 }
 
-fn receive(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
-    handle.receive_snapshot(GROUP, announcement(&sent.info), 1)?;
+fn receive(handle: &EngineHandle, build_snapshot: &SentSnapshot) -> Result<(), EngineError> {
+    handle.receive_snapshot(GROUP, announcement(&build_snapshot.info), 1)?;
     // Each response is the number of the next part to send.
     let mut next = decode_u32(&try_await_response(handle, 1)?);
-    while next < sent.info.part_count {
-        handle.receive_part(GROUP, next, &sent.parts[next as usize], 2)?;
+    while next < build_snapshot.info.part_count {
+        handle.receive_part(GROUP, next, &build_snapshot.parts[next as usize], 2)?;
         next = decode_u32(&try_await_response(handle, 2)?);
     }
     Ok(())
 }
 
-fn install_sent(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
-    handle.install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)?;
+fn install_sent(handle: &EngineHandle, build_snapshot: &SentSnapshot) -> Result<(), EngineError> {
+    handle.install_snapshot(
+        GROUP,
+        build_snapshot.info.index,
+        build_snapshot.info.term,
+        None,
+        3,
+    )?;
     try_await_response(handle, 3).map(drop)
 }
 
@@ -115,7 +121,7 @@ fn install_sent(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), Engine
 /// reported success, so the state must be new.
 fn check_recovery(
     name: &str,
-    sent: &SentSnapshot,
+    build_snapshot: &SentSnapshot,
     before: &(u64, String),
     acknowledged: bool,
     context: &str,
@@ -126,21 +132,21 @@ fn check_recovery(
         .first()
         .map(|group| group.log.clone())
         .unwrap_or_default();
-    let installed = handle.applied(GROUP).unwrap() >= sent.info.index;
+    let installed = handle.applied(GROUP).unwrap() >= build_snapshot.info.index;
     assert!(
         installed || !acknowledged,
         "{context}: an acknowledged installation was undone"
     );
     if installed {
-        assert_eq!(digest(&handle), sent.digest, "{context}");
+        assert_eq!(digest(&handle), build_snapshot.digest, "{context}");
         assert_eq!(
             (log.compacted_index, log.compacted_term),
-            (sent.info.index, sent.info.term),
+            (build_snapshot.info.index, build_snapshot.info.term),
             "{context}"
         );
-        assert_eq!(log.last_index, sent.info.index, "{context}");
+        assert_eq!(log.last_index, build_snapshot.info.index, "{context}");
         assert!(
-            log.hard_state.commit >= sent.info.index && log.hard_state.term == 3,
+            log.hard_state.commit >= build_snapshot.info.index && log.hard_state.term == 3,
             "{context}"
         );
     } else {
@@ -148,15 +154,15 @@ fn check_recovery(
         handle.apply(GROUP, 5, /* want_results */ false).unwrap();
         run_until_idle(&handle);
         assert_eq!(&digest(&handle), before, "{context}");
-        receive(&handle, sent).unwrap_or_else(|e| panic!("{context}: {e}"));
-        install_sent(&handle, sent).unwrap_or_else(|e| panic!("{context}: {e}"));
-        assert_eq!(digest(&handle), sent.digest, "{context}");
+        receive(&handle, build_snapshot).unwrap_or_else(|e| panic!("{context}: {e}"));
+        install_sent(&handle, build_snapshot).unwrap_or_else(|e| panic!("{context}: {e}"));
+        assert_eq!(digest(&handle), build_snapshot.digest, "{context}");
     }
     // The recovered engine accepts new writes.
     let mut log = LogBuilder {
-        index: sent.info.index,
+        index: build_snapshot.info.index,
         term: 3,
-        next_revision: sent.info.next_revision,
+        next_revision: build_snapshot.info.next_revision,
         ..LogBuilder::default()
     };
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
@@ -172,31 +178,32 @@ fn check_recovery(
 }
 
 /// Returns the number of disk operations after the setup, and after the whole installation.
-fn count_operations(sent: &SentSnapshot) -> (u64, u64) {
+fn count_operations(build_snapshot: &SentSnapshot) -> (u64, u64) {
     let name = disk_name("count");
-    let (handle, _) = receiver(&name).unwrap();
+    let (handle, _) = open_receiver(&name).unwrap();
     let setup = memory_files(&name).unwrap().operation_count();
-    receive(&handle, sent).unwrap();
-    install_sent(&handle, sent).unwrap();
+    receive(&handle, build_snapshot).unwrap();
+    install_sent(&handle, build_snapshot).unwrap();
     let total = memory_files(&name).unwrap().operation_count();
     drop(handle);
     delete_memory_disk(&name);
     (setup, total)
 }
 
-fn inject_fault_at_every_operation(sent: &SentSnapshot, fault: Fault) {
-    let (setup, total) = count_operations(sent);
+fn inject_fault_at_every_operation(build_snapshot: &SentSnapshot, fault: Fault) {
+    let (setup, total) = count_operations(build_snapshot);
     assert!(total - setup > 30, "{setup} to {total}");
     for operation in setup + 1..=total {
         let name = disk_name("power");
-        let (handle, before) = receiver(&name).unwrap();
+        let (handle, before) = open_receiver(&name).unwrap();
         memory_files(&name).unwrap().fail_at(operation, fault);
-        let outcome = receive(&handle, sent).and_then(|()| install_sent(&handle, sent));
+        let outcome =
+            receive(&handle, build_snapshot).and_then(|()| install_sent(&handle, build_snapshot));
         // The process dies too, so unflushed state is lost.
         handle.engine().crash(operation).unwrap();
         check_recovery(
             &name,
-            sent,
+            build_snapshot,
             &before,
             outcome.is_ok(),
             &format!("{fault:?} at operation {operation} ({outcome:?})"),
@@ -207,36 +214,42 @@ fn inject_fault_at_every_operation(sent: &SentSnapshot, fault: Fault) {
 
 #[test]
 fn an_install_is_atomic_under_a_power_loss_at_any_operation() {
-    inject_fault_at_every_operation(&sent(12, 200), Fault::PowerLoss);
+    inject_fault_at_every_operation(&build_snapshot(12, 200), Fault::PowerLoss);
 }
 
 #[test]
 fn an_install_is_atomic_under_a_power_loss_after_a_partial_flush() {
-    inject_fault_at_every_operation(&sent(10, 40_000), Fault::PowerLoss);
+    inject_fault_at_every_operation(&build_snapshot(10, 40_000), Fault::PowerLoss);
 }
 
 #[test]
 fn an_install_is_atomic_under_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(&sent(12, 200), Fault::Error);
+    inject_fault_at_every_operation(&build_snapshot(12, 200), Fault::Error);
 }
 
 #[test]
 fn an_install_is_atomic_under_a_full_disk_at_any_operation() {
-    inject_fault_at_every_operation(&sent(12, 200), Fault::Full);
+    inject_fault_at_every_operation(&build_snapshot(12, 200), Fault::Full);
 }
 
 #[test]
 fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
-    let sent = sent(30, 40_000);
+    let build_snapshot = build_snapshot(30, 40_000);
     let mut steps = 0;
     loop {
         let name = disk_name("steps");
-        let (handle, before) = receiver(&name).unwrap();
-        receive(&handle, &sent).unwrap();
+        let (handle, before) = open_receiver(&name).unwrap();
+        receive(&handle, &build_snapshot).unwrap();
         handle
-            .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
+            .install_snapshot(
+                GROUP,
+                build_snapshot.info.index,
+                build_snapshot.info.term,
+                None,
+                3,
+            )
             .unwrap();
-        let more = (0..steps).all(|_| handle.step().unwrap());
+        let has_more_steps = (0..steps).all(|_| handle.step().unwrap());
         let acknowledged = take_responses(&handle)
             .iter()
             .any(|response| response.0 == 3);
@@ -247,13 +260,13 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
         }
         check_recovery(
             &name,
-            &sent,
+            &build_snapshot,
             &before,
             acknowledged,
             &format!("after {steps} steps"),
         );
         delete_memory_disk(&name);
-        if !more {
+        if !has_more_steps {
             break;
         }
         steps += 1;
@@ -263,10 +276,10 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
 
 #[test]
 fn an_install_is_not_acknowledged_until_the_log_is_durable() {
-    let sent = sent(80, 50);
+    let build_snapshot = build_snapshot(80, 50);
     let name = disk_name("waits");
-    let (handle, before) = receiver(&name).unwrap();
-    receive(&handle, &sent).unwrap();
+    let (handle, before) = open_receiver(&name).unwrap();
+    receive(&handle, &build_snapshot).unwrap();
     // The disk is too full for the WAL to grow, but small writes still fit.
     let fs = memory_files(&name).unwrap();
     fs.set_capacity(Some(fs.used_bytes() + 2000));
@@ -277,17 +290,23 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
         ..LogBuilder::default()
     };
     // Counts the submissions that cannot become durable for lack of space.
-    let mut waiting = 0;
-    while waiting < 3 {
+    let mut stuck_submissions = 0;
+    while stuck_submissions < 3 {
         // Two of these exceed the space that the WAL reserves for copying live records forward.
         let filler = Batch::new().put(b"filler", &[1; 700]);
         let (seq, index) = submit(&handle, &mut log, &[filler]).unwrap();
         run_until_idle(&handle);
-        waiting += usize::from(handle.poll().durable_seq < seq);
+        stuck_submissions += usize::from(handle.poll().durable_seq < seq);
         assert!(index < 60, "the disk never became full");
     }
     handle
-        .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
+        .install_snapshot(
+            GROUP,
+            build_snapshot.info.index,
+            build_snapshot.info.term,
+            None,
+            3,
+        )
         .unwrap();
     run_until_idle(&handle);
     assert_eq!(handle.failure(), None);
@@ -297,21 +316,27 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
     let context = "the WAL is waiting for space";
     assert_eq!(
         digest(&open(small_options(&name)).unwrap()),
-        sent.digest,
+        build_snapshot.digest,
         "{context}"
     );
-    check_recovery(&name, &sent, &before, true, context);
+    check_recovery(&name, &build_snapshot, &before, true, context);
 }
 
 #[test]
 fn an_install_resumed_at_startup_survives_another_power_loss() {
-    let sent = sent(12, 200);
+    let build_snapshot = build_snapshot(12, 200);
     let crash_during_install = || {
         let name = disk_name("again");
-        let (handle, before) = receiver(&name).unwrap();
-        receive(&handle, &sent).unwrap();
+        let (handle, before) = open_receiver(&name).unwrap();
+        receive(&handle, &build_snapshot).unwrap();
         handle
-            .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
+            .install_snapshot(
+                GROUP,
+                build_snapshot.info.index,
+                build_snapshot.info.term,
+                None,
+                3,
+            )
             .unwrap();
         // Runs until the new state is activated, which is before the installation has finished.
         while digest(&handle) == before {
@@ -340,13 +365,13 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
             open(small_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
         assert_eq!(
             digest(&handle),
-            sent.digest,
+            build_snapshot.digest,
             "operation {operation}: an activated installation is completed at startup"
         );
         drop(handle);
         check_recovery(
             &name,
-            &sent,
+            &build_snapshot,
             &before,
             true,
             &format!("operation {operation}"),

@@ -21,20 +21,20 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
         fill(&handle, &mut log, 1, 8, 200);
         handle.flush().unwrap();
         run_until_idle(&handle);
-        let first = create_snapshot(&handle);
+        let first_snapshot = create_snapshot(&handle);
         fill(&handle, &mut log, 9, 1, 200);
-        (handle, first)
+        (handle, first_snapshot)
     };
     // A run without faults finds the numbers of the file operations that create the second
     // snapshot.
     let counting_disk = disk_name("count");
     let (handle, _) = open_with_snapshot(&counting_disk);
-    let setup = memory_files(&counting_disk).unwrap().operation_count();
+    let operations_before = memory_files(&counting_disk).unwrap().operation_count();
     create_snapshot(&handle);
-    let total = memory_files(&counting_disk).unwrap().operation_count();
-    for operation in setup + 1..=total {
+    let operations_after = memory_files(&counting_disk).unwrap().operation_count();
+    for operation in operations_before + 1..=operations_after {
         let name = disk_name("made");
-        let (handle, first) = open_with_snapshot(&name);
+        let (handle, first_snapshot) = open_with_snapshot(&name);
         memory_files(&name)
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);
@@ -48,7 +48,7 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
             .unwrap()
             .expect("at least the first snapshot");
         assert!(
-            latest == first || latest.index == 9,
+            latest == first_snapshot || latest.index == 9,
             "operation {operation}: {latest:?}"
         );
         assert!(

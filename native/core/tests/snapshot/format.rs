@@ -58,14 +58,14 @@ fn write(
     fs: &MemoryFileSystem,
     header: &Header,
     rows: std::ops::Range<u64>,
-    per_chunk: u64,
+    rows_per_chunk: u64,
     filler: usize,
 ) -> Vec<u8> {
     let mut writer = Writer::begin(fs, Path::new(FILE), Path::new("/s/a.tmp"), header).unwrap();
     for i in rows {
         let (key, value) = row(i, filler);
         writer.add_row(&key, &value);
-        if i % per_chunk == per_chunk - 1 {
+        if i % rows_per_chunk == rows_per_chunk - 1 {
             writer.end_chunk().unwrap();
         }
     }
@@ -104,7 +104,7 @@ fn a_written_snapshot_reads_back_unchanged() {
     assert_eq!(found, header(1));
     assert_eq!(rows, (0..25).map(|i| row(i, 100)).collect::<Vec<_>>());
     assert_eq!((summary.chunks, summary.rows), (3, 25));
-    let reader = Reader::open(&fs, Path::new(FILE)).unwrap();
+    let reader = Reader::open_file_with_length(&fs, Path::new(FILE)).unwrap();
     // The header, 3 chunks and the trailer are parts 0 to 4.
     let mut whole = Vec::new();
     for number in 0..reader.part_count() {
@@ -168,28 +168,32 @@ fn the_bytes_match_the_format_specification() {
     let header_crc = crc32c::crc32c(&header_bytes);
     header_bytes.extend(u32s(&[header_crc, 0]));
 
-    let mut raw = Vec::new();
+    let mut uncompressed = Vec::new();
     for i in 0..2u8 {
         // Key length, value length.
-        raw.extend(u32s(&[11, 9]));
-        raw.extend([3, 0, 0]);
-        raw.extend(format!("key-{i:04}").as_bytes());
-        raw.extend([1, i, 0, 0, 0, 0, 0, 0, 0]);
+        uncompressed.extend(u32s(&[11, 9]));
+        uncompressed.extend([3, 0, 0]);
+        uncompressed.extend(format!("key-{i:04}").as_bytes());
+        uncompressed.extend([1, i, 0, 0, 0, 0, 0, 0, 0]);
     }
-    assert_eq!(raw.len(), 56);
+    assert_eq!(uncompressed.len(), 56);
     // The compressed bytes depend on LZ4, so they and their length (at byte 20 of the 32-byte chunk
     // header) are taken from the file. They are checked only by reading them back.
-    let stored =
+    let compressed_len =
         u32::from_le_bytes(written[header_bytes.len() + 20..][..4].try_into().unwrap()) as usize;
-    let chunk_end = header_bytes.len() + 32 + stored.next_multiple_of(8);
+    let chunk_end = header_bytes.len() + 32 + compressed_len.next_multiple_of(8);
     // Magic, chunk number, compression (1 is LZ4), rows, uncompressed length, compressed length,
     // zero.
-    let mut chunk = [b"eCHK".to_vec(), u32s(&[0, 1, 2, 56, stored as u32, 0])].concat();
+    let mut chunk = [
+        b"eCHK".to_vec(),
+        u32s(&[0, 1, 2, 56, compressed_len as u32, 0]),
+    ]
+    .concat();
     let body = &written[header_bytes.len() + 32..chunk_end];
     let chunk_crc = crc32c::crc32c(&[&chunk[..], body].concat());
     chunk.extend(u32s(&[chunk_crc]));
     chunk.extend(body);
-    assert!(body[stored..].iter().all(|&byte| byte == 0));
+    assert!(body[compressed_len..].iter().all(|&byte| byte == 0));
 
     // Magic, chunks, zero, rows, uncompressed bytes.
     let mut trailer = [b"eSNPTAIL".to_vec(), u32s(&[1, 0]), u64s(&[2, 56])].concat();
@@ -240,7 +244,7 @@ fn missing_reordered_or_foreign_parts_are_detected() {
     let fs = disk();
     let split_into_parts = |bytes: &[u8]| {
         replace_file(&fs, bytes);
-        let reader = Reader::open(&fs, Path::new(FILE)).unwrap();
+        let reader = Reader::open_file_with_length(&fs, Path::new(FILE)).unwrap();
         (0..reader.part_count())
             .map(|number| {
                 let mut part = Vec::new();

@@ -20,7 +20,7 @@ fn disk() -> MemoryFileSystem {
 
 /// Returns the parts of a snapshot and its announcement. Each row has its own chunk, so there are
 /// `rows + 2` parts.
-fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
+fn sample_snapshot(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
     let fs = disk();
     let header = Header {
         id: [id; 16],
@@ -37,7 +37,7 @@ fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
         writer.end_chunk().unwrap();
     }
     writer.finish(&fs).unwrap();
-    let reader = Reader::open(&fs, path).unwrap();
+    let reader = Reader::open_file_with_length(&fs, path).unwrap();
     let parts = (0..reader.part_count()).map(|number| {
         let mut part = Vec::new();
         reader.read_part(number, &mut part).unwrap();
@@ -80,7 +80,7 @@ fn send(
 #[test]
 fn parts_received_in_order_form_the_file() {
     let fs = disk();
-    let (parts, announcement) = sample(1, 5);
+    let (parts, announcement) = sample_snapshot(1, 5);
     let mut receiver = begin(&fs, announcement).unwrap();
     send(&fs, &mut receiver, &parts, 6).unwrap();
     assert!(!receiver.is_done() && fs.list(Path::new("/s")).unwrap() == ["b.snap.part"]);
@@ -96,8 +96,8 @@ fn parts_received_in_order_form_the_file() {
 #[test]
 fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
     let fs = disk();
-    let (parts, announcement) = sample(1, 5);
-    let (others, _) = sample(2, 5);
+    let (parts, announcement) = sample_snapshot(1, 5);
+    let (other_parts, _) = sample_snapshot(2, 5);
     let mut receiver = begin(&fs, announcement).unwrap();
     let assert_rejected = |receiver: &mut Receiver, number: u32, part: &[u8]| {
         let before = (
@@ -120,7 +120,7 @@ fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
             before
         );
     };
-    assert_rejected(&mut receiver, 0, &others[0]);
+    assert_rejected(&mut receiver, 0, &other_parts[0]);
     assert_rejected(&mut receiver, 1, &parts[1]);
     for next in 0..parts.len() as u32 {
         let part = &parts[next as usize];
@@ -154,7 +154,7 @@ fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
 #[test]
 fn a_part_with_an_invalid_row_is_rejected() {
     let fs = disk();
-    let (parts, announcement) = sample(1, 1);
+    let (parts, announcement) = sample_snapshot(1, 1);
     let mut receiver = begin(&fs, announcement).unwrap();
     send(&fs, &mut receiver, &parts, 1).unwrap();
     let outcome = receiver.receive_part(&fs, 1, &parts[1], &mut |_| false);
@@ -166,7 +166,7 @@ fn a_part_with_an_invalid_row_is_rejected() {
 
 #[test]
 fn an_invalid_or_mismatching_announcement_is_rejected() {
-    let (parts, good) = sample(1, 3);
+    let (parts, good) = sample_snapshot(1, 3);
     for bad in [
         Announcement {
             part_count: 1,
@@ -217,7 +217,7 @@ fn an_invalid_or_mismatching_announcement_is_rejected() {
 
 #[test]
 fn a_transfer_resumes_after_the_parts_already_stored() {
-    let (parts, announcement) = sample(1, 5);
+    let (parts, announcement) = sample_snapshot(1, 5);
     for kept in 0..parts.len() as u32 {
         let fs = disk();
         let mut receiver = begin(&fs, announcement).unwrap();
@@ -233,23 +233,23 @@ fn a_transfer_resumes_after_the_parts_already_stored() {
 #[test]
 fn a_partial_file_of_another_snapshot_is_discarded() {
     let fs = disk();
-    let (parts, announcement) = sample(1, 5);
-    let (others, other) = sample(2, 5);
+    let (parts, announcement) = sample_snapshot(1, 5);
+    let (other_parts, other) = sample_snapshot(2, 5);
     let mut receiver = begin(&fs, announcement).unwrap();
     send(&fs, &mut receiver, &parts, 4).unwrap();
     let mut second = begin(&fs, other).unwrap();
     assert_eq!(second.next_part(), 0);
-    send(&fs, &mut second, &others, other.part_count).unwrap();
+    send(&fs, &mut second, &other_parts, other.part_count).unwrap();
     assert_eq!(
         sys::read_file(&fs, Path::new(FILE)).unwrap(),
-        others.concat()
+        other_parts.concat()
     );
 }
 
 /// Receives a whole snapshot, with one restart of the receiver. After an error, a new call resumes
 /// the transfer.
 fn receive_with_restart(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
-    let (parts, announcement) = sample(1, 4);
+    let (parts, announcement) = sample_snapshot(1, 4);
     for until in [3, announcement.part_count] {
         let mut receiver = begin(fs, announcement)?;
         if receiver.is_done() {
@@ -314,7 +314,7 @@ fn data_from_a_failed_sync_is_not_trusted_on_resume() {
 #[test]
 fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
     let fs = disk();
-    let (parts, announcement) = sample(1, 5);
+    let (parts, announcement) = sample_snapshot(1, 5);
     let mut receiver = begin(&fs, announcement).unwrap();
     fs.set_capacity(Some(300));
     let sent = send(&fs, &mut receiver, &parts, announcement.part_count);

@@ -189,9 +189,9 @@ fn records_that_cannot_be_applied_stop_apply() {
 fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     let mut payload = Vec::new();
     push_batches(&mut payload, &[Batch::new().put(b"k", b"w")]);
-    let second = payload.len();
+    let second_batch_offset = payload.len();
     push_batches(&mut payload, &[Batch::new().put(b"l", b"w")]);
-    let single = &payload[..second];
+    let single = &payload[..second_batch_offset];
     let mut unknown = single.to_vec();
     push_batches(
         &mut unknown,
@@ -208,7 +208,13 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
         ("a count too high", (2, 9), &payload, 2, 10),
         ("a count too low", (2, 1), &payload, 1, 2),
         ("a count of zero", (2, 0), &payload, 0, 1),
-        ("a truncated batch", (2, 2), &payload[..second + 16], 1, 3),
+        (
+            "a truncated batch",
+            (2, 2),
+            &payload[..second_batch_offset + 16],
+            1,
+            3,
+        ),
         ("an unknown command", (2, 3), &unknown, 1, 4),
         ("garbage", (2, 1), &[0x77; 64], 0, 2),
         ("nothing", (2, 1), &[], 0, 2),
@@ -325,7 +331,7 @@ fn the_last_write_of_a_key_wins() {
             };
         }
     }
-    let mut model = model_of(&batch);
+    let mut model = expected_entries(&batch);
     db.apply_one(batch);
     model.sort();
     assert_eq!(db.entries(), model);
@@ -333,7 +339,7 @@ fn the_last_write_of_a_key_wins() {
 
 /// Returns the (key, revision, value) entries that a batch of puts (kind 1) and deletes must leave
 /// in an empty store.
-fn model_of(batch: &Batch) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
+fn expected_entries(batch: &Batch) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
     let mut entries = std::collections::BTreeMap::new();
     let mut data = &batch.data[..];
     for (revision, header) in batch.headers.iter().enumerate() {

@@ -9,8 +9,8 @@ use crate::support::batches::{Batch, GROUP, LogBuilder, parse_records};
 use crate::support::stores::{IDENTITY, WITHOUT_RESULTS};
 use crate::support::waiting::wait_until;
 
-const FLUSHES: usize = 14; // Each flush adds a file, and compaction starts at 12 files.
-const KEYS: usize = 64;
+const FLUSH_COUNT: usize = 14; // Each flush adds a file, and compaction starts at 12 files.
+const KEY_COUNT: usize = 64;
 
 fn open(dir: &tempfile::TempDir) -> Store {
     let options = StoreOptions {
@@ -22,9 +22,9 @@ fn open(dir: &tempfile::TempDir) -> Store {
 
 /// Returns the writes of round `n`, about 1 MiB. They overwrite the values of earlier rounds, and
 /// delete every fourth key.
-fn round(n: usize) -> Batch {
+fn batch_for_round(n: usize) -> Batch {
     let value = vec![n as u8; 16 * 1024];
-    (0..KEYS).fold(Batch::new(), |batch, key| {
+    (0..KEY_COUNT).fold(Batch::new(), |batch, key| {
         let name = format!("key-{key:03}");
         match (key + n).is_multiple_of(4) {
             true => batch.delete(name.as_bytes()),
@@ -83,8 +83,8 @@ fn background_compaction_preserves_the_state() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir);
     let mut log = LogBuilder::default();
-    for n in 0..FLUSHES {
-        let record = log.record(&[round(n)]);
+    for n in 0..FLUSH_COUNT {
+        let record = log.record(&[batch_for_round(n)]);
         store
             .apply(
                 GROUP,
@@ -131,12 +131,12 @@ fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
     store.flush().unwrap();
     let before = store.status().bytes;
     assert!(before > 15 << 20, "{before} bytes");
-    let sibling_digest = store.digest(GROUP).unwrap();
+    let parent_digest = store.digest(GROUP).unwrap();
     store.remove(/* group */ 2, /* replica_id */ 1).unwrap();
     store.collect_garbage().unwrap();
     wait_until(|| store.status().bytes <= before * 2 / 3);
     store.flush().unwrap(); // The flush clears the cached digest, so that it is recomputed.
-    assert_eq!(store.digest(GROUP).unwrap(), sibling_digest);
+    assert_eq!(store.digest(GROUP).unwrap(), parent_digest);
 }
 
 /// Returns a batch with 1 MiB of incompressible values.

@@ -72,11 +72,14 @@ fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
 /// Checks that a cached read (from memory only, without a snapshot) returns a record number between
 /// those of two read snapshots, one taken before it and one after.
 fn check_cached_read(store: &Store) {
-    let record = || store.read_snapshot(GROUP).unwrap().revision() / u64::from(KEYS);
-    let (before, mut value) = (record(), Vec::new());
+    let current_record = || store.read_snapshot(GROUP).unwrap().revision() / u64::from(KEYS);
+    let (before, mut value) = (current_record(), Vec::new());
     if store.get_cached(GROUP, &[0], &mut value).unwrap() == CachedRead::Found {
         let found = u64::from_le_bytes(value.try_into().unwrap());
-        assert!((before..=record()).contains(&found), "{found}, {before}");
+        assert!(
+            (before..=current_record()).contains(&found),
+            "{found}, {before}"
+        );
     }
 }
 
@@ -107,11 +110,11 @@ fn read_from_snapshot(store: &Store, snapshot: &ReadSnapshot, tier: ReadTier) ->
     let batch = encode_read_batch(&keys, /* no_values */ false);
     // `read` returns false if `tier` is `Memory` and a key is not cached. Then retry with disk
     // access.
-    let found = store.read(snapshot, &batch, tier, &mut out).unwrap()
+    let is_served = store.read(snapshot, &batch, tier, &mut out).unwrap()
         || store
             .read(snapshot, &batch, ReadTier::All, &mut out)
             .unwrap();
-    assert!(found);
+    assert!(is_served);
     let (revision, entries) = decode_read_result(&out);
     (revision, entries.into_iter().flatten().collect())
 }

@@ -32,7 +32,7 @@ fn digest(db: &TestStore) -> String {
 type BatchSpec = (u8, u8, u8, u8);
 
 /// Returns a store whose log has one unapplied record for each spec.
-fn build_log(specs: &[BatchSpec]) -> TestStore {
+fn store_with_unapplied_log(specs: &[BatchSpec]) -> TestStore {
     let mut db = new_store();
     // The id and the last sequence number of each session.
     let mut sessions: Vec<(u64, u64)> = Vec::new();
@@ -72,7 +72,7 @@ fn build_log(specs: &[BatchSpec]) -> TestStore {
 /// Applies the records in apply batches of the given sizes, cycling through the sizes. Two values
 /// are special: 0 means a crash, and 9 a flush. If there are no sizes, applies all records at once.
 fn apply_in_batches(specs: &[BatchSpec], batch_sizes: &[usize]) -> TestStore {
-    let mut db = build_log(specs);
+    let mut db = store_with_unapplied_log(specs);
     let mut batch_sizes = batch_sizes.iter().cycle();
     while (db.applied().index as usize) < db.records.len() {
         let start = db.applied().index as usize;
@@ -85,12 +85,12 @@ fn apply_in_batches(specs: &[BatchSpec], batch_sizes: &[usize]) -> TestStore {
                     .len()
                     .min(start + batch_size.map_or(usize::MAX / 2, |&n| n));
                 let bytes = db.records[start..end].concat();
-                let mut build_log = batches::parse_records(&bytes);
+                let mut records = batches::parse_records(&bytes);
                 let store = db.store();
                 store
                     .apply(
                         GROUP,
-                        &mut build_log,
+                        &mut records,
                         stores::WITHOUT_RESULTS,
                         &mut Vec::new(),
                     )
@@ -139,17 +139,17 @@ proptest! {
 #[test]
 fn the_digest_does_not_depend_on_flushes_or_compactions() {
     let mut flushed = new_store();
-    let mut plain = new_store();
+    let mut unflushed = new_store();
     for n in 0..20u8 {
-        for db in [&mut flushed, &mut plain] {
+        for db in [&mut flushed, &mut unflushed] {
             db.apply_one(Batch::new().put(&[b'k', n % 3], &[n]));
         }
-        assert_eq!(digest(&flushed), digest(&plain));
+        assert_eq!(digest(&flushed), digest(&unflushed));
         flushed.store().flush().unwrap();
-        assert_eq!(digest(&flushed), digest(&plain));
+        assert_eq!(digest(&flushed), digest(&unflushed));
     }
     flushed.reopen();
-    assert_eq!(digest(&flushed), digest(&plain));
+    assert_eq!(digest(&flushed), digest(&unflushed));
 }
 
 /// The digest covers all state that affects how later entries are applied, not only the keys.
@@ -169,7 +169,7 @@ fn sessions_and_the_applied_index_affect_the_digest() {
     digests.insert(digest(&db));
     assert_eq!(digests.len(), 4);
     // The same data at the same index and revision, written with and without a session.
-    let written = |new_batch: fn(u64) -> Batch| {
+    let digest_after_put = |new_batch: fn(u64) -> Batch| {
         let mut db = new_store();
         db.apply_one(Batch::register());
         db.apply_one(new_batch(1).put(b"k", b"v"));
@@ -177,8 +177,8 @@ fn sessions_and_the_applied_index_affect_the_digest() {
         digest(&db)
     };
     assert_ne!(
-        written(|id| Batch::in_session(id, 1, 0)),
-        written(|_| Batch::new())
+        digest_after_put(|id| Batch::in_session(id, 1, 0)),
+        digest_after_put(|_| Batch::new())
     );
     // An empty store and an unknown group have a digest too, at applied index 0.
     assert_eq!(new_store().store().digest(GROUP).unwrap().0.index, 0);

@@ -173,7 +173,7 @@ fn replay_after_a_crash_produces_the_same_replies() {
         let batch = Batch::in_session(id, n, 8).increment(b"n", 1);
         execute(db, &[batch.put_previous(b"k", &[n as u8])])
     };
-    let before: Vec<_> = (9..=12).map(|n| duplicate(&mut db, n)).collect();
+    let duplicate_replies: Vec<_> = (9..=12).map(|n| duplicate(&mut db, n)).collect();
     fail_to_write(&db);
     db.reopen();
     assert_eq!(db.applied().index, 7, "only flushed state is recovered");
@@ -184,7 +184,7 @@ fn replay_after_a_crash_produces_the_same_replies() {
         let found = execute_last(&db).unwrap();
         match n {
             0..13 => assert_eq!(found, original_replies[n - 1], "record {n}"),
-            _ => assert_eq!(found, before[n - 13], "duplicate in record {n}"),
+            _ => assert_eq!(found, duplicate_replies[n - 13], "duplicate in record {n}"),
         }
     }
     for n in 9..=12 {
@@ -336,12 +336,12 @@ fn a_put_invalidates_the_empty_range_cache() {
     // A queue of nine keys with the prefix `q/`. The key `q0` is the first one after that prefix.
     let jobs = (0..9u8).fold(Batch::new(), |batch, n| batch.put(&[b'q', b'/', n], b""));
     execute(&mut db, &[jobs.put(b"q0", b"")]);
-    for written in [true, false, true] {
+    for writes_put_first in [true, false, true] {
         db.store().write(GROUP, /* no_slowdown */ false).unwrap();
         assert_eq!(delete_range(&mut db, 1, false), CommandResult::number(1));
         assert_eq!(delete_range(&mut db, 1, true), CommandResult::number(1));
         execute(&mut db, &[Batch::new().put(b"q/\0", b"again")]);
-        if written {
+        if writes_put_first {
             db.store().write(GROUP, /* no_slowdown */ false).unwrap();
         }
         assert_eq!(delete_range(&mut db, 2, false), CommandResult::number(2));

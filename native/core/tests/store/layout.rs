@@ -67,7 +67,7 @@ fn keys_and_values_have_their_documented_form() {
     let result = [&[24, 0, 0, 0][..], &[0; 16], &7u64.to_le_bytes()].concat();
     // For each unacknowledged batch: its first revision, its command count (u32), and whether its
     // results are stored (u8).
-    let window = [
+    let unacknowledged_batches = [
         &u64_bytes(&[3])[..],
         &[1, 0, 0, 0, 1],
         &u64_bytes(&[4]),
@@ -80,7 +80,7 @@ fn keys_and_values_have_their_documented_form() {
         &[1][..],
         &u64_bytes(&[SECRET_HASH, 2, 0, 4]),
         &[2, 0, 0, 0],
-        &window,
+        &unacknowledged_batches,
     ]
     .concat();
     let expected: RawRows = [

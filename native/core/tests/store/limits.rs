@@ -144,7 +144,7 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
     );
     // Applies the last `last_batch_size` records as one apply batch, and returns the statuses of
     // the last record's commands.
-    let state = |last_batch_size: usize| {
+    let last_record_statuses = |last_batch_size: usize| {
         let db = TestStore::new();
         for record in &records[..records.len() - last_batch_size] {
             db.store()
@@ -175,9 +175,9 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
         let replies = decode_replies(&out).pop().unwrap().1;
         [statuses(&replies[0].results), statuses(&replies[1].results)]
     };
-    let single_record = state(1);
+    let single_record = last_record_statuses(1);
     assert_eq!(single_record[1], [0, 0, 4]);
-    assert_eq!(state(2), single_record);
+    assert_eq!(last_record_statuses(2), single_record);
 }
 
 #[test]

@@ -15,12 +15,12 @@ use crate::support::time_and_watch::Watcher;
 /// 16-byte id of the requester. `LOCK` and `RENEW` return the fencing token, or 0 if the client
 /// does not hold the lock; such a `LOCK` joins the queue. `UNLOCK` returns 1 on success, and
 /// otherwise 0.
-fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ms: i64) -> i64 {
+fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ttl_ms: i64) -> i64 {
     let group = *shards.store().groups().last().unwrap_or(&GROUP);
     shards
         .apply_one(
             group,
-            Batch::new().command(kind, 0, 0, b"lock", &[client; 16], ms),
+            Batch::new().command(kind, 0, 0, b"lock", &[client; 16], ttl_ms),
         )
         .results[0]
         .number

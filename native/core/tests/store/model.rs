@@ -110,7 +110,7 @@ impl Harness {
         commands.iter().fold(empty_batch, add_command)
     }
 
-    fn record(&mut self, specs: &[BatchSpec]) {
+    fn append_record(&mut self, specs: &[BatchSpec]) {
         let mut revision = self.db.log.next_revision;
         let mut batches = Vec::new();
         let mut expected = Vec::new();
@@ -193,12 +193,12 @@ impl Harness {
         self.write()
     }
 
-    fn crash(&mut self, batch_size: usize) -> Result<(), TestCaseError> {
+    fn crash(&mut self, records_per_call: usize) -> Result<(), TestCaseError> {
         self.db.reopen();
         self.written = self.db.applied().index as usize;
         (self.executed, self.write_failed) = (self.written, false);
         while self.executed < self.expected.len() {
-            self.execute(batch_size)?;
+            self.execute(records_per_call)?;
         }
         Ok(())
     }
@@ -253,7 +253,7 @@ proptest! {
         let mut harness = Harness::new();
         for step in &steps {
             match step {
-                Step::Record(specs) => harness.record(specs),
+                Step::Record(specs) => harness.append_record(specs),
                 // There are never more records than steps, so this executes all of them.
                 Step::Execute => harness.execute(steps.len())?,
                 Step::Write(false) => harness.failed_write()?,

@@ -62,7 +62,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
     assert_eq!(store.flushed_index(GROUP), 1);
     apply(&store, &second);
     // Updates `flushed_index` after any flush that RocksDB started itself.
-    store.refresh_flushed().unwrap();
+    store.refresh_flushed_indexes().unwrap();
     assert_eq!(
         (store.applied(GROUP).index, store.flushed_index(GROUP)),
         (2, 1)
@@ -96,7 +96,7 @@ fn a_background_flush_advances_the_flushed_index() {
     }
     // The last memtable may never fill up, so wait only for the first flush.
     wait_until(|| {
-        store.refresh_flushed().unwrap();
+        store.refresh_flushed_indexes().unwrap();
         store.flushed_index(GROUP) > 0
     });
     let flushed = store.flushed_index(GROUP);
@@ -186,7 +186,7 @@ fn the_compression_setting_can_change_between_restarts() {
     }
 }
 
-fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
+fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     let all = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path());
@@ -195,7 +195,7 @@ fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
 }
 
 /// Creates a store in `dir` that has SST files.
-fn store_with_tables(dir: &Path) {
+fn create_store_with_sst_files(dir: &Path) {
     let store = open(dir).unwrap();
     let batch = (0..100u8).fold(Batch::new(), |batch, n| batch.put(&[n], &[n; 500]));
     apply(&store, &LogBuilder::default().record(&[batch]));
@@ -210,10 +210,10 @@ fn corrupted_files_fail_the_open_and_are_not_repaired() {
             fs::write(dir.join("CURRENT"), "MANIFEST-999999\n").unwrap()
         }),
         ("an SST file is missing", |dir| {
-            fs::remove_file(&files(dir, ".sst")[0]).unwrap()
+            fs::remove_file(&files_with_suffix(dir, ".sst")[0]).unwrap()
         }),
         ("an SST file is truncated", |dir| {
-            let table = &files(dir, ".sst")[0];
+            let table = &files_with_suffix(dir, ".sst")[0];
             let bytes = fs::read(table).unwrap();
             fs::write(table, &bytes[..bytes.len() / 2]).unwrap();
         }),
@@ -224,7 +224,7 @@ fn corrupted_files_fail_the_open_and_are_not_repaired() {
     ];
     for (name, corrupt) in corruptions {
         let dir = tempfile::tempdir().unwrap();
-        store_with_tables(dir.path());
+        create_store_with_sst_files(dir.path());
         corrupt(dir.path());
         match open(dir.path()) {
             Err(StoreError::Corrupted { .. }) => {}
@@ -237,8 +237,8 @@ fn corrupted_files_fail_the_open_and_are_not_repaired() {
 #[test]
 fn a_flipped_bit_in_an_sst_file_is_detected_on_read() {
     let dir = tempfile::tempdir().unwrap();
-    store_with_tables(dir.path());
-    let table = files(dir.path(), ".sst")
+    create_store_with_sst_files(dir.path());
+    let table = files_with_suffix(dir.path(), ".sst")
         .into_iter()
         .max_by_key(|path| fs::metadata(path).unwrap().len())
         .unwrap();

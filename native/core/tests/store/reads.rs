@@ -270,7 +270,7 @@ fn pages_are_bounded_in_bytes_but_never_empty() {
             .put(b"c", &[0; 10]),
     );
     // Returns the number of entries and the encoded size of the first page.
-    let sizes = |page_bytes| {
+    let count_and_size = |page_bytes| {
         let mut out = Vec::new();
         db.store()
             .scan(
@@ -286,11 +286,11 @@ fn pages_are_bounded_in_bytes_but_never_empty() {
             .unwrap();
         (batches::decode_scan_page(&out).entries.len(), out.len())
     };
-    assert_eq!(sizes(0).0, 1);
-    let (entries, bytes) = sizes(u32::MAX);
+    assert_eq!(count_and_size(0).0, 1);
+    let (entries, bytes) = count_and_size(u32::MAX);
     assert_eq!(entries, 3);
-    assert_eq!(sizes(bytes as u32), (3, bytes));
-    assert_eq!(sizes(bytes as u32 - 1).0, 2);
+    assert_eq!(count_and_size(bytes as u32), (3, bytes));
+    assert_eq!(count_and_size(bytes as u32 - 1).0, 2);
 }
 
 #[test]
@@ -364,12 +364,16 @@ fn the_bytes_fetched_for_one_read_are_bounded() {
         let entries = decode_read_result(&out).1.into_iter();
         entries.map(Option::unwrap).collect::<Vec<Entry>>()
     };
-    let same = vec![&[7u8][..]; 16_384];
-    let entries = read(&same, false);
+    let repeated_key = vec![&[7u8][..]; 16_384];
+    let entries = read(&repeated_key, false);
     // Only three copies of the value fit in the reply. Key 7 was the eighth write.
     assert_eq!(entries.iter().filter(|e| e.value.is_some()).count(), 3);
     assert!(entries.iter().all(|entry| entry.revision == 8));
-    assert!(read(&same, true).iter().all(|entry| entry.revision == 8));
+    assert!(
+        read(&repeated_key, true)
+            .iter()
+            .all(|entry| entry.revision == 8)
+    );
     let keys: Vec<[u8; 1]> = (0..40u8).map(|key| [key]).collect();
     let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
     let revisions: Vec<u64> = read(&keys, false).iter().map(|e| e.revision).collect();
@@ -382,11 +386,11 @@ fn the_bytes_fetched_for_one_read_are_bounded() {
     // `read_cached_within` subtracts the bytes that it examines from the caller's budget, and
     // returns false once a read no longer fits.
     let (mut budget, mut out) = (3 << 20, Vec::new());
-    let one = encode_read_batch(&[&[39]], false);
+    let one_key_batch = encode_read_batch(&[&[39]], false);
     let mut fits = || {
         let store = db.store();
         store
-            .read_cached_within(&snapshot, &one, &mut budget, &mut out)
+            .read_cached_within(&snapshot, &one_key_batch, &mut budget, &mut out)
             .unwrap()
     };
     assert_eq!([(); 4].map(|()| fits()), [true, true, false, false]);

@@ -21,7 +21,7 @@ type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Returns the rows and the applied position of a state with `sessions` client sessions, in which
 /// every key has `value`.
-fn state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> (Rows, AppliedPosition) {
+fn build_state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> (Rows, AppliedPosition) {
     let mut db = TestStore::new();
     for _ in 0..sessions {
         db.apply_one(Batch::register());
@@ -47,15 +47,15 @@ fn rows_of(store: &Store) -> (Rows, AppliedPosition) {
     (found, export.applied())
 }
 
-fn add(store: &Store, staged: &StagedState, rows: &[(Vec<u8>, Vec<u8>)]) {
+fn add_to_staged(store: &Store, staged: &StagedState, rows: &[(Vec<u8>, Vec<u8>)]) {
     let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
     store.add_rows(staged, &mut rows).unwrap();
 }
 
-fn replace(store: &Store, (rows, applied): &(Rows, AppliedPosition)) {
+fn replace_state(store: &Store, (rows, applied): &(Rows, AppliedPosition)) {
     let staged = store.create_staged_state();
     for chunk in rows.chunks(7) {
-        add(store, &staged, chunk);
+        add_to_staged(store, &staged, chunk);
     }
     store
         .install_state(GROUP, &staged, KeyRange::default(), *applied, b"")
@@ -64,7 +64,7 @@ fn replace(store: &Store, (rows, applied): &(Rows, AppliedPosition)) {
 
 #[test]
 fn an_imported_state_completely_replaces_the_old_one() {
-    let new = state(b"new", 10..60, 5);
+    let new = build_state(b"new", 10..60, 5);
     assert!(
         new.0
             .iter()
@@ -87,7 +87,7 @@ fn an_imported_state_completely_replaces_the_old_one() {
         .unwrap();
     assert_eq!(db.get(b"key-005").unwrap().1, b"old"); // The key is now in the row cache.
     assert_eq!(db.get(b"key-015").unwrap().1, b"old");
-    replace(db.store(), &new);
+    replace_state(db.store(), &new);
     assert_eq!(rows_of(db.store()), new);
     assert_eq!(
         (db.store().applied(GROUP), db.store().flushed_index(GROUP)),
@@ -115,11 +115,11 @@ fn an_imported_state_completely_replaces_the_old_one() {
 
 #[test]
 fn a_staged_state_is_invisible_until_activated_and_discarded_after_a_crash() {
-    let new = state(b"new", 0..20, 3);
+    let new = build_state(b"new", 0..20, 3);
     let mut db = TestStore::new();
     db.apply_one(Batch::new().put(b"key-001", b"old"));
     let staged = db.store().create_staged_state();
-    add(db.store(), &staged, &new.0[..5]);
+    add_to_staged(db.store(), &staged, &new.0[..5]);
     assert_eq!(db.get(b"key-001").unwrap().1, b"old");
     db.apply_one(Batch::new().put(b"key-002", b"later"));
     assert_eq!(db.get(b"key-002").unwrap().1, b"later");
@@ -133,10 +133,10 @@ fn a_staged_state_is_invisible_until_activated_and_discarded_after_a_crash() {
     assert!(db.store().status().keys_estimate < rows);
     // A staged state that is abandoned is deleted too.
     let staged = db.store().create_staged_state();
-    add(db.store(), &staged, &new.0);
+    add_to_staged(db.store(), &staged, &new.0);
     db.store().discard_staged_state(staged);
     db.store().collect_garbage().unwrap();
-    replace(db.store(), &new);
+    replace_state(db.store(), &new);
     assert_eq!(rows_of(db.store()), new);
 }
 
@@ -150,8 +150,8 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
     let snapshot = db.store().read_snapshot(GROUP).unwrap();
     let old = rows_of(db.store());
     let mut export = db.store().export(GROUP).unwrap();
-    let new = state(b"new", 0..20, 3);
-    replace(db.store(), &new);
+    let new = build_state(b"new", 0..20, 3);
+    replace_state(db.store(), &new);
     db.store().collect_garbage().unwrap();
     let mut out = Vec::new();
     let batch = encode_read_batch(&[b"key-025"], /* no_values */ false);
@@ -179,7 +179,7 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
 
 #[test]
 fn each_step_can_be_retried_after_a_failed_write() {
-    let new = state(b"new", 0..20, 3);
+    let new = build_state(b"new", 0..20, 3);
     let db = TestStore::new();
     let retry = |operation: &dyn Fn() -> Result<(), StoreError>| {
         db.disk.fail_next_writes(1);
@@ -208,10 +208,10 @@ fn each_step_can_be_retried_after_a_failed_write() {
 
 #[test]
 fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
-    let old = state(b"old", 0..80, 3);
-    let new = state(b"new", 0..80, 9);
+    let old = build_state(b"old", 0..80, 3);
+    let new = build_state(b"new", 0..80, 9);
     let db = TestStore::new();
-    replace(db.store(), &old);
+    replace_state(db.store(), &old);
     let (done, reads_checked) = (AtomicBool::new(false), AtomicU64::new(0));
     let keys: Vec<Vec<u8>> = (0..80)
         .map(|key| format!("key-{key:03}").into_bytes())
@@ -259,7 +259,7 @@ fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
             });
         }
         for round in 0..60 {
-            replace(db.store(), if round % 2 == 0 { &new } else { &old });
+            replace_state(db.store(), if round % 2 == 0 { &new } else { &old });
             db.store().collect_garbage().unwrap();
         }
         while reads_checked.load(Ordering::Relaxed) < 100 {

@@ -16,33 +16,33 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
     };
     let mut db = TestStore::with_limits(limits);
     db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
-    let pin = ScanRequest {
+    let pin_request = ScanRequest {
         limit: 1,
         snapshot: 1,
         ..ScanRequest::default()
     };
-    let page = |id| ScanRequest {
+    let page_request = |id| ScanRequest {
         limit: 1,
         snapshot: id,
         ..ScanRequest::default()
     };
-    let a = db.try_scan(&pin, /* now_ms */ 0).unwrap().snapshot;
-    let b = db.try_scan(&pin, /* now_ms */ 0).unwrap().snapshot;
+    let a = db.try_scan(&pin_request, /* now_ms */ 0).unwrap().snapshot;
+    let b = db.try_scan(&pin_request, /* now_ms */ 0).unwrap().snapshot;
     assert_ne!(a, b);
     assert_eq!(
-        db.try_scan(&pin, /* now_ms */ 50).err(),
+        db.try_scan(&pin_request, /* now_ms */ 50).err(),
         Some(StoreError::TooManySnapshots)
     );
-    assert!(db.try_scan(&page(a), /* now_ms */ 100).is_ok());
+    assert!(db.try_scan(&page_request(a), /* now_ms */ 100).is_ok());
     assert_eq!(
-        db.try_scan(&page(b), /* now_ms */ 101).err(),
+        db.try_scan(&page_request(b), /* now_ms */ 101).err(),
         Some(StoreError::SnapshotLost)
     );
-    assert!(db.try_scan(&page(a), /* now_ms */ 200).is_ok());
-    assert!(db.try_scan(&pin, /* now_ms */ 200).is_ok());
+    assert!(db.try_scan(&page_request(a), /* now_ms */ 200).is_ok());
+    assert!(db.try_scan(&pin_request, /* now_ms */ 200).is_ok());
     db.store().close_scan_snapshot(a);
     assert_eq!(
-        db.try_scan(&page(a), /* now_ms */ 200).err(),
+        db.try_scan(&page_request(a), /* now_ms */ 200).err(),
         Some(StoreError::SnapshotLost)
     );
     db.store().expire_scan_snapshots(/* now_ms */ 301);
@@ -54,12 +54,12 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
 fn scan_snapshot_ids_are_not_sequential() {
     let mut db = TestStore::new();
     db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
-    let pin = ScanRequest {
+    let pin_request = ScanRequest {
         limit: 1,
         snapshot: 1,
         ..ScanRequest::default()
     };
-    let ids: Vec<u64> = (0..8).map(|_| db.scan(&pin).snapshot).collect();
+    let ids: Vec<u64> = (0..8).map(|_| db.scan(&pin_request).snapshot).collect();
     for pair in ids.windows(2) {
         assert!(pair[0].abs_diff(pair[1]) > 1 << 20, "{ids:?}");
     }
@@ -69,7 +69,7 @@ fn scan_snapshot_ids_are_not_sequential() {
 /// snapshot.
 #[test]
 fn scan_snapshot_ids_differ_between_restarts() {
-    let open = |seed| {
+    let first_id_with_seed = |seed| {
         let disk = eraft_core::store::MemoryDisk::new().unwrap();
         let options = eraft_core::store::StoreOptions {
             snapshot_id_seed: seed,
@@ -95,7 +95,7 @@ fn scan_snapshot_ids_differ_between_restarts() {
         .snapshot
     };
     // Each start of a node uses a new seed.
-    let ids = [0, 1, u64::MAX].map(open);
+    let ids = [0, 1, u64::MAX].map(first_id_with_seed);
     // Ids 0 and 1 are reserved, and an id must be a safe integer in JavaScript.
     assert!(ids[0] != ids[1] && ids[1] != ids[2] && ids.iter().all(|id| (2..1 << 53).contains(id)));
 }

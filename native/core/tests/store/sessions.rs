@@ -198,11 +198,11 @@ fn results_survive_a_flush_and_a_crash() {
         if flush {
             db.store().flush().unwrap();
         }
-        db.crash();
+        db.crash_and_replay();
         assert_eq!(db.apply_one(batch()), first, "flushed: {flush}");
         db.apply_one(Batch::in_session(id, 2, 1).put(b"x", b"y"));
         db.store().flush().unwrap();
-        db.crash();
+        db.crash_and_replay();
         assert_eq!(db.apply_one(batch()), rejected(3, 2, 2));
     }
 }
@@ -260,7 +260,7 @@ fn the_least_recently_used_session_is_evicted() {
     assert_eq!(db.store().status().sessions, Some(2));
     // Eviction also works within one apply batch, and after a crash.
     db.store().flush().unwrap();
-    db.crash();
+    db.crash_and_replay();
     let replies = db.apply(&[
         Batch::register(),
         Batch::in_session(c, 1, 0).put(b"k", b"c"),

@@ -87,7 +87,7 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
     let mut shards = ShardedStore::new();
     shards.apply_one(GROUP, put(&["a", "z"]));
     shards.split(GROUP, 2, b"m");
-    let with_range = |first: &[u8], end: &[u8]| {
+    let delete_range = |first: &[u8], end: &[u8]| {
         Batch::new().delete_range(
             first, end, /* no limit */ -1, /* from_end */ false,
         )
@@ -100,8 +100,8 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
         Batch::new().increment(b"z", 1),
         transaction(b"m"),
         Batch::new().transact(2).exists(b"z").put(b"a", b"2"),
-        with_range(b"", b""),
-        with_range(b"a", b"ma"),
+        delete_range(b"", b""),
+        delete_range(b"a", b"ma"),
         Batch {
             system: true,
             ..put(&["a"])
@@ -120,8 +120,8 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
     assert_eq!(shards.value(2, b"z").unwrap(), b"1");
     for batch in [
         transaction(b"lz"),
-        with_range(b"", b"m"),
-        with_range(b"b", b"c"),
+        delete_range(b"", b"m"),
+        delete_range(b"b", b"c"),
     ] {
         assert_eq!(
             shards.apply_one(GROUP, batch.clone()).status,
@@ -130,8 +130,8 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
         );
     }
     for (batch, status) in [
-        (with_range(b"m", b""), 0),
-        (with_range(b"", b""), STATUS_WRONG_SHARD),
+        (delete_range(b"m", b""), 0),
+        (delete_range(b"", b""), STATUS_WRONG_SHARD),
     ] {
         assert_eq!(shards.apply_one(2, batch).status, status);
     }

@@ -124,9 +124,9 @@ impl Model {
     /// valid only for the first split, which hands all client keys to the child and sets the
     /// parent's `system` flag.
     fn split(&mut self, key: &Key) -> Option<Model> {
-        let whole = self.start.is_empty() && self.end.is_empty() && !self.system;
-        let inside = !key.is_empty() && self.contains(key) && *key > self.start;
-        if !(inside || key.is_empty() && whole) {
+        let owns_all_keys = self.start.is_empty() && self.end.is_empty() && !self.system;
+        let is_inside = !key.is_empty() && self.contains(key) && *key > self.start;
+        if !(is_inside || key.is_empty() && owns_all_keys) {
             return None;
         }
         let split_off = Model {
@@ -160,10 +160,10 @@ impl Harness {
     }
 
     /// Appends a record to the group's log without applying it.
-    fn record(&mut self, group: u32, batch: &Batch) {
-        let journal = self.shards.logs.get_mut(&group).unwrap();
-        let record = journal.log.record(std::slice::from_ref(batch));
-        journal.records.push(record);
+    fn append_record(&mut self, group: u32, batch: &Batch) {
+        let group_log = self.shards.logs.get_mut(&group).unwrap();
+        let record = group_log.builder.record(std::slice::from_ref(batch));
+        group_log.records.push(record);
     }
 
     fn apply(&mut self, group: u32) {
@@ -231,7 +231,7 @@ impl Harness {
                         }
                     });
                 model.write(&batch, operations);
-                self.record(group, &batch);
+                self.append_record(group, &batch);
             }
             Step::Register(selector) => {
                 let group = self.group(*selector);
@@ -247,7 +247,7 @@ impl Harness {
                     system,
                     ..Batch::register()
                 };
-                self.record(group, &batch);
+                self.append_record(group, &batch);
             }
             Step::Split(selector, child_id, key) => {
                 self.split(self.group(*selector), *child_id, key)
@@ -299,11 +299,12 @@ impl Harness {
         let model = self.models.get_mut(&group).unwrap();
         let split_off = (child_id != group).then(|| model.split(key)).flatten();
         let child_model = split_off.filter(|_| !self.used_group_ids.contains(&child_id));
-        let journal = self.shards.logs.get_mut(&group).unwrap();
-        let record = journal
-            .log
-            .raw_record(KIND_SPLIT, &payload.encode(), /* count */ 0);
-        journal.records.push(record);
+        let group_log = self.shards.logs.get_mut(&group).unwrap();
+        let record =
+            group_log
+                .builder
+                .raw_record(KIND_SPLIT, &payload.encode(), /* count */ 0);
+        group_log.records.push(record);
         self.apply(group);
         let children = self.shards.adopt_children();
         assert_eq!(children.len(), usize::from(child_model.is_some()));

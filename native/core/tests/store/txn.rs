@@ -48,10 +48,10 @@ impl ShardedStore {
         let highest = self
             .logs
             .values()
-            .map(|group_log| group_log.log.next_revision)
+            .map(|group_log| group_log.builder.next_revision)
             .max()
             .unwrap();
-        self.logs.get_mut(&group).unwrap().log.next_revision = highest;
+        self.logs.get_mut(&group).unwrap().builder.next_revision = highest;
     }
 
     /// Locks keys on the participant and returns the read set. Each byte of `keys` is one key.
@@ -93,11 +93,11 @@ impl ShardedStore {
     fn decide_and_resolve(
         &mut self,
         lock_id: &[u8],
-        number: i64,
+        chunk_index: i64,
         group: u32,
         key: &[u8],
     ) -> Option<Vec<u8>> {
-        let payload = self.txn_step(COORDINATOR, DECIDE, b"", lock_id, number)?;
+        let payload = self.txn_step(COORDINATOR, DECIDE, b"", lock_id, chunk_index)?;
         self.raise_revision(group);
         self.txn_step(group, RESOLVE, key, &payload, 0)
     }
@@ -183,7 +183,7 @@ fn an_import_requires_the_current_term_and_a_later_revision() {
     // Rejected, because the coordinator's revision is not yet above that of the prepare. This
     // command itself raises it enough for the next attempts.
     assert_eq!(shards.txn_step(COORDINATOR, IMPORT, b"", payload, 1), None);
-    shards.logs.get_mut(&COORDINATOR).unwrap().log.term = 2;
+    shards.logs.get_mut(&COORDINATOR).unwrap().builder.term = 2;
     assert_eq!(
         [1, 2].map(|term| shards
             .txn_step(COORDINATOR, IMPORT, b"", payload, term)

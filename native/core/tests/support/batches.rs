@@ -228,13 +228,13 @@ pub fn parse_records(bytes: &[u8]) -> impl Iterator<Item = RecordView<'_>> {
     record::records(bytes).map(|record| record.expect("a valid record"))
 }
 
-pub fn encode_read_batch(keys: &[&[u8]], no_values: bool) -> Vec<u8> {
+pub fn encode_read_batch(keys: &[&[u8]], omit_values: bool) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     let data = builder.create_vector(&keys.concat());
     let lengths: Vec<u32> = keys.iter().map(|key| key.len() as u32).collect();
     let key_lengths = builder.create_vector(&lengths);
     let arguments = fbs::ReadBatchArgs {
-        flags: u8::from(no_values),
+        flags: u8::from(omit_values),
         key_lengths: Some(key_lengths),
         data: Some(data),
         ..Default::default()

@@ -138,9 +138,9 @@ impl Model {
                 kind::TRANSACT => results.extend(self.transact(parts, revision)),
                 kind::DELETE_RANGE => results.push(self.delete_range(command)),
                 _ => {
-                    let before = entry(&self.entries, &command.key);
+                    let previous_entry = entry(&self.entries, &command.key);
                     let mut result = execute_operation(&mut self.entries, command, revision);
-                    result.entry = before.filter(|_| command.flags & flag::PREVIOUS != 0);
+                    result.entry = previous_entry.filter(|_| command.flags & flag::PREVIOUS != 0);
                     results.push(result);
                 }
             }
@@ -183,9 +183,9 @@ impl Model {
             };
             return [vec![summary], failed].concat();
         }
-        let mut after = self.entries.clone();
+        let mut updated_entries = self.entries.clone();
         for (position, operation) in operations.iter().enumerate() {
-            let result = execute_operation(&mut after, operation, revision);
+            let result = execute_operation(&mut updated_entries, operation, revision);
             if result.status != 0 {
                 return vec![CommandResult {
                     number: position as i64,
@@ -193,7 +193,7 @@ impl Model {
                 }];
             }
         }
-        self.entries = after;
+        self.entries = updated_entries;
         vec![CommandResult::default()]
     }
 

@@ -137,15 +137,15 @@ pub fn decode_replies(mut remaining: &[u8]) -> Vec<(u64, Vec<Reply>)> {
         let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
         let (index, batches, bytes) = (u64_at(0), u32_at(16), u32_at(20) as usize);
         let mut payload = &remaining[24..24 + bytes];
-        let mut found = Vec::new();
+        let mut replies = Vec::new();
         for _ in 0..batches {
             let length = u32::from_le_bytes(payload[..4].try_into().unwrap()) as usize;
             assert_eq!(payload[4..8], [0; 4]);
-            found.push(decode_reply(&payload[8..8 + length]));
+            replies.push(decode_reply(&payload[8..8 + length]));
             payload = &payload[8 + length.next_multiple_of(8)..];
         }
         assert!(payload.is_empty());
-        records.push((index, found));
+        records.push((index, replies));
         remaining = &remaining[24 + bytes..];
     }
     records

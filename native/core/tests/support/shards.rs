@@ -17,7 +17,7 @@ use super::stores::{IDENTITY, PATH, WITH_RESULTS, options};
 pub struct GroupLog {
     pub base: u64,
     /// Encodes the next record, and tracks its index, term and revision. It does not store it.
-    pub log: LogBuilder,
+    pub builder: LogBuilder,
     pub records: Vec<Vec<u8>>,
 }
 
@@ -32,7 +32,7 @@ impl ShardedStore {
         let disk = MemoryDisk::new().unwrap();
         let group_log = GroupLog {
             base: 0,
-            log: LogBuilder::default(),
+            builder: LogBuilder::default(),
             records: Vec::new(),
         };
         let mut shards = ShardedStore {
@@ -56,7 +56,7 @@ impl ShardedStore {
     /// Applies one record with these batches, and returns their replies.
     pub fn apply(&mut self, group: u32, batches: &[Batch]) -> Vec<Reply> {
         let group_log = self.logs.get_mut(&group).expect("a group");
-        let record = group_log.log.record(batches);
+        let record = group_log.builder.record(batches);
         group_log.records.push(record);
         self.catch_up(group).pop().expect("one record").1
     }
@@ -80,7 +80,7 @@ impl ShardedStore {
     pub fn split_with_payload(&mut self, group: u32, payload: &[u8]) -> Vec<SplitChild> {
         let group_log = self.logs.get_mut(&group).expect("a group");
         let record = group_log
-            .log
+            .builder
             .raw_record(KIND_SPLIT, payload, /* revisions */ 0);
         group_log.records.push(record);
         self.catch_up(group);
@@ -100,7 +100,7 @@ impl ShardedStore {
             };
             let group_log = GroupLog {
                 base: log.index,
-                log,
+                builder: log,
                 records: Vec::new(),
             };
             // A child that was lost in a crash is created again by replay, and keeps its log.
@@ -155,9 +155,10 @@ impl ShardedStore {
 
     pub fn read(&self, group: u32, keys: &[&[u8]]) -> Result<Vec<Option<Entry>>, StoreError> {
         let mut out = Vec::new();
-        let view = self.store().read_snapshot(group).unwrap();
+        let snapshot = self.store().read_snapshot(group).unwrap();
         let batch = encode_read_batch(keys, /* no_values */ false);
-        self.store().read(&view, &batch, ReadTier::All, &mut out)?;
+        self.store()
+            .read(&snapshot, &batch, ReadTier::All, &mut out)?;
         Ok(decode_read_result(&out).1)
     }
 
@@ -175,14 +176,14 @@ impl ShardedStore {
 
     /// Returns all entries of the group, as (key, revision, value).
     pub fn entries(&self, group: u32) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
-        let (scope, _) = self.store().key_range_and_size(group).expect("a state");
+        let (key_range, _) = self.store().key_range_and_size(group).expect("a state");
         let page = self.scan(
             group,
             &ScanRequest {
-                first: scope.start,
-                end: scope.end,
+                first: key_range.start,
+                end: key_range.end,
                 // Whether the group holds cluster metadata instead of client keys.
-                system: scope.system,
+                system: key_range.system,
                 ..ScanRequest::default()
             },
         );

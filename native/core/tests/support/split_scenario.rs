@@ -60,21 +60,21 @@ impl SplitScenario {
             let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* revisions */ 0);
             (LogBuilder { group, ..*log }, record)
         };
-        let mut first = LogBuilder::default();
-        write(&mut first, &["a", "h", "p", "b", "i", "q"]);
-        let (mut second, record) = split(&mut first, 2, "h");
-        write(&mut first, &["a", "c", "d"]);
-        write(&mut second, &["p", "j", "h"]);
-        let (mut third, second_split) = split(&mut second, 3, "p");
-        write(&mut second, &["h", "k"]);
-        write(&mut third, &["p", "r", "s", "q"]);
+        let mut log1 = LogBuilder::default();
+        write(&mut log1, &["a", "h", "p", "b", "i", "q"]);
+        let (mut log2, record) = split(&mut log1, 2, "h");
+        write(&mut log1, &["a", "c", "d"]);
+        write(&mut log2, &["p", "j", "h"]);
+        let (mut log3, second_split) = split(&mut log2, 3, "p");
+        write(&mut log2, &["h", "k"]);
+        write(&mut log3, &["p", "r", "s", "q"]);
         records.extend([((1, 7), record), ((2, 11), second_split)]);
         let scenario = SplitScenario {
             records,
             digests: BTreeMap::new(),
             flushes,
         };
-        assert_eq!([first.index, second.index, third.index], LAST_INDEXES);
+        assert_eq!([log1.index, log2.index, log3.index], LAST_INDEXES);
         scenario
     }
 

@@ -116,7 +116,7 @@ impl TestStore {
     }
 
     /// Simulates a crash, and replays the lost records as one apply batch.
-    pub fn crash(&mut self) {
+    pub fn crash_and_replay(&mut self) {
         self.reopen();
         let applied = self.applied();
         if applied.index < self.log.index {

@@ -49,7 +49,7 @@ pub fn key() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// One end of a key range. Empty means unbounded.
-pub fn bound() -> impl Strategy<Value = Vec<u8>> {
+pub fn range_bound() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(prop::sample::select(&[b'a', b'b', 0xff][..]), 0..3)
 }
 
@@ -58,7 +58,7 @@ pub fn value() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// A command that may also appear inside a transaction.
-pub fn operation() -> impl Strategy<Value = CommandSpec> {
+pub fn simple_command() -> impl Strategy<Value = CommandSpec> {
     prop_oneof![
         4 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, false)),
         2 => (key(), value()).prop_map(|(key, value)| CommandSpec::Append(key, value)),
@@ -78,18 +78,18 @@ pub fn condition() -> impl Strategy<Value = Condition> {
 
 /// Any command.
 pub fn command_spec() -> impl Strategy<Value = CommandSpec> {
-    let parts = (
+    let transaction_parts = (
         prop::collection::vec(condition(), 0..2),
-        prop::collection::vec(operation(), 1..4),
+        prop::collection::vec(simple_command(), 1..4),
     );
     prop_oneof![
-        8 => operation(),
+        8 => simple_command(),
         1 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, true)),
         1 => key().prop_map(|key| CommandSpec::Delete(key, true)),
-        1 => (bound(), bound(), -1i64..4, any::<bool>()).prop_map(|(first, end, limit, from_end)| {
+        1 => (range_bound(), range_bound(), -1i64..4, any::<bool>()).prop_map(|(first, end, limit, from_end)| {
             CommandSpec::DeleteRange(first, end, limit, from_end && limit >= 0)
         }),
-        3 => parts.prop_map(|(conditions, operations)| CommandSpec::Transact(conditions, operations)),
+        3 => transaction_parts.prop_map(|(conditions, operations)| CommandSpec::Transact(conditions, operations)),
     ]
 }
 
@@ -108,16 +108,21 @@ pub fn batch_spec() -> impl Strategy<Value = BatchSpec> {
 }
 
 pub fn scan() -> impl Strategy<Value = ScanRequest> {
-    (bound(), bound(), any::<bool>(), any::<bool>(), 1u32..5).prop_map(
-        |(first, end, reverse, keys_only, limit)| ScanRequest {
+    (
+        range_bound(),
+        range_bound(),
+        any::<bool>(),
+        any::<bool>(),
+        1u32..5,
+    )
+        .prop_map(|(first, end, reverse, keys_only, limit)| ScanRequest {
             first,
             end,
             reverse,
             keys_only,
             limit,
             ..ScanRequest::default()
-        },
-    )
+        })
 }
 
 pub fn add_command(batch: Batch, command_spec: &CommandSpec) -> Batch {

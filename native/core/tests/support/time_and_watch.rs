@@ -26,10 +26,10 @@ impl Batch {
 impl ShardedStore {
     /// Advances the group's log time by appending and applying one empty record per millisecond.
     pub fn advance_time(&mut self, group: u32, duration_ms: usize) {
-        let journal = self.logs.get_mut(&group).unwrap();
+        let group_log = self.logs.get_mut(&group).unwrap();
         for _ in 0..duration_ms {
-            let record = journal.log.record(&[]);
-            journal.records.push(record);
+            let record = group_log.builder.record(&[]);
+            group_log.records.push(record);
         }
         self.catch_up(group);
     }
@@ -43,11 +43,13 @@ impl ShardedStore {
             .earliest_expiry(group)
             .is_some_and(|due| due <= time)
         {
-            let mut out = Vec::new();
-            self.store().find_expired_keys(group, &mut out).unwrap();
+            let mut encoded_batch = Vec::new();
+            self.store()
+                .find_expired_keys(group, &mut encoded_batch)
+                .unwrap();
             // The output is an encoded batch of expiry commands. It is empty, and so does not
             // parse, if no key was found.
-            if let Ok(parsed) = parse_batch(&out) {
+            if let Ok(parsed) = parse_batch(&encoded_batch) {
                 assert!(parsed.count < 1_000, "{} keys in one record", parsed.count);
                 count += parsed.count as usize;
                 let batch = parsed.commands().fold(Batch::new(), |batch, command| {

@@ -29,7 +29,7 @@ pub struct RecordedWal {
     pub fs: MemoryFileSystem,
     pub history: Vec<Model>,
     /// The index up to which each group's log was compacted.
-    pub truncated: BTreeMap<u32, u64>,
+    pub compacted: BTreeMap<u32, u64>,
     /// True if some records were rewritten, that is, copied to a later segment so that their old
     /// segment could be deleted. If the copies lie after the corruption, the group may be recovered
     /// with an empty log.
@@ -55,7 +55,7 @@ impl RecordedWal {
 }
 
 /// Returns the term and the vote, without the commit index.
-pub fn vote(state: HardState) -> (u64, u64) {
+pub fn term_and_vote(state: HardState) -> (u64, u64) {
     (state.term, state.vote)
 }
 
@@ -90,7 +90,7 @@ fn matches_recovered_group(
         |missing: &[Arc<[u8]>]| missing.iter().any(|entry| !readable.contains(&entry[..]));
     let may_be_empty = missing.is_none_or(|missing| recorded.has_rewrites && is_lost(missing));
     if state.last_index == state.compacted_index && may_be_empty {
-        return state.last_index <= recorded.truncated.get(&state.group).copied().unwrap_or(0);
+        return state.last_index <= recorded.compacted.get(&state.group).copied().unwrap_or(0);
     }
     let last = model.position_at(state.last_index).unwrap_or_default();
     let kept = model.entries.get(state.compacted_index as usize..);
@@ -149,9 +149,9 @@ pub fn check_recovery(
             group_in(matching_model).hard_state,
             group_in(recorded.latest()).hard_state,
         );
-        let found = vote(state.hard_state);
+        let found = term_and_vote(state.hard_state);
         assert!(
-            found >= vote(oldest) && found <= vote(newest),
+            found >= term_and_vote(oldest) && found <= term_and_vote(newest),
             "{context}: {state:?}"
         );
         assert_eq!(
@@ -172,7 +172,7 @@ pub fn check_recovery(
         // `is_exact` means that the group cannot have acknowledged or voted beyond the reported
         // values.
         if corruption.is_exact {
-            assert_eq!(found, vote(newest), "{context}: {corruption:?}");
+            assert_eq!(found, term_and_vote(newest), "{context}: {corruption:?}");
             assert!(
                 corruption.highest_index >= recorded.latest().last(group_id),
                 "{context}: {corruption:?}"
@@ -232,9 +232,9 @@ pub fn check_repair(
     }
     let (wal, states) =
         open_with(&fs, small_options(79, &GROUPS)).unwrap_or_else(|e| panic!("{context}: {e}"));
-    let known = check_recovery(recorded, &readable, (&wal, &states), context);
+    let is_loss_known = check_recovery(recorded, &readable, (&wal, &states), context);
     assert!(
-        known.is_some(),
+        is_loss_known.is_some(),
         "{context}: the corruption was not reported"
     );
     assert_segments_preserved(&before, &fs, context);
@@ -276,7 +276,7 @@ pub fn check_repair(
     drop_group_1(&mut states);
     drop_group_1(&mut repaired);
     assert_eq!(repaired, states, "{context}");
-    known
+    is_loss_known
 }
 
 pub fn segment_files(fs: &MemoryFileSystem) -> Vec<(String, usize)> {

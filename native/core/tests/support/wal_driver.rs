@@ -32,7 +32,7 @@ pub struct WalDriver {
     /// The last position in `history` whose votes are acknowledged.
     acked_votes_position: usize,
     /// For each group, the highest index up to which compaction was requested.
-    truncated: BTreeMap<u32, u64>,
+    truncated_up_to: BTreeMap<u32, u64>,
     /// Differs for each `open`, so that the WAL can tell new data from stale bytes in a reused
     /// file.
     salt: u64,
@@ -47,7 +47,7 @@ impl WalDriver {
             pending_seqs: VecDeque::new(),
             pending_vote_seqs: VecDeque::new(),
             acked_votes_position: 0,
-            truncated: BTreeMap::new(),
+            truncated_up_to: BTreeMap::new(),
             salt: 0,
         }
     }
@@ -73,7 +73,7 @@ impl WalDriver {
         let mut reasons = Vec::new();
         for state in states {
             let floors = self.history.iter().map(|model| model.floor(state.group));
-            let truncated = self.truncated.get(&state.group).copied();
+            let truncated = self.truncated_up_to.get(&state.group).copied();
             let truncated = truncated.max(floors.max()).unwrap_or(0);
             assert!(
                 state.compacted_index <= truncated,
@@ -117,13 +117,13 @@ impl WalDriver {
     /// produce them.
     fn acknowledge(&mut self) {
         let wal = self.wal.as_ref().expect("open");
-        let mut obsolete = 0;
+        let mut obsolete_count = 0;
         while let Some(&(_, position)) = self
             .pending_seqs
             .front()
-            .filter(|(t, _)| *t <= wal.durable_seq())
+            .filter(|(seq, _)| *seq <= wal.durable_seq())
         {
-            obsolete = position;
+            obsolete_count = position;
             self.pending_seqs.pop_front();
         }
         while let Some(&(_, position)) = self
@@ -134,14 +134,14 @@ impl WalDriver {
             self.acked_votes_position = position;
             self.pending_vote_seqs.pop_front();
         }
-        self.history.drain(..obsolete);
-        self.acked_votes_position = self.acked_votes_position.saturating_sub(obsolete);
+        self.history.drain(..obsolete_count);
+        self.acked_votes_position = self.acked_votes_position.saturating_sub(obsolete_count);
         for (_, position) in self
             .pending_seqs
             .iter_mut()
             .chain(&mut self.pending_vote_seqs)
         {
-            *position = position.saturating_sub(obsolete);
+            *position = position.saturating_sub(obsolete_count);
         }
     }
 
@@ -198,7 +198,7 @@ impl WalDriver {
             .map_or(HardState::default(), |group| group.hard_state)
     }
 
-    fn records(&self, group: u32, first: u64, count: u64, bytes: usize) -> Batch {
+    fn records_batch(&self, group: u32, first: u64, count: u64, bytes: usize) -> Batch {
         let term = self.term(group);
         let records =
             (first..first + count).flat_map(|index| wals::entry(group, index, term, bytes));
@@ -209,7 +209,7 @@ impl WalDriver {
     }
 
     /// Returns a batch with a vote in the next term, for one of nodes 1 to 3.
-    fn vote(&self, group: u32) -> Batch {
+    fn next_vote_batch(&self, group: u32) -> Batch {
         let HardState { commit, .. } = self.hard_state(group);
         let term = self.term(group) + 1;
         wals::hard_state(group, term, 1 + term % 3, commit)
@@ -231,10 +231,15 @@ impl WalDriver {
                 count,
                 bytes,
             } => {
-                self.submit(self.records(group, self.latest().last(group) + 1, count, bytes))?;
+                self.submit(self.records_batch(
+                    group,
+                    self.latest().last(group) + 1,
+                    count,
+                    bytes,
+                ))?;
             }
             Action::Replace { group, back, count } => self.replace(group, back, count)?,
-            Action::Vote { group } => self.submit(self.vote(group))?,
+            Action::Vote { group } => self.submit(self.next_vote_batch(group))?,
             Action::Commit { group, back } => {
                 let HardState { term, vote, commit } = self.hard_state(group);
                 let commit = commit.max(self.latest().last(group).saturating_sub(back));
@@ -247,10 +252,10 @@ impl WalDriver {
                     ..Batch::default()
                 })?;
             }
-            Action::Mixed { bytes } => self.mixed(bytes)?,
+            Action::Mixed { bytes } => self.submit_mixed_batch(bytes)?,
             Action::Truncate { group, back } => {
                 let index = self.durable_last(group).saturating_sub(back);
-                let truncated = self.truncated.entry(group).or_default();
+                let truncated = self.truncated_up_to.entry(group).or_default();
                 *truncated = index.max(*truncated);
                 self.wal.as_ref().expect("open").compact(group, index);
             }
@@ -307,19 +312,19 @@ impl WalDriver {
     /// Replaces a suffix of the log with entries of a new term. Truncated and committed entries are
     /// never replaced.
     fn replace(&mut self, group: u32, back: u64, count: u64) -> Result<(), WalError> {
-        let truncated = self.truncated.get(&group).copied().unwrap_or(0);
+        let truncated = self.truncated_up_to.get(&group).copied().unwrap_or(0);
         let commit = self.hard_state(group).commit;
         let truncated = truncated.max(self.latest().floor(group));
         let first = (self.latest().last(group) + 1).saturating_sub(back);
         let first = first.max(truncated.max(commit) + 1);
-        self.submit(self.vote(group))?;
-        self.submit(self.records(group, first, count, 40))
+        self.submit(self.next_vote_batch(group))?;
+        self.submit(self.records_batch(group, first, count, 40))
     }
 
     /// Performs `Action::Rebase`. The new base is `offset` entries from the end of the log. With
     /// `keep`, it matches the entry at that index, if any, so the later entries are kept.
     fn rebase(&mut self, group: u32, offset: i64, keep: bool) -> Result<(), WalError> {
-        let truncated = self.truncated.get(&group).copied().unwrap_or(0);
+        let truncated = self.truncated_up_to.get(&group).copied().unwrap_or(0);
         let floor = truncated.max(self.latest().floor(group)).max(1);
         let index = self.latest().last(group).saturating_add_signed(offset);
         let model_group = self.latest().groups.get(&group);
@@ -331,7 +336,7 @@ impl WalDriver {
                 // A term newer than that of every stored entry makes the base conflict with the
                 // log.
                 let index = index.max(floor.max(self.hard_state(group).commit) + 1);
-                self.submit(self.vote(group))?;
+                self.submit(self.next_vote_batch(group))?;
                 let term = self.term(group);
                 // The same formulas as in `wals::header`, where each entry uses two revisions.
                 let (time, next_revision) = (term * 1000 + index, index * 2 + 2);
@@ -373,24 +378,24 @@ impl WalDriver {
         self.pending_vote_seqs.push_back((seq, position));
         // The next of groups 1 to 3.
         let other = group % 3 + 1;
-        self.submit(self.records(other, self.latest().last(other) + 1, 2, 50))?;
+        self.submit(self.records_batch(other, self.latest().last(other) + 1, 2, 50))?;
         let wal = self.wal.as_ref().expect("open");
         while wal.durable_seq() < seq {
             if !wal.step() {
                 return wal.failure().map_or(Ok(()), Err);
             }
         }
-        self.truncated.remove(&group);
+        self.truncated_up_to.remove(&group);
         Ok(())
     }
 
     /// Submits one batch with records of groups 1 and 2, a vote of group 3, a commit index of group
     /// 1 and a configuration of group 2.
-    fn mixed(&mut self, bytes: usize) -> Result<(), WalError> {
-        let mut batch = self.records(1, self.latest().last(1) + 1, 2, bytes);
-        let second = self.records(2, self.latest().last(2) + 1, 3, bytes);
+    fn submit_mixed_batch(&mut self, bytes: usize) -> Result<(), WalError> {
+        let mut batch = self.records_batch(1, self.latest().last(1) + 1, 2, bytes);
+        let second = self.records_batch(2, self.latest().last(2) + 1, 3, bytes);
         batch.records.extend(second.records);
-        batch.hard_states = self.vote(3).hard_states;
+        batch.hard_states = self.next_vote_batch(3).hard_states;
         let HardState { term, vote, .. } = self.hard_state(1);
         let commit = self.latest().last(1) + 2;
         batch

@@ -15,7 +15,7 @@ use crate::support::wals::*;
 
 /// Returns a WAL with three groups in several segments, some of them recycled. It was closed
 /// cleanly, so a sync mark follows its last frame.
-fn small_log() -> (MemoryFileSystem, Model) {
+fn small_wal() -> (MemoryFileSystem, Model) {
     let fs = MemoryFileSystem::new();
     let mut model = Model::default();
     let options = || WalOptions {
@@ -92,7 +92,7 @@ fn opens_intact(fs: &MemoryFileSystem, model: &Model, context: &str) -> bool {
 
 #[test]
 fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
-    let (fs, model) = small_log();
+    let (fs, model) = small_wal();
     let (mut intact, mut rejected) = (0, 0);
     for (path, length) in segment_files(&fs) {
         for position in 0..length {
@@ -113,7 +113,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
 
 #[test]
 fn a_segment_truncated_at_any_byte_is_detected_or_harmless() {
-    let (fs, model) = small_log();
+    let (fs, model) = small_wal();
     let segments = segment_files(&fs);
     let last = segments.last().unwrap().0.clone();
     for (path, length) in segments {
@@ -136,7 +136,7 @@ fn a_segment_truncated_at_any_byte_is_detected_or_harmless() {
 
 #[test]
 fn a_missing_swapped_or_foreign_segment_is_detected() {
-    let (fs, model) = small_log();
+    let (fs, model) = small_wal();
     let segments = segment_files(&fs);
     assert!(segments.len() >= 3);
     for (path, _) in &segments {
@@ -282,7 +282,7 @@ fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
 
 #[test]
 fn a_newer_format_is_rejected_without_changing_any_file() {
-    let (fs, _) = small_log();
+    let (fs, _) = small_wal();
     let (path, _) = segment_files(&fs).pop().unwrap();
     let mut header = eraft_core::sys::read_file(&fs, &path).unwrap()[..64].to_vec();
     // A segment header has its checksum at byte 0 and its format version at byte 8.

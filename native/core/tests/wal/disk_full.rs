@@ -231,7 +231,7 @@ fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
     actions
         .iter()
         .for_each(|action| driver.perform(action).unwrap());
-    let mut waited = 0;
+    let mut disk_full_reports = 0;
     for operation in 1..=fault_free.operation_count() {
         let fs = MemoryFileSystem::new();
         fs.fail_at(operation, Fault::Full);
@@ -239,7 +239,7 @@ fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
         let outcome = driver.open().and_then(|()| {
             actions.iter().try_for_each(|action| {
                 driver.perform(action)?;
-                waited += usize::from(driver.wal.as_ref().unwrap().status().disk_full);
+                disk_full_reports += usize::from(driver.wal.as_ref().unwrap().status().disk_full);
                 Ok(())
             })
         });
@@ -254,7 +254,10 @@ fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
         }
         driver.restart(fs.crash(operation)).unwrap();
     }
-    assert!(waited > 0, "some of the faults hit segment preallocation");
+    assert!(
+        disk_full_reports > 0,
+        "some of the faults hit segment preallocation"
+    );
 }
 
 /// Each chunk is a separate step, so that writes can run between the chunks.
@@ -262,12 +265,12 @@ fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
 fn large_segments_are_preallocated_and_freed_in_chunks() {
     const CHUNKS: usize = 4;
     let fs = MemoryFileSystem::new();
-    let large = |salt| WalOptions {
+    let large_segment_options = |salt| WalOptions {
         segment_bytes: (CHUNKS as u64) << 20,
         frame_bytes_max: 1 << 20,
         ..options(salt)
     };
-    let (wal, _) = open_with(&fs, large(1)).unwrap();
+    let (wal, _) = open_with(&fs, large_segment_options(1)).unwrap();
     let mut index = 0;
     // Writes until the WAL creates another file. Returns the last index, and the number of
     // background steps that followed the last write.
@@ -305,7 +308,7 @@ fn large_segments_are_preallocated_and_freed_in_chunks() {
         "{removed} files took {steps} steps"
     );
     drop(wal);
-    let (wal, _) = open_with(&fs.crash(1), large(2)).unwrap();
+    let (wal, _) = open_with(&fs.crash(1), large_segment_options(2)).unwrap();
     assert_eq!(
         wal.read(1, last, last, usize::MAX).unwrap(),
         entry(1, last, 1, 400_000)

@@ -45,7 +45,7 @@ impl BytesBuilder {
 fn frame(
     kind: u8,
     sequence: u64,
-    previous: u32,
+    previous_checksum: u32,
     items: &[u8],
     records: &[Vec<u8>],
     (group, first, last): (u32, u64, u64),
@@ -63,16 +63,19 @@ fn frame(
         .u32(56, group)
         .u32(60, body.len() as u32)
         .u32(64, items.len() as u32)
-        .u32(68, previous)
+        .u32(68, previous_checksum)
         .put(72, [kind, 4])
         .with_checksum();
     let record_checksums: Vec<u8> = records
         .iter()
         .flat_map(|record| record[..4].to_vec())
         .collect();
-    let commit = crc32c::crc32c(&[&header, items, &record_checksums].concat());
-    let trailer = BytesBuilder::new(8).u32(0, commit).put(4, b"eEND").0;
-    ([header, body, trailer].concat(), commit)
+    let commit_checksum = crc32c::crc32c(&[&header, items, &record_checksums].concat());
+    let trailer = BytesBuilder::new(8)
+        .u32(0, commit_checksum)
+        .put(4, b"eEND")
+        .0;
+    ([header, body, trailer].concat(), commit_checksum)
 }
 
 /// Builds segment 1 from three frames: a checkpoint without groups; a batch with a hard state, a
@@ -90,7 +93,7 @@ fn reference_segment() -> Vec<u8> {
         .with_checksum();
     // Each item starts with its kind. Kind 4 names the oldest segment that is still needed.
     let oldest = BytesBuilder::new(16).put(0, [4]).u64(8, 1).0;
-    let (checkpoint, commit) = frame(2, 1, 0, &oldest, &[], (0, 0, 0));
+    let (checkpoint, commit_checksum) = frame(2, 1, 0, &oldest, &[], (0, 0, 0));
     // Group 6, term 9, commit index 1, vote for node 3.
     let hard_state = BytesBuilder::new(32)
         .put(0, [1])
@@ -110,8 +113,8 @@ fn reference_segment() -> Vec<u8> {
     // The arguments are the group, index, term and payload size.
     let records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)];
     let items = [hard_state, conf].concat();
-    let (batch, commit) = frame(1, 2, commit, &items, &records, (6, 1, 2));
-    let (mark, _) = frame(3, 3, commit, &[], &[], (0, 0, 0));
+    let (batch, commit_checksum) = frame(1, 2, commit_checksum, &items, &records, (6, 1, 2));
+    let (mark, _) = frame(3, 3, commit_checksum, &[], &[], (0, 0, 0));
     let mut bytes = [header, checkpoint, batch, mark].concat();
     bytes.resize(SEGMENT_BYTES as usize, 0);
     bytes

@@ -38,7 +38,7 @@ fn a_failed_read_does_not_fail_the_wal() {
 
 /// Runs appends, replacements of the last `back` entries, and compactions (`Truncate`), and stops
 /// in the middle of a write.
-fn torn_log() -> WalDriver {
+fn driver_with_torn_write() -> WalDriver {
     let mut driver = WalDriver::new(MemoryFileSystem::new());
     driver.open().unwrap();
     for round in 0..30 {
@@ -72,7 +72,7 @@ fn torn_log() -> WalDriver {
 #[test]
 fn a_recovery_that_fails_at_any_operation_can_be_retried() {
     // `crash(seed)` returns the disk as a power loss would leave it.
-    let fault_free = torn_log().fs.crash(5);
+    let fault_free = driver_with_torn_write().fs.crash(5);
     let before = fault_free.operation_count();
     drop(open(&fault_free, 1 << 40).unwrap());
     let operations = fault_free.operation_count() - before;
@@ -81,7 +81,7 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
     for operation in 1..=operations {
         // An I/O error, a full disk and a short write.
         for fault in [Fault::Error, Fault::Full, Fault::Short] {
-            let mut driver = torn_log();
+            let mut driver = driver_with_torn_write();
             driver.wal = None;
             let fs = driver.fs.crash(5);
             for (attempt, fail_offset) in [operation, operation, 1 + operation / 2]

@@ -24,7 +24,7 @@ fn wal_with_history() -> RecordedWal {
     let mut recorded = RecordedWal {
         fs: fs.clone(),
         history: vec![Model::default()],
-        truncated: BTreeMap::new(),
+        compacted: BTreeMap::new(),
         has_rewrites: false,
     };
     for index in 1..=30u64 {
@@ -34,7 +34,7 @@ fn wal_with_history() -> RecordedWal {
         }
         recorded.submit(&wal, batch);
         wal.compact(1, index.saturating_sub(14));
-        recorded.truncated.insert(1, index.saturating_sub(14));
+        recorded.compacted.insert(1, index.saturating_sub(14));
     }
     recorded.submit(&wal, entries(2, 1..=4, 3));
     recorded.submit(&wal, entries(2, 3..=5, 4));
@@ -113,24 +113,25 @@ fn a_missing_or_swapped_segment_is_repairable() {
         corrupted.remove(&path(missing)).unwrap();
         corrupted.sync_dir(Path::new(DIR)).unwrap();
         // The loss is known exactly only if a later segment survives.
-        let known = check_repair(&recorded, &corrupted, &format!("without segment {missing}"));
+        let is_loss_known =
+            check_repair(&recorded, &corrupted, &format!("without segment {missing}"));
         assert_eq!(
-            known,
+            is_loss_known,
             Some(missing + 1 < segments.len()),
             "segment {missing}"
         );
     }
-    for right in 1..segments.len() {
+    for other in 1..segments.len() {
         let corrupted = recorded.fs.clean_copy();
         let temporary = Path::new(DIR).join("aside");
         corrupted.rename(&path(0), &temporary).unwrap();
-        corrupted.rename(&path(right), &path(0)).unwrap();
-        corrupted.rename(&temporary, &path(right)).unwrap();
+        corrupted.rename(&path(other), &path(0)).unwrap();
+        corrupted.rename(&temporary, &path(other)).unwrap();
         corrupted.sync_dir(Path::new(DIR)).unwrap();
         check_repair(
             &recorded,
             &corrupted,
-            &format!("segment {right} swapped with segment 0"),
+            &format!("segment {other} swapped with segment 0"),
         );
     }
 }
@@ -235,7 +236,7 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     let (_, second) = open_with(&fs, small_options(81, &GROUPS)).unwrap();
     let (first, second) = (&first[0], &second[0]);
     assert_eq!(second.last_index, last);
-    assert_eq!(vote(second.hard_state), (21, 1));
+    assert_eq!(term_and_vote(second.hard_state), (21, 1));
     let (before, after) = (
         first.damage.as_ref().unwrap(),
         second.damage.as_ref().unwrap(),

@@ -35,24 +35,24 @@ fn wal_with_idle_groups() -> RecordedWal {
     let mut recorded = RecordedWal {
         fs: fs.clone(),
         history: vec![Model::default()],
-        truncated: BTreeMap::new(),
+        compacted: BTreeMap::new(),
         has_rewrites: true,
     };
     recorded.submit(&wal, entries(2, 1..=5, 1));
     recorded.submit(&wal, entries(2, 4..=6, 2));
     recorded.submit(&wal, hard_state(2, 2, 1, 3));
     wal.compact(2, 2);
-    recorded.truncated.insert(2, 2);
+    recorded.compacted.insert(2, 2);
     recorded.submit(&wal, entries(3, 1..=2, 1));
     recorded.submit(&wal, hard_state(3, 3, 2, 1));
     for index in 1..=130u64 {
         recorded.submit(&wal, entries(1, index..=index, 1 + index / 50));
         let truncate_index = index.saturating_sub(4);
         wal.compact(1, truncate_index);
-        recorded.truncated.insert(1, truncate_index);
+        recorded.compacted.insert(1, truncate_index);
         if index == 95 {
             wal.compact(2, 3);
-            recorded.truncated.insert(2, 3);
+            recorded.compacted.insert(2, 3);
         }
     }
     run_until_idle(&wal);

@@ -128,7 +128,7 @@ fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_operation() {
         driver.perform(&append(2))?;
         driver.perform(&Action::RunUntilIdle)?;
         driver.fs.set_capacity(Some(4 * SEGMENT_BYTES));
-        let mut freed = 0;
+        let mut unblocked_count = 0;
         for _ in 0..3 {
             while !is_blocked(driver.wal.as_ref().unwrap()) {
                 driver.perform(&append(1))?;
@@ -137,9 +137,9 @@ fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_operation() {
             // Compacts group 1's log up to one entry before its last durable one.
             driver.perform(&Action::Truncate { group: 1, back: 1 })?;
             driver.perform(&Action::RunUntilIdle)?;
-            freed += usize::from(!is_blocked(driver.wal.as_ref().unwrap()));
+            unblocked_count += usize::from(!is_blocked(driver.wal.as_ref().unwrap()));
         }
-        Ok(freed)
+        Ok(unblocked_count)
     };
     let fault_free = MemoryFileSystem::new();
     assert_eq!(run(&mut WalDriver::new(fault_free.clone())), Ok(3));

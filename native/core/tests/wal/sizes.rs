@@ -96,20 +96,20 @@ fn votes_can_be_written_on_a_full_disk() {
     let (wal, _) = open_with(&fs, growing_options(1)).unwrap();
     run_until_idle(&wal);
     fs.set_capacity(Some(fs.used_bytes()));
-    let mut last = 0;
+    let mut last_entry_seq = 0;
     for index in 1..=100 {
-        last = wal.submit(entries(1, index..=index, 1)).unwrap();
+        last_entry_seq = wal.submit(entries(1, index..=index, 1)).unwrap();
         run_until_idle(&wal);
         for term in 0..3 {
             wal.submit(hard_state(1, 10 * index + term, 2, 0)).unwrap();
             run_until_idle(&wal);
         }
-        if wal.status().disk_full && wal.durable_seq() < last {
+        if wal.status().disk_full && wal.durable_seq() < last_entry_seq {
             break;
         }
     }
     // The last entry is waiting for space. Votes must become durable ahead of it.
-    assert!(wal.durable_seq() < last && wal.failure().is_none());
+    assert!(wal.durable_seq() < last_entry_seq && wal.failure().is_none());
     for term in 2000..2010 {
         let seq = wal.submit(hard_state(1, term, 3, 0)).unwrap();
         run_until_idle(&wal);
@@ -117,7 +117,7 @@ fn votes_can_be_written_on_a_full_disk() {
     }
     let crashed = fs.crash(7);
     fs.set_capacity(None);
-    step_until_durable(&wal, last);
+    step_until_durable(&wal, last_entry_seq);
     let (_, groups) = open_with(&crashed, growing_options(2)).unwrap();
     assert_eq!(groups[0].hard_state.term, 2009);
 }

@@ -47,7 +47,7 @@ fn start(
     (wal, groups, receiver)
 }
 
-fn wait_for(wal: &Wal, seq: u64, notified: &Receiver<()>) {
+fn wait_until_durable(wal: &Wal, seq: u64, notified: &Receiver<()>) {
     while wal.durable_seq() < seq {
         assert_eq!(wal.failure(), None);
         notified.recv().unwrap();
@@ -76,7 +76,7 @@ fn a_wal_on_real_files_survives_several_restarts() {
                     seq = wal.submit(batch).unwrap();
                 }
             }
-            wait_for(&wal, seq, &notified);
+            wait_until_durable(&wal, seq, &notified);
             let last = model.last(1);
             let read = wal.read(1, last - 99, last, usize::MAX).unwrap();
             assert_eq!(read, entries(1, last - 99..=last, run).records);
@@ -100,7 +100,7 @@ fn a_wal_on_real_files_survives_several_restarts() {
 /// Group commit: many submissions need only a few syncs.
 #[test]
 fn submissions_during_a_sync_share_the_next_sync() {
-    let fs = SlowSync::default();
+    let fs = GatedSyncDisk::default();
     let (wal, _, notified) = start(
         Arc::new(fs.clone()),
         Path::new(DIR),
@@ -121,7 +121,7 @@ fn submissions_during_a_sync_share_the_next_sync() {
         "nothing is acknowledged while its sync runs"
     );
     drop(gate);
-    wait_for(&wal, seq, &notified);
+    wait_until_durable(&wal, seq, &notified);
     // One sync for the first submission, one for all the others, and possibly one for a sync mark.
     assert!(wal.status().sync_count - before <= 3, "{:?}", wal.status());
     wal.close().unwrap();
@@ -135,7 +135,7 @@ fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
     let (wal, _, notified) = start(Arc::new(fs.clone()), Path::new(DIR), 1, false);
     let syncs = wal.status().sync_count;
     let seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
-    wait_for(&wal, seq, &notified);
+    wait_until_durable(&wal, seq, &notified);
     // One sync for the entry, and one for the sync mark.
     wait_until(|| wal.status().sync_count >= syncs + 2);
     drop(wal);
@@ -263,15 +263,15 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
 
 /// An in-memory disk whose syncs block while `gate` is locked.
 #[derive(Clone, Default)]
-struct SlowSync {
+struct GatedSyncDisk {
     disk: MemoryFileSystem,
     gate: Arc<parking_lot::Mutex<()>>,
 }
 
-/// A file of `SlowSync`, and that disk's gate.
-struct SlowFile(Arc<dyn File>, Arc<parking_lot::Mutex<()>>);
+/// A file of `GatedSyncDisk`, and that disk's gate.
+struct GatedSyncFile(Arc<dyn File>, Arc<parking_lot::Mutex<()>>);
 
-impl FileSystem for SlowSync {
+impl FileSystem for GatedSyncDisk {
     fn create_dir(&self, path: &Path) -> std::io::Result<()> {
         self.disk.create_dir(path)
     }
@@ -279,7 +279,7 @@ impl FileSystem for SlowSync {
         self.disk.list(dir)
     }
     fn open(&self, path: &Path, mode: OpenMode) -> std::io::Result<Arc<dyn File>> {
-        Ok(Arc::new(SlowFile(
+        Ok(Arc::new(GatedSyncFile(
             self.disk.open(path, mode)?,
             self.gate.clone(),
         )))
@@ -301,7 +301,7 @@ impl FileSystem for SlowSync {
     }
 }
 
-impl File for SlowFile {
+impl File for GatedSyncFile {
     fn len(&self) -> std::io::Result<u64> {
         self.0.len()
     }
@@ -332,10 +332,10 @@ fn queued_records_are_written_without_an_explicit_wakeup() {
     // idle timeout.
     for index in 1..=5 {
         let seq = wal.enqueue(entries(1, index..=index, 1)).unwrap();
-        wait_for(&wal, seq, &notified);
+        wait_until_durable(&wal, seq, &notified);
     }
     let seq = wal.enqueue(entries(1, 6..=6, 1)).unwrap();
     wal.wake_writer();
-    wait_for(&wal, seq, &notified);
+    wait_until_durable(&wal, seq, &notified);
     wal.close().unwrap();
 }

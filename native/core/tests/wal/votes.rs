@@ -24,10 +24,10 @@ fn a_vote_overtakes_queued_records() {
     let (wal, _) = open(&fs, 1).unwrap();
     run_until_idle(&wal);
     let records_seq = wal.submit(entries(1, 1..=100, 1)).unwrap();
-    let vote = wal.submit(hard_state(1, 9, 2, 0)).unwrap();
+    let vote_seq = wal.submit(hard_state(1, 9, 2, 0)).unwrap();
     assert!(wal.step());
     assert!(wal.durable_seq() < records_seq);
-    assert_eq!(wal.durable_votes_seq(), vote);
+    assert_eq!(wal.durable_votes_seq(), vote_seq);
     drop(wal);
     let (_, groups) = open(&fs.crash(3), 2).unwrap();
     assert_eq!(
@@ -53,9 +53,9 @@ fn a_vote_that_overtakes_records_carries_the_old_commit_index() {
     // Another group's records keep group 1's out of the next frame.
     wal.submit(entries(2, 1..=50, 1)).unwrap();
     wal.submit(entries(1, 3..=10, 2)).unwrap();
-    let commit = wal.submit(hard_state(1, 2, 1, 10)).unwrap();
+    let commit_seq = wal.submit(hard_state(1, 2, 1, 10)).unwrap();
     assert!(wal.step());
-    assert!(wal.durable_seq() < commit && wal.durable_votes_seq() == commit);
+    assert!(wal.durable_seq() < commit_seq && wal.durable_votes_seq() == commit_seq);
     let (_, groups) = open(&fs.crash(1), 2).unwrap();
     assert_eq!(
         groups[0].hard_state,
@@ -66,7 +66,7 @@ fn a_vote_that_overtakes_records_carries_the_old_commit_index() {
         }
     );
     assert_eq!(groups[0].term_runs, [(1, 1)]);
-    step_until_durable(&wal, commit);
+    step_until_durable(&wal, commit_seq);
     let (_, groups) = open(&fs.crash(1), 2).unwrap();
     assert_eq!(
         groups[0].hard_state,
@@ -123,18 +123,21 @@ fn a_vote_submitted_during_a_sync_becomes_durable_with_the_next_frame() {
         ..options(1)
     };
     let wal = Arc::new(open_with(&fs, options).unwrap().0);
-    let first = wal.submit(hard_state(1, 1, 1, 0)).unwrap();
+    let first_seq = wal.submit(hard_state(1, 1, 1, 0)).unwrap();
     let submitter = wal.clone();
     *hook.lock() = Some(Box::new(move || {
         submitter.submit(entries(2, 1..=50, 1)).unwrap();
         submitter.submit(hard_state(1, 2, 3, 0)).unwrap();
     }));
     assert!(wal.step());
-    assert_eq!((wal.durable_seq(), wal.durable_votes_seq()), (first, first));
+    assert_eq!(
+        (wal.durable_seq(), wal.durable_votes_seq()),
+        (first_seq, first_seq)
+    );
     assert!(wal.step());
     assert_eq!(
         (wal.durable_seq(), wal.durable_votes_seq()),
-        (first, first + 2)
+        (first_seq, first_seq + 2)
     );
     let (_, groups) = open(&fs.crash(1), 2).unwrap();
     assert_eq!(

@@ -107,7 +107,7 @@ pub(crate) fn apply(
     let is_executed = to <= job.group.executed.load(Ordering::Acquire);
     if is_executed || (want_results || is_urgent) && try_execute_inline(core, &mut job) {
         if is_urgent {
-            return Ok(write_urgently(core, &job.group, completions));
+            return Ok(write_inline_or_queue(core, &job.group, completions));
         }
         core.apply_queue
             .push_write(PendingWrite::new(&job.group, completions));
@@ -134,7 +134,7 @@ pub(crate) fn expose_acknowledged_writes(
     let group = core.group(group);
     let acknowledged = group.results_queued.load(Ordering::Acquire);
     acknowledged <= group.applied.load(Ordering::Acquire)
-        || write_urgently(core, &group, completions)
+        || write_inline_or_queue(core, &group, completions)
 }
 
 fn new_job(
@@ -208,7 +208,11 @@ fn group_to_write_first(core: &Core) -> Option<u32> {
 
 /// Writes the group's apply batch inline if it is small and the apply queue is idle, and returns
 /// true. Otherwise queues an urgent write and returns false.
-fn write_urgently(core: &Core, group: &Arc<Group>, completions: &Arc<CompletionQueues>) -> bool {
+fn write_inline_or_queue(
+    core: &Core,
+    group: &Arc<Group>,
+    completions: &Arc<CompletionQueues>,
+) -> bool {
     let done = try_write_inline(core, group);
     if !done {
         core.apply_queue

@@ -113,8 +113,8 @@ impl ApplyQueue {
     /// Queues a job, or merges it into the last queued job of its group.
     pub(super) fn push(&self, job: ExecuteJob) {
         let mut state = self.state.lock();
-        let mut others = state.jobs.iter_mut().rev();
-        match others.find(|other| other.group.id == job.group.id) {
+        let mut newest_first = state.jobs.iter_mut().rev();
+        match newest_first.find(|other| other.group.id == job.group.id) {
             Some(last) if last.can_merge_with(&job) => {
                 last.to = last.to.max(job.to);
                 last.write_after |= job.write_after;
@@ -296,9 +296,9 @@ impl State {
         let next = self
             .next_job_position()
             .map(|position| &self.jobs[position]);
-        let shares_write =
+        let can_share_next_write =
             next.is_some_and(|job| job.write_after) && self.jobs_since_write < JOBS_PER_WRITE_MAX;
-        self.next_write_position().is_none() || shares_write
+        self.next_write_position().is_none() || can_share_next_write
     }
 
     /// Takes all writes that can run now, one per group. A second request for the same group, from

@@ -49,7 +49,7 @@ pub(super) enum ApplyError {
 pub(super) fn execute_step(
     core: &Core,
     job: &mut ExecuteJob,
-    memory_only: bool,
+    non_blocking: bool,
 ) -> Result<StepOutcome, EngineError> {
     let group = job.group.clone();
     let from = group.executed.load(Ordering::Acquire) + 1;
@@ -57,7 +57,7 @@ pub(super) fn execute_step(
         return Ok(StepOutcome::Done);
     }
     let mut results = Vec::new();
-    match read_and_execute(core, job, from, memory_only, &mut results) {
+    match read_and_execute(core, job, from, non_blocking, &mut results) {
         Ok((executed, bytes)) => {
             job.attempts = 0;
             // Queue the results first, so that a thread that sees the new index also finds them.
@@ -95,10 +95,10 @@ pub(super) fn execute_step(
 pub(super) fn write_all(
     core: &Core,
     groups: &[Arc<Group>],
-    memory_only: bool,
+    non_blocking: bool,
 ) -> Result<(), ApplyError> {
     let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
-    catch_panic(|| core.store.write_all(&ids, memory_only))
+    catch_panic(|| core.store.write_all(&ids, non_blocking))
         .map_err(|panic| ApplyError::Fatal(write_failed(&ids, &panic)))?
         .map_err(|error| classify_store_error(error, |reason| write_failed(&ids, reason)))?;
     // Scans slow down while many deletions are in the memtables.
@@ -157,13 +157,13 @@ fn read_and_execute(
     core: &Core,
     job: &ExecuteJob,
     from: u64,
-    memory_only: bool,
+    non_blocking: bool,
     results: &mut Vec<u8>,
 ) -> Result<(AppliedPosition, usize), ApplyError> {
     let group = job.group.id;
     let mode = ApplyMode {
         wants_results: job.want_results,
-        no_slowdown: memory_only,
+        no_slowdown: non_blocking,
     };
     if let Some((chunks, _)) = core.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
         let bytes = chunks.iter().map(|chunk| chunk.len()).sum();
@@ -178,7 +178,7 @@ fn read_and_execute(
             bytes,
         ));
     }
-    if memory_only {
+    if non_blocking {
         return Err(ApplyError::Busy);
     }
     let chunk = core

@@ -169,7 +169,7 @@ impl EngineHandle {
                     ..*identity
                 };
                 // This returns the raw I/O error, so that `write_error` can recognize a full disk.
-                let written = initialized.write_with_io_error(&*core.fs, &core.dir);
+                let written = initialized.write_returning_io_error(&*core.fs, &core.dir);
                 written.map_err(|error| write_error(&core.dir, &error))?;
                 *identity = initialized;
             }

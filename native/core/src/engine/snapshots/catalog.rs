@@ -10,7 +10,7 @@ use super::{CREATING_SUFFIX, RECEIVING_SUFFIX, key_range_of, snapshot_dir_path};
 use crate::engine::error::EngineError;
 use crate::engine::lock::io_error;
 use crate::snapshot::{
-    Header, Reader, SnapshotError, SnapshotId, SnapshotKey, parse_snapshot_name,
+    Header, Reader, SnapshotError, SnapshotId, SnapshotKey, snapshot_key_from_name,
 };
 use crate::store::KeyRange;
 use crate::sys::FileSystem;
@@ -48,11 +48,11 @@ pub struct SnapshotInfo {
 #[derive(Default)]
 pub(crate) struct Catalog {
     /// Oldest first. Of each group's snapshots, the newest is the one that is sent to followers.
-    entries: Vec<Entry>,
+    entries: Vec<CatalogedSnapshot>,
     pending_deletes: Vec<PathBuf>,
 }
 
-struct Entry {
+struct CatalogedSnapshot {
     /// The open snapshot file.
     reader: Arc<Reader>,
     hold_count: u32,
@@ -81,16 +81,16 @@ impl Catalog {
             let path = snapshot_dir.join(name);
             let partial = name
                 .strip_suffix(RECEIVING_SUFFIX)
-                .and_then(parse_snapshot_name);
+                .and_then(snapshot_key_from_name);
             let is_obsolete = partial.is_some_and(|(group, index, _)| index <= applied(group));
             if name.ends_with(CREATING_SUFFIX) || is_obsolete {
                 catalog.pending_deletes.push(path);
                 continue;
             }
-            let Some(key) = parse_snapshot_name(name) else {
+            let Some(key) = snapshot_key_from_name(name) else {
                 continue;
             };
-            match Reader::open(fs, &path) {
+            match Reader::open_file_with_length(fs, &path) {
                 Ok(reader) if key_of(reader.header()) == key => {
                     catalog.add(reader);
                 }
@@ -113,7 +113,7 @@ impl Catalog {
         self.entries
             .retain(|entry| entry.reader.path() != reader.path() || entry.hold_count > 0);
         let reader = Arc::new(reader);
-        self.entries.push(Entry {
+        self.entries.push(CatalogedSnapshot {
             reader,
             hold_count: 0,
             idle_since: None,
@@ -237,7 +237,7 @@ fn key_of(header: &Header) -> SnapshotKey {
     (header.group, header.index, header.term)
 }
 
-impl Entry {
+impl CatalogedSnapshot {
     fn has_id(&self, id: &SnapshotId) -> bool {
         self.reader.header().id == *id
     }

@@ -192,7 +192,9 @@ fn finish(core: &Core, task: CreateTask) -> Result<(), EngineError> {
     drop(export); // lets RocksDB discard overwritten data
     let fs = &*core.fs;
     let path = snapshot_path(&core.dir, (header.group, header.index, header.term));
-    let finished = writer.finish(fs).and_then(|_| Reader::open(fs, &path));
+    let finished = writer
+        .finish(fs)
+        .and_then(|_| Reader::open_file_with_length(fs, &path));
     match finished {
         Ok(reader) => {
             // The catalog lists the snapshot files. Adding this one drops the group's older ones,

@@ -123,8 +123,8 @@ fn prepare(
     let (group, index, _) = key;
     reject_if_stale(core, group, index)?;
     let path = snapshot_path(&core.dir, key);
-    let reader =
-        Reader::open(&*core.fs, &path).map_err(|error| handle_read_error(core, key, &error))?;
+    let reader = Reader::open_file_with_length(&*core.fs, &path)
+        .map_err(|error| handle_read_error(core, key, &error))?;
     let header = reader.header();
     let conf = conf.unwrap_or_else(|| (header.conf_index, header.conf.clone()));
     let (conf_index, conf_bytes) = &conf;

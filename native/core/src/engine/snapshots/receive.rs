@@ -15,7 +15,7 @@ use super::{
 use crate::engine::core::Core;
 use crate::engine::error::EngineError;
 use crate::engine::lock::io_error;
-use crate::snapshot::{Announcement, Reader, Receiver, SnapshotError, parse_snapshot_name};
+use crate::snapshot::{Announcement, Reader, Receiver, SnapshotError, snapshot_key_from_name};
 use crate::store::Store;
 
 /// The number of the next part to send, encoded as the response payload.
@@ -82,8 +82,11 @@ pub(super) fn begin(
         Store::is_valid_row(key, value)
     });
     let receiver = receiver.map_err(|e| snapshot_error(&e))?;
-    let in_progress = (receiver.announcement().index, partial_path);
-    core.snapshots.receiving.lock().insert(group, in_progress);
+    let index_and_path = (receiver.announcement().index, partial_path);
+    core.snapshots
+        .receiving
+        .lock()
+        .insert(group, index_and_path);
     finish_or_keep(core, worker, group, receiver)
 }
 
@@ -107,11 +110,13 @@ fn remove_other_partial_files(
         .list(&snapshot_dir)
         .map_err(|e| io_error(&snapshot_dir, &e))?;
     for name in &names {
-        let partial = name
+        let group_index_term = name
             .strip_suffix(RECEIVING_SUFFIX)
-            .and_then(parse_snapshot_name);
+            .and_then(snapshot_key_from_name);
         let path = snapshot_dir.join(name);
-        if partial.is_some_and(|(file_group, ..)| file_group == group) && path != partial_path {
+        if group_index_term.is_some_and(|(file_group, ..)| file_group == group)
+            && path != partial_path
+        {
             core.fs.remove(&path).map_err(|e| io_error(&path, &e))?;
         }
     }
@@ -158,8 +163,11 @@ fn finish_or_keep(
     let next = receiver.next_part();
     if receiver.is_done() {
         let Announcement { index, term, .. } = *receiver.announcement();
-        let reader = Reader::open(&*core.fs, &snapshot_path(&core.dir, (group, index, term)))
-            .map_err(|e| snapshot_error(&e))?;
+        let reader = Reader::open_file_with_length(
+            &*core.fs,
+            &snapshot_path(&core.dir, (group, index, term)),
+        )
+        .map_err(|e| snapshot_error(&e))?;
         core.snapshots.receiving.lock().remove(&group);
         // Adding the snapshot drops the group's older, unused ones from the catalog. Their files
         // are then deleted.

@@ -10,7 +10,7 @@ use crate::engine::core::{Core, store_error};
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::lock::io_error;
 use crate::engine::split;
-use crate::snapshot::parse_snapshot_name;
+use crate::snapshot::snapshot_key_from_name;
 use crate::store::StoreError;
 use crate::sys::FileSystem;
 
@@ -189,9 +189,9 @@ pub(in crate::engine) fn remove_snapshot_files(
         // Strip the suffix that follows `.snap` in the name of an unfinished file.
         let base_name = name
             .split_once(".snap")
-            .map(|(key, _)| format!("{key}.snap"));
-        let key = base_name.as_deref().and_then(parse_snapshot_name);
-        if key.is_some_and(|(file_group, ..)| file_group == group) {
+            .map(|(group_index_term, _)| format!("{group_index_term}.snap"));
+        let group_index_term = base_name.as_deref().and_then(snapshot_key_from_name);
+        if group_index_term.is_some_and(|(file_group, ..)| file_group == group) {
             let path = snapshot_dir.join(&name);
             fs.remove(&path).map_err(|e| io_error(&path, &e))?;
         }

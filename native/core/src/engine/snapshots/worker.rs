@@ -208,16 +208,25 @@ fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
         } => {
             // `announcement` is the sender's description of the snapshot. The snapshot then arrives
             // in numbered parts, and each response names the part to send next.
-            let next = receive::begin(core, worker, group, announcement);
-            responder.respond(next.as_ref().map(|next| &next[..]));
+            let next_part_number = receive::begin(core, worker, group, announcement);
+            responder.respond(
+                next_part_number
+                    .as_ref()
+                    .map(|next_part_number| &next_part_number[..]),
+            );
         }
         SnapshotRequest::ReceivePart {
             group,
             part_number,
             bytes,
         } => {
-            let next = receive::receive_part(core, worker, group, (part_number, &bytes));
-            responder.respond(next.as_ref().map(|next| &next[..]));
+            let next_part_number =
+                receive::receive_part(core, worker, group, (part_number, &bytes));
+            responder.respond(
+                next_part_number
+                    .as_ref()
+                    .map(|next_part_number| &next_part_number[..]),
+            );
         }
         SnapshotRequest::Install {
             group,

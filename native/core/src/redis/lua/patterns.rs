@@ -90,7 +90,7 @@ impl Matcher<'_> {
             self.host.charge(STEP_COST)?;
             // `next_position` is the text position after the first part of the pattern, or `None`
             // if that part does not match.
-            let (next, rest) = match pattern {
+            let (next_position, rest) = match pattern {
                 [] => return Ok(Some(position)),
                 [b'$'] => return Ok((position == self.text.len()).then_some(position)),
                 [b'(', b')', rest @ ..] => {
@@ -142,8 +142,10 @@ impl Matcher<'_> {
                     ),
                 },
             };
-            let Some(next) = next else { return Ok(None) };
-            (position, pattern) = (next, rest);
+            let Some(next_position) = next_position else {
+                return Ok(None);
+            };
+            (position, pattern) = (next_position, rest);
         }
     }
 

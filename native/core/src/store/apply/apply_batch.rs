@@ -117,11 +117,14 @@ impl ApplyBatch {
     }
 
     /// Returns a savepoint of data and timers, for a command that may have to be rolled back.
-    pub(in crate::store) fn key_savepoint(&self) -> [overlay::Savepoint; 2] {
+    pub(in crate::store) fn data_and_timers_savepoint(&self) -> [overlay::Savepoint; 2] {
         [self.overlay.savepoint(), self.timers.savepoint()]
     }
 
-    pub(in crate::store) fn rollback_keys(&mut self, [data, timers]: [overlay::Savepoint; 2]) {
+    pub(in crate::store) fn undo_data_and_timers(
+        &mut self,
+        [data, timers]: [overlay::Savepoint; 2],
+    ) {
         self.overlay.undo(data);
         self.timers.undo(timers);
     }
@@ -132,7 +135,7 @@ impl ApplyBatch {
         self.staged_sessions.begin();
         self.empty_ranges.begin();
         Savepoint {
-            data_and_timers: self.key_savepoint(),
+            data_and_timers: self.data_and_timers_savepoint(),
             users: self.users.savepoint(),
             txn_locks: self.txn_locks.clone(),
             change_log: self.change_log.head(),
@@ -145,7 +148,7 @@ impl ApplyBatch {
     pub(in crate::store) fn undo(&mut self, savepoint: Savepoint) {
         self.staged_sessions.undo();
         self.empty_ranges.undo();
-        self.rollback_keys(savepoint.data_and_timers);
+        self.undo_data_and_timers(savepoint.data_and_timers);
         self.users.undo(savepoint.users);
         self.txn_locks = savepoint.txn_locks;
         self.change_log.undo(savepoint.change_log);
@@ -169,7 +172,7 @@ impl ApplyBatch {
         self.staged_sessions
             .close(session_table, session_keyspace, write_batch);
         // Shortens the known-empty ranges into which this apply batch has put keys.
-        self.empty_ranges.close(&mut self.overlay);
+        self.empty_ranges.on_apply_batch_closed(&mut self.overlay);
         write_batch.add_overlay(&session_prefix(session_keyspace), &self.users);
         self.change_log
             .add_to_write_batch(session_keyspace, write_batch);

@@ -37,14 +37,14 @@ impl Executor<'_> {
         let mut revision = first_revision;
         while let Some(command) = commands.next() {
             self.budget.begin_command();
-            let first_write = self.open_batch.overlay.writes().len();
+            let first_write_index = self.open_batch.overlay.writes().len();
             // In a cross-shard batch, the keys may belong to other shards.
             match batch.cross_shard {
                 true => self.execute_cross_shard(&command, &mut commands, revision)?,
                 false => self.execute_command(&command, &mut commands, revision)?,
             }
             // Copy the command's writes to the change log, from which watches are served.
-            self.capture_writes(first_write)?;
+            self.capture_writes(first_write_index)?;
             revision += 1;
         }
         Ok(())

@@ -108,7 +108,7 @@ impl Executor<'_> {
                 Bound::Excluded(end)
             },
         );
-        let unlimited_keys_max = self.context.limits.delete_range_keys_max;
+        let keys_max_without_limit = self.context.limits.delete_range_keys_max;
         let (overlay_keys, lookup) = self.open_batch.overlay.keys_within(bounds);
         let mut merger = KeyMerger {
             lookup,
@@ -118,7 +118,7 @@ impl Executor<'_> {
             } else {
                 Ordering::Less
             },
-            limit: limit.unwrap_or(unlimited_keys_max + 1), // one extra key detects an overflow
+            limit: limit.unwrap_or(keys_max_without_limit + 1), // one extra key detects an overflow
             record_first_write: self.record_first_write,
             time: self.time,
             budget: &mut self.budget,
@@ -128,7 +128,7 @@ impl Executor<'_> {
         } else {
             merger.keys(overlay_keys)
         }?;
-        Ok(keys.filter(|keys| limit.is_some() || keys.len() <= unlimited_keys_max))
+        Ok(keys.filter(|keys| limit.is_some() || keys.len() <= keys_max_without_limit))
     }
 }
 

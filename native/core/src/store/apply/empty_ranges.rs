@@ -60,7 +60,7 @@ impl EmptyRanges {
             return;
         }
         // Absorb all cached ranges that overlap or touch the new one.
-        while let Some((from, to)) = self.last_range_before(Bound::Included(&end[..])) {
+        while let Some((from, to)) = self.last_range_starting_before(Bound::Included(&end[..])) {
             if *to < first {
                 break;
             }
@@ -83,10 +83,10 @@ impl EmptyRanges {
         end: &'r [u8],
     ) -> (&'r [u8], &'r [u8]) {
         let (mut first, mut end) = (first, end_or_max(end));
-        if let Some((_, to)) = self.last_range_before(Bound::Included(first)) {
+        if let Some((_, to)) = self.last_range_starting_before(Bound::Included(first)) {
             first = first.max(to);
         }
-        if let Some((from, to)) = self.last_range_before(Bound::Excluded(end))
+        if let Some((from, to)) = self.last_range_starting_before(Bound::Excluded(end))
             && &to[..] >= end
         {
             end = end.min(from);
@@ -96,7 +96,7 @@ impl EmptyRanges {
 
     /// Called when the apply batch closes, with its writes in `overlay`. If their net effect is to
     /// put keys into a cached range, shortens that range to end at the lowest such key.
-    pub(in crate::store) fn close(&mut self, overlay: &mut Overlay) {
+    pub(in crate::store) fn on_apply_batch_closed(&mut self, overlay: &mut Overlay) {
         for position in 0..overlay.writes().len() {
             if self.ranges.is_empty() {
                 return;
@@ -106,7 +106,7 @@ impl EmptyRanges {
                 continue;
             }
             let key = overlay.key(&write);
-            let Some((from, to)) = self.last_range_before(Bound::Included(key)) else {
+            let Some((from, to)) = self.last_range_starting_before(Bound::Included(key)) else {
                 continue;
             };
             if key >= &to[..] {
@@ -126,7 +126,7 @@ impl EmptyRanges {
 
     /// Of the ranges whose first key is below `key` (or equal, if it is `Included`), returns the
     /// last.
-    fn last_range_before(&self, key: Bound<&[u8]>) -> Option<(&Vec<u8>, &Vec<u8>)> {
+    fn last_range_starting_before(&self, key: Bound<&[u8]>) -> Option<(&Vec<u8>, &Vec<u8>)> {
         self.ranges
             .range::<[u8], _>((Bound::Unbounded, key))
             .next_back()
@@ -176,10 +176,10 @@ mod tests {
         overlay.put(b"m", 2, b"");
         overlay.put(b"k", 3, b"");
         overlay.delete(b"b", 4);
-        empty_ranges.close(&mut overlay);
+        empty_ranges.on_apply_batch_closed(&mut overlay);
         assert_eq!(empty_ranges.trim(b"a", b"z"), (&b"k"[..], &b"z"[..]));
         overlay.put(b"a", 5, b"");
-        empty_ranges.close(&mut overlay);
+        empty_ranges.on_apply_batch_closed(&mut overlay);
         assert!(empty_ranges.ranges.is_empty());
     }
 }

@@ -114,7 +114,7 @@ impl<'a> Executor<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let header = record.header();
-        self.check_sequence(&header)?;
+        self.check_log_position(&header)?;
         self.record_first_write = self.open_batch.overlay.writes().len();
         // Log time never goes backwards, even if `header.time` does, so expired keys cannot
         // reappear. `NUMBER_MAX` is the largest integer that JavaScript represents exactly.
@@ -181,7 +181,7 @@ impl<'a> Executor<'a> {
     }
 
     /// Checks that the record belongs to this group and directly follows the last executed one.
-    fn check_sequence(&self, header: &Header) -> Result<(), StoreError> {
+    fn check_log_position(&self, header: &Header) -> Result<(), StoreError> {
         let previous = &self.open_batch.applied;
         if header.group != self.context.group
             || header.index != previous.index + 1

@@ -57,7 +57,7 @@ pub(in crate::store) struct Write {
     /// a Redis command (see `change_log::cause`).
     pub(in crate::store) cause: u8,
     /// True if only the TTL changed.
-    pub(in crate::store) is_touch: bool,
+    pub(in crate::store) is_ttl_only: bool,
     /// The position of the previous write with the same key hash. Set when this write is indexed.
     previous_with_hash: u32,
 }
@@ -176,7 +176,7 @@ impl Overlay {
             value,
             expires_at: NEVER,
             cause: 0,
-            is_touch: false,
+            is_ttl_only: false,
             previous_with_hash: NO_WRITE,
         });
     }
@@ -234,7 +234,7 @@ impl Overlay {
             return None;
         }
         self.index_all();
-        self.lookup(key)
+        self.find_indexed(key)
     }
 
     fn index_all(&mut self) {
@@ -247,7 +247,7 @@ impl Overlay {
     }
 
     /// Like `find`, but considers only the writes that are already indexed.
-    fn lookup(&self, key: &[u8]) -> Option<usize> {
+    fn find_indexed(&self, key: &[u8]) -> Option<usize> {
         let mut position = *self.index.get(&hash(key))?;
         while position != NO_WRITE {
             let write = &self.writes[position as usize];
@@ -311,7 +311,7 @@ impl Overlay {
             NO_WRITE => self.index.remove(&hash),
             previous => self.index.insert(hash, previous),
         };
-        if self.writes.len() < self.sorted_count && self.lookup(self.key(write)).is_none() {
+        if self.writes.len() < self.sorted_count && self.find_indexed(self.key(write)).is_none() {
             let span = write.key.start as usize..write.key.end as usize;
             self.sorted_keys.remove(&self.bytes[span]);
         }
@@ -342,7 +342,10 @@ impl Lookup<'_> {
     /// Returns the position of the last write of `key`, and whether the key exists and is unexpired
     /// at `time`. Panics if `key` has no write.
     pub(in crate::store) fn last_write(&self, key: &[u8], time: u64) -> (usize, bool) {
-        let position = self.0.lookup(key).expect("the key came from this overlay");
+        let position = self
+            .0
+            .find_indexed(key)
+            .expect("the key came from this overlay");
         let stored = self.0.stored_value(&self.0.writes[position]);
         (
             position,

@@ -79,7 +79,7 @@ impl Executor<'_> {
             self.result_builder.push_outcome(rejection);
             return Ok(());
         }
-        let savepoint = self.open_batch.key_savepoint();
+        let savepoint = self.open_batch.data_and_timers_savepoint();
         // The list holds the readable and the writable ACL scope, if any, and then the Redis
         // commands.
         let mut list = list_items(command.value);
@@ -132,7 +132,7 @@ impl Executor<'_> {
                 result
             }
             Err(reason) => {
-                self.open_batch.rollback_keys(savepoint);
+                self.open_batch.undo_data_and_timers(savepoint);
                 inaccessible_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
                     (RedisStatus::KeyInaccessible, key)
                 })
@@ -236,7 +236,7 @@ impl<'a> ExecutorKeyAccess<'_, 'a> {
     }
 
     /// Labels the last write with `event`, for Redis keyspace notifications.
-    fn set_cause(&mut self, event: Event) {
+    fn label_last_write(&mut self, event: Event) {
         self.executor.open_batch.overlay.last_write().cause = event as u8;
     }
 }
@@ -277,8 +277,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
     fn list(&mut self, prefix: &[u8]) -> RedisResult<Vec<Vec<u8>>> {
         self.readable.check(prefix)?;
         // `end` is the first key after all keys with this prefix, or empty if there is none.
-        let last = prefix.iter().rposition(|&byte| byte < u8::MAX);
-        let end = last.map_or(Vec::new(), |index| {
+        let last_incrementable = prefix.iter().rposition(|&byte| byte < u8::MAX);
+        let end = last_incrementable.map_or(Vec::new(), |index| {
             [&prefix[..index], &[prefix[index] + 1]].concat()
         });
         let key_range = &self.executor.context.descriptor.key_range;
@@ -332,14 +332,14 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
             .put(key, self.revision, value);
         self.executor
             .set_expiry_of_last_write(key, expires_at.unwrap_or(NEVER));
-        self.set_cause(event);
+        self.label_last_write(event);
         Ok(())
     }
 
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {
         self.writable.check(key)?;
         self.executor.open_batch.overlay.delete(key, self.revision);
-        self.set_cause(event);
+        self.label_last_write(event);
         Ok(())
     }
 
@@ -348,7 +348,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         if self
             .with_executor(|executor| executor.update_expiry(key, expires_at.unwrap_or(NEVER)))?
         {
-            self.set_cause(event);
+            self.label_last_write(event);
         }
         Ok(())
     }

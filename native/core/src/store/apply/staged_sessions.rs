@@ -199,16 +199,16 @@ impl StagedSessions {
     }
 
     /// Stages a copy of the table's session, or a new session if `in_table` is `None`.
-    fn insert(&mut self, id: u64, committed: Option<&Session>) -> &mut StagedSession {
+    fn insert(&mut self, id: u64, in_table: Option<&Session>) -> &mut StagedSession {
         self.by_id.insert(id, self.staged.len() as u32);
         self.staged.push(StagedSession {
             id,
             last_changed_in_call: self.undo_log.call_number,
-            secret_hash: committed.map_or(0, |committed| committed.secret_hash),
+            secret_hash: in_table.map_or(0, |in_table| in_table.secret_hash),
             evicted: false,
-            sequence: committed.map_or(0, |committed| committed.sequence),
-            acknowledged: committed.map_or(0, |committed| committed.acknowledged),
-            last_used: committed.map_or(0, |committed| committed.last_used),
+            sequence: in_table.map_or(0, |in_table| in_table.sequence),
+            acknowledged: in_table.map_or(0, |in_table| in_table.acknowledged),
+            last_used: in_table.map_or(0, |in_table| in_table.last_used),
             added: Vec::new(),
             results: Vec::new(),
         });
@@ -233,8 +233,8 @@ impl StagedSessions {
         }
         match table.sessions.get(&id) {
             None => Err(Admission::UnknownSession),
-            Some(committed) if committed.secret_hash != secret_hash => Err(Admission::WrongSecret),
-            committed => Ok(self.insert(id, committed)),
+            Some(in_table) if in_table.secret_hash != secret_hash => Err(Admission::WrongSecret),
+            in_table => Ok(self.insert(id, in_table)),
         }
     }
 
@@ -268,13 +268,13 @@ impl StagedSessions {
         let admission = if batch.sequence <= session.acknowledged {
             Admission::Acknowledged
         } else if batch.sequence <= session.sequence {
-            let committed = table.sessions.get(&batch.session);
-            let committed_sequence = committed.map_or(0, |committed| committed.sequence);
-            Admission::Duplicate(match committed {
-                Some(committed) if batch.sequence <= committed_sequence => {
-                    committed.applied_batch(batch.sequence)
+            let in_table = table.sessions.get(&batch.session);
+            let sequence_in_table = in_table.map_or(0, |in_table| in_table.sequence);
+            Admission::Duplicate(match in_table {
+                Some(in_table) if batch.sequence <= sequence_in_table => {
+                    in_table.applied_batch(batch.sequence)
                 }
-                _ => session.added[(batch.sequence - committed_sequence - 1) as usize],
+                _ => session.added[(batch.sequence - sequence_in_table - 1) as usize],
             })
         } else if batch.sequence > session.sequence + 1 {
             Admission::SequenceGap
@@ -342,11 +342,11 @@ impl StagedSessions {
         self.staged.sort_unstable_by_key(|session| session.id);
         let mut encoded_session = Vec::new();
         for session in &self.staged {
-            let committed = table.sessions.get(&session.id);
-            if session.evicted && committed.is_some() {
+            let in_table = table.sessions.get(&session.id);
+            if session.evicted && in_table.is_some() {
                 write_batch.delete(&prefix, &session_row_key(session.id));
             } else if !session.evicted {
-                encode_session(&mut encoded_session, session, committed);
+                encode_session(&mut encoded_session, session, in_table);
                 write_batch.put(&prefix, &session_row_key(session.id), &encoded_session, &[]);
             }
         }
@@ -356,9 +356,9 @@ impl StagedSessions {
             } else {
                 session.acknowledged
             };
-            let committed = table.sessions.get(&session.id).into_iter();
+            let in_table = table.sessions.get(&session.id).into_iter();
             for sequence in
-                committed.flat_map(|committed| committed.stored_sequences_up_to(discard_up_to))
+                in_table.flat_map(|in_table| in_table.stored_sequences_up_to(discard_up_to))
             {
                 write_batch.delete(&prefix, &session_result_key(session.id, sequence));
             }

@@ -22,10 +22,10 @@ impl Executor<'_> {
         // Remember where to roll back to: in the writes that are not in RocksDB yet (`open_batch`),
         // and in the buffer of values that the results return (`data`).
         let (savepoint, data_length) = (
-            self.open_batch.key_savepoint(),
+            self.open_batch.data_and_timers_savepoint(),
             self.result_builder.data().len(),
         );
-        let (mut condition_count, mut failed_count, mut operation_count) = (0, 0, 0);
+        let (mut condition_count, mut failed_condition_count, mut operation_count) = (0, 0, 0);
         // `DONE` has the status `OK` and the number 0.
         let mut outcome = Outcome::DONE;
         for sub_command in sub_commands
@@ -37,34 +37,34 @@ impl Executor<'_> {
                 // is used up. `rejection` then returns an outcome with an error status.
                 outcome = self.budget.rejection().unwrap_or(outcome);
                 if outcome.status == OK {
-                    failed_count +=
+                    failed_condition_count +=
                         u16::from(!self.condition_holds(&sub_command, condition_count)?);
                     condition_count += 1;
                 }
-            } else if failed_count == 0 && outcome.status == OK {
+            } else if failed_condition_count == 0 && outcome.status == OK {
                 outcome = self.execute_operation(&sub_command, revision)?;
                 // The operation's index, in case it failed.
                 outcome.number = operation_count;
                 operation_count += 1;
             }
         }
-        if failed_count > 0 && outcome.status == OK {
+        if failed_condition_count > 0 && outcome.status == OK {
             outcome = Outcome::rejected(CONDITION_FAILED);
-        } else if failed_count > 0 {
+        } else if failed_condition_count > 0 {
             // The cost budget ran out before all conditions were checked, so the list of failed
             // ones is incomplete. Report only the budget's rejection.
             self.result_builder
                 .discard_conditions(result_offset, data_length);
-            failed_count = 0;
+            failed_condition_count = 0;
         }
         if outcome.status == OK {
             // Clears the operation index in `outcome.number`.
             outcome = Outcome::DONE;
         } else {
-            self.open_batch.rollback_keys(savepoint);
+            self.open_batch.undo_data_and_timers(savepoint);
         }
         self.result_builder
-            .finish_transaction(result_offset, failed_count, outcome);
+            .finish_transaction(result_offset, failed_condition_count, outcome);
         Ok(())
     }
 

@@ -120,13 +120,13 @@ impl Store {
             let spare_overlay = std::mem::take(&mut writer.spare_overlay);
             // Adds the writes of client sessions to the write batch. `overlay` has the writes to
             // the group's data, which are added below.
-            let (next, overlay) = open_batch.close(
+            let (next_batch, overlay) = open_batch.close(
                 &mut state.sessions,
                 old_descriptor.session_keyspace.id(),
                 &mut writer.write_batch,
                 spare_overlay,
             );
-            state.open_batch = next;
+            state.open_batch = next_batch;
             self.apply_states
                 .set_open_bytes(&slot, state.open_batch.memory_bytes());
             state.closed_index = applied.index;

@@ -65,7 +65,7 @@ impl CompactionFilterFactory for ThrottleFilterFactory {
     fn create(&mut self, _context: CompactionFilterContext) -> ThrottleFilter {
         ThrottleFilter {
             urgency: self.0.clone(),
-            step_bytes: 0,
+            bytes_in_step: 0,
             step_started: Instant::now(),
         }
     }
@@ -78,15 +78,15 @@ impl CompactionFilterFactory for ThrottleFilterFactory {
 /// The filter of one compaction thread. It keeps every row, and sleeps between steps.
 pub(in crate::store) struct ThrottleFilter {
     urgency: CompactionUrgency,
-    step_bytes: usize,
+    bytes_in_step: usize,
     step_started: Instant,
 }
 
 impl CompactionFilter for ThrottleFilter {
     fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> CompactionDecision {
-        self.step_bytes += ROW_OVERHEAD_BYTES + key.len() + value.len();
-        if self.step_bytes >= STEP_BYTES {
-            self.step_bytes = 0;
+        self.bytes_in_step += ROW_OVERHEAD_BYTES + key.len() + value.len();
+        if self.bytes_in_step >= STEP_BYTES {
+            self.bytes_in_step = 0;
             if !self.urgency.0.load(Ordering::Relaxed) {
                 thread::sleep((self.step_started.elapsed() * SLEEP_FACTOR).min(SLEEP_MAX));
             }

@@ -186,13 +186,13 @@ impl Database {
     pub(in crate::store) fn session_result(
         &self,
         keyspace: u32,
-        id: u64,
+        session_id: u64,
         sequence: u64,
         options: &ReadOptions,
     ) -> Result<DBPinnableSlice<'_>, StoreError> {
         let key = [
             &session_prefix(keyspace)[..],
-            &session_result_key(id, sequence),
+            &session_result_key(session_id, sequence),
         ]
         .concat();
         self.get(&key, options)?.ok_or_else(|| {
@@ -304,7 +304,7 @@ impl Database {
             .clone()
             .next_back()
             .is_some_and(|last| &last[..] < end);
-        let is_large = dummy_keys_fit && self.table_bytes(begin, end) >= RECLAIM_BYTES_MIN;
+        let is_large = dummy_keys_fit && self.disk_bytes_in_range(begin, end) >= RECLAIM_BYTES_MIN;
         if is_large {
             dummy_keys.for_each(|key| batch.delete(prefix, &key[PREFIX_BYTES..]));
         }
@@ -313,7 +313,7 @@ impl Database {
     }
 
     /// Returns the approximate size on disk of the rows in `[begin, end)`.
-    pub(in crate::store) fn table_bytes(&self, begin: &[u8], end: &[u8]) -> u64 {
+    pub(in crate::store) fn disk_bytes_in_range(&self, begin: &[u8], end: &[u8]) -> u64 {
         let sizes = self.db.get_approximate_sizes(&[Range::new(begin, end)]);
         sizes.first().copied().unwrap_or(0)
     }

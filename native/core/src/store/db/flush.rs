@@ -14,7 +14,7 @@ const DELETIONS_MAX: u32 = 32 * 1024;
 impl Store {
     /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
     /// so do not call it on the JavaScript thread.
-    pub fn refresh_flushed(&self) -> Result<(), StoreError> {
+    pub fn refresh_flushed_indexes(&self) -> Result<(), StoreError> {
         // RocksDB's super version number changes with each flush.
         let version = self.database.super_version();
         if version == self.checked_super_version.load(Ordering::Relaxed) {

@@ -45,9 +45,9 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
     };
     // A keyspace is a numeric prefix of RocksDB keys. The session keyspace also holds other rows.
     // Each session has exactly one row with `SESSION_ROW_TAG` after the key prefix.
-    let sessions = session_row_range(state.session_keyspace);
-    let data = data_row_range(state.data_keyspace, &state.key_range);
-    for (is_data, (from, end)) in [(false, sessions), (true, data)] {
+    let session_rows = session_row_range(state.session_keyspace);
+    let data_rows = data_row_range(state.data_keyspace, &state.key_range);
+    for (is_data, (from, end)) in [(false, session_rows), (true, data_rows)] {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         options.set_iterate_lower_bound(from);

@@ -22,8 +22,8 @@ pub struct MemoryDisk {
     root: PathBuf,
     /// The number of copies made in `env`, for naming their directories.
     copy_count: Arc<AtomicU32>,
-    failing_writes: Arc<AtomicU32>,
-    failing_flushes: Arc<AtomicU32>,
+    write_failures_left: Arc<AtomicU32>,
+    flush_failures_left: Arc<AtomicU32>,
     quota: Arc<DiskQuota>,
     /// Overrides the limit on client sessions per Raft group, so that tests can reach it. It is
     /// unrelated to the disk, but is kept here because tests pass a `MemoryDisk` to each store that
@@ -52,8 +52,8 @@ impl MemoryDisk {
             env,
             root,
             copy_count,
-            failing_writes: Arc::default(),
-            failing_flushes: Arc::default(),
+            write_failures_left: Arc::default(),
+            flush_failures_left: Arc::default(),
             quota: Arc::new(DiskQuota {
                 capacity: AtomicU64::new(u64::MAX),
                 full: AtomicBool::new(false),
@@ -65,8 +65,8 @@ impl MemoryDisk {
     /// Returns a new disk with a copy of the flushed data of the store at `path`. That store must
     /// be closed.
     pub(crate) fn copy(&self, path: &Path) -> Result<MemoryDisk, StoreError> {
-        let copy = self.copy_count.fetch_add(1, Ordering::Relaxed);
-        let root = PathBuf::from(format!("/copy-{copy}"));
+        let copy_number = self.copy_count.fetch_add(1, Ordering::Relaxed);
+        let root = PathBuf::from(format!("/copy-{copy_number}"));
         let copied = MemoryDisk::with_root(self.env.clone(), root, self.copy_count.clone());
         let mut options = Options::default();
         options.set_env(&self.env);
@@ -123,22 +123,22 @@ impl MemoryDisk {
 
     /// Makes the next `count` writes to the store fail.
     pub fn fail_next_writes(&self, count: u32) {
-        self.failing_writes.store(count, Ordering::Relaxed);
+        self.write_failures_left.store(count, Ordering::Relaxed);
     }
 
     /// Makes the next `count` flushes fail. Flushes that RocksDB starts itself are not affected.
     pub fn fail_next_flushes(&self, count: u32) {
-        self.failing_flushes.store(count, Ordering::Relaxed);
+        self.flush_failures_left.store(count, Ordering::Relaxed);
     }
 
     /// Consumes one injected write failure, if any remains.
     pub(in crate::store) fn should_fail_write(&self) -> bool {
-        try_decrement(&self.failing_writes)
+        try_decrement(&self.write_failures_left)
     }
 
     /// Consumes one injected flush failure, if any remains.
     pub(in crate::store) fn should_fail_flush(&self) -> bool {
-        try_decrement(&self.failing_flushes)
+        try_decrement(&self.flush_failures_left)
     }
 }
 

@@ -25,14 +25,14 @@ pub(in crate::store) fn find_orphans(
         .flat_map(|state| [state.data_keyspace, state.session_keyspace])
         .collect();
     // A group owns the client data and expiry timers in its key range, and its client sessions.
-    let mut owned: Vec<RowRange> = states
+    let mut owned_ranges: Vec<RowRange> = states
         .flat_map(|state| {
             data_and_timer_row_ranges(state.data_keyspace, &state.key_range)
                 .into_iter()
                 .chain([session_row_range(state.session_keyspace)])
         })
         .collect();
-    owned.sort_unstable();
+    owned_ranges.sort_unstable();
     let mut orphans = Vec::new();
     let mut rows = db.raw_iterator();
     rows.seek(keyspace_end(0));
@@ -43,8 +43,8 @@ pub(in crate::store) fn find_orphans(
             ));
         };
         let keyspace_id = u32::from_be_bytes(id_bytes);
-        let next = owned.partition_point(|(from, _)| &from[..] <= key);
-        let preceding = next.checked_sub(1).map(|index| &owned[index]);
+        let next_owned = owned_ranges.partition_point(|(from, _)| &from[..] <= key);
+        let preceding = next_owned.checked_sub(1).map(|index| &owned_ranges[index]);
         // The row is in an owned range, in an unused keyspace, or in a gap between owned ranges. In
         // each case, continue at the end of that range.
         let end = if let Some((_, end)) = preceding.filter(|(_, end)| key < &end[..]) {
@@ -53,8 +53,8 @@ pub(in crate::store) fn find_orphans(
             orphans.push((keyspace_id, None));
             keyspace_end(keyspace_id).to_vec()
         } else {
-            let next = owned.get(next).map(|(from, _)| from);
-            let end = next.filter(|from| from.starts_with(&id_bytes));
+            let next_owned = owned_ranges.get(next_owned).map(|(from, _)| from);
+            let end = next_owned.filter(|from| from.starts_with(&id_bytes));
             let end = end.map_or(keyspace_end(keyspace_id).to_vec(), Clone::clone);
             orphans.push((keyspace_id, Some((key.to_vec(), end.clone()))));
             end

@@ -45,7 +45,7 @@ impl Store {
         // In RocksDB, each of the group's keys has a numeric prefix, `data_keyspace.id()`. `from`
         // and `end` are the bounds of the key range with that prefix.
         let (from, end) = data_row_range(descriptor.data_keyspace.id(), &key_range);
-        Some((key_range, self.database.table_bytes(&from, &end)))
+        Some((key_range, self.database.disk_bytes_in_range(&from, &end)))
     }
 }
 

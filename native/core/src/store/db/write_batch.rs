@@ -40,7 +40,7 @@ pub(in crate::store) struct WriteBatchBuilder {
 struct SortEntry {
     /// Eight bytes of the key as a number, which decides most comparisons. The leading bytes that
     /// all keys of the overlay share are skipped.
-    sort_prefix: u64,
+    sort_key: u64,
     write_index: u32,
 }
 
@@ -143,7 +143,7 @@ impl WriteBatchBuilder {
             let key = overlay.key(write);
             let next = sort_order.get(position + 1);
             if next.is_some_and(|next| {
-                next.sort_prefix == entry.sort_prefix
+                next.sort_key == entry.sort_key
                     && overlay.key(&writes[next.write_index as usize]) == key
             }) {
                 continue; // superseded by a later write of the same key
@@ -167,12 +167,12 @@ impl WriteBatchBuilder {
         self.sort_order.clear();
         self.sort_order
             .extend((0..writes.len() as u32).map(|write_index| SortEntry {
-                sort_prefix: sort_prefix(&key(write_index)[common_length..]),
+                sort_key: sort_key(&key(write_index)[common_length..]),
                 write_index,
             }));
         self.sort_order.sort_unstable_by(|a, b| {
-            a.sort_prefix
-                .cmp(&b.sort_prefix)
+            a.sort_key
+                .cmp(&b.sort_key)
                 .then_with(|| key(a.write_index).cmp(key(b.write_index)))
                 .then(a.write_index.cmp(&b.write_index))
         });
@@ -198,7 +198,7 @@ fn common_prefix_length(overlay: &Overlay) -> usize {
 }
 
 /// Returns the first eight bytes of `key` as a number with the same sort order.
-fn sort_prefix(key: &[u8]) -> u64 {
+fn sort_key(key: &[u8]) -> u64 {
     match key.first_chunk::<8>() {
         Some(chunk) => u64::from_be_bytes(*chunk),
         None => {

@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 256 * 1024;
 /// The base limit on keys per search. It is small because deleting the keys delays other commands.
 /// The actual limit adds twice the number of timers that are set between two searches
 /// (`arrival_rate`), so that expiry keeps up with writers.
-const KEYS_MIN: usize = 128;
+const KEYS_BASE_LIMIT: usize = 128;
 
 impl Store {
     /// Returns a log time before which no key of the group expires, including keys that are not yet
@@ -41,20 +41,20 @@ impl Store {
     /// of the last applied entry. Appends nothing if there are none. If `earliest_expiry` is still
     /// in the past afterwards, more keys may be due. Reads from disk.
     pub fn find_expired_keys(&self, group: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
-        let slot = self
+        let apply_state = self
             .apply_states
             .find(group)
             .ok_or(StoreError::WrongShard)?;
-        let _search_guard = slot.expiry_search_lock.lock();
-        let arrival_rate = slot.expiry_index.lock().take_arrival_rate();
+        let _search_guard = apply_state.expiry_search_lock.lock();
+        let arrival_rate = apply_state.expiry_index.lock().take_arrival_rate();
         let mut search = ExpirySearch {
-            keys_max: KEYS_MAX.min(KEYS_MIN + 2 * arrival_rate),
+            keys_max: KEYS_MAX.min(KEYS_BASE_LIMIT + 2 * arrival_rate),
             time: self.applied(group).time,
             ..ExpirySearch::default()
         };
         let (mut scanned_spans, mut outcome) = (Vec::new(), Ok(()));
         while !search.is_at_limit() && outcome.is_ok() {
-            let Some(span) = slot.expiry_index.lock().check_out(search.time) else {
+            let Some(span) = apply_state.expiry_index.lock().check_out(search.time) else {
                 break;
             };
             // `check_out` has reserved a due span, and the index now tracks the timers that are
@@ -73,7 +73,7 @@ impl Store {
         // Return the spans to the index by ascending key, so that none is merged into a span that
         // is still checked out.
         scanned_spans.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let mut index = slot.expiry_index.lock();
+        let mut index = apply_state.expiry_index.lock();
         for (first, (merged_due, new_spans)) in scanned_spans {
             index.check_in(&first, merged_due, new_spans);
         }

@@ -76,7 +76,7 @@ impl Executor<'_> {
         self.budget.charge(value.len());
         self.open_batch.overlay.put(key, revision, &value);
         // Mark the write as changing only the TTL.
-        self.open_batch.overlay.last_write().is_touch = true;
+        self.open_batch.overlay.last_write().is_ttl_only = true;
         match expires_at {
             // Without a TTL, the key needs no timer. The second argument is the timer's due time.
             NEVER => self.open_batch.timers.delete(key, NEVER),

@@ -221,13 +221,13 @@ fn read_from_memory(
     let mut stored_key = data_prefix(snapshot.descriptor().data_keyspace.id()).to_vec();
     let hashes: Vec<u64> = request
         .keys()
-        .map(|key| hash(replace_key_suffix(&mut stored_key, key)))
+        .map(|key| hash(replace_client_key(&mut stored_key, key)))
         .collect();
     for (index, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
         if let (Some(row_cache), 0) = (&row_cache, index % BATCH_KEYS) {
             row_cache.prefetch(&hashes[index..hashes.len().min(index + BATCH_KEYS)]);
         }
-        replace_key_suffix(&mut stored_key, key);
+        replace_client_key(&mut stored_key, key);
         let cached = row_cache
             .as_ref()
             .and_then(|row_cache| row_cache.find(&stored_key, hash, sequence));
@@ -257,7 +257,7 @@ fn read_from_memory(
 }
 
 /// Keeps the RocksDB prefix of `stored_key`, and replaces the rest with `key`.
-fn replace_key_suffix<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
+fn replace_client_key<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
     stored_key.truncate(PREFIX_BYTES);
     stored_key.extend_from_slice(key);
     stored_key

@@ -251,7 +251,7 @@ impl EntryRing {
         let same_tag = bucket.iter().position(|old| old.tag == slot.tag);
         let oldest = || {
             (0..SLOTS_PER_BUCKET)
-                .min_by_key(|&way| bucket[way].position)
+                .min_by_key(|&slot_index| bucket[slot_index].position)
                 .unwrap_or(0)
         };
         bucket[same_tag.unwrap_or_else(oldest)] = slot;

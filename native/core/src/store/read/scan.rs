@@ -153,7 +153,8 @@ fn read_page(
                 stored.bytes
             };
             // The first entry is always accepted, so that the scan makes progress.
-            let fits = page.bytes_with(key.len() + value.len()) <= page_bytes || page.count() == 0;
+            let fits =
+                page.bytes_with_entry(key.len() + value.len()) <= page_bytes || page.count() == 0;
             if page.count() == scan_request.limit || !fits {
                 // This page covers the part of the range that was scanned before `key`.
                 match scan_request.reverse {

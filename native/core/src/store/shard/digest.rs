@@ -83,16 +83,16 @@ impl Store {
             return Ok((AppliedPosition::default(), String::new()));
         };
         let applied = snapshot.applied();
-        let mut digest = DigestHasher {
+        let mut hasher = DigestHasher {
             crc32c: 0,
             fnv: FNV_OFFSET,
         };
-        digest.add_field(&encode_applied(applied));
+        hasher.add_field(&encode_applied(applied));
         let KeyRange { start, end, system } = &snapshot.descriptor().key_range;
-        digest.add_field(start);
-        digest.add_field(end);
+        hasher.add_field(start);
+        hasher.add_field(end);
         // `system` is true if the group holds cluster metadata instead of client keys.
-        digest.add(&[u8::from(*system)]);
+        hasher.add(&[u8::from(*system)]);
         // The ranges hold the group's client sessions, its key-value pairs and its expiry timers.
         for (from, end) in snapshot.descriptor().row_ranges() {
             let mut options = ReadOptions::default();
@@ -103,12 +103,12 @@ impl Store {
             let mut rows = snapshot.database().db.raw_iterator_opt(options);
             rows.seek_to_first();
             while let Some((key, value)) = rows.item() {
-                digest.add_field(&key[KEYSPACE_ID_BYTES..]);
-                digest.add_field(value);
+                hasher.add_field(&key[KEYSPACE_ID_BYTES..]);
+                hasher.add_field(value);
                 rows.next();
             }
             rows.status()?;
         }
-        Ok((applied, format!("{:08x}{:016x}", digest.crc32c, digest.fnv)))
+        Ok((applied, format!("{:08x}{:016x}", hasher.crc32c, hasher.fnv)))
     }
 }

@@ -121,13 +121,13 @@ pub(in crate::store) fn read_group_states(db: &DB) -> Result<Vec<(u32, GroupStat
 pub(in crate::store) struct Tombstone {
     pub(in crate::store) replica_id: u64,
     /// True until the replica's log and snapshots are deleted.
-    pub(in crate::store) is_in_progress: bool,
+    pub(in crate::store) is_removal_in_progress: bool,
 }
 
 impl Tombstone {
     /// Encodes `| replica id u64 LE | 1 if the removal is in progress, u8 |`.
     pub(in crate::store) fn encode(&self) -> [u8; 9] {
-        let mut value = [u8::from(self.is_in_progress); 9];
+        let mut value = [u8::from(self.is_removal_in_progress); 9];
         value[..8].copy_from_slice(&self.replica_id.to_le_bytes());
         value
     }
@@ -139,7 +139,7 @@ impl Tombstone {
             .ok_or_else(|| StoreError::corrupted("a tombstone row is malformed"))?;
         Ok(Tombstone {
             replica_id: u64::from_le_bytes(*replica_id),
-            is_in_progress: rest[0] != 0,
+            is_removal_in_progress: rest[0] != 0,
         })
     }
 }

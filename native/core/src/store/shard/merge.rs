@@ -45,7 +45,7 @@ impl Store {
         key_range: &KeyRange,
         keeps_sessions: bool,
     ) -> Result<StagedState, StoreError> {
-        let _writer = self.writer.lock();
+        let _writer_lock = self.writer.lock();
         let session_keyspace = match keeps_sessions {
             true => merged.session_keyspace.clone(),
             false => self.published.lock().keyspaces.allocate(),
@@ -73,11 +73,11 @@ impl Store {
     fn rebase_expiry_times(
         &self,
         group: u32,
-        time: u64,
+        merged_time: u64,
         owns_key: impl Fn(&[u8]) -> bool,
     ) -> Result<(), StoreError> {
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-        let shift_ms = time - snapshot.applied().time;
+        let shift_ms = merged_time - snapshot.applied().time;
         let keyspace = snapshot.descriptor().data_keyspace.id();
         // Find the keys with a TTL through their timer rows, which schedule their expiry.
         let [.., timers] = snapshot.descriptor().row_ranges();

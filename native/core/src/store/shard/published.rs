@@ -95,14 +95,14 @@ impl PublishedState {
     /// Publishes the effects of a group's log entries after they have been written to RocksDB.
     /// `written_batch` describes those entries, and its `split_off` is set if they end with a shard
     /// split.
-    pub(in crate::store) fn on_batch_written(&mut self, closed: ClosedBatch) {
+    pub(in crate::store) fn on_batch_written(&mut self, written_batch: ClosedBatch) {
         let ClosedBatch {
             group,
             applied,
             descriptor,
             split_off,
             ..
-        } = closed;
+        } = written_batch;
         let published_group = self.groups.entry(group).or_default();
         (published_group.descriptor, published_group.applied) = (descriptor, applied);
         self.unflushed.insert(group);

@@ -30,7 +30,7 @@ impl Store {
         let previous = self.published.lock().tombstones.get(&group).copied();
         let tombstone = Tombstone {
             replica_id: replica_id.max(previous.map_or(0, |tombstone| tombstone.replica_id)),
-            is_in_progress: true,
+            is_removal_in_progress: true,
         };
         let mut batch = WriteBatchBuilder::default();
         batch.start();
@@ -65,11 +65,11 @@ impl Store {
     pub fn finish_removal(&self, group: u32) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
         let tombstone = self.published.lock().tombstones.get(&group).copied();
-        let Some(tombstone) = tombstone.filter(|tombstone| tombstone.is_in_progress) else {
+        let Some(tombstone) = tombstone.filter(|tombstone| tombstone.is_removal_in_progress) else {
             return Ok(());
         };
         let finished = Tombstone {
-            is_in_progress: false,
+            is_removal_in_progress: false,
             ..tombstone
         };
         let mut batch = WriteBatchBuilder::default();
@@ -102,7 +102,7 @@ impl Store {
     pub fn unfinished_removals(&self) -> Vec<u32> {
         let published = self.published.lock();
         let tombstones = published.tombstones.iter();
-        let unfinished = tombstones.filter(|(_, tombstone)| tombstone.is_in_progress);
+        let unfinished = tombstones.filter(|(_, tombstone)| tombstone.is_removal_in_progress);
         unfinished.map(|(group, _)| *group).collect()
     }
 }

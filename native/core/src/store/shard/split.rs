@@ -103,7 +103,7 @@ impl PublishedState {
             .split(&split.key)
             .expect("the split was validated during execution");
         let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
-        let data_keyspace = match parent_range.has_all_keys() {
+        let parent_data_keyspace = match parent_range.has_all_keys() {
             // The cluster's first split: the child takes over all client keys with their keyspace,
             // so the parent gets a new one. The parent's range stays unbounded, but now holds
             // system keys (cluster metadata).
@@ -137,7 +137,7 @@ impl PublishedState {
         };
         SplitResult {
             parent: RangeDescriptor::new(
-                data_keyspace,
+                parent_data_keyspace,
                 descriptor.session_keyspace.clone(),
                 parent_range,
             )

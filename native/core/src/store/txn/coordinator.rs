@@ -79,7 +79,7 @@ impl Executor<'_> {
         };
         // Counts towards this log entry's limit on work (see `cost.rs`).
         self.budget.charge(chunk.len());
-        let highest_revision = decode_items(chunk).map(|item| item.entry.revision).max();
+        let highest_revision = decode_items(chunk).map(|item| item.stored.revision).max();
         Some((
             highest_revision.unwrap_or(0),
             TxnPayload {

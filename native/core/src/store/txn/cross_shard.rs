@@ -106,14 +106,14 @@ impl Executor<'_> {
         sub_commands: &mut Commands<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        let savepoint = self.open_batch.key_savepoint();
+        let savepoint = self.open_batch.data_and_timers_savepoint();
         // The staged values begin at this position in the overlay (see `can_access`).
         self.imported_first_write = self.open_batch.overlay.writes().len();
         let with_sub_commands = std::iter::once(*command)
             .chain(sub_commands.clone().take(command.sub_command_count.into()));
         let bytes_before = self.open_batch.overlay.memory_bytes();
         let rejection = with_sub_commands
-            .filter_map(|sub_command| self.stage_imported_entry(&sub_command))
+            .filter_map(|sub_command| self.stage_imported_value(&sub_command))
             .last();
         let is_read_set_full =
             self.open_batch.overlay.memory_bytes() - bytes_before >= READ_SET_BYTES_MAX;
@@ -125,7 +125,7 @@ impl Executor<'_> {
                 rejected
             }
         });
-        let first_write = self.open_batch.overlay.writes().len();
+        let command_first_write = self.open_batch.overlay.writes().len();
         match rejection {
             None => self.execute_command(command, sub_commands, revision)?,
             Some(rejected) => {
@@ -135,8 +135,8 @@ impl Executor<'_> {
                 self.result_builder.push_outcome(rejected);
             }
         }
-        let writes = self.encode_writes_since(first_write);
-        self.open_batch.rollback_keys(savepoint);
+        let writes = self.encode_writes_since(command_first_write);
+        self.open_batch.undo_data_and_timers(savepoint);
         self.imported_first_write = usize::MAX;
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
@@ -174,7 +174,7 @@ impl Executor<'_> {
     /// Stages the key's imported value in the overlay, if the command needs to read it. Returns a
     /// rejection if the value is missing, or if the log entry has used up its limit on work
     /// (`budget`).
-    fn stage_imported_entry(&mut self, command: &Command<'_>) -> Option<Outcome> {
+    fn stage_imported_value(&mut self, command: &Command<'_>) -> Option<Outcome> {
         // A put or delete does not read the key, unless it must return the previous value.
         let is_blind_write =
             matches!(command.kind, kind::PUT | kind::DELETE) && command.flags & flag::PREVIOUS == 0;
@@ -191,7 +191,7 @@ impl Executor<'_> {
         if let Some(rejected) = self.budget.rejection() {
             return Some(rejected);
         }
-        self.budget.charge(item.entry.bytes.len());
+        self.budget.charge(item.stored.bytes.len());
         // Convert the expiry time from the participant's clock to this group's.
         self.write_item(item.rebase_expiry(lock.participant_time, self.time));
         None
@@ -203,9 +203,10 @@ impl Executor<'_> {
         let mut writes: Vec<_> = overlay.writes()[first_write..]
             .iter()
             .map(|write| {
-                let mut item = TxnItem::from_entry(overlay.key(write), overlay.stored_value(write));
-                (item.cause, item.entry.revision) = (write.cause, write.revision);
-                if write.is_touch {
+                let mut item =
+                    TxnItem::from_stored(overlay.key(write), overlay.stored_value(write));
+                (item.cause, item.stored.revision) = (write.cause, write.revision);
+                if write.is_ttl_only {
                     item.state = ItemState::Touched;
                 }
                 item
@@ -218,7 +219,7 @@ impl Executor<'_> {
             writes.dedup_by(|later, kept| {
                 let is_same = later.key == kept.key;
                 match later.state {
-                    ItemState::Touched if is_same => kept.entry = later.entry,
+                    ItemState::Touched if is_same => kept.stored = later.stored,
                     _ if is_same => *kept = *later,
                     _ => {}
                 }

@@ -204,13 +204,13 @@ impl TxnLocks {
     /// stay with the parent.
     pub(in crate::store) fn split(&self, child_range: &KeyRange) -> (TxnLocks, TxnLocks) {
         let locks_for = |is_child: bool| -> LockMap {
-            let entries = self.prepared.iter().filter_map(|(lock_id, lock)| {
+            let kept_locks = self.prepared.iter().filter_map(|(lock_id, lock)| {
                 let keys = lock
                     .keys_from(&[])
                     .filter(|key| child_range.contains(key) == is_child);
                 Some((*lock_id, Arc::new(TxnLock::from_keys(lock.stage, keys)?)))
             });
-            entries.collect()
+            kept_locks.collect()
         };
         (
             TxnLocks {
@@ -389,7 +389,10 @@ impl Store {
                 .map_or(&[][..], |lock| lock.write_set());
             let write_set = write_set.iter().flat_map(|chunk| decode_items(chunk));
             for TxnItem {
-                state, key, entry, ..
+                state,
+                key,
+                stored: entry,
+                ..
             } in write_set
                 .filter(|item| prepared_lock.find(item.key).is_some() && owns_key(item.key))
             {

@@ -40,7 +40,9 @@ impl Executor<'_> {
             // The read is charged to `budget`.
             let current = wants_value.then(|| self.read_and_charge(key)).transpose()?;
             let item = match &current {
-                Some(current) => TxnItem::from_entry(key, current.stored(&self.open_batch.overlay)),
+                Some(current) => {
+                    TxnItem::from_stored(key, current.stored(&self.open_batch.overlay))
+                }
                 None => TxnItem::unread(key),
             };
             if read_set.len() + item.encoded_len() > ITEMS_BYTES_MAX
@@ -101,7 +103,7 @@ impl Executor<'_> {
             return success;
         };
         if lock.stage < payload.number
-            || decode_items(payload.items).any(|item| item.entry.revision >= revision)
+            || decode_items(payload.items).any(|item| item.stored.revision >= revision)
         {
             return None;
         }
@@ -125,7 +127,7 @@ impl Executor<'_> {
             state,
             cause,
             key,
-            entry,
+            stored: entry,
         }: TxnItem<'_>,
     ) {
         match state {
@@ -138,7 +140,7 @@ impl Executor<'_> {
             }
         }
         let write = self.open_batch.overlay.last_write();
-        (write.cause, write.is_touch) = (cause, state == ItemState::Touched);
+        (write.cause, write.is_ttl_only) = (cause, state == ItemState::Touched);
         match (state, entry.expires_at) {
             (ItemState::Touched, NEVER) => self.open_batch.timers.delete(key, /* due */ NEVER),
             (_, expires_at) => self.set_expiry_of_last_write(key, expires_at),

@@ -59,7 +59,7 @@ pub(super) struct TxnItem<'p> {
     /// identify an expiry or a Redis command (see `change_log::cause`).
     pub(super) cause: u8,
     pub(super) key: &'p [u8],
-    pub(super) entry: StoredValue<'p>,
+    pub(super) stored: StoredValue<'p>,
 }
 
 impl<'p> TxnItem<'p> {
@@ -68,7 +68,7 @@ impl<'p> TxnItem<'p> {
             state: ItemState::Unread,
             cause: 0,
             key,
-            entry: StoredValue {
+            stored: StoredValue {
                 revision: 0,
                 expires_at: NEVER,
                 bytes: &[],
@@ -76,15 +76,15 @@ impl<'p> TxnItem<'p> {
         }
     }
 
-    pub(super) fn from_entry(key: &'p [u8], entry: Option<StoredValue<'p>>) -> TxnItem<'p> {
-        match entry {
+    pub(super) fn from_stored(key: &'p [u8], stored: Option<StoredValue<'p>>) -> TxnItem<'p> {
+        match stored {
             None => TxnItem {
                 state: ItemState::Absent,
                 ..TxnItem::unread(key)
             },
-            Some(entry) => TxnItem {
+            Some(stored) => TxnItem {
                 state: ItemState::Present,
-                entry,
+                stored,
                 ..TxnItem::unread(key)
             },
         }
@@ -93,9 +93,9 @@ impl<'p> TxnItem<'p> {
     /// Converts the expiry time from one group's clock to another's, and preserves the remaining
     /// TTL. `from` and `to` are the readings of the two clocks at the same moment.
     pub(super) fn rebase_expiry(mut self, from: u64, to: u64) -> TxnItem<'p> {
-        if self.entry.expires_at != NEVER {
-            self.entry.expires_at = self
-                .entry
+        if self.stored.expires_at != NEVER {
+            self.stored.expires_at = self
+                .stored
                 .expires_at
                 .saturating_sub(from)
                 .saturating_add(to);
@@ -104,17 +104,17 @@ impl<'p> TxnItem<'p> {
     }
 
     pub(super) fn encoded_len(&self) -> usize {
-        ITEM_HEADER_BYTES + self.key.len() + self.entry.bytes.len()
+        ITEM_HEADER_BYTES + self.key.len() + self.stored.bytes.len()
     }
 
     pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[self.state as u8, self.cause]);
         out.extend_from_slice(&(self.key.len() as u16).to_le_bytes());
-        out.extend_from_slice(&(self.entry.bytes.len() as u32).to_le_bytes());
-        out.extend_from_slice(&self.entry.revision.to_le_bytes());
-        out.extend_from_slice(&self.entry.expires_at.to_le_bytes());
+        out.extend_from_slice(&(self.stored.bytes.len() as u32).to_le_bytes());
+        out.extend_from_slice(&self.stored.revision.to_le_bytes());
+        out.extend_from_slice(&self.stored.expires_at.to_le_bytes());
         out.extend_from_slice(self.key);
-        out.extend_from_slice(self.entry.bytes);
+        out.extend_from_slice(self.stored.bytes);
     }
 
     /// Decodes the item at the start of `bytes`.
@@ -138,7 +138,7 @@ impl<'p> TxnItem<'p> {
             state,
             cause: (header >> 8) as u8,
             key,
-            entry: StoredValue {
+            stored: StoredValue {
                 revision,
                 expires_at,
                 bytes,

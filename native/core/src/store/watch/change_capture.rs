@@ -33,7 +33,7 @@ impl Executor<'_> {
             let (kind, value) = match overlay.value_bytes(write.value) {
                 None => (change::DELETE, &[][..]),
                 // A touch changes only the key's TTL.
-                Some(_) if write.is_touch => (change::TOUCH, &[][..]),
+                Some(_) if write.is_ttl_only => (change::TOUCH, &[][..]),
                 Some(value) => (change::PUT, value),
             };
             let change = Change {

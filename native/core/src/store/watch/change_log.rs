@@ -134,9 +134,14 @@ pub(in crate::store) fn parse_page(
 ) -> Result<(Option<u64>, &[u8]), StoreError> {
     let page_start = page_number * PAGE_BYTES;
     match row.and_then(|row| row.split_first_chunk()) {
-        Some((&start, bytes)) if bytes.len() as u64 == PAGE_BYTES.min(end - page_start) => {
-            let start = u64::from(u16::from_le_bytes(start));
-            Ok(((start < PAGE_BYTES).then_some(page_start + start), bytes))
+        Some((&first_change_offset, bytes))
+            if bytes.len() as u64 == PAGE_BYTES.min(end - page_start) =>
+        {
+            let first_change_offset = u64::from(u16::from_le_bytes(first_change_offset));
+            Ok((
+                (first_change_offset < PAGE_BYTES).then_some(page_start + first_change_offset),
+                bytes,
+            ))
         }
         _ => Err(StoreError::corrupted(
             "a page of the change log is missing or has the wrong length",
@@ -174,7 +179,7 @@ impl ChangeLog {
         let head = ChangeLogHead::decode(get(&[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
         let page_number = head.end / PAGE_BYTES;
         let row = get(&change_log_page_key(page_number))?;
-        let (start, tail) = match head.end % PAGE_BYTES {
+        let (first_change_position, tail) = match head.end % PAGE_BYTES {
             0 => (None, &[][..]),
             _ => parse_page(page_number, row.as_deref(), head.end)?,
         };
@@ -182,7 +187,7 @@ impl ChangeLog {
             head,
             last_batched_head: head,
             tail: tail.to_vec(),
-            first_change_positions: start.into_iter().collect(),
+            first_change_positions: first_change_position.into_iter().collect(),
         })
     }
 
