@@ -46,7 +46,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
       },
       {
         ...{ id: 2, address: 'h2:2', reachable: true, role: 'identityMismatch', version: '1.2.9', featureLevelMax: 1 },
-        ...{ problem: 'its folder was emptied', diskFull: true },
+        ...{ problem: 'its data directory was emptied', diskFull: true },
       },
       { id: 3, address: '', reachable: false, role: 'unreachable' },
     ],

@@ -149,7 +149,7 @@ test('a shard with a placement override splits only after its release, and a sha
   await harness.runUntilDone(harness.client.put('z', new Uint8Array(MiB)));
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
   assert.equal((await stableShards(harness)).length, 2);
-  assertGolden('placed by hand', sortedLines(await splitWarnings(harness)));
+  assertGolden('manual placement', sortedLines(await splitWarnings(harness)));
   await harness.runUntilDone(harness.cluster.release(2));
   assert.equal((await stableShards(harness)).length, 3);
   assertGolden('one large value', await splitWarnings(harness));

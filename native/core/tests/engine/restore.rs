@@ -176,7 +176,6 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
         let error = restore_data_dir(&file, Vec::new(), restored_options(&name)).unwrap_err();
         assert_eq!(error.code, ErrorCode::DataDamaged, "byte {offset}");
         assert!(
-            // In this pattern, `offset` is bound to the path of the damaged file.
             matches!(&error.cause, Some(Cause::SnapshotDamaged { file: damaged_file, .. }) if *damaged_file == file),
             "{error}"
         );
