@@ -201,6 +201,7 @@ async function resumeJoin(
 ): Promise<JoinResult | undefined> {
   const { directoryId, nodeId } = storage.identity;
   const confs = storage.recoveredGroups().flatMap(({ conf }) => conf ?? []);
+  // A completed join stores a changed membership. An interrupted join has stored no configuration at all.
   if (confs.some(hasMembershipChanged)) return undefined;
   if (confs.length > 0) {
     const reason = 'the data directory holds a store that has never joined a cluster';

@@ -47,8 +47,8 @@ export class KeyExpiry {
   /** The applied index at which `#nextExpiryAt` was last read from the state machine. */
   #nextExpiryReadAtIndex = 0;
   /**
-   * The current pass continues once this log index is applied, and with it the pass's last write. `NEVER` if the pass
-   * is not waiting.
+   * The current pass continues once this log index is applied. It covers the pass's last write. `NEVER` if the pass is
+   * not waiting.
    */
   #resumePassAtIndex = NEVER;
   /** No pass starts before this time. This field and the next two use the node's clock, not log time. */
@@ -67,8 +67,9 @@ export class KeyExpiry {
    */
   onApplied(): void {
     const { applier, groupId, isEstablishedLeader } = this.#replica;
-    // `target` is the index up to which entries are being applied. Until `applied` reaches it, the next expiry time can
-    // change at any moment. An *established* leader has applied all entries of earlier terms.
+    // An *established* leader has applied all entries of earlier terms. `target` is the index up to which entries are
+    // being applied. The next expiry time is read again on every call until `applied` reaches `target`, because it can
+    // change at any moment until then.
     const { applied, target } = applier;
     if (applied >= this.#resumePassAtIndex) this.#scheduleNextBatch();
     if (

@@ -27,8 +27,8 @@ export class LocalShards {
 
   constructor(context: KvContext) {
     const { limits, stateMachine, multiRaft } = context;
-    // A budget limits the number (`frames`: each request is one frame) and the bytes of one class of pending requests,
-    // over all shards.
+    // Each budget limits the number and total size of one class of pending requests, over all shards. One request is
+    // one frame.
     const readBudget = new RequestBudget(limits.readFramesMax, limits.readBytesMax);
     // A read is *parked* while it waits for its shard to reach a requested revision, or for its client to consume
     // earlier responses.
@@ -104,8 +104,8 @@ export class LocalShards {
   }
 
   /**
-   * Responds to the writes and reads that are ready. Returns true if a read is waiting for committed entries, and its
-   * replica has therefore been asked to apply them immediately.
+   * Responds to the writes and reads that are ready. Returns true if it asked a replica to apply entries that a read is
+   * waiting for. The turn then processes its replicas once more.
    */
   afterApply(): boolean {
     // `resultsBytes` is the size of the write results that the storage engine has ready.

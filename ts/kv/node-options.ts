@@ -57,10 +57,7 @@ export interface KvNodeOptions {
   readonly dir: string;
   /** If true, opening fails when the directory holds no store, instead of creating one. Default: false. */
   readonly mustExist?: boolean | undefined;
-  /**
-   * The node id, from 1 to 2^32 - 1. It also serves as the id of the node's replica in an initial Raft group, hence its
-   * type. Default: 1 for a standalone store, which is a cluster of one node.
-   */
+  /** The node id, from 1 to 2^32 - 1. Default: 1 for a standalone store, which is a cluster of one node. */
   readonly id?: ReplicaId | undefined;
   /** The peer address (`host:port`) of every node in the cluster, including this one. Empty for a standalone store. */
   readonly peers?: Readonly<Record<ReplicaId, string>> | undefined;

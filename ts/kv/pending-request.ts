@@ -3,13 +3,11 @@ import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
 import type { Requester, ResponseSink } from './requester.js';
 
-/**
- * Limits the number and the total size of some class of pending requests. `frames` is their number: each request is one
- * frame (message).
- */
+/** Limits the number and the total size of some class of pending requests. */
 export class RequestBudget {
   readonly framesMax: number;
   readonly bytesMax: number;
+  /** The number of requests that are charged to this budget. Each request arrives as one frame. */
   frames = 0;
   bytes = 0;
 
@@ -168,8 +166,8 @@ export class PendingRequest {
   }
 
   #timeoutCode(): keyof typeof TIMEOUT_MESSAGES {
-    // ERAFT_READ_TIMEOUT is for requests that cannot have changed anything, except that all membership requests are
-    // treated like writes. A write gets ERAFT_TIMEOUT if it may have been applied, and ERAFT_UNAVAILABLE if not.
+    // Writes, membership requests and dispatched admin changes get ERAFT_TIMEOUT once they are dispatched, and
+    // ERAFT_UNAVAILABLE before. All other requests get ERAFT_READ_TIMEOUT.
     if (!this.isWrite && !this.mayBeApplied && this.kind !== FRAME.members) return 'ERAFT_READ_TIMEOUT';
     return this.dispatchState === 'dispatched' ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
   }

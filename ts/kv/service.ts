@@ -78,7 +78,7 @@ export interface KvServiceOptions
    * is a key-value store or runs an application's own state machine.
    */
   readonly bootstrapId: string;
-  /** The TLS configurations of all listeners. */
+  /** The TLS configurations of all ports on which the node listens. */
   readonly certificates: ReadonlySet<TlsContext>;
   /**
    * Measures this machine's health for the node's status. Undefined in the simulator, where such measurements would
@@ -142,7 +142,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
       // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
       // therefore stops the node in an orderly way.
       clock: withErrorHandler(options.clock, (error) => this.#multiRaft.fail(error)),
-      // `isInternal`: this node sent the frame itself, so it may be a step of a two-phase commit.
+      // `isInternal`: this node sent the frame itself, so the frame is allowed to be a step of a two-phase commit.
       submit: (frame, requester) => this.#router.handle(frame, requester, /* isInternal */ true),
       reroute: (frame, pending) => this.#router.reroute(frame, pending),
       hasLeader: (group) =>

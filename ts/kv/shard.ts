@@ -107,8 +107,8 @@ export class Shard implements ReplicaListener<PendingRequest> {
    * entries.
    */
   onNotProposed(record: PendingRecord<PendingRequest>, reason: 'not-leader' | 'uncommitted-limit'): void {
-    // Despite its name, `transactions.onProposed` also handles rejected requests: it stops waiting for them to reach
-    // the log.
+    // Transactions only need to know that these requests have left the proposal queue. None of them can enter the log
+    // after `lastIndex`.
     this.transactions.onProposed(this.replica.raft.lastIndex, record.waiters);
     this.writes.onNotProposed(record, reason);
   }
@@ -136,7 +136,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
 
   /** Fails all pending requests, because the replica has been removed from this node. */
   onRemoved(): void {
-    // The term argument is ignored when `isLeader` is false.
+    // Infinity stands for "no term": only a leader's term is compared with those of its proposals.
     this.writes.onLeadershipChange(/* isLeader */ false, /* term */ Number.POSITIVE_INFINITY);
     this.failAll((inDoubt) =>
       inDoubt ? new EraftError('ERAFT_OUTCOME_UNKNOWN', REPLICA_MOVED_MESSAGE) : this.leaderHints.notLeaderError(),

@@ -148,8 +148,8 @@ export class WritePipeline {
 
   /**
    * Rejects the proposals from this replica's earlier terms as leader with `ERAFT_OUTCOME_UNKNOWN`, because it may not
-   * learn in time whether they commit. Proposals that are already committed and locally durable are kept, because this
-   * replica will apply them under any leader. That exception does not hold if its disk is unhealthy.
+   * learn in time whether they commit. If the local disk is healthy, proposals that are already committed and locally
+   * durable are kept. This replica will apply them under any leader.
    */
   onLeadershipChange(isLeader: boolean, term: number): void {
     const { raft } = this.#replica;

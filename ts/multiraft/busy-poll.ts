@@ -81,6 +81,7 @@ export class BusyPoller {
     this.#preemptionsLeft = PREEMPTIONS_MAX;
     if (this.#isPolling) return;
     this.#isPolling = true;
+    // `endOfTurn` runs the callback at the end of this event-loop iteration, after pending I/O events.
     this.#options.clock.endOfTurn(this.#poll);
   }
 

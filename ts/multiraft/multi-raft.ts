@@ -114,8 +114,9 @@ export class MultiRaft<Waiter> {
       // The highest feature level that a peer supports, or zero if it is disconnected.
       levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.peerTable.infoOf(node).levelMax : 0),
       schedule: (replica) => this.#scheduler.schedule(replica),
-      // Unlike `schedule`, `enqueue` does not request a turn, and `scheduleQuietly` leaves a quiescent replica so.
+      // Like `schedule`, but does not request a turn.
       enqueue: (replica) => this.#scheduler.enqueue(replica),
+      // Like `schedule`, but a quiescent replica stays quiescent.
       scheduleQuietly: (replica) => this.#scheduler.scheduleQuietly(replica),
       requestNetworkFlush: () => this.requestNetworkFlush(),
       fail: (error) => this.fail(error),
@@ -124,7 +125,7 @@ export class MultiRaft<Waiter> {
       groupId: metaGroupId,
       recovery,
       membership: this.membership,
-      // The argument lists the members for which this node had recorded a different data directory id.
+      // `corrected` holds the members whose locally recorded directory id the committed configuration has replaced.
       onConfCommitted: (corrected) => this.#admission.onConfCommitted(corrected),
       confForSnapshot: (conf) => this.#admission.confForSnapshot(conf),
       onSnapshotConfSaved: (index, conf) => this.#admission.onSnapshotConfSaved(index, conf),
@@ -393,9 +394,9 @@ export class MultiRaft<Waiter> {
       if (!this.#hasMoreWork(submittedWork)) break;
     }
     const { phase } = this.#admission.repair;
-    // Log repair (see `isRepairingLog`) has a last phase, `persisting`. It also waits for tombstones, which keep shard
-    // replicas that the damage may have erased from being created again. `tombstoneLostReplicas` starts writing them,
-    // and returns true once they are durable.
+    // The damage may have erased shard replicas, which must not be created again. So `persisting`, the last phase of
+    // log repair, waits for their tombstones. `tombstoneLostReplicas` starts writing these, and returns true once they
+    // are durable.
     const canFinishRepair =
       this.metaReplica.isPersisted && (phase !== 'persisting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
     if (this.#admission.advanceRepair(this.metaReplica.raft, canFinishRepair))

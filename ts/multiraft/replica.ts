@@ -141,8 +141,8 @@ export class Replica<Waiter> implements AppendSource {
   readonly changes = new MembershipChanges();
   /**
    * If set, it is called in each turn with the applied index, and the replica applies entries as soon as they commit.
-   * It is set either on all replicas of a group or on none. So a leader with an observer knows that its followers have
-   * one too, and sends entries to all of them at once, rather than to a quorum first.
+   * It is set either on all replicas of a group or on none. The followers' observers are thus waiting too, so the
+   * leader sends entries to all followers at once, rather than to a quorum first.
    */
   appliedObserver: ((applied: number) => void) | null = null;
   readonly #context: NodeContext<Waiter>;
@@ -265,7 +265,7 @@ export class Replica<Waiter> implements AppendSource {
     return this.#isStopped;
   }
 
-  /** Increases whenever entries in the log are replaced. */
+  /** A local counter that increases whenever entries in the log are replaced. It is not the Raft term. */
   get epoch(): number {
     return this.raft.epoch;
   }
@@ -539,7 +539,7 @@ export class Replica<Waiter> implements AppendSource {
     // A new leader's no-op entry must precede the commands. `processReady` creates its record.
     if (this.raft.role === 'leader' && this.#leaderEntries.noopEntry.term !== this.raft.term) this.processReady();
     if (this.shouldDelayProposals) return;
-    // Later proposals of all groups will wait for this write, and then share the next one.
+    // The commands below cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
     if (!this.proposals.isEmpty) this.#context.groupCommit.add(this);
     for (const record of this.proposals.drain()) {
       const bytes = recordBytes(record.end - record.start - RECORD_HEADER_BYTES);

@@ -81,9 +81,8 @@ impl Engine {
     }
 
     /// Attaches a worker thread to the open engine that has this `token`. The new handle receives
-    /// only the results and responses of its own requests.
-    ///
-    /// Throws ERAFT_CLOSED if no open engine has this token.
+    /// only the command results and storage responses for its own requests. Throws ERAFT_CLOSED if
+    /// no open engine has this token.
     #[napi(catch_unwind, ts_args_type = "token: number, onProgress: () => void")]
     pub fn attach(
         env: &Env,
@@ -112,10 +111,9 @@ impl Engine {
         engine::copy_memory_disk(&from, &to).map_err(to_js_error)
     }
 
-    /// Returns the latest bytes from `setMembershipRecord` that have been written to the named
-    /// in-memory disk.
-    ///
-    /// Throws ERAFT_DATA_MISSING if the disk has no data directory.
+    /// Returns the *membership record* that was last written to the named in-memory disk. It holds
+    /// what the node knows about the other nodes (see `setMembershipRecord`). Throws
+    /// ERAFT_DATA_MISSING if the disk has no data directory.
     #[napi(catch_unwind)]
     pub fn read_memory_disk_membership(name: String) -> Result<Uint8Array, ErrorCode> {
         engine::memory_membership_record(&name)

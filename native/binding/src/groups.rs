@@ -75,11 +75,9 @@ pub struct EngineTxnLock {
     pub name: Uint8Array,
     /// The coordinator's group id.
     pub coordinator: u32,
-    /// The lowest locked key. On a participant, this is the lowest one within that group's own key
-    /// range.
+    /// The lowest locked key. A participant's lock covers only the keys in its own range.
     pub first: Uint8Array,
-    /// The highest locked key. On a participant, this is the highest one within that group's own
-    /// key range.
+    /// The highest locked key.
     pub last: Uint8Array,
 }
 

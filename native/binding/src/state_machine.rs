@@ -205,10 +205,8 @@ impl Engine {
     }
 
     /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
-    /// the value's length, or:
-    /// - -1 if the key does not exist;
-    /// - -2 if the read would need the disk, or acknowledged writes are not applied yet;
-    /// - -3 - n if `out` needs n bytes.
+    /// the value's length, or -1 if the key does not exist. Returns -2 if the read would need the
+    /// disk, or acknowledged writes are not applied yet. Returns `-(n + 3)` if `out` needs n bytes.
     #[napi(catch_unwind)]
     pub fn get_cached(
         &self,

@@ -39,7 +39,7 @@ export class MembershipHandler {
   /**
    * Handles a membership request. A `lead` request asks for node `id` to become the leader.
    *
-   * @returns False if the request started a leadership transfer, in which case the next leader must respond.
+   * @returns False if the request started a leadership transfer. The caller must then queue it for the next leader.
    * @throws EraftError ERAFT_BAD_REQUEST, ERAFT_UNAVAILABLE
    */
   handle(body: Uint8Array, pending: PendingRequest): boolean {
@@ -82,8 +82,8 @@ export class MembershipHandler {
       const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
       // A join replaces an unreachable learner that has the same address, but only if that learner hosts no shards.
       const membershipChange = request.type === 'join' ? { ...request, hostsShards } : request;
-      // The change may wait for a long time behind another one. If the key space is split for the first time in the
-      // meantime, the new shards may be placed on the drained node. So `isReady` checks again that the node is empty.
+      // The change may wait for a long time behind another one. A split in the meantime may place a new shard on the
+      // drained node, so `isReady` checks again that the node is empty.
       multiRaft.changes.request(
         membershipChange,
         isWanted,
@@ -167,8 +167,8 @@ export class MembershipHandler {
     // `index` is the log index of the configuration.
     const { clusterId, index } = this.#context.multiRaft.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
-    // The next unused node id, the target number of voters, the feature level (like etcd's cluster version), and the
-    // size and load above which shards split.
+    // `nextId` is the next unused node id, and `voters` is the target number of voters. `level` is the feature level,
+    // like etcd's cluster version.
     const { nextId, voters, level, splitLimits } = conf;
     const reply: MembersReply = {
       cluster: clusterId,

@@ -21,8 +21,8 @@ const DISK_ADVICE = {
 } as const;
 
 /**
- * A node that is being drained of its shards, so that it can be removed. `isWanted` returns false once no request waits
- * for the removal request any more, and draining then stops.
+ * A node that is being drained of its shards, so that it can be removed. Draining stops when `isWanted` returns false,
+ * which means that nobody is waiting for the removal any more.
  */
 interface DrainingNode {
   readonly node: number;

@@ -292,7 +292,7 @@ export class Caller {
       'ERAFT_FORBIDDEN',
       `${this.name} may not ${RIGHT_DESCRIPTIONS[missing.right]}`,
     );
-    this.#audit.logDenial(this.#actor, forbiddenError); // this version omits the key, which must not be logged
+    this.#audit.logDenial(this.#actor, forbiddenError); // keys must not be logged, so the key is added only below
     if (!('keys' in missing && missing.keys instanceof SingleKeyRange)) return forbiddenError;
     const key = JSON.stringify(Buffer.from(missing.keys.first.subarray(0, ERROR_KEY_BYTES_MAX)).toString());
     const batchNote = permissions.length > 1 ? ', so the whole batch was rejected' : '';

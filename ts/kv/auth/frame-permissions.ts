@@ -50,7 +50,7 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
         .map(commandPermission);
     case FRAME.read: {
       const permissions = decodeReadKeys(body).map((key) => keyPermission('read', key));
-      // `asStaleReads` sets `isStale`, which marks reads that do not involve the leader.
+      // Access control must know which reads a node serves locally, without the leader.
       return decodeReadSummary(body).linearizable ? permissions : asStaleReads(permissions);
     }
     case FRAME.scan: {

@@ -39,7 +39,7 @@ function dispatchAudited(deps: JoinDeps, frame: Uint8Array, connection: JoinRequ
   auditor.onRequest(caller, frame);
   deps.handle(frame, {
     get alive() {
-      // `alive` is polled in place of a disconnect event; this logs the outcome as unknown
+      // There is no disconnect event, so a disconnect is noticed here. `abandon` logs the outcome as unknown.
       if (!connection.isOpen) auditor.abandon();
       return connection.isOpen;
     },

@@ -121,8 +121,7 @@ export class UserHandler {
       const { revision, table } = await this.#userStore.readLatest();
       // `table.changes` holds the ids of recent changes. If this id is among them, the request is a retry.
       if (table.changes.includes(request.change)) return table;
-      // Putting this table version into force marks each caller (authenticated connection) as closed if its rights are
-      // revoked. That may include the sender of this request.
+      // Loading the table closes the callers whose rights it revokes. The sender of this request may be one of them.
       this.#refresher?.loadIfNewer({ revision, table });
       if (pending.requester.caller?.isClosed)
         throw new EraftError(

@@ -46,9 +46,7 @@ export class UserRefresher {
     if (!this.#isPollingLeader && now - this.#leaderPolledAt >= LEADER_POLL_MS) this.#pollLeader(now).catch(ignore);
   }
 
-  /**
-   * Loads the latest user table with a linearizable read, and records that the accounts were up to date at this time.
-   */
+  /** Loads the latest user table with a linearizable read. The accounts then count as up to date for a limited time. */
   async refresh(): Promise<void> {
     const now = this.#context.clock.now();
     if ((await this.#userStore.latestRevision()) > this.#revision) this.loadIfNewer(await this.#userStore.readLatest());

@@ -23,11 +23,7 @@ export class UserStore {
     this.#context = context;
   }
 
-  /**
-   * Reads the table linearizably, which requires a quorum of the meta group. The table is read with a scan that returns
-   * at most one entry. `submitAndGetBody` submits a request to this node, and resolves with the body of the response,
-   * which must have the given frame type.
-   */
+  /** Reads the table linearizably, which requires a quorum of the meta group. The scan returns at most one entry. */
   async readLatest(): Promise<VersionedUserTable> {
     return this.#decodeTable(
       await submitAndGetBody(this.#context.submit, encodeUsersScan(/* keysOnly */ false), FRAME.scanPage),
@@ -55,7 +51,7 @@ export class UserStore {
   async compareAndSwap(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
     const results = new ResultReader(await submitAndGetBody(this.#context.submit, frame, FRAME.writeReply));
-    // `next` moves to the only command's result. Its `number` is 1 if it replaced the table.
+    // The reply has one result. `results.number` is 1 if the table was replaced.
     return results.next() && results.number === 1;
   }
 

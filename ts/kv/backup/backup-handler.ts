@@ -14,8 +14,8 @@ const BACKUPS_MAX = 8;
  */
 const IDLE_TIMEOUT_MS = 60_000;
 /**
- * When `BACKUPS_MAX` is reached, a backup counts as idle after this long without a request, and each client may keep
- * only one idle backup.
+ * When `BACKUPS_MAX` is reached, backups that have had no request for this long are closed to make room. Each client
+ * keeps one of them.
  */
 const EVICTION_IDLE_MS = 2_000;
 

@@ -171,7 +171,7 @@ export class BackupSource {
       }
     } finally {
       const closeRequest = encodeBackupRequest({ backupId, node, chunkIndex: END_OF_BACKUP }, group);
-      // End an unfinished transfer, and ignore the response.
+      // End an unfinished transfer. The second argument is a requester that stays connected and ignores the response.
       if (!isComplete) this.#context.submit(closeRequest, { alive: true, reply: () => undefined });
     }
   }

@@ -40,8 +40,8 @@ export async function discoverShards(
   };
   const probe = async (group: number): Promise<void> => {
     const frame = encodeCrossShardSnapshotRequest({ type: 'probe' });
-    // The timeout is the longest time for which writes may be paused. A slower shard would make the snapshot fail
-    // anyway.
+    // `BARRIER_TIMEOUT_MS` is the longest time for which writes may be paused. A slower shard would make the snapshot
+    // fail anyway.
     writeFrameHeader(frame, /* offset */ 0, FRAME.crossShardSnapshot, group, /* requestId */ 0, BARRIER_TIMEOUT_MS);
     const response = await awaitResponse(
       // `submit` routes the frame to the shard's leader, and delivers the response to `requester`.

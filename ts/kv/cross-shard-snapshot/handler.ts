@@ -94,7 +94,8 @@ export class CrossShardSnapshotHandler {
       );
       return EMPTY_SNAPSHOT;
     }
-    // `runStep` returns how many nodes have recently coordinated snapshots on this node.
+    // The reply to a step carries no snapshot. It only tells the coordinator how many nodes have recently coordinated
+    // snapshots on this node.
     return { ...EMPTY_SNAPSHOT, activeCoordinators: await this.#participant.runStep(request, node) };
   }
 
@@ -163,16 +164,16 @@ export class CrossShardSnapshotHandler {
     for (const ref of this.#refsOf(pending.requester, id))
       ref.expiresAt = clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : readSnapshotIdleMs);
     if (node !== multiRaft.membership.id) {
-      // `isLeaderOnly` marks a request that was already routed, and must not be forwarded again.
+      // With `isLeaderOnly`, the sender chose this node itself, and wants a rejection instead of forwarding.
       if (!pending.isLeaderOnly && forwarder.forward(frame, pending, node)) return true;
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
-    // The storage engine finds the read snapshot by the requested key, so any group can serve the read. Use the meta
-    // group (cluster metadata), which every node has. The -1 in both calls is the minimum revision, and means that the
-    // read does not wait for any write.
+    // The storage engine finds the data by snapshot id and key, and ignores the group. So queue the read on the meta
+    // group (cluster metadata), which every node has. A minimum revision of -1 means that the read does not wait for
+    // any write.
     if (readSummary === null)
       shards.metaShard.reads.addScan(body, /* linearizable */ false, -1, pending, /* onSnapshotMissing */ null);
     else shards.metaShard.reads.addRead(body, { ...readSummary, minRevision: -1 }, pending);

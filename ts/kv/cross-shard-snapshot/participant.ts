@@ -264,9 +264,8 @@ export class SnapshotParticipant {
   }
 
   /**
-   * Returns the ids of the locks that cross-shard transactions hold on this shard's keys. The state machine also lists
-   * locks in other shards, for the transactions that this shard executes. Their `coordinator` (of the transaction, not
-   * of a snapshot) is this group, and they are filtered out.
+   * Returns the ids of the locks that cross-shard transactions hold on this shard's keys. A shard that coordinates a
+   * transaction also stores copies of the other shards' locks. These copies are left out.
    */
   #txnLockIds(group: number): string[] {
     const locks = this.#context.stateMachine.transactionLocks(group);

@@ -265,8 +265,8 @@ export class ReadExecutor {
       const isSmallOnly = sendCapacity === 'small';
       if (end > round.nextOffset && (mustSkip || isSmallOnly !== this.#isRunSmallOnly)) return end;
       this.#isRunSmallOnly = isSmallOnly;
-      // A read that is expected to be large is parked even if it would fit, so that it runs alone and after the others.
-      // `isLarge` is false because its size is not known yet.
+      // Parking also serves to lower a read's priority: one that is expected to be large then runs alone, after the
+      // others. It need not wait for its sink to drain, so `isLarge` is false.
       if (mustSkip) this.#parkNextRead(round, /* isLarge */ false);
       end += paddedReadBytes(length);
     }
@@ -364,8 +364,8 @@ export class ReadExecutor {
   #park(parked: ParkedRead): void {
     const { pending, tag } = parked;
     const { sink } = pending;
-    // Only a read that waits for its client is charged to `#parkedBudget`. `moveToBudget` returns false if that is
-    // full.
+    // A read that is parked only to lower its priority is not charged to `#parkedBudget`. `moveToBudget` returns false
+    // if that budget is full.
     if (!canAccept(sink, parked.isLarge) && !pending.moveToBudget(this.#parkedBudget)) {
       this.#context.multiRaft.tags.release(tag);
       const message = 'too many reads are waiting for clients that are not consuming their responses. Retry later';

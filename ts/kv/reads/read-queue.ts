@@ -98,7 +98,8 @@ export class ReadQueue {
     else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
     else {
       const copy = copySlice(body, 0, body.length);
-      // While the read waits, `coversKeys` detects whether a split has moved its keys to another shard.
+      // A split may move the keys to another shard while the read waits. `coversKeys` tests whether a key range still
+      // contains them all.
       const resume = (): void => this.#addToRound(this.#staleRound(), copy, pending);
       this.#revisionWaits.add({ pending, minRevision, coversKeys: readKeyCoverage(copy), resume });
     }
@@ -186,8 +187,8 @@ export class ReadQueue {
       this.#confirmed.shift();
       this.#shared.executor.add(round);
     }
-    // Return unless a read waits for an entry that is already in the log, whose last command has `lastRevision`.
-    // Otherwise, applying early would only cause many small RocksDB writes.
+    // Applying early causes many small RocksDB writes, so do it only if a read waits for an entry that is already in
+    // the log. `lastRevision` is the highest revision in the log.
     if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (applier.isIdle) return false;
     replica.applyNow();

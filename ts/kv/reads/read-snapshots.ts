@@ -66,7 +66,8 @@ export class ReadSnapshotTracker {
   /** Closes the read snapshots that are idle, or whose clients have disconnected. */
   sweep(): void {
     const now = this.#clock.now();
-    // A request is abandoned if it already has a response, such as a timeout, or if its client has disconnected.
+    // A request is abandoned if it already has a response, such as a timeout, or if its client has disconnected. Its
+    // share of the request budget is then released.
     for (const pending of this.#opening) if (pending.releaseIfAbandoned()) this.#opening.delete(pending);
     this.#closeMatching(({ requester, lastUsedAt }) => !requester.alive || now - lastUsedAt > this.#idleMs);
   }

@@ -82,8 +82,8 @@ export class RevisionWaits {
     pending.timeoutReason = `node ${multiRaft.membership.id} has ${missingDescription} yet`;
     this.#waits.push(wait);
     this.#lowestAwaited = Math.min(this.#lowestAwaited, minRevision);
-    // The cluster's initial group serves user keys only before the first split. No other shard exists then, so the
-    // revision cannot come from one, and no probe is needed.
+    // The meta group serves user keys only before the first split. No other shard exists then, so the revision cannot
+    // come from one, and no probe is needed.
     if (this.#replica === multiRaft.metaReplica) return;
     this.#unprobed.push(wait);
     // Probe at once if the revision is beyond the end of the local log. Otherwise the next tick is soon enough.

@@ -111,7 +111,7 @@ export class ScanHandler {
   #closeSnapshot(snapshotId: number, group: number): void {
     const { context, shards } = this.#deps;
     context.stateMachine.closeReadSnapshot(snapshotId);
-    // The defaults skip the notification if the group no longer has a local replica.
+    // If the group no longer has a local replica, the leader is unknown and is not notified.
     const { role = 'leader', leader = 0 } = shards.get(group)?.replica.raft ?? {};
     if (role !== 'leader' && leader !== 0)
       this.#notifyPeer(encodeCloseReadSnapshot(snapshotId, group, /* requestId */ 0), nodeOf(leader));

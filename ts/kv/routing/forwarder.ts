@@ -12,6 +12,7 @@ const SWEEP_THRESHOLD_MIN = 1024;
 
 interface ForwardedRequest {
   readonly pending: PendingRequest;
+  /** The id of the node that received the request. Every `ReplicaId` in this file is a plain node id. */
   readonly target: ReplicaId;
 }
 

@@ -63,9 +63,9 @@ export class HandshakeHandler {
   }
 
   /**
-   * While the cluster id is unknown, makes the meta group (the Raft group with the cluster's metadata) apply its
-   * committed entries immediately, because one of them may set the id. Returns true if it did so, and false if the id
-   * is known or there was nothing to apply.
+   * While the cluster id is unknown, makes the meta group apply its committed entries now, because one of them may set
+   * the id. The meta group holds the cluster's metadata. Applying is normally deferred, to batch entries. Returns false
+   * if the id is known or there was nothing to apply.
    */
   requestApplyUntilFormed(): boolean {
     const { membership, metaReplica } = this.#context.multiRaft;

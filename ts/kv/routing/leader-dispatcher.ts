@@ -28,8 +28,9 @@ export class LeaderDispatcher {
 
   /**
    * Calls `handleLocally` if this replica is the leader, and forwards the request if the leader is reachable.
-   * Otherwise, and during a leadership transfer, the request is queued. A request whose sender expects this node to be
-   * the leader (`isLeaderOnly`) is rejected instead of forwarded, except in the two cases above.
+   * Otherwise, and during a leadership transfer, the request is queued. `isLeaderOnly` marks a request whose sender
+   * expects this node to be the leader, such as a forwarded one. It is rejected instead of forwarded, with the two
+   * exceptions in the class comment.
    */
   dispatch(
     frame: Uint8Array,

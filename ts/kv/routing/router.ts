@@ -134,8 +134,8 @@ export class Router {
   handleForwarded(frame: Uint8Array, requester: Requester, deadlineMs: number): void {
     const header = readFrameHeader(frame);
     const pending = this.#createPending(requester, header, deadlineMs);
-    // The peer expects this node to be the leader. If it is not, the request is rejected rather than forwarded again,
-    // unless this node has just transferred leadership or the peer has no replica of the group.
+    // The peer expects this node to be the leader. If it is not, the request is normally rejected rather than forwarded
+    // again. `LeaderDispatcher` documents the two exceptions.
     pending.isLeaderOnly = true;
     this.#route(frame, header, pending);
   }
@@ -199,7 +199,7 @@ export class Router {
       const { shards, multiRaft, context } = this.#deps;
       // A route is stale if the shard has split since the sender chose it.
       if (rejectIfStaleRoute(context, frame, pending)) return;
-      // Takes the reads that name a cross-shard snapshot, a point-in-time view of several shards.
+      // If this is a read from an open cross-shard snapshot, that snapshot's handler serves it.
       if (this.#deps.crossShardSnapshots.tryHandleRead(frame, pending)) return;
       const metaGroup = multiRaft.metaReplica.groupId;
       const shard = shards.get(CLUSTER_FRAME_KINDS.has(header.kind) ? metaGroup : header.group);
@@ -305,8 +305,9 @@ export class Router {
   }
 
   /**
-   * Routes a watch, which any replica with a working disk can serve. The cluster id is checked first, because a watch
-   * cursor (the position from which it resumes) from another cluster may name a group that does not exist.
+   * Routes a watch. Any replica can serve it, but a follower with a full or stalled disk passes it to the leader. The
+   * cluster id is checked first, because a watch that resumes from another cluster may name a group that does not
+   * exist.
    */
   #onWatch(frame: Uint8Array, pending: PendingRequest, shard: Shard | undefined): void {
     const request = decodeChangeRequest(frameBody(frame), pending.group);
@@ -337,8 +338,8 @@ export class Router {
   }
 
   /**
-   * Starts or polls a compaction job. A request that must not be forwarded (`isLeaderOnly`), such as a peer's, gets
-   * only this node's result. Any other request gets the results of all nodes.
+   * Starts or polls a compaction job. A peer or a direct client gets only this node's result. Other clients get the
+   * results of all nodes.
    */
   #onCompact(frame: Uint8Array, pending: PendingRequest): void {
     const jobId = decodeCompactRequest(frameBody(frame));
@@ -357,10 +358,7 @@ export class Router {
     return Math.max(1, (pending.deadline - this.#deps.context.clock.now()) / 2);
   }
 
-  /**
-   * A request that must not be forwarded (`isLeaderOnly`), such as a peer's, gets only this node's status. Any other
-   * request gets the status of all nodes.
-   */
+  /** A peer or a direct client gets only this node's status. Other clients get the status of all nodes. */
   #onStatus(pending: PendingRequest): void {
     const { group, requestId } = pending;
     const respond = (status: unknown): void =>

@@ -17,8 +17,8 @@ import { SizeSplitCheck } from './by-size.js';
 import type { SplitDecision } from './split-key.js';
 
 /**
- * A retry of a split by size normally asks the placement controller before it scans the shard (see `scanSize`). One in
- * this many retries scans without asking, because the shard may have shrunk.
+ * While the placement controller rejects a split by size, `scanSize` skips the scan. Once in this many retries it scans
+ * anyway, to notice if the shard has shrunk and no longer needs a split.
  */
 const RETRIES_PER_RESCAN = 100;
 
@@ -114,6 +114,7 @@ export class ShardSplitMonitor {
 
   /** The length of one load measurement, and the minimum time between attempts to split by size. */
   get #periodMs(): number {
+    // A split by load takes `LOAD_PERIODS` measurements, which together last `splitAfterMs`.
     return this.#context.limits.splitAfterMs / LOAD_PERIODS;
   }
 

@@ -75,10 +75,7 @@ export class Counters {
   }
 }
 
-/**
- * The traffic between this node and one peer. The counts are cumulative. A frame is one unit of the wire protocol, and
- * may hold several Raft messages.
- */
+/** The traffic between this node and one peer. The counts are cumulative. One frame may hold several Raft messages. */
 export interface PeerMetrics {
   /** The peer's node id. */
   readonly id: ReplicaId;

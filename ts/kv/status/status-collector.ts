@@ -201,6 +201,7 @@ export class StatusCollector {
    */
   async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
     const { vitals } = this.#options;
+    // The local `vitals.timeMs` is a getter that reads the wall clock on each access.
     const sentAtMs = vitals?.timeMs ?? 0;
     const status = await this.#fetchStatus(id, timeoutMs);
     const peerTimeMs = status.vitals?.timeMs;

@@ -71,8 +71,8 @@ export class VitalSigns {
       syncPendingMs: Math.round(multiRaft.progress.syncPendingMicros / 1000),
       // Each election in the meta group raises its term.
       elections: sample.term - oldestSample.term,
-      // True while a Raft snapshot is being received. `statusNote` holds either the node's `problem` or, if there is
-      // none, the progress of an incoming snapshot.
+      // True while a Raft snapshot is being received. `statusNote` describes its progress, unless the node has a
+      // `problem` to report instead.
       receiving: multiRaft.problem === '' && multiRaft.statusNote !== '',
       lags: this.#followerLags(),
       ...this.resourceUsage(),

@@ -51,7 +51,7 @@ export class BlockedRequests {
    * because of a lock, it is withheld, and the request is retried from a copy of `frame` once the lock is released.
    */
   retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
-    if (pending.interceptReply !== null) return; // this is already the retry
+    if (pending.interceptReply !== null) return; // a retry, which `#enqueue` already tracks
     const copy = copySlice(frame, 0, frame.length);
     // Returning true withholds the response.
     pending.interceptReply = (response) => this.#isBlocked(copy, response) && this.#enqueue(copy, pending, response);

@@ -22,8 +22,8 @@ import { abortLock, decideStep, resolveAfterDecide, type TxnLock } from './resol
 import { batchStatusOf, encodeStep, type StepResult, stepRequester, stepTimeoutMs, type TxnStep } from './steps.js';
 
 /**
- * How long new batches wait for the current lock attempt. After that they start a second attempt, unless their client
- * has a batch in the slow one.
+ * How long new batches wait for the current lock attempt before they start a concurrent one. A batch keeps waiting
+ * while an earlier batch of its session is in an attempt.
  */
 const BATCHING_MS_MAX = 50;
 /** The maximum backoff of a batch whose keys could not be locked. */
@@ -245,9 +245,8 @@ export class Coordinator {
   }
 
   /**
-   * Fails a batch that could not lock its keys. The batch is still proposed, because it may be a retry of a batch that
-   * was applied, and then the state machine returns the earlier result. Otherwise the state machine rejects it as
-   * blocked.
+   * Stops trying to lock the keys of a batch, and proposes it without locks. If it is a retry of an applied batch, the
+   * state machine returns the earlier result. If it is new, the state machine rejects it as blocked.
    */
   #giveUp(batch: CrossShardBatch, shard: number): void {
     const { context, replica, writes } = this.#deps;

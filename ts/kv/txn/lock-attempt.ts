@@ -7,11 +7,13 @@
 // keys, so the waits-for graph has no cycle.
 //
 // SAFETY: a participant whose lock has been held for too long asks the coordinator for the outcome, with a decide step.
-// If the lock has not been imported, that step aborts it, so it must not be imported afterwards.
+// If the lock's read set has not been imported, that step aborts the lock. The read set must not be imported
+// afterwards.
 // Claim:   in the coordinator's log, no import takes effect after a decide step for the same lock.
 // Why:     only this attempt receives the read set, and imports it only in the term in which the attempt began. A
-//          decide step from an earlier term was proposed before the lock existed. A decide step in this term goes
-//          through `requestAbort`, which either rejects the step or causes the read set to be dropped.
+//          decide step from an earlier term was proposed before this attempt began, so it cannot be for this lock. A
+//          decide step in this term goes through `requestAbort`, which either rejects the step or causes the read set
+//          to be dropped.
 // Tested:  test/scenarios/shards/transactions.test.ts
 import type { Timer } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
@@ -178,12 +180,13 @@ export class LockAttempt {
       keys,
       (key) => this.#readSetBytes < READ_SET_BYTES_MAX && this.#needsValueByKey.get(key) === true,
     );
+    // In a prepare command, `value` lists the keys to lock, and `number` is the coordinator's group id.
     sendStep(
       context,
       shardKeys.group,
       { kind: COMMAND.prepare, flags: lockMode, key: firstKey, value, number: coordinator.groupId },
       (result) => {
-        // Undefined if the step failed. `readSet.name` is the name of the granted lock.
+        // Undefined if the step failed. Otherwise the lock was granted, and `readSet.name` is its unique id.
         const readSet = readKeySetChunk(result);
         if (readSet === undefined || this.#abortRequestedLocks.has(readSet.name))
           return this.#isFinished ? undefined : onDone();

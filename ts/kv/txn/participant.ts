@@ -118,7 +118,7 @@ export class Participant {
     for (const pending of this.#pendingPrepares.keys()) if (pending.releaseIfAbandoned()) rejectLockConflict(pending);
   }
 
-  /** Called on loss of leadership. Rejects the prepare steps that were still queued. */
+  /** Called on loss of leadership. Rejects the prepare steps that have not been proposed yet. */
   stop(): void {
     const prepares = [...this.#pendingPrepares];
     this.#pendingPrepares.clear();
@@ -137,8 +137,8 @@ export class Participant {
   }
 
   /**
-   * Called after entries were applied. If no key is locked, calls the `onDrained` callbacks of the pauses. Otherwise
-   * has the committed entries applied without the usual delay.
+   * Called after entries were applied. If no key is locked, calls the `onDrained` callbacks of the pauses. Otherwise it
+   * asks the replica to apply its committed entries immediately.
    */
   onApplied(): void {
     if (this.#pauses.size === 0 || ![...this.#pauses.values()].some(Boolean)) return;

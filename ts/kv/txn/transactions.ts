@@ -107,8 +107,8 @@ export class Transactions {
     else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
     else if (step?.kind !== COMMAND.decide)
       throw malformed('a transaction step that only the coordinator itself may propose');
-    // A participant sends a decide step to abort the lock that `step.value` names. `requestAbort` refuses if the
-    // coordinator is about to use that lock.
+    // A participant sends a decide step to ask for the outcome of the lock that `step.value` names. This aborts the
+    // transaction if it has not run yet. `requestAbort` refuses if the coordinator is about to use that lock.
     else if (this.#coordinator.requestAbort(toLatin1(step.value))) this.#deps.writes.propose(frame, pending);
     else rejectLockConflict(pending);
   }
@@ -211,7 +211,8 @@ export class Transactions {
     resolveLock(context, lock, (isResolved) => {
       // A resolved lock stays listed until its removal is applied, so wait before resolving it again.
       tracked.resolveAt = context.clock.now() + (isResolved ? ORPHAN_AGE_MS : 0);
-      // Only the coordinator resolves a lock on every shard that has its keys, so only it may forget the lock.
+      // A split may have spread the lock's keys over several shards. Only the coordinator resolves it on all of them,
+      // so only it may forget the lock.
       if (isResolved && isCoordinator) this.#coordinator.onResolved(lock);
     });
   }

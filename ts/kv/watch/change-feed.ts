@@ -28,11 +28,11 @@ const SWEEP_BYTES = LIMITS.changeLogBytesMax / 16;
  * replica.
  */
 const PROGRESS_NOTIFY_BYTES = LIMITS.changeLogBytesMax / 2;
-/** When a scan serves the watcher that is furthest ahead, it includes those up to this many bytes behind it. */
+/** A scan for the most advanced watchers starts at most this many bytes before the highest watcher position. */
 const HEAD_WINDOW_BYTES = 256 * KiB;
 /**
- * While watchers are waiting, the feed has committed entries applied immediately, and then waits for a cooldown. The
- * cooldown lasts 1 ms, plus 1 ms per this many bytes of changes since the previous cooldown began.
+ * While watchers are waiting, the feed asks the replica to apply committed entries at once. A cooldown follows each
+ * request. It lasts 1 ms, plus 1 ms per this many bytes of changes since the previous cooldown began.
  */
 const APPLY_COOLDOWN_BYTES_PER_MS = 4 * KiB;
 
@@ -112,7 +112,7 @@ export class ChangeFeed {
     this.#scheduleSweep();
   }
 
-  /** Called in each event-loop turn in which the replica is active. */
+  /** Serves the watchers after the replica may have committed or applied entries. */
   onApplied(): void {
     if (this.#watchers.isEmpty) return;
     this.#requestApply();

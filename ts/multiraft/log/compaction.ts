@@ -42,8 +42,8 @@ export class LogCompactor<Waiter> {
   #lastFlushCount = -1; // the store's flush count at the last check
 
   /**
-   * @param snapshotRetention - Returns how much log to keep for followers that are receiving a snapshot: the entries
-   *   after `retainAfterIndex`, for whose sake the log may grow to `logLimitFactor` times its limits.
+   * @param snapshotRetention - Returns how much log to keep for followers that are receiving a snapshot. They need the
+   *   entries after `retainAfterIndex`. To keep those, the log may grow to `logLimitFactor` times its limits.
    */
   constructor(
     replica: Replica<Waiter>,
@@ -56,7 +56,7 @@ export class LogCompactor<Waiter> {
     options.logUsage.groupCount += 1;
   }
 
-  /** Requests compaction of all but the newest entries, as soon as the store has flushed the current applied index. */
+  /** Compacts the log as if it had exceeded its limits, as soon as the store has flushed the current applied index. */
   request(): void {
     this.#requestedIndex = this.#replica.applier.applied;
   }

@@ -59,7 +59,7 @@ export class InboundAppends {
   /**
    * Returns the message to pass to the Raft core. Fills in `entries`, which is the same array as the message's entries.
    *
-   * @param tail - The frame's payload. This message's records are its bytes `[start, end)`.
+   * @param framePayload - This message's records are its bytes `[start, end)`.
    * @param logEnd - The end of the local log. Records that directly follow it must continue its time and revisions.
    * @param hasPrevEntry - True if the local log has the entry that precedes the records.
    * @throws EraftError `ERAFT_BAD_REQUEST` if the records do not match the message, or need a newer version of eraft.
@@ -86,8 +86,9 @@ export class InboundAppends {
     );
     if (validCount !== count) throw malformed(`append claims ${count} records but ${validCount} are valid`);
     const { index, logTerm } = message;
-    // The preceding record's time and revision are known only if it ends the log or arrived in this turn. `find`
-    // ignores `bytes`.
+    // Each record must continue the time and revisions of its predecessor. Those of the first predecessor are known
+    // exactly only if it ends the log or arrived in this turn. Otherwise only bounds are known. The lookup is by index
+    // and term, so `bytes` is a placeholder.
     const prevRecord =
       index === logEnd.index && logTerm === logEnd.term
         ? logEnd

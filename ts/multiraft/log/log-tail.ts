@@ -55,8 +55,8 @@ export class LogTail {
   }
 
   /**
-   * Makes the first revision of the next record greater than `revision`, as cross-shard transactions require. At most
-   * `REVISIONS_SKIPPED_MAX` revisions are skipped.
+   * Makes the next record skip revisions, so that its first one exceeds `revision`. Cross-shard transactions require
+   * this. If that takes more than `REVISIONS_SKIPPED_MAX` revisions, the record skips only that many and falls short.
    */
   raiseRevision(revision: number): void {
     this.#revisionToExceed = Math.max(this.#revisionToExceed, revision);
@@ -100,8 +100,8 @@ export class LogTail {
   }
 
   /**
-   * Called when a record was submitted to the WAL, and makes it the end of the log. Returns its payload if it is a
-   * membership configuration, and null otherwise.
+   * Called when a record, received or created here, was submitted to the WAL. Moves the end of the log to it. Returns
+   * its payload if it is a membership configuration, and null otherwise.
    */
   onAppended({ entry, kind, time, nextRevision, slab, start, end }: StagedRecord): Uint8Array | null {
     const { index, term } = entry;

@@ -14,8 +14,8 @@ export class LogUsage {
 /** The inputs of the log retention policy for one replica. */
 export interface RetentionInput {
   /**
-   * `compactionLimit` is the highest index that can be discarded without making a follower need a snapshot.
-   * `suffixStart(bytes)` is the index up to which the log must be discarded so that at most `bytes` remain.
+   * Discarding entries above `compactionLimit` would make a follower need a snapshot. `suffixStart(bytes)` is the
+   * lowest index such that the entries after it total at most `bytes`.
    */
   readonly raft: Pick<RaftNode, 'compactionLimit' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'suffixStart'>;
   /** The log size summed over all replicas on this node. */

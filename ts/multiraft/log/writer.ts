@@ -6,7 +6,7 @@ import type { SplitTracker } from '../shards/splits.js';
 import type { LogTail } from './log-tail.js';
 import { contiguous } from './staging.js';
 
-/** A placeholder that the storage engine does not read, because it is passed with a count of zero. */
+/** The storage engine takes an array of hard states and their count. This array is passed when the count is zero. */
 const NO_HARD_STATE = new Float64Array(4);
 
 /**

@@ -167,8 +167,8 @@ export class Admission {
   }
 
   /**
-   * True if this node may vote and campaign in the meta group: its log is intact, or is repaired and only that fact
-   * remains to be persisted.
+   * True if this node may vote and campaign in the meta group. Its log must be intact or fully repaired. The end of the
+   * repair need not be durable yet.
    */
   get mayCampaign(): boolean {
     return this.isParticipating && (this.repair.phase === 'intact' || this.repair.phase === 'persisting');
@@ -331,7 +331,7 @@ export class Admission {
     if (!repair.advance(raft, isPersisted)) return false;
     if (repair.phase === 'intact') {
       this.#incarnations.markAllRecovered();
-      // The call above has already cleared the log's damage mark on disk. This one only repeats it.
+      // Redundant: the first `setRepaired` in this method has already cleared the log's damage mark on disk.
       storage.setRepaired(metaGroupId);
       logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: nodeId });
       network.announce();
@@ -354,8 +354,9 @@ export class Admission {
       labels,
       peerAddress: initialCluster.get(nodeId) ?? '',
       isUninitialized: this.membership.state !== 'member',
-      // The next two fields are what this node has recorded about the peer. The third answers the peer's record of this
-      // node: it names the start that this node recognizes as its own, to show that it was not rolled back.
+      // The next two fields are what this node has recorded about the peer. `confirmedIncarnation` echoes the latest
+      // incarnation that the peer has recorded for this node, if this disk knows it too. That shows that the disk was
+      // not rolled back.
       knownDirectoryId: this.membership.durableDirectoryIdOf(to),
       knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableDirectoryIdOf(to)),
       confirmedIncarnation: this.#incarnations.confirmFor(to),

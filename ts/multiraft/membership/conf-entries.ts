@@ -133,9 +133,8 @@ export class ConfEntries {
   nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
     if (!mayChange || this.#mustWait(raft)) return null;
     const { membership, changes, levelMaxOf } = this.#options;
-    // `endConfChange` and `beginConfChange` only compute a configuration, and do not change the Raft core. The first
-    // returns null unless the configuration is joint. The second returns a string, the reason, if the change cannot
-    // start yet.
+    // `planLeaveJoint` returns null unless the configuration is joint. `planConfChange` returns a string, the reason,
+    // if the change cannot start yet.
     const leaveJoint = raft.endConfChange();
     if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
     const mayBegin = (conf: GroupConf) => typeof raft.beginConfChange(confStateOf(conf)) !== 'string';

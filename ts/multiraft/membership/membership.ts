@@ -361,7 +361,7 @@ export class Membership {
       const directoryId = member.directoryId ?? conf.members.get(id)?.directoryId ?? null;
       return [id, { ...member, directoryId }];
     });
-    // Cluster-wide settings come from the snapshot. `voters` is the target number of voters.
+    // Cluster-wide settings come from the snapshot. Here `voters` is a count: how many voters the cluster should have.
     const { voters, level, splitLimits } = conf;
     return { ...this.#conf, members: new Map(members), voters, level, splitLimits };
   }

@@ -14,9 +14,11 @@ export interface MembershipPersistenceOptions {
 }
 
 /**
- * Persists the cluster's membership, which is the configuration of the meta group (the Raft group of which every node
- * is a member). Also limits how often other small durable writes are retried on a full disk (`tryWrite`), such as those
- * that record that this node was admitted to the cluster or has repaired its log.
+ * Persists the cluster's membership, which is the configuration of the meta group. Every node is a member of that Raft
+ * group.
+ *
+ * `tryWrite` serves other small durable writes, such as the record that this node was admitted. It limits how often
+ * they are retried on a full disk.
  */
 export class MembershipPersistence {
   readonly #options: MembershipPersistenceOptions;
@@ -42,9 +44,9 @@ export class MembershipPersistence {
   }
 
   /**
-   * Called when the WAL is durable up to `walSeq`. A configuration lists the random id of each member's data directory.
-   * Returns true if a new directory id has just become durable. The caller must then tell that member, which may be
-   * waiting for this confirmation before it takes part in the cluster.
+   * Called when the WAL is durable up to `walSeq`. Returns true if the random id of a member's data directory has just
+   * become durable. The caller must then announce this to its peers, because that member may be waiting for the
+   * confirmation.
    */
   onDurable(walSeq: number): boolean {
     let changed = false;

@@ -20,7 +20,7 @@ export interface KnownMembers {
 //          candidate in its response. Each response thus reveals later members, whose responses are then required too.
 //
 // A node that is reported as removed need not respond. It cannot win an election, because a quorum has the entry that
-// removed it, and it does not.
+// removed it, and the node itself lacks that entry.
 //
 // Assumes: ids are never reused (ts/multiraft/membership/changes.ts).
 // Tested:  test/multiraft/repair.test.ts

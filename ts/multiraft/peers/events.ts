@@ -66,8 +66,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
   validateHello(hello: PeerHello, dialled: number | null): Refusal | null {
     const reason = this.#options.metaReplica.checkTerm(hello.term);
     if (reason === null) return this.#options.admission.validateHello(hello, dialled);
-    // The peer's term is implausibly high. `subjectNode` would name the node whose data directory is at fault; zero
-    // means none.
+    // The peer's term is implausibly high. A `subjectNode` of zero means that no node's data directory is at fault.
     return { code: 'ERAFT_BAD_REQUEST', subjectNode: 0, reason, publicReason: reason };
   }
 

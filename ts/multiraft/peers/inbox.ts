@@ -5,7 +5,6 @@ import { malformed } from '../../proto/table-reader.js';
 import type { Message } from '../../raft/messages.js';
 import type { Replica } from '../replica.js';
 
-/** `Waiter` is the type of the requests that wait for a replica's proposals. This file does not use it. */
 export interface InboxOptions<Waiter> {
   readonly nodeId: number;
   /** Returns this node's replica of the group, if it has one. */

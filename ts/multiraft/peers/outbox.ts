@@ -160,8 +160,8 @@ export class Outbox {
   }
 
   /**
-   * Returns the records `[from, to]`, or null if they are no longer in memory. The returned bytes are never
-   * overwritten, so followers that receive the same records share them.
+   * Returns the records from `firstIndex` to `lastIndex`, or null if they are no longer in memory. The returned bytes
+   * are never overwritten, so followers that receive the same records share them.
    */
   #readFromMemory(group: number, from: number, to: number): Uint8Array | null {
     const lastRead = this.#lastRead;

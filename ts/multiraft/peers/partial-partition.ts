@@ -126,9 +126,8 @@ export class PartitionDetector<Waiter> {
   }
 
   /**
-   * Asks the peers that were also disconnected at the last check to reconnect. The message can still arrive if a
-   * firewall blocks only the direction from the peer to this node, and the peer would otherwise consider the link
-   * healthy.
+   * Asks the peers that were also disconnected at the last check to reconnect. A firewall may block only the direction
+   * from the peer to this node. The peer then considers the link healthy, but still receives this message.
    */
   #requestReconnects(disconnected: readonly number[]): void {
     const { metaReplica, controlMessages } = this.#options;

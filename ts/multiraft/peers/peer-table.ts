@@ -80,8 +80,8 @@ export class PeerTable {
   }
 
   /**
-   * Returns whether the peer `node` has refused the local node as not being a cluster member. `subjectNode` is zero in
-   * that case. The same error code with a nonzero `subjectNode` means that that node has the wrong data directory.
+   * Returns whether the peer `node` has refused the local node as not being a cluster member. A wrong directory id has
+   * the same error code, but then `subjectNode` names the directory's node instead of being zero.
    */
   isRejectedBy(node: ReplicaId): boolean {
     const error = this.peers.get(node)?.error;

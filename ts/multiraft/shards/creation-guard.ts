@@ -63,7 +63,8 @@ export class CreationGuard<Waiter> {
     const { storage, metaGroupId, nodeId, find } = this.#options;
     const metaReplica = find(metaGroupId);
     if (metaReplica === undefined || metaReplica.applier.applied < metaReplica.raft.commit) return null;
-    // A replica id combines a node id with an ordinal, which is zero for a group's initial members, such as these.
+    // A replica id combines a node id with an ordinal. The first shard inherits the meta group's ids, whose ordinal is
+    // zero.
     return storage.stateMachine.keyRange(metaGroupId)?.system === true ? makeReplicaId(nodeId, 0) : 0;
   }
 

@@ -102,7 +102,8 @@ export class ReplicaLifecycle<Waiter> {
       if (isMetaLogDamaged || damaged !== undefined)
         this.#lostReplicas.add(group, replicaId || makeReplicaId(node, /* ordinal */ 0));
       else if (
-        // The node may have stopped before `onSplitsApplied` checked this child, so repeat its check.
+        // A child's replica inherits its id from the parent's replica, which this node must still have. The node may
+        // have stopped before `onSplitsApplied` checked that, so check it here.
         this.#creationGuard.isUntouchedSinceSplit(recovery) &&
         conf.parent !== 0 &&
         !this.#creationGuard.mayInheritId(conf.parent, replicaId)
@@ -130,12 +131,14 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   /**
-   * Called before the meta group's log repair is marked complete. The meta group splits only once, handing all client
-   * keys to `FIRST_SHARD`. This node may have had a replica of that shard and lost every trace of it. If so, writes a
-   * tombstone, so that replaying the split cannot create the replica again. Returns true once the repair may complete.
+   * Called before the meta group's log repair is marked complete. Returns true once the repair may complete. The meta
+   * group splits only once, handing all client keys to `FIRST_SHARD`. The damage may have erased every trace of this
+   * node's replica of that shard. Replaying the split would then create it again under the same id. A tombstone
+   * prevents that.
    */
   tombstoneLostReplicas(): boolean {
-    // The id of that replica. Zero if the meta group has not split, and null if that is not known yet.
+    // The id of this node's `FIRST_SHARD` replica. Zero if the meta group has not split, and null if that is not known
+    // yet.
     const { replicaToTombstone } = this.#creationGuard;
     const isFirstShardAccountedFor =
       this.#shards.has(FIRST_SHARD) || this.#lostReplicas.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
@@ -183,6 +186,7 @@ export class ReplicaLifecycle<Waiter> {
    */
   onUnknownReplica(from: number, group: number, message: Message): void {
     if (this.#deleting.has(group) || this.#lostReplicas.has(group)) return;
+    // A tombstoned id can never be created again. `replicaLost` tells the group to continue without it.
     if (message.to <= (this.#tombstones.get(group) ?? 0)) {
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: message.to });
       return;
@@ -311,9 +315,9 @@ export class ReplicaLifecycle<Waiter> {
     if (this.#creationGuard.isSplitPending(group, startKey, this.#startKeys())) return;
     // Wait if a split has been applied but not yet passed to `onSplitsApplied`. `isSplitPending` misses such a split,
     // because the parent's range has shrunk and the child is not in `#shards` yet. Splits run on another thread, so
-    // this check must come after that call.
+    // this check must come after `isSplitPending`.
     if (this.#options.storage.hasUnreportedSplitChild()) return;
-    // A split has just created the group, and `onSplitsApplied` is about to start its replica.
+    // Never create an empty replica for a group that already has state here, as it does after a split.
     if (stateMachine.keyRange(group) !== null) return;
     const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
     const isTombstoned = replicaId <= (this.#tombstones.get(group) ?? 0);

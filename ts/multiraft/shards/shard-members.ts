@@ -9,8 +9,8 @@ const NO_BYTES = new Uint8Array(0);
 
 /**
  * The members of a shard's Raft group, as plain replica ids. Node identities, addresses and data loss are tracked once
- * per node, by the class `Membership`. It also implements `GroupMembers`, and only it needs the methods that are empty
- * here.
+ * per node, by the class `Membership`. The methods that are empty here exist only because `Membership` needs them in
+ * the shared interface.
  */
 export class ShardMembers implements GroupMembers {
   /** The id of the local replica. */

@@ -117,8 +117,9 @@ export class SnapshotManager {
   }
 
   /**
-   * Returns the metrics, except for `snapshotInstalling`, which only the Raft core tracks.
-   * @param latest - The latest snapshot. Null if there is none, or if the storage engine is no longer available.
+   * Returns the node's metrics, except for `snapshotInstalling`, which only the Raft core tracks. Called only on the
+   * meta group's replica. `latest` is its latest snapshot, or null if there is none or the storage engine is no longer
+   * available.
    */
   counts(latest: SnapshotInfo | null): Omit<SnapshotCounts, 'snapshotInstalling'> {
     const { snapshotTraffic } = this.#options;

@@ -132,6 +132,7 @@ export class SnapshotReceiver {
     const { raft, clock } = this.#options;
     const isRedundant =
       message.term < raft.term || message.index <= raft.commit || raft.termAt(message.index) === message.logTerm;
+    // During an installation, the core treats a snapshot message as a heartbeat.
     if (isRedundant || raft.installing) return true;
     if (clock.now() < this.#retryAt) return false;
     if (this.findComplete({ index: message.index, term: message.logTerm }) !== null) return true;

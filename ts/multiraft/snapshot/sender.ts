@@ -253,8 +253,8 @@ export class SnapshotSender {
         this.#fail(transfer, error?.message ?? 'cannot read the snapshot');
         return;
       }
-      // If log compaction overtook this follower's earlier transfers, its bytes count less against the rate limit, so
-      // that this transfer is faster.
+      // If earlier transfers to this follower failed because the log was compacted, charge only a fraction of the bytes
+      // to the rate limit. This transfer is then faster.
       this.#options.snapshotTraffic.rateLimiter.spend(bytes.length / this.logRetention.rateLimitFactor(to));
       transfer.nextChunk = chunkIndex + 1;
       if (

@@ -198,7 +198,7 @@ pub(crate) fn sample_batches() -> Samples {
     // A `TxnPayload` (store/txn/payload.rs): the keys that the shards of a transaction exchange.
     let txn_payload = &[
         lock_id,
-        // a valid header for a read set or a write set: number 0, count 1
+        // as the header of a read set: log time 0, and 1 item
         "\0\0\0\0\0\0\0\0\x01\0\0\0",
         // an item: state 2 (present), cause 0 (ordinary write), key and value lengths 1
         "\x02\0\x01\0\x01\0\0\0",
@@ -268,13 +268,16 @@ pub(crate) fn sample_batches() -> Samples {
         build_batch(
             0,
             &[
+                // The final 1 is the time at which the request was received.
                 (REDIS, 2, "n", redis_incr, 1),
+                // Declares a further key that the Redis command accesses.
                 (USES, 0, "a", "", 0),
                 // Any 16 bytes serve as the version of the watched key.
                 (UNCHANGED, 0, "t", request_id, 0),
             ],
         ),
-        // Locks "w" and "x", and requests only the value of "w" (see `decode_lock_requests`).
+        // Locks "w" and "x", and requests only the value of "w". Each key is encoded as `| wants
+        // value u8 | key length u16 | key |`. The coordinator is group 1.
         build_batch(0, &[(PREPARE, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
         build_batch(0, &[(IMPORT, 0, "", txn_payload, 1)]),
         build_batch(0, &[(DECIDE, 0, "", lock_id, 0)]),

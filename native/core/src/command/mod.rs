@@ -34,6 +34,7 @@ pub use split::Split;
 /// The values of `CommandHeader.kind`. `proto/command.fbs` describes each command in full.
 pub mod kind {
     pub const PUT: u8 = 1;
+    /// Appends bytes to a key's value.
     pub const APPEND: u8 = 2;
     pub const DELETE: u8 = 3;
     pub const INCREMENT: u8 = 4;
@@ -66,11 +67,13 @@ pub mod kind {
     /// A sub-command of `REDIS`: a key from an earlier Redis WATCH, with the version that it must
     /// still have.
     pub const UNCHANGED: u8 = 21;
-    /// Increments the counter at the key, and stores the value under that key followed by the new
-    /// count.
+    /// Increments the counter at the key, and stores the value under a new key: the counter's key
+    /// with the new count appended.
     pub const JOURNAL: u8 = 32;
     // The steps of two-phase commit for cross-shard transactions (see `store/txn/mod.rs`).
     pub const PREPARE: u8 = 33;
+    /// Copies the keys that `PREPARE` has locked to the coordinator, the shard that executes the
+    /// transaction.
     pub const IMPORT: u8 = 34;
     pub const DECIDE: u8 = 35;
     pub const RESOLVE: u8 = 36;
@@ -92,9 +95,9 @@ pub mod flag {
     pub const ACL_SCOPED: u8 = 16;
     /// The keys may belong to other shards. Either all commands of a batch have this flag, or none.
     pub const CROSS_SHARD: u8 = 32;
-    /// Two bits that execution ignores (prepare). Value 1: the leader waits for keys that are
-    /// already locked. Value 2: this prepare continues an earlier one. They reuse the bits of
-    /// `PREVIOUS` and `FROM_END`, which prepare does not accept.
+    /// Two bits that tell the leader how to treat keys that are already locked (prepare). Value 1:
+    /// wait for them. Value 2: this prepare continues an earlier one. The state machine ignores
+    /// both bits. They reuse the bits of `PREVIOUS` and `FROM_END`, which prepare does not accept.
     pub const WAIT_MODE: u8 = 1 | 2;
 }
 

@@ -13,9 +13,9 @@ const FLAG_NO_VALUES: u8 = 1;
 const CONSISTENCY_LINEARIZABLE: u8 = 0;
 /// A bit of `ReadBatch.flags`: see `ReadRequest::wants_absence_tokens`.
 const FLAG_ABSENCE_TOKENS: u8 = 2;
-/// A bit of `ReadBatch.flags`: never return part of a cross-shard transaction, even in a stale
-/// read. The read fails if such a transaction has locked one of its keys, because that key's value
-/// may be older than the others.
+/// A bit of `ReadBatch.flags`: fail if a cross-shard transaction has locked one of the keys, even
+/// in a stale read. That key's value may be older than the others, so the read could otherwise
+/// return only part of the transaction.
 const FLAG_POINT_IN_TIME: u8 = 4;
 /// The highest value of the `consistency` field: read from a snapshot of several shards that was
 /// opened earlier. The request's `min_revision` field then holds the id of that snapshot.
@@ -26,8 +26,9 @@ const CONSISTENCY_CROSS_SHARD_SNAPSHOT: u8 = 2;
 pub struct ReadRequest<'a> {
     /// If true, only existence and revision are returned.
     pub no_values: bool,
-    /// Decides which locks of cross-shard transactions block the read: those that may hide a write
-    /// at or below this revision. With `u64::MAX`, any lock on a requested key does.
+    /// The read must see all writes up to this revision. A cross-shard transaction's lock blocks
+    /// the read if it could still produce such a write. With `u64::MAX`, any lock on a requested
+    /// key blocks.
     pub required_revision: u64,
     /// If true, each absent key gets a token in place of a revision. If two reads return the same
     /// token, the key was not created and deleted again between them.
@@ -87,8 +88,8 @@ pub struct ParsedChangeRequest<'a> {
     pub first: &'a [u8],
     pub end: &'a [u8],
     /// A watch may first receive the existing keys in `[first, end)`, interleaved with the changes.
-    /// This is the next such key to send; changes are returned only for lower keys. Empty if none
-    /// remain to be sent.
+    /// The existing keys from this one on have not been sent yet, so their changes are omitted.
+    /// Empty if all have been sent.
     pub next_unsent_key: &'a [u8],
     /// Bit n selects the changes of kind n, such as puts or deletes.
     pub kinds: u8,

@@ -9,8 +9,8 @@ use super::{ErrorCode, Hex, Identity, parse_id};
 use crate::fuzz::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
 use crate::snapshot::{snapshot_key_from_name, snapshot_name};
 
-/// The formats of this fuzz target. Each has a name, a function that returns valid sample inputs,
-/// and a function that checks one input.
+/// One fuzz target, which covers four decoders. Each has a name, a function that returns valid
+/// sample inputs, and a function that checks one input.
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, fuzz_identity),
     Decoder::new("incarnations", sample_incarnations, fuzz_incarnations),

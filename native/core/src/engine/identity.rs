@@ -18,13 +18,14 @@
 //!   node), that created the directory.
 //!
 //! SAFETY: a cluster restored from a backup never starts empty.
-//! Claim:   nodes restored from one backup accept no other nodes as initial members, not even
-//!          uninitialized ones.
+//! Claim:   nodes restored from one backup form a cluster only with each other, never with a node
+//!          that starts empty.
 //! Why:     a restored node's bootstrap id combines the configured hash with the origin id. A node
 //!          that starts empty with the same configuration has a different bootstrap id and is
 //!          rejected in the handshake, as are members of the old cluster. If two of three nodes
-//!          were not restored, they cannot bootstrap an empty cluster either: an uninitialized node
-//!          must first be confirmed by ceil(n / 2) of its peers, here both.
+//!          were not restored, they cannot bootstrap an empty cluster either: in a cluster of n
+//!          nodes, an uninitialized node takes part only after ceil(n / 2) peers have recorded its
+//!          directory id. Each of the two would need the restored node.
 //! Assumes: `origin_id` is random; an uninitialized node checks its identity with enough peers
 //!          before it takes part (ts/multiraft/membership/membership.ts).
 //! Tested:  tests/engine/restore.rs; test/cli/backup.test.ts.

@@ -32,8 +32,8 @@ pub(super) fn begin_incarnation(
         return Ok(Incarnations::default());
     }
     let mut incarnations = Incarnations::read(fs, dir)?;
-    // `entropy_seed` is a random number that has other uses too. Rotating it makes this id differ
-    // from those values.
+    // The WAL's salt and the snapshot ids also come from `entropy_seed`. The rotation gives this id
+    // a different value.
     incarnations.begin(options.entropy_seed().rotate_left(16));
     incarnations
         .write(fs, dir)

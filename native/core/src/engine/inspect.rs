@@ -204,8 +204,8 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
             .string_field("directoryId", &identity.directory_id_hex())
             // True if the node has never voted or acknowledged an entry.
             .raw_field("uninitialized", identity.uninitialized);
-        // The origin id identifies the backup or the unsafe recovery from which the directory was
-        // created. It is zero if the directory started empty.
+        // The origin id is zero if the directory started empty. Otherwise it identifies what
+        // created the directory: a backup, or an unsafe recovery after the loss of a quorum.
         if identity.origin_id != [0; 16] {
             object.string_field("backup", &Hex(&identity.origin_id).to_string());
         }

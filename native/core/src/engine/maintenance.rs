@@ -87,8 +87,8 @@ impl Maintenance {
     }
 
     /// Called after each store write. Requests a flush if the memtables are large, and checks that
-    /// the disk still has space for a flush. If space is short, sets `is_reserve_below_target`,
-    /// which makes the node reject new writes.
+    /// the disk still has space for a flush. If not, sets `is_reserve_below_target`, which is
+    /// reported as a full disk and makes the node reject new writes.
     pub fn on_store_write(&self, core: &Core) {
         let written = core.store.written_bytes();
         let last_checked = self.written_bytes_at_space_check.load(Ordering::Relaxed);
@@ -295,7 +295,8 @@ fn run_once(core: &Core, flush: bool) {
     compact_logs(core);
     core.store.expire_scan_snapshots(core.clock.ms());
     let flushed = |group| core.store.flushed_index(group);
-    // Deletes Raft snapshots that have long been unused and that the flushed state covers.
+    // Deletes Raft snapshots that have long been unused, if their index is at most the group's
+    // flushed index.
     core.snapshots.drop_idle(core.clock.ms(), &flushed);
     // deletes rows that no group owns; a failure is retried next run
     let _ = core.store.collect_garbage();

@@ -31,9 +31,8 @@ pub(super) const LOG_DIR: &str = "log";
 pub(super) const STORE_DIR: &str = "store";
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
 const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
-/// If the store is configured to flush very often, the WAL is compacted early and can stay small,
-/// so that it opens quickly. New segments then keep the first segment's size until the WAL exceeds
-/// this size.
+/// WAL segments normally grow with the WAL. If the store flushes very often, they start to grow
+/// only once the WAL exceeds this size. Such a WAL usually stays small, and so opens quickly.
 const SMALL_WAL_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
 /// The id of the meta group: the Raft group that holds the cluster's metadata, and all keys until
 /// the first split.
@@ -63,9 +62,9 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
         Some(disk) => disk.files.clone(),
         None => Arc::new(RealFileSystem),
     };
-    // An unsafe recovery (a rebuild after quorum loss) leaves a new directory, which is swapped in
-    // below. A crash during that swap can leave no identity file, so skip the check if a swap is
-    // pending.
+    // `require_store` looks for the identity file, which may be missing if a crash interrupted a
+    // directory swap. A swap installs the directory that was rebuilt after a quorum loss, and is
+    // completed below.
     if options.must_exist && !dir_swap::is_committed(&*fs, &dir)? {
         data_dir::require_store(&*fs, &dir)?;
     }

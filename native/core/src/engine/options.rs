@@ -53,9 +53,9 @@ pub struct Options {
     /// set.
     pub read_threads: usize,
     /// Limits the apply work that runs *inline*, on the calling JavaScript thread instead of the
-    /// apply thread. Entries are first executed in memory, and their effects are later written to
-    /// RocksDB. A write runs inline if it has at most this many bytes. Execution is cheaper, so its
-    /// limit is `EXECUTE_INLINE_FACTOR` times higher. With zero, nothing runs inline.
+    /// apply thread. Applying has two steps: executing entries in memory, and writing their effects
+    /// to RocksDB. The RocksDB write runs inline up to this many bytes. Execution is cheaper, and
+    /// runs inline up to `EXECUTE_INLINE_FACTOR` times as many. With zero, nothing runs inline.
     pub inline_bytes_max: usize,
     /// `EngineHandle::submit` rejects log entries while more WAL bytes than this are unsynced.
     pub queue_bytes_max: u64,

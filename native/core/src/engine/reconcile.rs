@@ -118,8 +118,7 @@ fn rebuild_split_child(
     logs: &[GroupState],
     child: &GroupState,
 ) -> Result<bool, EngineError> {
-    // A log that starts at index 1 needs no state in the store, because it can be replayed from the
-    // start. So it counts as having state.
+    // A log can be replayed if it starts at index 1, or if the store has state for its group.
     let has_state =
         |log: &GroupState| log.compacted_index == 0 || store.applied(log.group).index > 0;
     if has_state(child) {

@@ -1,12 +1,12 @@
 //! Makes a corrupt log consistent with the store (RocksDB) again, when a data directory is opened
-//! for log repair: the replica keeps the readable (*salvaged*) entries, and gets the rest from its
+//! for log repair: the replica keeps the entries before the corruption, and gets the rest from its
 //! peers.
 //!
 //! SAFETY: applied entries are never requested again, and never replaced by entries from the
-//! salvaged log.
+//! recovered log.
 //! Claim:   after opening, compacted <= applied <= last index, and the log is contiguous.
 //! Why:     the store contains only committed entries. Let F be its flushed index, which at startup
-//!          is also its applied index. If the salvaged log has the store's term at F, it agrees
+//!          is also its applied index. If the recovered log has the store's term at F, it agrees
 //!          with the store on all earlier entries (Raft's Log Matching property). In three cases
 //!          the log is emptied and restarted after F, durably and before it is used. (1) The log
 //!          ends before F. (2) It has a different term at F: an uncommitted entry whose replacement
@@ -27,7 +27,7 @@ use super::error::EngineError;
 use crate::store::Store;
 use crate::wal::{Batch, GroupState, Wal, WalError};
 
-/// Empties each damaged log and makes it start after the store's flushed index, unless the salvaged
+/// Empties each damaged log and restarts it after the store's flushed index, unless the recovered
 /// log matches the store at that index. Updates `logs` accordingly. Returns the groups in cases (1)
 /// and (2) above, whose log lacked the flushed entry. Blocks. If `stepped`, the WAL has no thread
 /// and is driven by this call.

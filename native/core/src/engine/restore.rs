@@ -79,8 +79,9 @@ pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<
     )?;
     let backup_id = shards[0].header().id; // the first snapshot's id also identifies the backup
     create_cluster_dir(options, backup_id, |store| {
-        // Staged state is a set of rows that no group uses yet. Each shard is loaded as its own
-        // group, but its keys go into `merged`, which the meta group finally takes over.
+        // Staged state is a set of rows that no group uses yet. Each shard is loaded as a temporary
+        // group. These groups all store their client keys in the keyspace (RocksDB key prefix) of
+        // `merged`, which the meta group finally takes over.
         let merged = store.create_staged_state();
         for shard in &mut shards {
             let (group, key_range) = (shard.header().group, key_range_of(shard.header()));

@@ -82,7 +82,7 @@ fn start_child_log(core: &Core, child: &SplitChild) -> Result<(), WalError> {
         conf,
         ..
     } = child;
-    // The pair is the child's Raft configuration with its log index.
+    // The child's Raft configuration takes effect at the index of the split entry.
     let base = LogBase::after(applied, (applied.index, conf.clone()));
     submit_log_base(&core.wal, *group, &base)?;
     // A vote request can create the child's replica before the split is applied here, so it may

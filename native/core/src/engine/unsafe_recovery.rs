@@ -58,8 +58,8 @@ pub fn recover_data_dir(
         }
         let identity = *core.identity.lock();
         let old_data_dir = core.dir.join(dir_swap::OLD_DATA_DIR);
-        // `uninitialized` means that the node has never voted. If it also has old data set aside,
-        // this directory was built by an earlier recovery.
+        // Detect a repeated recovery. A directory that an earlier recovery built has the old data
+        // set aside, and is `uninitialized` until its node first votes.
         if identity.uninitialized && dir_swap::exists(&*core.fs, &old_data_dir)? {
             return Ok(old_data_dir); // nothing left to do
         }
@@ -73,9 +73,9 @@ pub fn recover_data_dir(
         let options = Options {
             dir: dir_swap::prepare(&*core.fs, &core.dir)?,
             node_id: identity.node_id,
-            // Only nodes with the same bootstrap id can form a cluster. The stored id is a hash of
-            // the configuration, XORed with the *origin id*: a random id of the restore or recovery
-            // that created the directory. This call undoes the XOR, and so yields the plain hash.
+            // Only nodes with the same bootstrap id can form a cluster. It is derived from the
+            // configuration. A restore or recovery XORs it with a random *origin id*. Remove the
+            // survivor's origin id by XORing it again.
             bootstrap_id: Some(restored_bootstrap_id(
                 identity.bootstrap_id,
                 identity.origin_id,
@@ -83,9 +83,9 @@ pub fn recover_data_dir(
             ..options
         };
         let mut origin_id: [u8; 16] = options.random_id();
-        // `create_cluster_dir` XORs this new origin id into the bootstrap id. Zero its first 8
-        // bytes, because that half of the bootstrap id must not change: it says whether the cluster
-        // is a key-value store or runs a custom state machine.
+        // `create_cluster_dir` XORs this new origin id into the bootstrap id. The first half of the
+        // bootstrap id identifies the kind of state machine: key-value store or custom. Zeros leave
+        // that half unchanged.
         origin_id[..8].fill(0);
         create_cluster_dir(options, origin_id, |store| {
             let merged = store.create_staged_state();
@@ -155,8 +155,9 @@ fn recover_shard(
     merged: &StagedState,
     shard: &mut SurvivingShard,
 ) -> Result<(), EngineError> {
-    // `staged` directs the shard's rows into `merged`. Client sessions and users are kept only for
-    // the meta group.
+    // `staged` shares the keyspace (RocksDB key prefix) of `merged`, so client keys that are
+    // written to it also belong to `merged`. Client sessions and users are kept only for the meta
+    // group.
     let staged = store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
     let staged = staged.map_err(|e| store_error(&e))?;
     if let Some(reader) = &mut shard.received_snapshot {

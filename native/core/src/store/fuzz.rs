@@ -1,5 +1,5 @@
 //! Fuzz targets for the decoders of the store's rows (RocksDB keys and values), and for a small
-//! store that receives arbitrary command batches, reads and snapshot rows. Each target returns true
+//! store that receives arbitrary command batches, reads and snapshot rows. Each check returns true
 //! if it accepted its input.
 //!
 //! test/fuzz/complete.test.ts checks that every parser is named in a fuzz file, so the following
@@ -29,8 +29,8 @@ use crate::fuzz::{Decoder, Samples, Target};
 use crate::generated::command::eraft::command as fbs;
 use crate::record::{KIND_COMMANDS, records_trusted};
 
-/// A `Target` is a list of fuzzers. Each `Decoder` is one fuzzer: a name, a function that returns
-/// sample inputs, and a function that checks one input.
+/// A `Target` is a list of `Decoder`s. Each describes code to fuzz, not necessarily a parser: it
+/// has a name, a function that returns sample inputs, and a function that checks one input.
 pub(crate) const ROWS: Target = &[
     Decoder::new("row", sample_rows, fuzz_row),
     Decoder::new(

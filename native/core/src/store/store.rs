@@ -271,8 +271,7 @@ impl Store {
         }
         self.apply_states
             .set_open_bytes(&group_slot, state.open_batch.memory_bytes());
-        // Add the expiry timers that this call has set to the index by which expired keys are
-        // found.
+        // Add this call's new timers to `expiry_index`, which is used to find expired keys.
         group_slot
             .expiry_index
             .lock()

@@ -254,8 +254,9 @@ impl GroupLog {
         }
     }
 
-    /// Extends the log backward with the entries in `rewritten`, so that it starts after (`index`,
-    /// `term`). Returns false if `rewritten` lacks any entry between `index` and the current start.
+    /// Used by recovery, which may find the copies of old entries after newer entries. Adds the
+    /// entries in `rewritten` to the front of the log, so that it starts after (`index`, `term`).
+    /// Returns false if `rewritten` lacks any entry between `index` and the current start.
     pub fn prepend(&mut self, index: u64, term: u64, rewritten: &RewrittenEntries) -> bool {
         let (end, missing) = (self.compacted_index, index + 1..=self.compacted_index);
         if rewritten.range(missing.clone()).count() as u64 != end - index {

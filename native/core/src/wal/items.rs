@@ -3,9 +3,10 @@
 //!
 //! A frame is the unit that the WAL writes and syncs, and a record is an encoded log entry. A
 //! *checkpoint* is a frame with the state of every Raft group. A *base* is an installed snapshot's
-//! last entry. It becomes the group's last compacted entry, which later checkpoints store as the
-//! compacted index and term. In the table, the number before each field is its byte offset, and
-//! fields are u64 unless stated otherwise. `CheckpointedGroup` explains "time" and "next revision".
+//! last entry. The group's log starts after it.
+//!
+//! In the table, the number before each field is its byte offset, and fields are u64 unless stated
+//! otherwise. `CheckpointedGroup` explains "time" and "next revision".
 //!
 //! ```text
 //! every item        0 kind u8 | 1 zero | 4 group u32 | …

@@ -108,8 +108,7 @@ pub enum FrameKind {
     /// frame.
     Seal = 4,
     /// Copies of the records in older segments that are still needed, so that those segments can be
-    /// deleted. A record in a `Batch` frame replaces the group's Raft log from its index on; a copy
-    /// does not.
+    /// deleted. Unlike a record in a `Batch` frame, a copy does not truncate the entries after it.
     Rewrite = 5,
 }
 

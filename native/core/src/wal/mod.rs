@@ -280,9 +280,8 @@ impl Wal {
         Ok(wal_seq)
     }
 
-    /// Durably clears the mark that a removed group lost data to corruption (`GroupState::damage`),
-    /// so that a new group with its id starts undamaged. For a group that still exists, use
-    /// `set_repaired`. Blocks. An `Io` error is not fatal for the WAL.
+    /// Like `set_repaired`, for a group that has been removed. A new group with the same id then
+    /// starts undamaged. Blocks. An `Io` error is not fatal for the WAL.
     pub fn clear_damage(&self, group_id: u32) -> Result<(), WalError> {
         remove_group::clear_damage(&self.shared, group_id)
     }

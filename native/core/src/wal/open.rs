@@ -35,10 +35,9 @@ pub fn open(
     fs.create_dir(dir).map_err(WalError::io("create", dir))?;
     let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
     let list_segments = || Ok(segment_numbers(&list_files()?));
-    // `repair_groups` is empty unless a corruption may be repaired. A repair also needs a unique
-    // id, for which `salt`, a random number that differs for each open, is reused.
+    // A non-empty `repair_groups` enables repair, and lists the groups known to exist on this node.
+    // The random `salt` makes the names of quarantined files unique.
     let repair_options = (&options.repair_groups[..], options.salt);
-    // Despite its name, this runs ordinary recovery, and repairs only if that finds a corruption.
     let (Recovered { mut state, writer }, repair_state) =
         repair::open(&*fs, dir, list_segments, repair_options)?;
     // Cache the space that all groups' Raft configurations take in a checkpoint.

@@ -106,8 +106,8 @@ impl SegmentOutput {
             &mut [IoSlice::new(bytes)],
         );
         if result.is_err() {
-            // A retry needs the page that contains `offset`. It is now the first, so make it also
-            // the last.
+            // A retry takes the page that contains `offset` from the end of the used pages. That
+            // page is now `pages[0]`, so keep only it.
             direct_buffer.used_pages = 1;
         }
         result

@@ -24,11 +24,12 @@ use crate::record;
 #[derive(Default)]
 pub struct Replayer {
     /// Each group's log. Its `persisted` field is the group's durable state: hard state,
-    /// configuration and end of the log.
+    /// configuration and end of the log. The end includes the last entry's timestamp and the next
+    /// key revision.
     groups: BTreeMap<u32, GroupLog>,
     /// Each group's *compaction point*: the (index, term) of its last compacted entry, from the
-    /// latest checkpoint or base. Until `finish`, `GroupLog::compacted_index` is a different value:
-    /// the index after which the replayed entries happen to start.
+    /// latest checkpoint or base. Only `finish` applies it to the group. Until then,
+    /// `GroupLog::compacted_index` just marks where the replayed entries start.
     compacted: BTreeMap<u32, (u64, u64)>,
     /// Each group's rewritten entries that precede the start of its replayed log. `finish` prepends
     /// them.
@@ -107,7 +108,7 @@ impl Replayer {
                 Item::HardState { group, state } => {
                     self.groups.entry(group).or_default().persisted.hard_state = state;
                 }
-                // `conf_records` holds only the configuration entries after `persisted.conf`.
+                // A saved configuration. It supersedes the configuration entries up to `index`.
                 Item::Conf { group, index, conf } => {
                     let group = self.groups.entry(group).or_default();
                     // The largest size so far is used to bound the size of the next checkpoint.
@@ -388,7 +389,8 @@ impl Replayer {
             let hard_state = &mut group.persisted.hard_state;
             hard_state.commit = hard_state.commit.min(last_index);
             group.submitted_hard_state = *hard_state;
-            // The entries up to the *released* index are those that Raft no longer needs.
+            // Raft no longer needs *released* entries, but they stay readable until their segment
+            // is deleted.
             group.released_index = index;
         }
         Ok(groups)

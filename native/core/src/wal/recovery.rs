@@ -53,9 +53,9 @@ struct SegmentFile {
     header: SegmentHeader,
 }
 
-/// Recovers from the given segments, which must be in ascending order. `repair_state` is the saved
-/// result of examining an earlier corruption (see `repair.rs`), and its `intact` is the range of
-/// valid frames before that corruption. If no segment was created since, only that range is read.
+/// Recovers from the given segments, which must be in ascending order. `repair_state` describes an
+/// earlier corruption (see `repair.rs`). While the newest segment is still the one in which the
+/// valid frames end, only those frames (`repair_state.intact`) are read.
 pub fn recover(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -64,7 +64,7 @@ pub fn recover(
 ) -> Result<Recovered, WalError> {
     let mut replayer = Replayer::default();
     // Without segments, the WAL is new, or a repair has moved all of its files away. See the end of
-    // this function for `repair_items` and the writer's fields.
+    // this function for `repair_items`.
     let Some(&last_segment) = segment_numbers.last() else {
         let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
             replayer.apply_salvaged_bases(repair_state)
@@ -167,10 +167,7 @@ pub fn recover(
         bytes: newest.bytes as usize,
         recovered: true,
     };
-    // The writer continues after the last recovered frame. The last four fields are idle defaults:
-    // no empty *mark* frame is due to prove the last frame durable, the disk is not known to be
-    // full, and no *rewrite* (copying live records out of old segments) is due or was attempted.
-    // `last_progress_marker` belongs to rewrites, not to mark frames.
+    // The writer continues after the last recovered frame, with no background work due.
     let writer = Writer {
         active: Some(active),
         segment: last_segment,

@@ -40,7 +40,7 @@ pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
         base: None,
         removed_group: Some(group_id),
         records: Vec::new(),
-        // The running number of the first log entry. Unused, because this submission has none.
+        // Unused, because this submission has no log entries.
         first_serial: state.last_serial + 1,
         durable_records: 0,
         commits: Vec::new(),

@@ -254,8 +254,8 @@ impl GroupRepairState {
         // The higher term wins. Within a term, a vote wins over zero (no vote).
         let (term, vote) = previous_vote.max((salvaged.term, salvaged.vote));
         // The last compacted entry, after which the repaired log starts. The checkpoint has only
-        // its index and term. Its timestamp and next key-value revision are replaced by upper
-        // bounds: the highest values that the scan found.
+        // that entry's index and term. For the time and the next revision, use the highest values
+        // that the scan found, which are upper bounds.
         let base = checkpoint
             .groups
             .get(&group)

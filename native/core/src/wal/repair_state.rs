@@ -36,7 +36,7 @@ const DESCRIPTION_CHARS_MAX: usize = 1024;
 pub enum Stage {
     /// The segments to quarantine may still have their original names.
     Planned = 1,
-    /// Quarantine is complete. Any segment after the intact range was created after the repair.
+    /// Quarantine is complete. Any segment after the intact range was created since then.
     Quarantined = 2,
 }
 
@@ -59,12 +59,11 @@ pub struct IntactRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRepairState {
     pub group: u32,
-    /// What the group may have lost: the highest index, term and vote found. `is_exact` is true if
-    /// the group cannot have acknowledged anything beyond them.
+    /// The highest index and term found in the WAL, before or after the corruption, and the vote in
+    /// that term. `is_exact` is true if the group cannot have acknowledged anything beyond them.
     pub damage: Damage,
-    /// The highest term found, and the vote in it. The recovered hard state is never lower. They
-    /// duplicate the values in `damage`, because they are still enforced after the repair, when
-    /// `damage` is no longer reported.
+    /// The highest term found, and the vote in it. The recovered hard state is never lower. Unlike
+    /// the same values in `damage`, these still apply after this group is repaired.
     pub term: u64,
     pub vote: u64,
     /// The last compacted entry: its index, term and log time (the replicated clock for key

@@ -112,8 +112,9 @@ pub fn plan(
         batch.runs.push((group_id, runs));
         batch.finished_groups.push((group_id, group.released_index));
     }
-    // An empty list means that the loop skipped every group, so the segment has no live records. It
-    // is kept only until a queued snapshot installation is durable, and copying cannot help.
+    // If the loop skipped every group, the segment has no live records, and copying cannot help.
+    // Such a segment is still needed only because one of its groups has a `Wal::rebase` that is not
+    // durable yet.
     (!batch.finished_groups.is_empty()).then_some(batch)
 }
 

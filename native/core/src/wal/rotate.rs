@@ -43,6 +43,7 @@ impl Writer {
         );
         // The segments before `oldest_segment` will be deleted. The checkpoint records that number,
         // and each group's last entry that is discarded with them (its compaction point).
+        // A frame's *items* are its metadata, and its *records* are its log entries.
         let (oldest_segment, compaction_points, checkpoint_items) = {
             let state = shared.state.lock();
             let oldest_segment = state.oldest_needed(number);
@@ -72,7 +73,8 @@ impl Writer {
             }
         };
         self.publish_segment(shared, path, &spare, (oldest_segment, &compaction_points));
-        // After each rotation, check whether copying records forward would free an old segment.
+        // After each rotation, check whether the oldest segment can be freed by copying its live
+        // records to the end of the WAL.
         self.rewrite = RewriteState::Due;
         // A *mark* is an empty frame that the writer normally adds after its last frame. It proves
         // that this frame was completely written, so recovery treats damage to it as corruption,
@@ -86,8 +88,8 @@ impl Writer {
                 Err(error) if error.is_resource_exhausted() => {}
                 result => result?,
             }
-            // This counted the unused end of the last segment from before the restart, which `seal`
-            // truncates.
+            // `recovered_unused_bytes` is the unused end of the segment that was active before the
+            // last restart. `seal` truncates that end.
             shared.state.lock().recovered_unused_bytes = 0;
         }
         Ok(StepOutcome::Progress)
@@ -102,6 +104,8 @@ impl Writer {
         number: u64,
         checkpoint_items: &[u8],
     ) -> Result<PathBuf, WalError> {
+        // `salt` is a random value that frames carry, so that stale bytes in a reused file are
+        // never taken for frames.
         let segment_header = SegmentHeader {
             segment: number,
             salt: shared.options.salt,

@@ -151,8 +151,9 @@ impl SalvageScan {
         }
     }
 
-    /// Ends the scan. `intact_end_sequence` is the sequence number of the first corrupted frame.
-    /// `is_newest_complete` is true if the newest segment has a valid header and its full length.
+    /// Ends the scan. `first_corrupted_sequence` is the sequence number of the first corrupted
+    /// frame. `is_newest_complete` is true if the newest segment has a valid header and its full
+    /// length.
     ///
     /// All groups become inexact if frames may be missing at the end of the WAL: the newest segment
     /// is incomplete, the last seal has no segment after it, or no frame was found from the

@@ -39,8 +39,7 @@ pub struct Shared {
     pub writer: Mutex<Writer>,
     pub preallocator: Mutex<Preallocator>,
     pub sync_stats: SyncStats,
-    /// `None` unless the WAL was found corrupted, and a group has not yet recovered its lost
-    /// entries.
+    /// Set after a corruption of the WAL, while some group has not yet recovered its lost entries.
     pub repair_state: Mutex<Option<RepairState>>,
 }
 
@@ -108,8 +107,8 @@ impl Shared {
         let state = self.state.lock();
         WalProgress {
             durable_seq: state.durable_seq,
-            // Both are sequence numbers of submitted writes. Terms and votes are written ahead of
-            // queued log entries, so they can be durable up to a higher number.
+            // Terms and votes are written ahead of queued log entries, so their durable sequence
+            // number can be higher than `durable_seq`.
             durable_votes_seq: state.durable_votes_seq.max(state.durable_seq),
             bytes: state.bytes(),
             queued_bytes: state.queued_bytes,

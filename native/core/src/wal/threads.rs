@@ -96,8 +96,7 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
                 }
                 false
             }
-            // Sleep unless a write or a request to retire compacted segments (`release_requested`)
-            // arrived during the step.
+            // Sleep unless a write or a request to retire segments arrived during the step.
             StepOutcome::Idle if state.queue.is_empty() && !state.release_requested => shared
                 .wake_writer
                 .wait_for(&mut state, IDLE_TIMEOUT)

@@ -25,9 +25,9 @@ pub struct WalOptions {
     /// existing ones together, up to `segment_bytes`. A small WAL then uses little disk space. A
     /// segment is made larger if a record requires it.
     pub segment_bytes_first: Option<u64>,
-    /// Only with `segment_bytes_first`: this amount is subtracted from the existing segments' total
-    /// size when the next segment is sized. A WAL that is smaller than this amount therefore keeps
-    /// small segments, and opens quickly.
+    /// Segments keep the size `segment_bytes_first` until the WAL exceeds this size, so that a
+    /// small WAL opens quickly. Only the bytes above it count toward the size of a new segment.
+    /// Ignored without `segment_bytes_first`.
     pub growth_threshold_bytes: u64,
     /// Size of the *tail*, the in-memory cache of recent records, which serves replication and
     /// apply. Records that are not durable yet are kept even above this limit.
@@ -47,9 +47,10 @@ pub struct WalOptions {
     /// A random value that must differ for each `open`. Frames carry it, so stale bytes in a reused
     /// segment file are never taken for valid frames.
     pub salt: u64,
-    /// The groups that are known to exist on this node. A non-empty list enables repair; otherwise
-    /// a corrupted WAL fails to open. Repair keeps the frames before the corruption, and reports as
-    /// damaged both these groups and every group that it finds in the WAL. See `repair.rs`.
+    /// Enables repair if it is not empty; otherwise a corrupted WAL fails to open. Pass the groups
+    /// that are known to exist on this node. Repair keeps the frames before the corruption. It
+    /// reports these groups as damaged, and also every group that it finds in the WAL. See
+    /// `repair.rs`.
     pub repair_groups: Vec<u32>,
     /// A monotonic clock in microseconds. Used only for fsync statistics.
     pub clock_micros: Arc<dyn Fn() -> u64 + Send + Sync>,

@@ -31,7 +31,8 @@ use crate::record;
 
 /// Space in the active segment that is reserved for votes while the disk is full, because a replica
 /// that cannot persist a vote cannot take part in elections. It is capped at an eighth of the
-/// segment. Rewrites never use it, because the disk may be full before that is detected.
+/// segment. Rewrites leave it free at all times, because a full disk may not have been detected
+/// yet.
 const VOTE_RESERVE_BYTES: usize = 32 * 1024;
 
 /// The result of one `Writer::step`.
@@ -87,8 +88,8 @@ pub struct Writer {
     /// True if the last step failed from resource exhaustion, such as a full disk.
     pub is_resource_exhausted: bool,
     pub rewrite: RewriteState,
-    /// The value of `State::progress_marker` when a full disk last triggered a rewrite. The marker
-    /// changes whenever entries are compacted or written, and another attempt is pointless until
+    /// The value of `State::log_change_count` when a full disk last triggered a rewrite. The count
+    /// grows whenever entries are compacted or written, and another attempt is pointless until
     /// then.
     pub last_progress_marker: u64,
 }

@@ -63,8 +63,8 @@ pub(super) fn execute_step(
             // Queue the results first, so that a thread that sees the new index also finds them.
             job.completions.push_results(group.id, results);
             group.executed.store(executed.index, Ordering::Release);
-            // Clients may see these results from now on. `expose_acknowledged_writes` uses this
-            // index to give them read-your-writes consistency.
+            // Clients may see these results from now on. Record the index, so that a later read can
+            // first have these entries written to RocksDB.
             if job.want_results {
                 group
                     .results_queued

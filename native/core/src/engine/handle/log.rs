@@ -50,6 +50,7 @@ impl EngineHandle {
                 records: records.to_vec(),
                 ..Batch::default()
             };
+            // Unlike `wal.submit`, `enqueue` does not wake the WAL thread.
             let wal_seq = core.wal.enqueue(batch).map_err(|e| submit_error(core, &e))?;
             for (group, last) in last_indexes {
                 group.record_submission(wal_seq, last);
@@ -167,8 +168,8 @@ impl EngineHandle {
     /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
     pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
-            // A group counts as damaged after a suspected rollback or after WAL corruption.
-            // `mark_repaired` clears the first cause, and `wal.set_repaired` the second.
+            // A group counts as damaged after a suspected rollback or after WAL corruption. Clear
+            // both causes.
             core.mark_repaired(group)?;
             core.wal.set_repaired(group).map_err(|error| {
                 let is_resource_exhausted = error.is_resource_exhausted();

@@ -150,8 +150,8 @@ impl EngineHandle {
         self.with_core(|core| Ok(*core.identity.lock()))
     }
 
-    /// Returns a random id, new at each start, that becomes the cluster id if this node bootstraps
-    /// the cluster.
+    /// Returns the random id that becomes the cluster id if this node bootstraps the cluster. It
+    /// stays the same until the next start.
     pub fn candidate_cluster_id(&self) -> Result<[u8; 16], EngineError> {
         self.with_core(|core| Ok(core.options.random_id()))
     }

@@ -141,6 +141,7 @@ pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u
     // `system` is true if the range holds cluster metadata instead of client keys.
     let KeyRange { start, end, system } = export.key_range().clone();
     Header {
+        // A hash of the cluster's name and initial members.
         bootstrap_id: identity.bootstrap_id,
         cluster_id: applied.cluster_id,
         group,
@@ -197,8 +198,8 @@ fn finish(core: &Core, task: CreateTask) -> Result<(), EngineError> {
         .and_then(|_| Reader::open_file_with_length(fs, &path));
     match finished {
         Ok(reader) => {
-            // The catalog lists the snapshot files. Adding this one drops the group's older ones,
-            // unless they are in use.
+            // The catalog lists the snapshot files. Adding this one unlists the group's older ones,
+            // unless they are in use. `delete_dropped_files` then deletes the unlisted files.
             core.snapshots.catalog.lock().add(reader);
             delete_dropped_files(core);
             Ok(())

@@ -59,8 +59,7 @@ enum Stage {
         has_pending_part: bool,
         is_last: bool,
     },
-    /// Waits until the group's committed entries are no longer being applied, and keeps further
-    /// ones from being applied.
+    /// Waits for the group's running and queued apply work to finish, then suspends apply.
     SuspendApply,
     /// Makes the new state current. A failure from here on stops the engine.
     Activate,
@@ -287,8 +286,8 @@ fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, E
             if let Err(error) = activated {
                 return retry_if_disk_full(core, &error);
             }
-            // The write above may also have written another group's pending shard split. If so,
-            // start the Raft log of the new group that the split created.
+            // `install_state` first writes any pending effects of other groups, which may include a
+            // shard split. Start the Raft log of each group that such a split created.
             split::start_and_report_children(core)?;
             Stage::RebaseLog
         }

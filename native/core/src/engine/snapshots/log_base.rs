@@ -16,7 +16,8 @@ pub(in crate::engine) fn submit_log_base(
     base: &LogBase,
 ) -> Result<u64, WalError> {
     let conf = base.conf();
-    // The log also continues the base's replicated clock (`time`) and its revision counter.
+    // `time` and `next_revision` are the starting values of the log's replicated clock and revision
+    // counter.
     wal.rebase(
         group,
         base.index,

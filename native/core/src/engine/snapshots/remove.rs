@@ -114,8 +114,8 @@ fn advance(
             if let Err(error) = core.store.remove(group, task.replica_id) {
                 return retry_if_disk_full(core, &error);
             }
-            // `remove` first writes the pending entries of all groups, which may complete a shard
-            // split. Start the logs of the groups that such splits have created.
+            // `remove` also wrote the executed entries of other groups to RocksDB. If one of them
+            // was a shard split, the new group needs its log started.
             split::start_and_report_children(core)?;
             Stage::RemoveLog
         }

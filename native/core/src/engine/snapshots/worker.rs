@@ -206,8 +206,9 @@ fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
             group,
             announcement,
         } => {
-            // `announcement` is the sender's description of the snapshot. The snapshot then arrives
-            // in numbered parts, and each response names the part to send next.
+            // `announcement` describes the snapshot that the leader offers. It then arrives in
+            // numbered *parts*: the header, each chunk of rows, and the trailer. Each response
+            // names the part to send next.
             let next_part_number = receive::begin(core, worker, group, announcement);
             responder.respond(
                 next_part_number

@@ -21,8 +21,8 @@ use crate::store::watch::change_log::{ChangeLog, ChangeLogHead};
 
 #[derive(Default)]
 pub(in crate::store) struct ApplyBatch {
-    /// Writes to client keys. An `Overlay` is an in-memory list of writes that take precedence over
-    /// RocksDB.
+    /// The *data*: writes to client keys. An `Overlay` is an in-memory list of writes that take
+    /// precedence over RocksDB.
     pub(in crate::store) overlay: Overlay,
     /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). In these writes, the
     /// `revision` field holds the timer's due time.

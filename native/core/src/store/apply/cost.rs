@@ -9,8 +9,8 @@
 //! Claim:   whether a command is rejected depends only on the log and the preceding state.
 //! Why:     charges are lengths of keys and values, independent of caching and timing. Reading a
 //!          value is free only if the same record wrote it, which does not depend on when a replica
-//!          writes to RocksDB. Nothing is read just to produce results, because only some replicas
-//!          produce them.
+//!          writes to RocksDB. Only some replicas build results for the client, so nothing is read
+//!          just for a result: that read would be charged on those replicas alone.
 //! Assumes: charges are never refunded, not even when a transaction is rolled back.
 //! Tested:  `tests/store/limits.rs`, the_cost_budget_does_not_depend_on_apply_batch_boundaries;
 //!          `tests/store/model.rs`.

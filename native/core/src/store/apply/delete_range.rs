@@ -93,6 +93,7 @@ impl Executor<'_> {
         if self.context.has_unwritten_batch || self.context.mode.no_slowdown {
             return Err(StoreError::Busy);
         }
+        // `trim` also replaces an empty `end` with a bound above all keys.
         let range_to_scan = self.open_batch.empty_ranges.trim(first, end);
         let stored = StoredKeyIterator::new(
             self.context.database,

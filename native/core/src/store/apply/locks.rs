@@ -151,9 +151,7 @@ impl Executor<'_> {
     }
 
     /// Stores the lock's state in its timer row, which is due when the key or the first waiter
-    /// expires. `open_batch.timers` has the same type as the overlay of keys, so its `revision`
-    /// parameter carries the due time. If the lock is free, notifies the first waiter through the
-    /// change log.
+    /// expires. If the lock is free, notifies the first waiter through the change log.
     pub(in crate::store) fn save_lock_state(&mut self, name: &[u8], state: &LockState) {
         let first_waiter = state.waiters.first();
         if let (None, Some((request_id, _))) = (state.revision_and_expiry, first_waiter) {

@@ -54,10 +54,9 @@ enum RedisStatus {
     Done,
     WatchedKeyChanged,
     RolledBack,
-    /// Rolled back, because the request used an undeclared key that is in another shard or is
-    /// locked by a cross-shard transaction. (A request *declares* a key by naming it in a
-    /// sub-command, so that it is made available first.) The result's value is that key, so that
-    /// the retry can declare it.
+    /// Rolled back, because the request used a key that is in another shard or is locked by a
+    /// cross-shard transaction. The result's value is that key. The retry can then list it among
+    /// the keys that the request uses.
     KeyInaccessible,
 }
 
@@ -80,8 +79,8 @@ impl Executor<'_> {
             return Ok(());
         }
         let savepoint = self.open_batch.data_and_timers_savepoint();
-        // The list holds the readable and the writable ACL scope, if any, and then the Redis
-        // commands.
+        // `command.value` is an encoded list: the readable and the writable ACL scope, if any, and
+        // then the Redis commands.
         let mut list = list_items(command.value);
         let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
         let mut next_acl_scope =
@@ -247,8 +246,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         self.executor.time
     }
 
-    /// Converts `time` to the log time of the shard that owns `key`, which is another shard only in
-    /// a cross-shard transaction.
+    /// Each shard has its own log time. Converts `time` from this shard's to that of the shard that
+    /// owns `key`. The two differ only in a cross-shard transaction.
     fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
         self.executor.to_participant_time(key, time)
     }

@@ -22,10 +22,10 @@ const VALUE_OMITTED: u8 = 4;
 
 /// The limit on the value bytes in the results of one record. Values beyond it are omitted.
 ///
-/// The limit applies separately to batches with and without a client session, which is what lets a
-/// client retry a batch safely. Every replica stores the results of a session's batches to answer
-/// retries, so those results must be identical everywhere. Batches without a session produce
-/// results only on some replicas, so a count over both kinds would differ between replicas.
+/// Batches with a client session and batches without one are counted separately. Every replica
+/// stores the results of a session's batches to answer retries, so those results must be identical
+/// everywhere. Batches without a session produce results only on some replicas, so a combined count
+/// would differ between replicas.
 const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The status and numeric result of an operation.

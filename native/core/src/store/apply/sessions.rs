@@ -56,8 +56,8 @@ pub(in crate::store) struct Session {
     pub(in crate::store) sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
     pub(in crate::store) acknowledged: u64,
-    /// The first revision of the last batch that used the session, even if that batch was not
-    /// applied. No two sessions have the same value.
+    /// The first revision of the session's latest batch. A batch that is not applied, such as a
+    /// duplicate, counts too. No two sessions have the same value.
     pub(in crate::store) last_used: u64,
     /// The applied batches with sequence numbers from `acknowledged + 1` to `sequence`.
     pub(in crate::store) window: VecDeque<AppliedBatch>,

@@ -26,7 +26,6 @@ impl Executor<'_> {
             self.result_builder.data().len(),
         );
         let (mut condition_count, mut failed_condition_count, mut operation_count) = (0, 0, 0);
-        // `DONE` has the status `OK` and the number 0.
         let mut outcome = Outcome::DONE;
         for sub_command in sub_commands
             .by_ref()

@@ -28,9 +28,9 @@ impl Executor<'_> {
         if let Some(rejection) = self.budget.rejection() {
             return Ok(rejection);
         }
-        // `open_batch` holds the changes that are not written to RocksDB yet, and its `users` those
-        // to this row. `fetch` returns the change at `overlay_position` if there is one, and
-        // otherwise reads RocksDB.
+        // `open_batch.users` is an overlay: the changes to this row that are not in RocksDB yet.
+        // `fetch` uses the change at `overlay_position` if there is one, and otherwise reads
+        // RocksDB.
         let overlay_position = self.open_batch.users.find(USERS_KEY);
         let prefix = session_prefix(self.context.descriptor.session_keyspace.id());
         let current = self.fetch(overlay_position, prefix, USERS_KEY)?;

@@ -82,8 +82,8 @@ impl Store {
     /// batch. Later log entries go into a new apply batch.
     fn close_apply_batch(&self, group: u32, writer: &mut Writer) {
         let (old_descriptor, mut closed, overlay) = {
-            // A slot holds a group's in-memory apply state and its expiry index, each under its own
-            // mutex.
+            // `slot.lock()` locks the group's in-memory apply state. `slot.expiry_index` has a
+            // separate mutex.
             let Some(slot) = self.apply_states.find(group) else {
                 return;
             };
@@ -181,11 +181,12 @@ impl Store {
     /// write.
     /// Claim:   a snapshot from `read_snapshot` contains all commands up to its revision, and no
     ///          others.
-    /// Why:     every apply batch is written here, and each write in it consumes one RocksDB
-    ///          sequence number. The sequence number at which the batch becomes visible is
-    ///          therefore known in advance. A snapshot taken under the `published` lock either has
-    ///          reached that number or precedes the whole batch. The `PendingWrite` remains until
-    ///          the batch is published.
+    /// Why:     every apply batch is written here, in a write batch. Each write in that batch
+    ///          consumes one RocksDB sequence number. The sequence number at which the batch
+    ///          becomes visible is therefore known in advance. A snapshot taken under the
+    ///          `published` lock either has reached that number or precedes the whole batch. If it
+    ///          has reached the number, the reader takes the new revision from the `PendingWrite`,
+    ///          which remains until the batch is published.
     /// Assumes: RocksDB makes a batch visible atomically. The `writer` lock allows one writer at a
     ///          time.
     /// Tested:  the assertion below; `tests/store/concurrent.rs`, read snapshots during writes.
@@ -200,7 +201,7 @@ impl Store {
             visible_from,
             groups: closed.iter().map(ClosedBatch::state_after_write).collect(),
         });
-        // Invalidates the cached rows of these keys.
+        // Invalidates the cached rows of the keys that `batch` writes.
         self.row_cache
             .record_writes(batch.key_hashes(), visible_from);
         let result = self.database.write(batch.finish(), no_slowdown);
@@ -230,9 +231,8 @@ impl Store {
                     .lock()
                     .on_apply_batch_written(&closed.timers)
             });
-            // `earliest_due` is the group's next expiry time, or `NEVER` if it has no timers. If it
-            // has some, a split may have moved them to the child, so the parent's expiry index must
-            // recheck the keys past its new end.
+            // `earliest_due` is the group's next expiry time, or `NEVER` if it has no timers. After
+            // a split, the parent's expiry index must drop the timers past its new end.
             if let Some(slot) = slot.filter(|_| closed.split_off.is_some() && earliest_due != NEVER)
             {
                 slot.expiry_index

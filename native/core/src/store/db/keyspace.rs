@@ -58,9 +58,10 @@ impl Keyspaces {
         self.garbage.push(garbage);
     }
 
-    /// Removes and returns garbage that can be deleted now. A whole keyspace must wait until it has
-    /// no readers, because it is deleted by removing its SST files. A range of rows can be deleted
-    /// at any time, because deleted rows stay visible to existing RocksDB snapshots.
+    /// Removes and returns garbage that no reader needs. A whole keyspace must wait until it has no
+    /// readers, because it is deleted by removing its SST files. Before that, the caller flushes
+    /// unless `is_disowning_flushed` is set. A range of rows need not wait, because deleted rows
+    /// stay visible to existing RocksDB snapshots.
     pub(in crate::store) fn take_deletable_garbage(&mut self) -> Option<Garbage> {
         let is_deletable = |garbage: &Garbage| {
             garbage.rows.is_some() || Arc::strong_count(&garbage.keyspace.0) == 1

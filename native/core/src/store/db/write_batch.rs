@@ -82,6 +82,7 @@ impl WriteBatchBuilder {
         header: &[u8],
         value: &[u8],
     ) {
+        // The RocksDB key is `prefix` plus `key`, and the RocksDB value is `header` plus `value`.
         self.begin_record(TAG_PUT, prefix, key);
         push_varint(&mut self.bytes, header.len() + value.len());
         self.bytes.extend_from_slice(header);

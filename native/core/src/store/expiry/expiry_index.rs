@@ -129,10 +129,10 @@ impl ExpiryIndex {
         Some(TimerSpan { first, end, due })
     }
 
-    /// Replaces the checked-out span that starts at `first` with the result of scanning it.
-    /// Normally `new_spans` (first key and due time) subdivide the span, and `merged_due` is
-    /// `NEVER`. If the span has few timers, `new_spans` is empty, and the span is merged into its
-    /// predecessor; `merged_due` is then the earliest due time of those timers.
+    /// Replaces the checked-out span that starts at `first` with `new_spans`, each a first key and
+    /// a due time. If `new_spans` is empty, the span is merged into its predecessor instead.
+    /// `due_if_merged` is the earliest due time of the merged timers, or `NEVER` if there is no
+    /// merge.
     pub(in crate::store) fn check_in(
         &mut self,
         first: &Key,

@@ -98,11 +98,11 @@ impl ExpirySearch {
             || self.keys.len() >= BYTES_MAX
     }
 
-    /// Collects the due keys of a span, and returns `(merged_due, new_spans)` for
-    /// `ExpiryIndex::check_in`. Normally `new_spans`, each a first key and a due time, replace the
-    /// span, and `merged_due` is `NEVER`. If the span should instead be merged into its
-    /// predecessor, `merged_due` is its due time and `new_spans` is empty. A span with a collected
-    /// key stays due, because the proposal that deletes the key may be lost.
+    /// Collects the due keys of a span, and returns `(due_if_merged, new_spans)` for
+    /// `ExpiryIndex::check_in`. To replace the span, it returns `NEVER` and the first key and due
+    /// time of each new span. To merge the span into its predecessor, it returns the span's due
+    /// time and no new spans. A span with a collected key stays due, because the proposal that
+    /// deletes the key may be lost.
     fn scan_span(
         &mut self,
         snapshot: &ReadSnapshot,

@@ -1,7 +1,6 @@
 //! Keys with a time to live. All times are *log time*, the replicated clock that each record (Raft
 //! log entry) carries. Writes collect in memory: in `overlay` for values, and in `timers` for timer
-//! rows, which take their due time in place of a revision. `budget` is the limit on a record's work
-//! (see `cost.rs`).
+//! rows. `budget` is the limit on a record's work (see `cost.rs`).
 //!
 //! A value's header holds its expiry time. A separate small *timer row* lets the leader find the
 //! key when it is due (`Store::find_expired_keys`) and propose an expire command. Plain puts and
@@ -78,7 +77,7 @@ impl Executor<'_> {
         // Mark the write as changing only the TTL.
         self.open_batch.overlay.last_write().is_ttl_only = true;
         match expires_at {
-            // Without a TTL, the key needs no timer. The second argument is the timer's due time.
+            // Without a TTL, the key needs no timer.
             NEVER => self.open_batch.timers.delete(key, NEVER),
             _ => self.set_expiry_of_last_write(key, expires_at),
         }
@@ -113,8 +112,9 @@ impl Executor<'_> {
                 .put(key, self.time + LOCKED_KEY_RETRY_MS, &lock_state);
             return Ok(Outcome::DONE);
         }
-        // An ordinary key is handled like a distributed lock without a holder or waiters. Loading
-        // deletes the key if it has expired, and saving updates its timer.
+        // Ordinary keys share this code with distributed locks, and have an empty lock state.
+        // `load_lock_state` calls `delete_if_expired`, and `save_lock_state` reschedules or removes
+        // the timer.
         let lock_state = self.load_lock_state(key, revision)?;
         self.save_lock_state(key, &lock_state);
         Ok(Outcome::DONE)

@@ -101,9 +101,8 @@ impl ReadSnapshot {
     /// if a cross-shard transaction has locked one of them.
     pub(in crate::store) fn check_read(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
         let txn_locks = &self.descriptor().txn_locks;
-        // A locked key may still receive its transaction's write. That blocks the read only if the
-        // write's revision could be at or below `required_revision`, the revision up to which the
-        // read must see all writes.
+        // The read must see all writes up to `required_revision`. A lock that was taken before that
+        // revision may hide such a write, so it blocks the read.
         let is_blocked = |key| txn_locks.blocks_key(key, request.required_revision);
         // `system` is true for a read of cluster metadata instead of client keys.
         match self

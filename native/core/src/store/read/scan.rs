@@ -41,9 +41,8 @@ impl Store {
                 let id = self.scan_snapshots().lock().pin(snapshot.clone(), now_ms)?;
                 (snapshot, id)
             }
-            // Any other value is the id of a snapshot that is already pinned: either one that spans
-            // several shards, of which the part with the key `first` is read, or the one that this
-            // scan's first page pinned.
+            // Any other value is the id of a pinned snapshot. For a cross-shard snapshot, read the
+            // shard in which the range starts. Otherwise, this scan's first page pinned it.
             id => match self.cross_shard_snapshot_for_key(id, scan_request.first) {
                 Some(snapshot) => (snapshot, id),
                 None => (self.scan_snapshots().lock().get(id, group, now_ms)?, id),
@@ -105,12 +104,10 @@ fn read_page(
         return Ok((page, false));
     }
     // A cross-shard transaction may have committed without having written its locked keys yet, so a
-    // scan that meets a lock fails with `KeyLocked`. A lock counts if it was taken before the
-    // revision (write sequence number) that is passed to `blocks_range`.
-    // - An unpinned scan checks only the keys of this page, and only for writes that it must see:
-    //   those up to `required_revision`.
-    // - A scan that pins a new snapshot checks its whole range for any lock (`u64::MAX`), because
-    //   all its pages must show one point in time. Its later pages need no check.
+    // scan that meets a lock fails with `KeyLocked`. An unpinned scan checks only the keys of this
+    // page. It must see all writes up to `required_revision`, and ignores locks that cannot hide
+    // one. A scan that pins a new snapshot checks its whole range for any lock (`u64::MAX`),
+    // because all its pages must show one point in time. Its later pages need no check.
     let check_unlocked = |first: &[u8], end: &[u8]| match scan_request.snapshot {
         UNPINNED
             if descriptor

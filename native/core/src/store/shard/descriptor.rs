@@ -121,8 +121,8 @@ impl RangeDescriptor {
 
     /// Returns true if the batch was routed to the right group.
     pub(in crate::store) fn accepts_batch(&self, batch: &BatchView<'_>) -> bool {
-        // These commands update the user accounts, or are a coordinator's steps in a cross-shard
-        // transaction. They address no key of this range.
+        // These commands address no key of this range. `USERS` updates the user accounts. The other
+        // three are a coordinator's steps in a cross-shard transaction.
         let is_range_independent = |command: Command<'_>| {
             matches!(
                 command.kind,

@@ -68,8 +68,8 @@ impl Store {
     }
 
     /// Each shard has its own replicated clock (log time). Shifts the expiry times of the group's
-    /// keys from its clock to `time`, preserving the remaining TTLs. Only keys for which `owns_key`
-    /// is true are changed.
+    /// keys from its clock to `merged_time`, preserving the remaining TTLs. Only keys for which
+    /// `owns_key` is true are changed.
     fn rebase_expiry_times(
         &self,
         group: u32,

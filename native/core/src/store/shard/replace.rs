@@ -31,9 +31,9 @@ use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::txn::TxnLocks;
 use crate::store::{AppliedPosition, KeyRange, Store, StoreError};
 
-/// A replacement state that is still being written, identified by its keyspaces: one for the client
-/// keys, and one for client sessions and other per-group rows. `create_staged_state` uses the same
-/// keyspace for both.
+/// A replacement state that is still being written. `data_keyspace` holds the client keys, and
+/// `session_keyspace` holds client sessions and other per-group rows. They may be the same
+/// keyspace.
 #[derive(Clone)]
 pub struct StagedState {
     pub(in crate::store) data_keyspace: Keyspace,
@@ -79,7 +79,8 @@ impl Store {
             keyspace: staged.data_keyspace,
             // `None` means the whole keyspace.
             rows: None,
-            // No group ever owned these rows, so no flush has to precede their deletion.
+            // `true` skips the flush before the deletion. None is needed, because no group ever
+            // owned these rows.
             is_disowning_flushed: true,
         });
     }
@@ -99,9 +100,9 @@ impl Store {
         log_base: &[u8],
     ) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        // `closed_batches` holds the effects of executed log entries whose write to RocksDB is
-        // pending. They can be discarded only if they affect this group alone. If they belong to
-        // another group, or contain a shard split, write them first.
+        // A *closed* batch holds the effects of executed log entries, and only awaits its write to
+        // RocksDB. This group's batches can be discarded. Batches that belong to another group or
+        // contain a shard split must be written first.
         let must_write_first =
             |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
         if writer.closed_batches.iter().any(must_write_first) {

@@ -104,9 +104,9 @@ impl PublishedState {
             .expect("the split was validated during execution");
         let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
         let parent_data_keyspace = match parent_range.has_all_keys() {
-            // The cluster's first split: the child takes over all client keys with their keyspace,
-            // so the parent gets a new one. The parent's range stays unbounded, but now holds
-            // system keys (cluster metadata).
+            // Only the cluster's first split leaves the parent with an unbounded range, which then
+            // covers only system keys (cluster metadata). The child takes all client keys with
+            // their keyspace, so the parent needs a new keyspace.
             true => self.keyspaces.allocate(),
             false => descriptor.data_keyspace.clone(),
         };

@@ -56,6 +56,7 @@ impl Executor<'_> {
             LockId(command.value.try_into().ok()?),
             command.number as u64,
         );
+        // The `stage` of an imported lock is zero once the lock is decided.
         let undecided = self
             .open_batch
             .txn_locks

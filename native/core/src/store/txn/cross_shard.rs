@@ -59,11 +59,11 @@ impl TxnLocks {
         }: &Command<'_>,
     ) -> bool {
         match kind {
-            // A deleteRange's key and value are its bounds. The last argument ignores locks taken
-            // at or after a given revision, so `u64::MAX` ignores none.
+            // A deleteRange's key and value are its bounds. With `u64::MAX`, every lock in the
+            // range blocks.
             kind::DELETE_RANGE => self.blocks_range(key, value, u64::MAX),
-            // A journal command appends to a numbered sequence. It writes to `key`, and to `key`
-            // followed by a big-endian number.
+            // A journal command increments the counter at `key`, and stores its value under `key`
+            // followed by the new big-endian count. This range covers both keys.
             kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), u64::MAX),
             // Never blocked: `EXPIRE` itself postpones the expiry of a locked key, `RETAIN_CHANGES`
             // (sent for a watch) uses no key, and `PREPARE..=FORGET` are the two-phase commit steps
@@ -73,9 +73,9 @@ impl TxnLocks {
         }
     }
 
-    /// Builds the results for a blocked batch, none of which is executed. Commands that use a
-    /// locked key get `RETRY_LATER`. The others get `DONE`, which here only tells the client that
-    /// it can resend them without waiting.
+    /// Builds the results for a blocked batch. None of its commands is executed, so the client must
+    /// resend them all. The outcomes only say which ones have to wait: `RETRY_LATER` for a command
+    /// that uses a locked key, and `DONE` for any other.
     pub(in crate::store) fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
         let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
         // Build the results for the caller, but do not store them in a client session.

@@ -46,21 +46,20 @@ use super::apply::executor::Executor;
 use super::apply::results::{Outcome, RETRY_LATER};
 use crate::command::{Command, kind};
 
-/// What a step returns to its sender: a revision (write sequence number) and a byte string. Each
-/// step's function documents their meaning. `None` if the step was rejected and changed nothing.
+/// What a step returns to its sender: a revision and a byte string. Each step's function documents
+/// their meaning. `None` if the step was rejected and changed nothing.
 type StepResult = Option<(u64, Vec<u8>)>;
 
 impl Executor<'_> {
-    /// Executes a prepare, import, decide, resolve or forget command. `revision` is the command's
-    /// own sequence number in this group.
+    /// Executes a prepare, import, decide, resolve or forget command. `revision` is this command's
+    /// revision, a number that grows with each command of the group.
     pub(super) fn execute_txn_step(
         &mut self,
         command: &Command<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        // `no_slowdown` is set on a thread that must not block. There, `check_inline` fails with
-        // `Busy` once this call has processed too many bytes, and the work is retried on another
-        // thread.
+        // `no_slowdown` is set on a thread that must not block. If the commands so far have done
+        // too much work there, fail with `Busy`, so that another thread retries them.
         if self.context.mode.no_slowdown {
             self.budget.check_inline()?;
         }

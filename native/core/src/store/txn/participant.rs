@@ -53,7 +53,8 @@ impl Executor<'_> {
             item.encode_into(&mut read_set);
             count += 1;
         }
-        // `stage` counts the chunks of the write set that have been applied.
+        // `resolve` later applies the write set in chunks. The lock's `stage` counts the applied
+        // chunks.
         let lock = TxnLock::from_keys(
             /* stage */ 0,
             decode_items(&read_set).map(|item| item.key),
@@ -142,6 +143,7 @@ impl Executor<'_> {
         let write = self.open_batch.overlay.last_write();
         (write.cause, write.is_ttl_only) = (cause, state == ItemState::Touched);
         match (state, entry.expires_at) {
+            // The key's TTL was removed.
             (ItemState::Touched, NEVER) => self.open_batch.timers.delete(key, /* due */ NEVER),
             (_, expires_at) => self.set_expiry_of_last_write(key, expires_at),
         }

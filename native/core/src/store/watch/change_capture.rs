@@ -76,9 +76,9 @@ impl Executor<'_> {
     }
 
     /// Starts a watch: keeps the change log recording for another `CHANGE_LOG_RETENTION_MS`, and
-    /// adds a command result that tells the client where to start. The result is encoded like the
-    /// (revision, value) of a key: the revision is the end position of the change log, and the
-    /// value holds the group id, the cluster id and the end of the key range.
+    /// adds a command result that tells the client where to start. The result's revision field is
+    /// reused for the end position of the change log. Its value holds the group id, the cluster id
+    /// and the end of the key range.
     pub(in crate::store) fn push_watch_start_result(&mut self) {
         let position = self.open_batch.change_log.extend_recording(self.time);
         let (group, end) = (
