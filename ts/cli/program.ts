@@ -25,7 +25,8 @@ import type { Io } from './io.js';
 
 const HELP_FOOTER = `
 Put options before the key or after the value. A key or value may look like an option.
-Exit codes: 0 success, 1 failure, 2 usage, 3 data directory or environment, 4 not found, 5 outcome unknown.
+Exit codes: 0 success, 1 failure, 2 usage, 3 data directory or environment,
+            4 key not found or condition not met, 5 outcome unknown.
 Commands connect to --endpoints if given, otherwise to ERAFT_ENDPOINTS, otherwise to a cluster on this machine.`;
 
 /**

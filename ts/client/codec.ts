@@ -1,6 +1,7 @@
 // Decodes stored bytes into the key and value types that the application selected, for example with `store.as('utf8',
 // 'bytes')`.
 import { type Bytes, copyBytes, type OwnedBytes } from '../base/bytes.js';
+import { formatCount } from '../base/format.js';
 import type { Encoding, EncodingName } from './key-value.js';
 
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -26,7 +27,7 @@ function asText(bytes: Uint8Array): string {
   try {
     return STRICT_UTF8.decode(bytes);
   } catch (cause) {
-    throw new TypeError(`cannot decode ${bytes.length} bytes as UTF-8; read them with as('bytes', 'bytes')`, {
+    throw new TypeError(`cannot decode ${formatCount(bytes.length, 'byte')} as UTF-8; use as('bytes', 'bytes')`, {
       cause,
     });
   }

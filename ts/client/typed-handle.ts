@@ -472,7 +472,7 @@ function buildCommand(kind: number, flags: number, key: Bytes, value: Bytes, num
   return { kind, flags, parts: 0, key, value, number };
 }
 
-/** Creates the error for calls that are made after the store was closed. */
+/** Creates the error for calls that are made after the client or store was closed. */
 export function closedError(): EraftError {
-  return new EraftError('ERAFT_CLOSED', 'the store is closed: open a new one', { outcome: 'not-applied' });
+  return new EraftError('ERAFT_CLOSED', 'the client or store is closed: open a new one', { outcome: 'not-applied' });
 }

@@ -2,6 +2,7 @@
 // confirmation. A shard is a key range with its own Raft group.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
+import { formatCount } from '../base/format.js';
 import type { ShardStatus } from '../proto/status.js';
 import { errorMessage, isOutcomeUnknown, requestJson } from './api.js';
 import { encodeQueryBytes, unescapeBytes } from './bytes.js';
@@ -154,7 +155,9 @@ export const moveShardAction = ({ id, nodes }: ShardStatus, allNodes: readonly n
   path: (form) => {
     const [targetNodes, minNodes] = [form.getAll('node'), Math.min(3, nodes.length)];
     if (targetNodes.length < minNodes)
-      throw new RangeError(`choose at least ${minNodes} nodes, so that the shard keeps its fault tolerance`);
+      throw new RangeError(
+        `choose at least ${formatCount(minNodes, 'node')}, so that the shard keeps its fault tolerance`,
+      );
     return `shards?op=move&id=${id}&nodes=${targetNodes.join(',')}`;
   },
 });

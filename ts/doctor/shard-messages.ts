@@ -13,7 +13,7 @@ function formatOverLimit(dimension: keyof SplitLimits, limit: number): string {
  * as "the whole store", because that group held all keys until the first split.
  */
 export function formatShardOrigin({ from, by, limit }: ShardOrigin): string {
-  return `from ${from === 1 ? 'the whole store' : from} ${by === 'manual' ? 'manually' : `by ${by} (${formatOverLimit(by, limit)})`}`;
+  return `from ${from === 1 ? 'the whole store' : `shard ${from}`} ${by === 'manual' ? 'by an operator' : `by ${by} (${formatOverLimit(by, limit)})`}`;
 }
 
 export function formatSplitLimits({ size, load }: SplitLimits): string {

@@ -33,7 +33,7 @@ export function describeTlsError(error: unknown): string | undefined {
   const { code = '', host, cert } = (error ?? {}) as { code?: string; host?: string; cert?: PeerCertificate };
   if (code in CERTIFICATE_ERRORS) return `its certificate ${describeCertificateError(code)}`;
   if (PLAINTEXT_SERVER_CODES.includes(code))
-    return 'it does not use TLS. Configure a certificate on it, or connect without TLS';
+    return 'the node does not use TLS. Configure a certificate on that node, or connect without TLS';
   if (code !== 'ERR_TLS_CERT_ALTNAME_INVALID') return undefined;
   const names = cert?.subjectaltname?.replaceAll(/DNS:|IP Address:/g, '') ?? 'no host';
   return `its certificate is for ${names}, not for ${host}. Connect to one of those names, or issue a certificate that includes this host`;

@@ -1,4 +1,5 @@
 // Builds the result of a benchmark, and formats it as text.
+import { formatCount } from '../../base/format.js';
 import type { BenchPlan } from './plan.js';
 import type { OperationKind, Recorder } from './recorder.js';
 
@@ -65,7 +66,7 @@ export function renderResult(result: BenchResult): string {
   const { plan } = result;
   const loop = plan.rate > 0 ? `open loop, target ${numberFormat.format(plan.rate)}/s` : 'closed loop';
   const lines = [
-    `${plan.workload}, ${loop}: ${plan.connections} connections, ${plan.inFlight} in flight each, keys of ${plan.keyBytes} B, values of ${plan.valueBytes} B`,
+    `${plan.workload}, ${loop}: ${formatCount(plan.connections, 'connection')}, ${plan.inFlight} in flight each, keys of ${plan.keyBytes} B, values of ${plan.valueBytes} B`,
     `${numberFormat.format(result.operations)} operations in ${result.seconds.toFixed(1)} s: ${numberFormat.format(result.perSecond)}/s`,
   ];
   for (const kind of ['put', 'get'] as const satisfies readonly OperationKind[]) {

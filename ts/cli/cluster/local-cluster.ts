@@ -3,6 +3,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { EraftError } from '../../base/errors.js';
+import { formatCount } from '../../base/format.js';
 import { Client } from '../../client/client.js';
 import { DEFAULT_ENDPOINTS, resolveToken } from '../commands/client-options.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
@@ -143,8 +144,8 @@ function resolveNodeCount(options: LocalClusterOptions, existingCount: number | 
   if (existingCount !== undefined && existingCount !== nodes) {
     const advice = `omit --nodes, or specify an empty directory with --data-dir`;
     throw new UsageError(
-      `cannot start ${nodes} nodes`,
-      `${dataDir} contains the data of a cluster of ${existingCount} nodes`,
+      `cannot start ${formatCount(nodes, 'node')}`,
+      `${dataDir} contains the data of a cluster of ${formatCount(existingCount, 'node')}`,
       advice,
     );
   }
@@ -230,7 +231,7 @@ function startupBanner(
     return `  node ${id}   http://127.0.0.1:${clientPort}${redis}   peers 127.0.0.1:${peerPort}   ${relative('.', dataDir)}${role}`;
   });
   return `
-eraft: ${plans.length} nodes are running${shards === 1 ? '' : ` with ${shards} shards`}, node ${leader} is the leader
+eraft: ${formatCount(plans.length, 'node is', 'nodes are')} running${shards === 1 ? '' : ` with ${shards} shards`}, node ${leader} is the leader
 ${lines.join('\n')}
 
 Web console: http://${endpoints[0]}/

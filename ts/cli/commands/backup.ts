@@ -2,6 +2,7 @@
 // data, which consists of one snapshot for each Raft group.
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
+import { formatCount } from '../../base/format.js';
 import type { Client } from '../../client/client.js';
 import type { Compaction } from '../../proto/backup-frames.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
@@ -66,8 +67,8 @@ async function backup(destination: string, flags: BackupFlags, io: Io): Promise<
 
 function formatBackupSummary(snapshots: readonly InspectedSnapshot[]): string {
   const { count, keys, bytes, revision } = backupTotals(snapshots);
-  const extent = snapshots.length === 1 ? `index ${snapshots[0]?.index}` : `${count} shards`;
-  return `${extent}, revision ${revision}, ${keys} keys, ${bytes} bytes`;
+  const extent = snapshots.length === 1 ? `index ${snapshots[0]?.index}` : `${formatCount(count, 'shard')}`;
+  return `${extent}, revision ${revision}, ${formatCount(keys, 'key')}, ${bytes} bytes`;
 }
 
 /** Downloads the backup from any node. If the transfer is interrupted, it starts over, possibly from another node. */

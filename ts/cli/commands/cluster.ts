@@ -117,7 +117,7 @@ const SETTINGS_HELP =
 export function addClusterCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const command = program
     .command('cluster')
-    .description('run a cluster on this machine, for development')
+    .description('run a development cluster on this machine, or change a setting of any cluster (cluster set)')
     .option('--nodes <count>', 'number of nodes (default: 3, or the size of the cluster in the data directory)')
     .option('--shards <count>', 'number of shards; the ranges are even for keys that start with a-z or 0-9', '1')
     .option('--data-dir <path>', 'directory for the data of all nodes', io.environment.ERAFT_DATA_DIR ?? './eraft-data')

@@ -5,6 +5,7 @@
 // initial node ids. The feature level is the version of replicated behaviour that all nodes support.
 import type { Command } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
+import { formatCount } from '../../base/format.js';
 import { decodeGroupConf, ROLE } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type {
@@ -27,15 +28,12 @@ function formatFields(fields: readonly Field[], indent = ''): string {
   return fields.map(([name, value]) => `${indent}${name.padEnd(width)}  ${value}\n`).join('');
 }
 
-/**
- * Formats the members of a hex-encoded Raft configuration as `node id=directory id` pairs. A `-` means that no
- * directory id is recorded yet.
- */
+/** Formats the members of a hex-encoded Raft configuration, each with its node id and directory id. */
 function formatMembers(confHex: string): string {
   if (confHex === '') return 'not recorded';
   const labels = [...decodeGroupConf(Buffer.from(confHex, 'hex')).members].map(
     ([id, { directoryId, role }]) =>
-      `${nodeOf(id)}=${directoryId ?? '-'}${(role & ROLE.voter) === 0 ? ' (non-voting)' : ''}`,
+      `node ${nodeOf(id)} (directory id ${directoryId ?? 'not recorded'}${(role & ROLE.voter) === 0 ? ', non-voting' : ''})`,
   );
   return labels.join(', ');
 }
@@ -64,13 +62,18 @@ function rangeFields({ group, start, end, system }: InspectedSnapshot): Field[] 
   if (system) return [['group', `${group} (cluster metadata)`]];
   if (start === '' && end === '') return [];
   const [from, to] = [start, end].map((key) => formatKey(toJsonBytes(Buffer.from(key, 'hex'))));
-  return [['shard', `${group}, from ${from} ${end === '' ? 'to the last key' : `up to ${to}`}`]];
+  return [
+    [
+      'shard',
+      `${group}, from ${start === '' ? 'the first key' : from} ${end === '' ? 'to the last key' : `up to ${to}`}`,
+    ],
+  ];
 }
 
 function formatBackup({ snapshots, missingRanges }: InspectedBackup): string {
   const { count, keys, bytes, revision } = backupTotals(snapshots);
   const header = formatFields([
-    ['backup', `${count} shards, ${bytes} bytes`],
+    ['backup', `${formatCount(count, 'shard')}, ${formatCount(bytes, 'byte')}`],
     ['keys', keys],
     ['revision', revision],
     ...incompleteFields(missingRanges),
@@ -94,10 +97,13 @@ function snapshotFields(snapshot: InspectedSnapshot): Field[] {
     ['index, term', `${snapshot.index}, ${snapshot.term}`],
     ['revision', snapshot.revision],
     ['keys, sessions', `${snapshot.keys}, ${snapshot.sessions}`],
-    ['largest value', `${snapshot.largestValueBytes} bytes`],
+    ['largest value', `${formatCount(snapshot.largestValueBytes, 'byte')}`],
     ['members', formatMembers(snapshot.conf)],
     ['feature level', formatFeatureLevel(snapshot.conf)],
-    ['file', `${snapshot.bytes} bytes, ${snapshot.chunks} chunks; ${snapshot.rawBytes} bytes uncompressed`],
+    [
+      'file',
+      `${formatCount(snapshot.bytes, 'byte')}, ${formatCount(snapshot.chunks, 'chunk')}; ${formatCount(snapshot.rawBytes, 'byte')} uncompressed`,
+    ],
   ];
 }
 
@@ -108,7 +114,7 @@ function formatLog(log: InspectedLog, indent: string): string {
         ['group', group.group],
         ['term, vote', `${group.term}, ${group.vote === 0 ? 'none' : group.vote}`],
         ['commit (known)', group.commit],
-        ['entries', `${group.compactedIndex + 1} to ${group.lastIndex}, ${group.recordBytes} bytes`],
+        ['entries', `${group.compactedIndex + 1} to ${group.lastIndex}, ${formatCount(group.recordBytes, 'byte')}`],
         ['last term', group.lastTerm],
         ['next revision', group.nextRevision],
         ['members', formatMembers(group.conf ?? '')],
@@ -117,7 +123,7 @@ function formatLog(log: InspectedLog, indent: string): string {
       `${indent}  `,
     ),
   );
-  return `${indent}log: ${log.segments} files, ${log.bytes} bytes\n${groupTexts.join('')}`;
+  return `${indent}log: ${formatCount(log.segments, 'file')}, ${formatCount(log.bytes, 'byte')}\n${groupTexts.join('')}`;
 }
 
 /** Formats the state of each group in the store (RocksDB), to which committed entries are applied. */
@@ -146,7 +152,7 @@ function formatInspected(result: InspectionResult): string {
   if (result.kind === 'backup') return formatBackup(result);
   if (result.kind === 'log') return formatLog(result, '');
   const header = formatFields([
-    ['data directory of node', result.nodeId],
+    ['node id', result.nodeId],
     ['bootstrap id', result.bootstrapId],
     ['directory id', result.directoryId],
     ['has voted or acknowledged entries', result.uninitialized ? 'no' : 'yes'],

@@ -35,7 +35,7 @@ function addReadFlags(command: Command): Command {
   return addClientFlags(command)
     .option(
       '--consistency <kind>',
-      'linearizable reads the latest data; stale reads the local copy on the contacted node',
+      'linearizable reads the latest data; stale reads the replica on the contacted node',
       'linearizable',
     )
     .option('--hex', 'print bytes in hexadecimal')

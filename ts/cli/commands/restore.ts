@@ -3,6 +3,7 @@ import { existsSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { checkBuildNotTooOld, type FeatureLevel, toBuildInfo } from '../../base/feature-level.js';
+import { formatCount } from '../../base/format.js';
 import { BUILD } from '../../base/version.js';
 import { computeBootstrapId } from '../../kv/bootstrap-id.js';
 import { decodeGroupConf, encodeGroupConf, initialConf } from '../../proto/group-conf.js';
@@ -134,7 +135,7 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
   const { keys, revision } = backupTotals(snapshots);
   await write(
     io.stdout,
-    `restored ${keys} keys, revision ${revision}, into ${dir} for node ${target.id} of a new cluster${otherNodesHint}\n`,
+    `restored ${formatCount(keys, 'key')}, revision ${revision}, into ${dir} for node ${target.id} of a new cluster${otherNodesHint}\n`,
   );
   return EXIT.ok;
 }

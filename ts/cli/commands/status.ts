@@ -4,6 +4,7 @@
 // group, the Raft group that stores the cluster's metadata. `shards` is absent from a status until the first split.
 
 import type { Command } from 'commander';
+import { formatCount } from '../../base/format.js';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
 import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { parseClusterStatus } from '../../proto/status.js';
@@ -73,7 +74,8 @@ function statusWarnings(status: ClusterStatus): string[] {
   for (const { id, problem, diskFull, tls, peers = [] } of nodes) {
     if (tls?.problem !== undefined)
       lines.push(`node ${id} could not reload its TLS files and still uses the old ones: ${tls.problem}`);
-    if (tls?.optional) lines.push(`node ${id}: TLS is optional, and ${tls.plainConnections} connections do not use it`);
+    if (tls?.optional)
+      lines.push(`node ${id}: TLS is optional, and is not used by ${formatCount(tls.plainConnections, 'connection')}`);
     if (problem !== undefined) lines.push(`node ${id}: ${problem}`);
     if (diskFull === true)
       lines.push(`node ${id}: the disk is full; leadership moves to a node with free space, if there is one`);

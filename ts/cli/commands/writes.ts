@@ -1,6 +1,7 @@
 // The write commands: `eraft put`, `append`, `delete`, `increment`, `cas` and `touch`.
 import type { Command } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
+import { formatCount } from '../../base/format.js';
 import type { Condition, TtlOptions } from '../../client/key-value.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
@@ -54,7 +55,7 @@ async function append(keyText: string, value: string | undefined, flags: WriteFl
   const key = keyFromArgument(keyText, flags.hexKey);
   const bytes = await readValue(value, flags.file, io);
   const { revision, length } = await withClient(flags, io, (client) => client.append(key, bytes));
-  await printResult(io, flags, { revision, length }, `revision ${revision}, ${length} bytes`);
+  await printResult(io, flags, { revision, length }, `revision ${revision}, ${formatCount(length, 'byte')}`);
   return EXIT.ok;
 }
 

@@ -1,5 +1,6 @@
 // Tracks the progress of one deleteRange call, which runs as one command per shard, one shard at a time.
 import { EraftError } from '../../base/errors.js';
+import { formatCount } from '../../base/format.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import type { Command } from '../options.js';
 import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
@@ -64,7 +65,7 @@ export class RangeDeletion {
    */
   errorForWholeCall(error: unknown): unknown {
     if (this.count === 0 || !EraftError.is(error)) return error;
-    const message = `the range was only partially deleted (${this.count} keys); call again to delete the remainder. The next shard failed: ${error.message}`;
+    const message = `the range was only partially deleted (${formatCount(this.count, 'key')}); call again to delete the remainder. The next shard failed: ${error.message}`;
     if (error.code === 'ERAFT_TIMEOUT') return new EraftError(error.code, message, { cause: error.cause });
     return error.outcome === 'not-applied' ? new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause: error }) : error;
   }
