@@ -164,7 +164,7 @@ export class TestReplica {
    * leaves the joint configuration.
    */
   changeMembers(target: Members): ConfChangeRejection | 'not-leader' | null {
-    const confOrRejection = this.raft.beginConfChange(target);
+    const confOrRejection = this.raft.planConfChange(target);
     if (typeof confOrRejection === 'string') return confOrRejection;
     this.#proposeConf(confOrRejection);
     return null;
@@ -189,7 +189,7 @@ export class TestReplica {
       assert.ok(turns < 100, `replica ${this.id} still has a Ready after 100 turns`);
       this.#handleReady(this.raft.ready());
       // Once a joint configuration is committed, this is the configuration that leaves it.
-      const finalConf = this.raft.endConfChange();
+      const finalConf = this.raft.planLeaveJoint();
       if (finalConf !== null) this.#proposeConf(finalConf);
     }
   }

@@ -394,7 +394,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   afterApply(): boolean {
     this.#handshakes.sweep();
     const applyRequested = this.#crossShardSnapshots.afterApply();
-    return this.#shards.afterApply() || applyRequested || this.#handshakes.requestApplyUntilFormed();
+    return this.#shards.afterApply() || applyRequested || this.#handshakes.applyNowIfNotFormed();
   }
 
   onRoleChange(replica: Replica<PendingRequest>): void {

@@ -47,7 +47,7 @@ export interface MultiRaftService<Waiter> {
    * Called when a node asks to join the cluster. `frame` is its encoded request, in the client protocol. The service
    * responds through `request`.
    */
-  onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
+  onJoinRequest(frame: Uint8Array, connection: JoinRequest): void;
   /** Called when a peer connects or disconnects. */
   onConnected(node: number, connected: boolean): void;
   /** Called when this node has failed. No pending request will complete. */

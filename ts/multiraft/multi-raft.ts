@@ -94,7 +94,7 @@ export class MultiRaft<Waiter> {
       {
         ...options,
         onMembershipStateChange: () => this.#onMembershipStateChange(),
-        onDataLossSuspected: () => this.#scheduler.lifecycle.markAllLost(),
+        onDataLossSuspected: () => this.#scheduler.lifecycle.stopAllReplicasAsLost(),
         term: () => this.metaReplica.raft.term,
         // The feature level is the version of replicated behaviour that a peer must support. A leader requires the
         // latest level in its log, even if uncommitted, because it sends that log to peers. Other nodes require the
@@ -395,10 +395,10 @@ export class MultiRaft<Waiter> {
     }
     const { phase } = this.#admission.repair;
     // The damage may have erased shard replicas, which must not be created again. So `persisting`, the last phase of
-    // log repair, waits for their tombstones. `tombstoneLostReplicas` starts writing these, and returns true once they
+    // log repair, waits for their tombstones. `tombstoneFirstShardIfLost` starts writing these, and returns true once they
     // are durable.
     const canFinishRepair =
-      this.metaReplica.isPersisted && (phase !== 'persisting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
+      this.metaReplica.isPersisted && (phase !== 'persisting' || this.#scheduler.lifecycle.tombstoneFirstShardIfLost());
     if (this.#admission.advanceRepair(this.metaReplica.raft, canFinishRepair))
       this.#scheduler.schedule(this.#metaReplica);
     for (const replica of scheduled) if (replica.detectRoleChange()) this.#service?.onRoleChange(replica);

@@ -41,7 +41,7 @@ export class ShardMapCache {
    * Returns the descriptor to send to other nodes. Unlike `find`, it names the last leader even if that node is
    * unreachable.
    */
-  rawDescriptor(group: number): ShardDescriptor | undefined {
+  descriptorForPeers(group: number): ShardDescriptor | undefined {
     return this.#descriptors.get(group);
   }
 

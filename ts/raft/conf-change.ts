@@ -33,7 +33,7 @@ export interface ConfChangeContext {
 //          latest configuration in its log is committed and not joint, no newer one can be committed elsewhere.
 // Tested:  transcripts/members-rejected-changes.txt, members-new-leader.txt; test/kv/membership.test.ts
 /** Returns the first configuration of a change to `target`, or the reason why the change cannot start now. */
-export function beginConfChange(context: ConfChangeContext, target: Members): Configuration | ConfChangeRejection {
+export function planConfChange(context: ConfChangeContext, target: Members): Configuration | ConfChangeRejection {
   const { id, log, followers, catchUpLimiter, hasCommittedInTerm } = context;
   const { confs, commit } = log;
   if (!hasCommittedInTerm || confs.index > commit || confs.current.isJoint) return 'pending';
@@ -54,7 +54,7 @@ export function isCaughtUp(follower: Progress | undefined, catchUpLimiter: Catch
 }
 
 /** Returns the configuration that leaves the joint one, once that is committed, and null otherwise. */
-export function endConfChange({ confs, commit }: RaftLog): Configuration | null {
+export function planLeaveJoint({ confs, commit }: RaftLog): Configuration | null {
   return confs.current.isJoint && confs.index <= commit ? confs.current.leaveJoint() : null;
 }
 

@@ -12,7 +12,7 @@ export type Members = Pick<ConfState, 'voters' | 'learners'>;
 //          sets. A joint quorum intersects every old quorum and every new quorum.
 // Assumes: a configuration takes effect as soon as it is appended, and is reverted if its entry is truncated
 //          (`ConfigurationHistory`). The leader leaves the joint configuration only after that is committed
-//          (`endConfChange`).
+//          (`planLeaveJoint`).
 // Tested:  test/raft/configuration.test.ts; transcripts/members-*.txt; test/kv/membership.test.ts, which changes
 //          members under network faults.
 /** An immutable set of voters and learners, with the quorum calculations for it. */

@@ -1,6 +1,6 @@
 import { CatchUpLimiter } from './catch-up-limiter.js';
 import { CheckQuorumTimer } from './check-quorum.js';
-import { beginConfChange, type ConfChangeRejection, endConfChange, isCaughtUp, isRemoved } from './conf-change.js';
+import { type ConfChangeRejection, isCaughtUp, isRemoved, planConfChange, planLeaveJoint } from './conf-change.js';
 import type { RaftConfig } from './config.js';
 import type { Configuration, Members } from './configuration.js';
 import { invariant } from './invariant.js';
@@ -189,7 +189,7 @@ export class LeaderState {
   }
 
   /** Returns the first configuration of a change to `target`, or the reason why the change cannot start now. */
-  beginConfChange(target: Members): Configuration | ConfChangeRejection {
+  planConfChange(target: Members): Configuration | ConfChangeRejection {
     const { hasCommittedInTerm } = this;
     const context = {
       id: this.#config.id,
@@ -198,12 +198,12 @@ export class LeaderState {
       catchUpLimiter: this.#catchUpLimiter,
       hasCommittedInTerm,
     };
-    return beginConfChange(context, target);
+    return planConfChange(context, target);
   }
 
   /** Returns the configuration that leaves the joint one, once that is committed, and null otherwise. */
-  endConfChange(): Configuration | null {
-    return this.hasCommittedInTerm ? endConfChange(this.#log) : null;
+  planLeaveJoint(): Configuration | null {
+    return this.hasCommittedInTerm ? planLeaveJoint(this.#log) : null;
   }
 
   /** Appends a configuration entry, which takes effect immediately. Returns its index. */

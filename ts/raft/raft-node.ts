@@ -341,21 +341,21 @@ export class RaftNode {
    * Returns the first configuration of a change to `target`, or the reason why the change cannot start now. A new voter
    * must already be a caught-up learner.
    */
-  beginConfChange(target: Members): Configuration | ConfChangeRejection | 'not-leader' {
-    return this.#leaderState?.beginConfChange(target) ?? 'not-leader';
+  planConfChange(target: Members): Configuration | ConfChangeRejection | 'not-leader' {
+    return this.#leaderState?.planConfChange(target) ?? 'not-leader';
   }
 
   /**
    * Returns the configuration that leaves the joint one, once that is committed, and null otherwise. The caller must
    * propose it immediately.
    */
-  endConfChange(): Configuration | null {
-    return this.#leaderState?.endConfChange() ?? null;
+  planLeaveJoint(): Configuration | null {
+    return this.#leaderState?.planLeaveJoint() ?? null;
   }
 
   /**
    * Appends a configuration entry whose encoded size is `bytes`. `conf` must be the result of an immediately preceding
-   * call to `beginConfChange` or `endConfChange`.
+   * call to `planConfChange` or `planLeaveJoint`.
    */
   proposeConf(bytes: number, conf: Configuration): ProposeResult {
     if (this.#leaderState === null || this.#leaderState.sentTimeoutNow) return { rejected: 'not-leader' };

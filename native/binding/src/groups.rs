@@ -109,7 +109,7 @@ impl Engine {
     /// installed a snapshot on this node. Allocates.
     #[napi(catch_unwind)]
     pub fn descriptor(&self, group: u32) -> Result<Option<EngineDescriptor>, ErrorCode> {
-        let descriptor = self.handle.descriptor(group).map_err(to_js_error)?;
+        let descriptor = self.handle.key_range_and_size(group).map_err(to_js_error)?;
         Ok(descriptor.map(EngineDescriptor::from))
     }
 

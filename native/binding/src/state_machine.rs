@@ -184,7 +184,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn close_read_snapshot(&self, snapshot_id: f64) -> Result<(), ErrorCode> {
         self.handle
-            .close_read_snapshot(to_u64("snapshotId", snapshot_id)?)
+            .close_scan_snapshot(to_u64("snapshotId", snapshot_id)?)
             .map_err(to_js_error)
     }
 

@@ -213,14 +213,14 @@ pub fn records(bytes: &[u8]) -> Records<'_> {
 
 /// Like `records`, but skips the checksums. Use it only for bytes that this process has already
 /// sealed or verified.
-pub fn records_trusted(bytes: &[u8]) -> Records<'_> {
+pub fn records_without_checksum_check(bytes: &[u8]) -> Records<'_> {
     Records {
         remaining: bytes,
         parse: parse_trusted,
     }
 }
 
-/// The iterator returned by `records` and `records_trusted`.
+/// The iterator returned by `records` and `records_without_checksum_check`.
 pub struct Records<'a> {
     remaining: &'a [u8],
     parse: fn(&[u8]) -> Result<RecordView<'_>, RecordError>,

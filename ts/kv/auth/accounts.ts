@@ -106,7 +106,7 @@ export class Accounts {
   }
 
   /** Discards expiry times that have passed. Returns whether any token has expired since the last call. */
-  removeExpired(): boolean {
+  pollTokenExpiry(): boolean {
     const previousCount = this.#expiryTimes.length;
     while ((this.#expiryTimes.at(-1) ?? NEVER) <= this.#unixMs()) this.#expiryTimes.pop();
     return this.#expiryTimes.length < previousCount;

@@ -87,10 +87,10 @@ function commandPermission({ kind, key, value }: DecodedCommand): Permission {
   return kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN;
 }
 
-function watchPermissions({ first, end, nextUnsentKey, kinds: commandKindSet }: ChangeRequest): Permission[] {
+function watchPermissions({ first, end, nextUnsentKey, kinds: changeKindMask }: ChangeRequest): Permission[] {
   const range: Permission = {
     right: 'read',
-    keys: (commandKindSet & ~KEY_CHANGE_KINDS) === 0 ? { first, end } : ALL_KEYS,
+    keys: (changeKindMask & ~KEY_CHANGE_KINDS) === 0 ? { first, end } : ALL_KEYS,
   };
   // The watch's initial scan of current values resumes at `nextUnsentKey`. The client supplies that key, so check it
   // too.
@@ -98,6 +98,6 @@ function watchPermissions({ first, end, nextUnsentKey, kinds: commandKindSet }: 
   // A client that waits for a lock watches a single key, the secret id of its own lock request, so it needs no
   // permission. The single-key range ends at the key plus a zero byte.
   const isOwnLockGrant =
-    commandKindSet === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
+    changeKindMask === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
   return isOwnLockGrant ? [] : [range];
 }

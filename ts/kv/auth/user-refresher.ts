@@ -38,7 +38,7 @@ export class UserRefresher {
 
   tick(now: number): void {
     // If a token has expired since the last tick, disconnect the clients whose credentials are no longer valid.
-    if (this.#accounts.removeExpired()) this.#access.revalidateCallers();
+    if (this.#accounts.pollTokenExpiry()) this.#access.revalidateCallers();
     if (this.#revision >= 0 && now - this.#localPolledAt < LOCAL_POLL_MS) return;
     this.#localPolledAt = now;
     // A failed poll is retried on a later tick.

@@ -219,7 +219,7 @@ export class SnapshotParticipant {
         wait.reject(snapshotError(replica.groupId, 'did not finish its pending writes in time'));
       else {
         // Still waiting. If there are entries that can be applied, apply them now.
-        if (replica.applier.isIdle) continue;
+        if (replica.applier.hasNothingToSubmit) continue;
         replica.applyNow();
         applyRequested = true;
         continue;

@@ -190,7 +190,7 @@ export class ReadQueue {
     // Applying early causes many small RocksDB writes, so do it only if a read waits for an entry that is already in
     // the log. `lastRevision` is the highest revision in the log.
     if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
-    if (applier.isIdle) return false;
+    if (applier.hasNothingToSubmit) return false;
     replica.applyNow();
     return true;
   }

@@ -11,7 +11,7 @@ import type { Shard } from '../shard.js';
 import { ReadSnapshotTracker } from './read-snapshots.js';
 
 const EMPTY_BYTES = new Uint8Array(0);
-const NO_MIN_REVISION = -1;
+const NEVER_WAIT = -1;
 
 export interface ScanHandlerDeps {
   readonly context: KvContext;
@@ -81,7 +81,7 @@ export class ScanHandler {
     shard.reads.addScan(
       body,
       /* linearizable */ false,
-      usesExistingSnapshot ? NO_MIN_REVISION : minRevision,
+      usesExistingSnapshot ? NEVER_WAIT : minRevision,
       pending,
       forwardToLeader,
     );

@@ -67,9 +67,9 @@ export class HandshakeHandler {
    * the id. The meta group holds the cluster's metadata. Applying is normally deferred, to batch entries. Returns false
    * if the id is known or there was nothing to apply.
    */
-  requestApplyUntilFormed(): boolean {
+  applyNowIfNotFormed(): boolean {
     const { membership, metaReplica } = this.#context.multiRaft;
-    if (membership.clusterId !== '' || metaReplica.applier.isIdle) return false;
+    if (membership.clusterId !== '' || metaReplica.applier.hasNothingToSubmit) return false;
     metaReplica.applyNow();
     return true;
   }

@@ -185,9 +185,9 @@ export class LockAttempt {
       context,
       shardKeys.group,
       { kind: COMMAND.prepare, flags: lockMode, key: firstKey, value, number: coordinator.groupId },
-      (result) => {
+      (stepResult) => {
         // Undefined if the step failed. Otherwise the lock was granted, and `readSet.name` is its unique id.
-        const readSet = readKeySetChunk(result);
+        const readSet = readKeySetChunk(stepResult);
         if (readSet === undefined || this.#abortRequestedLocks.has(readSet.name))
           return this.#isFinished ? undefined : onDone();
         const lock = {

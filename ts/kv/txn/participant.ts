@@ -154,7 +154,7 @@ export class Participant {
         this.#pauses.set(pause, null);
         onDrained?.();
       }
-    } else if (!replica.applier.isIdle) {
+    } else if (!replica.applier.hasNothingToSubmit) {
       replica.applyNow();
       replica.schedule();
     }

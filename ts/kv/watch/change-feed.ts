@@ -97,8 +97,8 @@ export class ChangeFeed {
    * @throws EraftError if the request is rejected.
    */
   handle(request: ChangeRequest, pending: PendingRequest): void {
-    const identityError = checkLocalReadsAllowed(this.#context.multiRaft);
-    if (identityError !== null) throw identityError;
+    const localReadError = checkLocalReadsAllowed(this.#context.multiRaft);
+    if (localReadError !== null) throw localReadError;
     const bytes = request.first.length + request.end.length + request.nextUnsentKey.length;
     if (!this.#budget.hasCapacityFor(bytes))
       throw new EraftError('ERAFT_OVERLOADED', `too many watchers on this node (${this.#budget.frames}). Retry later`);
@@ -153,7 +153,7 @@ export class ChangeFeed {
 
   /** Asks the replica to apply its committed entries now. A cooldown keeps the RocksDB writes large under load. */
   #requestApply(): void {
-    if (this.#applyCooldown !== null || this.#replica.applier.isIdle) return;
+    if (this.#applyCooldown !== null || this.#replica.applier.hasNothingToSubmit) return;
     const { clock, limits } = this.#context;
     const cooldownMs = Math.min(
       1 + (this.#endPosition - this.#lastApplyPosition) / APPLY_COOLDOWN_BYTES_PER_MS,

@@ -83,7 +83,7 @@ export class Applier {
   }
 
   /** True if nothing more can be submitted now. */
-  get isIdle(): boolean {
+  get hasNothingToSubmit(): boolean {
     return (
       this.#paused || this.#submittedForApply >= this.#targetIndex || this.#pendingBatches.length >= PENDING_BATCHES_MAX
     );

@@ -93,17 +93,17 @@ export class InboundAppends {
       index === logEnd.index && logTerm === logEnd.term
         ? logEnd
         : this.#stagingArea.find({ index, term: logTerm, bytes: 0 });
-    let lowerBound: LogEnd = {
+    let prevLowerBound: LogEnd = {
       index,
       term: logTerm,
       time: prevRecord?.time ?? 0,
       nextRevision: prevRecord?.nextRevision ?? 0,
     };
     // If the preceding record is earlier in the local log, its time and revision are at most those of the log's end.
-    let upperBound = prevRecord === undefined && hasPrevEntry && index < logEnd.index ? logEnd : lowerBound;
+    let prevUpperBound = prevRecord === undefined && hasPrevEntry && index < logEnd.index ? logEnd : prevLowerBound;
     let position = offset;
     for (let i = 0; i < count; i++) {
-      const record = this.#validateRecord(i, group, message.term, lowerBound, upperBound);
+      const record = this.#validateRecord(i, group, message.term, prevLowerBound, prevUpperBound);
       const { kind, bytes, time, nextRevision } = record;
       const { index, term } = record;
       const entry: Entry =
@@ -121,8 +121,8 @@ export class InboundAppends {
         from: message.from,
       });
       position = end;
-      lowerBound = record;
-      upperBound = record;
+      prevLowerBound = record;
+      prevUpperBound = record;
     }
     return message;
   }

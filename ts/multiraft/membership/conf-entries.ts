@@ -135,14 +135,14 @@ export class ConfEntries {
     const { membership, changes, levelMaxOf } = this.#options;
     // `planLeaveJoint` returns null unless the configuration is joint. `planConfChange` returns a string, the reason,
     // if the change cannot start yet.
-    const leaveJoint = raft.endConfChange();
+    const leaveJoint = raft.planLeaveJoint();
     if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
-    const mayBegin = (conf: GroupConf) => typeof raft.beginConfChange(confStateOf(conf)) !== 'string';
+    const mayBegin = (conf: GroupConf) => typeof raft.planConfChange(confStateOf(conf)) !== 'string';
     // New member details go before requested changes, because no node can join until a configuration records the data
     // directory ids of the cluster's initial nodes.
     const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#memberView, mayBegin);
     if (wanted === null) return null;
-    const configuration = raft.beginConfChange(confStateOf(wanted));
+    const configuration = raft.planConfChange(confStateOf(wanted));
     return typeof configuration === 'string' ? null : buildProposal(membership.conf, wanted, configuration);
   }
 

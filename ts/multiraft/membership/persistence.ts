@@ -49,12 +49,12 @@ export class MembershipPersistence {
    * confirmation.
    */
   onDurable(walSeq: number): boolean {
-    let changed = false;
+    let hasNewDirectoryId = false;
     while ((this.#pendingSaves[0]?.walSeq ?? Number.POSITIVE_INFINITY) <= walSeq) {
       const completed = this.#pendingSaves.shift();
-      if (completed !== undefined && this.#options.membership.onSaved(completed.bytes)) changed = true;
+      if (completed !== undefined && this.#options.membership.onSaved(completed.bytes)) hasNewDirectoryId = true;
     }
-    return changed;
+    return hasNewDirectoryId;
   }
 
   /**

@@ -163,19 +163,26 @@ export class Outbox {
    * Returns the records from `firstIndex` to `lastIndex`, or null if they are no longer in memory. The returned bytes
    * are never overwritten, so followers that receive the same records share them.
    */
-  #readFromMemory(group: number, from: number, to: number): Uint8Array | null {
+  #readFromMemory(group: number, firstIndex: number, lastIndex: number): Uint8Array | null {
     const lastRead = this.#lastRead;
-    if (lastRead !== null && lastRead.group === group && lastRead.from === from && lastRead.to === to)
+    if (lastRead !== null && lastRead.group === group && lastRead.from === firstIndex && lastRead.to === lastIndex)
       return lastRead.bytes;
     for (;;) {
       // `readTail` reads the WAL's cache. It returns the number of bytes copied, zero if the records are not in the
       // cache, or the negated required size if the arena is too small.
-      const count = this.#log.readTail(group, from, to, LIMITS.peerFrameBytesMax, this.#arena, this.#arenaUsed);
+      const count = this.#log.readTail(
+        group,
+        firstIndex,
+        lastIndex,
+        LIMITS.peerFrameBytesMax,
+        this.#arena,
+        this.#arenaUsed,
+      );
       if (count === 0) return null;
       if (count > 0) {
         const bytes = this.#arena.subarray(this.#arenaUsed, this.#arenaUsed + count);
         this.#arenaUsed += count;
-        this.#lastRead = { group, from, to, bytes };
+        this.#lastRead = { group, from: firstIndex, to: lastIndex, bytes };
         return bytes;
       }
       this.#arena = new Uint8Array(Math.max(ARENA_BYTES, -count));

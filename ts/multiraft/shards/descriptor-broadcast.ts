@@ -91,7 +91,7 @@ export class DescriptorBroadcast<Waiter> {
 
   /** Sends a descriptor to a node whose request has shown that its shard map is stale. */
   sendDescriptor(node: number, groupId: number): void {
-    const descriptor = this.#options.shardMap.rawDescriptor(groupId);
+    const descriptor = this.#options.shardMap.descriptorForPeers(groupId);
     if (descriptor) this.#options.controlMessages.send(node, { type: 'descriptor', ...descriptor });
   }
 
@@ -112,7 +112,7 @@ export class DescriptorBroadcast<Waiter> {
    * other way to find out.
    */
   #retractLeadership(groupId: number): void {
-    const descriptor = this.#options.shardMap.rawDescriptor(groupId);
+    const descriptor = this.#options.shardMap.descriptorForPeers(groupId);
     if (
       descriptor?.leader !== this.#options.nodeId ||
       descriptor.hasSteppedDown ||
@@ -141,7 +141,7 @@ export class DescriptorBroadcast<Waiter> {
     const { shardMap, connectedPeers, controlMessages } = this.#options;
     // Nothing is sent if the descriptor adds nothing to the local shard map.
     if (!shardMap.merge(descriptor)) return;
-    const merged = shardMap.rawDescriptor(descriptor.group) ?? descriptor;
+    const merged = shardMap.descriptorForPeers(descriptor.group) ?? descriptor;
     for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'descriptor', ...merged });
   }
 

@@ -123,7 +123,7 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   /** Stops all shard replicas and marks them as lost. Called when this node suspects a data loss. */
-  markAllLost(): void {
+  stopAllReplicasAsLost(): void {
     for (const { localReplica, members } of this.#shards.values()) {
       this.#stopReplica(localReplica);
       this.#lostReplicas.add(localReplica.groupId, members.id);
@@ -136,7 +136,7 @@ export class ReplicaLifecycle<Waiter> {
    * node's replica of that shard. Replaying the split would then create it again under the same id. A tombstone
    * prevents that.
    */
-  tombstoneLostReplicas(): boolean {
+  tombstoneFirstShardIfLost(): boolean {
     // The id of this node's `FIRST_SHARD` replica. Zero if the meta group has not split, and null if that is not known
     // yet.
     const { replicaToTombstone } = this.#creationGuard;

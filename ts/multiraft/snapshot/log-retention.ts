@@ -48,14 +48,14 @@ export class SnapshotLogRetention {
    * after that snapshot.
    *
    * @param latestIndex - The index of the latest existing snapshot, or zero if there is none.
-   * @param nextIndexMin - A lower bound for the index of the new snapshot.
+   * @param newSnapshotIndexMin - A lower bound for the index of the new snapshot.
    */
-  onAwaitingSnapshot(followerId: ReplicaId, latestIndex: number, nextIndexMin: number): void {
+  onAwaitingSnapshot(followerId: ReplicaId, latestIndex: number, newSnapshotIndexMin: number): void {
     const previous = this.#followers.get(followerId);
     if (previous !== undefined && latestIndex < previous.index) return;
     // Storing an index above `latestIndex` triggers the early return above in later calls, so the attempt is counted
     // only once.
-    const index = Math.max(nextIndexMin, latestIndex + 1);
+    const index = Math.max(newSnapshotIndexMin, latestIndex + 1);
     this.#followers.set(followerId, { attempts: (previous?.attempts ?? 0) + 1, awaitsCreation: true, index });
   }
 

@@ -198,7 +198,7 @@ export class SnapshotManager {
       this.#startInstall(position);
     }
     this.sender.advance();
-    this.receiver.advance();
+    this.receiver.discardObsolete();
   }
 
   /** Stops all transfers. The other nodes are not notified, so their side of each transfer times out. */

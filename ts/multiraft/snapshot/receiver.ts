@@ -142,7 +142,7 @@ export class SnapshotReceiver {
   }
 
   /** Discards received snapshots that log replication has made obsolete. Called each time the replica is processed. */
-  advance(): void {
+  discardObsolete(): void {
     const { commit, installing } = this.#options.raft;
     if (installing) return;
     if (this.#pinned !== null && this.#pinned.index <= commit) this.#unpin();

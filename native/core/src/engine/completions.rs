@@ -141,7 +141,7 @@ impl CompletionQueues {
     }
 
     /// Wakes the threads that wait for capacity, so that they check `should_stop` again.
-    pub fn wake_waiters(&self) {
+    pub fn wake_blocked_producers(&self) {
         let guard = self.results.lock();
         self.results_taken.notify_all();
         drop(guard);

@@ -310,7 +310,7 @@ impl Core {
     /// durably clears the rollback suspicion.
     ///
     /// @throws ERAFT_IO, ERAFT_DISK_FULL
-    pub fn mark_repaired(&self, group: u32) -> Result<(), EngineError> {
+    pub fn clear_rollback_suspicion(&self, group: u32) -> Result<(), EngineError> {
         let _file_lock = self.maintenance.incarnations_file_lock.lock();
         let mut unrepaired_groups = self.unrepaired_groups.lock();
         unrepaired_groups.remove(&group);
@@ -375,7 +375,7 @@ impl Core {
         self.reclaim_signal.wake_thread();
         self.subscribers.for_each(|queues| {
             // Wake the threads that wait for space in the queues, and then the JavaScript thread.
-            queues.wake_waiters();
+            queues.wake_blocked_producers();
             queues.wake();
         });
     }

@@ -99,7 +99,7 @@ pub(super) fn commit(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError>
 }
 
 /// Returns true if a committed swap is waiting to be completed.
-pub(super) fn is_committed(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
+pub(super) fn has_pending_swap(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
     exists(fs, &dir.join(COMMITTED_DIR))
 }
 
@@ -107,7 +107,7 @@ pub(super) fn is_committed(fs: &dyn FileSystem, dir: &Path) -> Result<bool, Engi
 ///
 /// @throws ERAFT_IO; the next call resumes the swap
 pub fn complete_dir_swap(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-    if !is_committed(fs, dir)? {
+    if !has_pending_swap(fs, dir)? {
         return Ok(());
     }
     let (new_dir, old_dir) = (dir.join(COMMITTED_DIR), dir.join(OLD_DATA_DIR));

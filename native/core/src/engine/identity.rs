@@ -75,7 +75,7 @@ pub fn parse_id(text: &str) -> Option<[u8; 16]> {
 
 /// XORs a bootstrap id with `origin_id`. Applied to the id that is derived from the configuration,
 /// it gives the id of the restored cluster, and vice versa.
-pub fn restored_bootstrap_id(id: [u8; 16], origin_id: [u8; 16]) -> [u8; 16] {
+pub fn xor_with_origin_id(id: [u8; 16], origin_id: [u8; 16]) -> [u8; 16] {
     (u128::from_le_bytes(id) ^ u128::from_le_bytes(origin_id)).to_le_bytes()
 }
 
@@ -202,7 +202,7 @@ impl Identity {
         // The caller passes the id that it derived from its configuration. Undo the XOR with the
         // origin id to compare the stored id with that.
         if bootstrap_id.is_some_and(|expected| {
-            expected != restored_bootstrap_id(self.bootstrap_id, self.origin_id)
+            expected != xor_with_origin_id(self.bootstrap_id, self.origin_id)
         }) {
             return mismatch(
                 Cause::WrongCluster,

@@ -266,8 +266,8 @@ fn snapshots_json(fs: &dyn FileSystem, path: &Path) -> Result<Vec<String>, Engin
         .filter(|name| snapshot_key_from_name(name).is_some());
     snapshot_names
         .map(|name| {
-            let mut reader = Reader::open_file_with_length(fs, &path.join(name))
-                .map_err(|e| snapshot_error(&e))?;
+            let mut reader =
+                Reader::open_single(fs, &path.join(name)).map_err(|e| snapshot_error(&e))?;
             inspect_snapshot(&mut reader).map(JsonObject::finish)
         })
         .collect()

@@ -258,7 +258,7 @@ fn run_once(core: &Core, flush: bool) {
         core.store.flush()
     } else {
         // Picks up the flushes that RocksDB has started on its own.
-        core.store.refresh_flushed_indexes()
+        core.store.reload_flushed_indexes_if_stale()
     };
     match outcome {
         Ok(()) if flush => {

@@ -65,7 +65,7 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
     // `require_store` looks for the identity file, which may be missing if a crash interrupted a
     // directory swap. A swap installs the directory that was rebuilt after a quorum loss, and is
     // completed below.
-    if options.must_exist && !dir_swap::is_committed(&*fs, &dir)? {
+    if options.must_exist && !dir_swap::has_pending_swap(&*fs, &dir)? {
         data_dir::require_store(&*fs, &dir)?;
     }
     data_dir::create_dir_durably(&*fs, &dir)?;

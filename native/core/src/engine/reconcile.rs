@@ -102,7 +102,7 @@ fn finish_removals(
     for group in &groups {
         wait_durable(wal.remove_group(*group))?;
         // Forget any corruption that was recorded for the group's log.
-        wal.clear_damage(*group)
+        wal.clear_removed_group_damage(*group)
             .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
         remove_snapshot_files(fs, dir, *group)?;
         store.finish_removal(*group).map_err(|e| store_error(&e))?;
@@ -119,9 +119,9 @@ fn rebuild_split_child(
     child: &GroupState,
 ) -> Result<bool, EngineError> {
     // A log can be replayed if it starts at index 1, or if the store has state for its group.
-    let has_state =
+    let is_replayable =
         |log: &GroupState| log.compacted_index == 0 || store.applied(log.group).index > 0;
-    if has_state(child) {
+    if is_replayable(child) {
         return Ok(false);
     }
     let Some(parent) = logs.iter().find(|log| contains_split(wal, log, child)) else {
@@ -129,12 +129,12 @@ fn rebuild_split_child(
     };
     // The parent may itself be the child of an earlier split. The recursion ends because each step
     // moves to an earlier split.
-    if !has_state(parent) && !rebuild_split_child(store, wal, logs, parent)? {
+    if !is_replayable(parent) && !rebuild_split_child(store, wal, logs, parent)? {
         return Ok(false);
     }
     // Apply the parent's entries up to the split entry, whose index is the child's compacted index.
     replay(wal, store, parent.group, child.compacted_index)?;
-    Ok(has_state(child))
+    Ok(is_replayable(child))
 }
 
 /// Returns true if `parent`'s log contains the split entry after which `child`'s log starts.
@@ -147,16 +147,18 @@ fn contains_split(wal: &Wal, parent: &GroupState, child: &GroupState) -> bool {
     let Ok(bytes) = wal.read(parent.group, index, index, 0) else {
         return false;
     };
-    // A record is one encoded entry. `records_trusted` skips the checksums, which the WAL has
+    // A record is one encoded entry. `records_without_checksum_check` skips the checksums, which the WAL has
     // verified.
-    record::records_trusted(&bytes).flatten().any(|record| {
-        let header = record.header();
-        let split = (header.kind == KIND_SPLIT).then(|| Split::decode(record.payload()));
-        header.term == child.compacted_term
-            && split
-                .flatten()
-                .is_some_and(|split| split.group == child.group)
-    })
+    record::records_without_checksum_check(&bytes)
+        .flatten()
+        .any(|record| {
+            let header = record.header();
+            let split = (header.kind == KIND_SPLIT).then(|| Split::decode(record.payload()));
+            header.term == child.compacted_term
+                && split
+                    .flatten()
+                    .is_some_and(|split| split.group == child.group)
+        })
 }
 
 fn reconcile_error(dir: &Path, error: &EngineError) -> EngineError {

@@ -31,7 +31,7 @@ pub(super) fn replay(
         let entries = entries
             .map_err(|e| replay_error(next_index, ErrorCode::DataDamaged, &e.to_string()))?;
         // A record is one encoded entry. "Trusted" skips the checksums, which the WAL has verified.
-        let mut records = record::records_trusted(&entries).map_while(Result::ok);
+        let mut records = record::records_without_checksum_check(&entries).map_while(Result::ok);
         let applied = store
             .apply(
                 group,

@@ -21,7 +21,7 @@ use super::cause::Cause;
 use super::core::store_error;
 use super::data_dir::create_dir_durably;
 use super::error::{EngineError, ErrorCode};
-use super::identity::{IDENTITY_FILE, Identity, restored_bootstrap_id};
+use super::identity::{IDENTITY_FILE, Identity, xor_with_origin_id};
 use super::lock::{DirLock, LOCK_FILE, io_error};
 use super::memory_disk;
 use super::open::{LOG_DIR, META_GROUP, STORE_DIR, open_store};
@@ -155,7 +155,7 @@ pub(super) fn create_cluster_dir(
     sys::write_file_durably(&*fs, &dir.join(RESTORING_FILE), b"")
         .map_err(|e| io_error(&dir, &e))?;
     let identity = Identity {
-        bootstrap_id: restored_bootstrap_id(options.bootstrap_id.unwrap_or_default(), origin_id),
+        bootstrap_id: xor_with_origin_id(options.bootstrap_id.unwrap_or_default(), origin_id),
         node_id: options.node_id,
         directory_id: options.new_directory_id(),
         // The node has not voted or acknowledged an entry yet.

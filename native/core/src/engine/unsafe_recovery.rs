@@ -22,7 +22,7 @@ use super::Engine;
 use super::core::{Core, store_error};
 use super::dir_swap;
 use super::error::EngineError;
-use super::identity::restored_bootstrap_id;
+use super::identity::xor_with_origin_id;
 use super::open::META_GROUP;
 use super::options::Options;
 use super::replay::replay;
@@ -76,7 +76,7 @@ pub fn recover_data_dir(
             // Only nodes with the same bootstrap id can form a cluster. It is derived from the
             // configuration. A restore or recovery XORs it with a random *origin id*. Remove the
             // survivor's origin id by XORing it again.
-            bootstrap_id: Some(restored_bootstrap_id(
+            bootstrap_id: Some(xor_with_origin_id(
                 identity.bootstrap_id,
                 identity.origin_id,
             )),
@@ -124,8 +124,8 @@ fn surviving_shards(
         let Some(found) = found else {
             return Err(EngineError::bad_request("the snapshot does not exist"));
         };
-        let reader = Reader::open_file_with_length(&*core.fs, found.path())
-            .map_err(|e| snapshot_error(&e))?;
+        let reader =
+            Reader::open_single(&*core.fs, found.path()).map_err(|e| snapshot_error(&e))?;
         shards.push(SurvivingShard {
             group: reader.header().group,
             key_range: key_range_of(reader.header()),

@@ -33,10 +33,7 @@ impl Reader {
     /// header.
     ///
     /// Errors: `Damaged`, `Version` (unsupported format version), `Io`.
-    pub fn open_file_with_length(
-        fs: &dyn FileSystem,
-        path: &Path,
-    ) -> Result<Reader, SnapshotError> {
+    pub fn open_single(fs: &dyn FileSystem, path: &Path) -> Result<Reader, SnapshotError> {
         let (file, length) = open_file_with_length(fs, path)?;
         let reader = Reader::open_at(&file, path, /* from */ 0, length)?;
         if reader.end() < length {
@@ -329,7 +326,7 @@ pub fn verify(
     path: &Path,
     is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
 ) -> Result<(Header, Summary), SnapshotError> {
-    let mut reader = Reader::open_file_with_length(fs, path)?;
+    let mut reader = Reader::open_single(fs, path)?;
     reader.verify_all(is_valid_row)?;
     Ok((reader.header().clone(), reader.summary()))
 }

@@ -27,7 +27,7 @@ use crate::command::fuzz::{
 use crate::command::parse_batch;
 use crate::fuzz::{Decoder, Samples, Target};
 use crate::generated::command::eraft::command as fbs;
-use crate::record::{KIND_COMMANDS, records_trusted};
+use crate::record::{KIND_COMMANDS, records_without_checksum_check};
 
 /// A `Target` is a list of `Decoder`s. Each describes code to fuzz, not necessarily a parser: it
 /// has a name, a function that returns sample inputs, and a function that checks one input.
@@ -154,7 +154,7 @@ fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), S
     };
     match store.execute(
         GROUP,
-        &mut records_trusted(&records).flatten(),
+        &mut records_without_checksum_check(&records).flatten(),
         mode,
         &mut Vec::new(),
     ) {
@@ -246,7 +246,7 @@ fn sample_store() -> Store {
     store
         .apply(
             GROUP,
-            &mut records_trusted(&record).flatten(),
+            &mut records_without_checksum_check(&record).flatten(),
             mode,
             &mut Vec::new(),
         )

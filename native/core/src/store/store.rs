@@ -95,7 +95,7 @@ pub struct Store {
     pub(super) cached_digest: Mutex<Option<CachedDigest>>,
     pub(super) deletions_since_flush: AtomicU32,
     pub(super) bytes_since_flush: AtomicU64,
-    /// RocksDB's super version number as of the last `refresh_flushed_indexes`. Each flush changes
+    /// RocksDB's super version number as of the last `reload_flushed_indexes_if_stale`. Each flush changes
     /// the number, so it shows whether there has been a flush since then.
     pub(super) checked_super_version: AtomicU64,
     limits: StoreLimits,
@@ -129,7 +129,7 @@ impl Store {
                 rows,
                 // The write that orphaned the rows is durable, so a crash cannot make them needed
                 // again.
-                is_disowning_flushed: true,
+                is_durably_orphaned: true,
             });
         }
         let apply_states = ApplyStates::default();
@@ -198,7 +198,7 @@ impl Store {
     }
 
     /// Returns the applied index that would survive a crash, as last seen by `open`, `flush` or
-    /// `refresh_flushed_indexes`. Does no I/O.
+    /// `reload_flushed_indexes_if_stale`. Does no I/O.
     pub fn flushed_index(&self, group: u32) -> u64 {
         self.published
             .lock()
@@ -242,7 +242,7 @@ impl Store {
             descriptor: &state.descriptor,
             mode,
             limits: self.limits,
-            has_unwritten_batch: state.closed_index > self.applied(group).index,
+            has_unwritten_closed_batch: state.closed_index > self.applied(group).index,
         };
         let results_start = results.len();
         let savepoint = state.open_batch.begin();

@@ -217,7 +217,7 @@ impl Wal {
         let mut state = self.shared.state.lock();
         if let Some(group) = state.groups.get_mut(&group) {
             group.release_through(index);
-            state.release_requested = true;
+            state.retire_requested = true;
             self.shared.wake_writer.notify_one();
         }
     }
@@ -282,7 +282,7 @@ impl Wal {
 
     /// Like `set_repaired`, for a group that has been removed. A new group with the same id then
     /// starts undamaged. Blocks. An `Io` error is not fatal for the WAL.
-    pub fn clear_damage(&self, group_id: u32) -> Result<(), WalError> {
+    pub fn clear_removed_group_damage(&self, group_id: u32) -> Result<(), WalError> {
         remove_group::clear_damage(&self.shared, group_id)
     }
 

@@ -39,7 +39,7 @@ pub fn open(
     // The random `salt` makes the names of quarantined files unique.
     let repair_options = (&options.repair_groups[..], options.salt);
     let (Recovered { mut state, writer }, repair_state) =
-        repair::open(&*fs, dir, list_segments, repair_options)?;
+        repair::recover_or_repair(&*fs, dir, list_segments, repair_options)?;
     // Cache the space that all groups' Raft configurations take in a checkpoint.
     state.total_conf_item_bytes = state.sum_conf_item_bytes();
     let file_names = list_files()?;

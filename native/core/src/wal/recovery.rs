@@ -77,7 +77,7 @@ pub fn recover(
             needs_mark: false,
             is_resource_exhausted: false,
             rewrite: RewriteState::Inactive,
-            last_progress_marker: 0,
+            change_count_at_last_rewrite: 0,
         };
         return Ok(Recovered {
             state: State {
@@ -176,7 +176,7 @@ pub fn recover(
         needs_mark: false,
         is_resource_exhausted: false,
         rewrite: RewriteState::Inactive,
-        last_progress_marker: 0,
+        change_count_at_last_rewrite: 0,
     };
     Ok(Recovered {
         state: State {

@@ -345,7 +345,7 @@ fn copy_durably(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalEr
 /// `known_groups` lists the groups that the caller knows to exist. An empty list disables repair,
 /// so that a corruption is an error. After a repair, these groups are reported as damaged, along
 /// with all groups found in the WAL. `repair_id` makes the names of quarantined files unique.
-pub fn open(
+pub fn recover_or_repair(
     fs: &dyn FileSystem,
     dir: &Path,
     list_segments: impl Fn() -> Result<Vec<u64>, WalError>,

@@ -158,8 +158,8 @@ impl SalvageScan {
     /// All groups become inexact if frames may be missing at the end of the WAL: the newest segment
     /// is incomplete, the last seal has no segment after it, or no frame was found from the
     /// corruption onward.
-    pub fn finish(&mut self, intact_end_sequence: u64, is_newest_complete: bool) {
-        if !is_newest_complete || self.ends_with_seal || self.sequence == intact_end_sequence {
+    pub fn finish(&mut self, first_corrupted_sequence: u64, is_newest_complete: bool) {
+        if !is_newest_complete || self.ends_with_seal || self.sequence == first_corrupted_sequence {
             self.exact_votes.clear();
             self.exact_indexes.clear();
         }
@@ -195,7 +195,9 @@ impl SalvageScan {
             if header.kind == FrameKind::Rewrite {
                 return header.frame_bytes(); // a `Rewrite` frame only has copies of older records
             }
-            for view in record::records_trusted(verified.records).map_while(Result::ok) {
+            for view in
+                record::records_without_checksum_check(verified.records).map_while(Result::ok)
+            {
                 self.observe_record(&view.header());
             }
             return header.frame_bytes();
@@ -300,7 +302,7 @@ fn verified_items<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<&'a [u8]>
     let (header_bytes, body) = covered.split_at(FRAME_HEADER_BYTES);
     let (item_bytes, records) = body.split_at(header.items_bytes as usize);
     let mut well_formed = true;
-    let checksums = record::records_trusted(records).map_while(|parsed| {
+    let checksums = record::records_without_checksum_check(records).map_while(|parsed| {
         well_formed = parsed.is_ok();
         Some(parsed.ok()?.checksum())
     });

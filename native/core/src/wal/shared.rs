@@ -68,7 +68,7 @@ impl Shared {
     /// Records whether writes are failing for lack of disk space, quota, file descriptors or
     /// memory, and calls `notify`.
     pub fn set_write_blocked(&self, is_blocked: bool) {
-        self.state.lock().write_blocked = is_blocked;
+        self.state.lock().last_write_failed = is_blocked;
         (self.notify)();
     }
 
@@ -113,7 +113,7 @@ impl Shared {
             bytes: state.bytes(),
             queued_bytes: state.queued_bytes,
             sync_pending_micros,
-            disk_full: state.disk_full || state.write_blocked,
+            disk_full: state.disk_full || state.last_write_failed,
         }
     }
 
@@ -147,7 +147,7 @@ impl Shared {
                 .each_ref()
                 .map(|bucket| bucket.load(Ordering::Relaxed)),
             sync_pending_micros,
-            disk_full: state.disk_full || state.write_blocked,
+            disk_full: state.disk_full || state.last_write_failed,
         }
     }
 }

@@ -160,7 +160,7 @@ pub struct State {
     pub disk_full: bool,
     /// True if the last write to a segment failed with an error that may pass, such as `ENOSPC` or
     /// `ENOMEM`.
-    pub write_blocked: bool,
+    pub last_write_failed: bool,
     pub failure: Option<WalError>,
     pub closing: Option<ShutdownMode>,
     /// Encoded items that are written at the start of the first checkpoint after a corruption.
@@ -169,7 +169,7 @@ pub struct State {
     /// checkpoint as contradicting those frames.
     pub repair_items: Vec<u8>,
     /// True if `Wal::compact` was called since the writer last checked for segments to retire.
-    pub release_requested: bool,
+    pub retire_requested: bool,
     /// True once the writer thread has exited. The preallocator thread then exits too.
     pub writer_ended: bool,
 }
@@ -206,7 +206,7 @@ impl State {
 
     /// Returns a value that changes whenever entries are released or a submission becomes durable.
     /// The sum itself has no meaning.
-    pub fn progress_marker(&self) -> u64 {
+    pub fn log_change_count(&self) -> u64 {
         let released_indexes = self.groups.values().map(|group| group.released_index);
         self.durable_seq + released_indexes.sum::<u64>()
     }

@@ -29,7 +29,7 @@ pub fn parse(batch: Batch) -> Result<ParsedBatch, WalError> {
     let mut records = Vec::new();
     let mut terms = Vec::new();
     let mut offset = 0;
-    for parsed in record::records_trusted(&batch.records) {
+    for parsed in record::records_without_checksum_check(&batch.records) {
         let view = parsed.map_err(|_| WalError::InvalidBatch {
             // The group and the index are unknown.
             group: 0,

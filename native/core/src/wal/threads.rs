@@ -76,14 +76,14 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
         // Exit, sleep or continue. Each arm yields whether the writer was idle for `IDLE_TIMEOUT`.
         idle_timeout_elapsed = match outcome {
             StepOutcome::Progress => false,
-            StepOutcome::Blocked if draining && (state.disk_full || state.write_blocked) => {
+            StepOutcome::Blocked if draining && (state.disk_full || state.last_write_failed) => {
                 return Ok(());
             }
             StepOutcome::Idle if draining && idle_timeout_elapsed => return Ok(()),
             // Skip the timeout when closing, so that the next step writes the final mark frame.
             StepOutcome::Idle if draining => true,
             // The last write failed from resource exhaustion, such as a full disk.
-            StepOutcome::Blocked if state.write_blocked => {
+            StepOutcome::Blocked if state.last_write_failed => {
                 shared.wake_writer.wait_for(&mut state, DISK_FULL_RETRY);
                 false
             }
@@ -97,13 +97,13 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
                 false
             }
             // Sleep unless a write or a request to retire segments arrived during the step.
-            StepOutcome::Idle if state.queue.is_empty() && !state.release_requested => shared
+            StepOutcome::Idle if state.queue.is_empty() && !state.retire_requested => shared
                 .wake_writer
                 .wait_for(&mut state, IDLE_TIMEOUT)
                 .timed_out(),
             StepOutcome::Idle => false,
         };
-        state.release_requested = false;
+        state.retire_requested = false;
     }
 }
 

@@ -176,7 +176,7 @@ pub enum TailRead {
 }
 
 /// Consecutive whole records of one group, in a buffer shared with the WAL. Their checksums are
-/// already verified, so readers may skip that check (`record::records_trusted`).
+/// already verified, so readers may skip that check (`record::records_without_checksum_check`).
 #[derive(Clone)]
 pub struct Chunk {
     pub(super) bytes: Arc<Vec<u8>>,

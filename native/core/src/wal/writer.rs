@@ -91,7 +91,7 @@ pub struct Writer {
     /// The value of `State::log_change_count` when a full disk last triggered a rewrite. The count
     /// grows whenever entries are compacted or written, and another attempt is pointless until
     /// then.
-    pub last_progress_marker: u64,
+    pub change_count_at_last_rewrite: u64,
 }
 
 impl Writer {
@@ -193,9 +193,11 @@ impl Writer {
         if matches!(next_frame, NextFrame::Frame(_)) || state.can_retire_segment(self.segment) {
             return false;
         }
-        let previous_marker =
-            std::mem::replace(&mut self.last_progress_marker, state.progress_marker());
-        if previous_marker != self.last_progress_marker {
+        let previous_count = std::mem::replace(
+            &mut self.change_count_at_last_rewrite,
+            state.log_change_count(),
+        );
+        if previous_count != self.change_count_at_last_rewrite {
             self.rewrite = RewriteState::Due;
         }
         true
@@ -318,7 +320,7 @@ impl Writer {
         let active = self.active.as_mut().expect("a segment must be active");
         let views = records
             .iter()
-            .flat_map(|slice| record::records_trusted(slice));
+            .flat_map(|slice| record::records_without_checksum_check(slice));
         let checksums = views.map(|view| view.expect("submit has validated the record").checksum());
         // The frame's checksum covers the header, the items and the checksum of each record.
         let checksum = layout::commit_checksum(&header, items, checksums);

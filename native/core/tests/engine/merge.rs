@@ -57,7 +57,7 @@ fn read_contents(
     assert_eq!(handle.recovered().len(), 1);
     let info = create_snapshot(handle);
     let name = snapshot_name((GROUP, info.index, info.term));
-    let mut reader = Reader::open_file_with_length(fs, &dir.join("snapshots").join(name)).unwrap();
+    let mut reader = Reader::open_single(fs, &dir.join("snapshots").join(name)).unwrap();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let (mut values, mut others) = (BTreeMap::new(), 0);
     let mut collect_row = |(key, value): (&[u8], &[u8])| {

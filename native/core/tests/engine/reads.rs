@@ -196,7 +196,7 @@ fn a_scan_reads_from_its_pinned_snapshot_until_it_is_closed() {
         b"filler-1"
     );
     assert_eq!(decode_scan_page(&scan(3, 0).2).keys()[0], b"filler-10");
-    handle.close_read_snapshot(page.snapshot).unwrap();
+    handle.close_scan_snapshot(page.snapshot).unwrap();
     assert_eq!(
         scan(4, page.snapshot).1,
         u32::from(ErrorCode::SnapshotLost.wire_code())

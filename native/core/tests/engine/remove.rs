@@ -36,7 +36,7 @@ fn remove(handle: &EngineHandle, group: u32) -> Result<(), EngineError> {
 /// Returns true if only the group's tombstone remains.
 fn is_removed(handle: &EngineHandle, group: u32) -> bool {
     handle.tombstones().unwrap() == [(group, REPLICA_ID)]
-        && handle.descriptor(group).unwrap().is_none()
+        && handle.key_range_and_size(group).unwrap().is_none()
         && handle.durable_log(group).unwrap().last_index == 0
         && handle.latest_snapshot(group).unwrap().is_none()
 }
@@ -229,7 +229,7 @@ fn a_removal_resumed_at_startup_survives_another_power_loss() {
         let handle = open_with_three_groups(&name, &mut scenario);
         handle.remove_group(2, REPLICA_ID, 9).unwrap();
         // Runs until the group is gone from the store, which is before the removal has finished.
-        while handle.descriptor(2).unwrap().is_some() {
+        while handle.key_range_and_size(2).unwrap().is_some() {
             handle.step().unwrap();
         }
         handle.engine().crash(1).unwrap();

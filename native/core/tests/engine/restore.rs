@@ -58,7 +58,7 @@ fn backup() -> Vec<u8> {
 fn snapshot_rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let name = disk_name("rows");
     let file = write_backup_file(&name, bytes);
-    let mut reader = Reader::open_file_with_length(&*memory_files(&name).unwrap(), &file).unwrap();
+    let mut reader = Reader::open_single(&*memory_files(&name).unwrap(), &file).unwrap();
     let mut snapshot_rows = Vec::new();
     loop {
         let is_last_part = reader.verify_next(&mut |_| true).unwrap();

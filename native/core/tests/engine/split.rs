@@ -34,7 +34,7 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
     let handle = open(small_options(&name)).unwrap();
     handle.submit(&[], vec![(2, VOTE)]).unwrap();
     assert!(
-        handle.descriptor(GROUP).unwrap().is_none()
+        handle.key_range_and_size(GROUP).unwrap().is_none()
             && handle.take_split_children().unwrap().is_empty()
     );
     let mut scenario = SplitScenario::new(/* flushes */ false);
@@ -79,7 +79,7 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
         (VOTE.term, VOTE.vote),
         "the earlier vote is kept"
     );
-    let (range, _) = handle.descriptor(2).unwrap().unwrap();
+    let (range, _) = handle.key_range_and_size(2).unwrap().unwrap();
     assert_eq!((&range.start[..], &range.end[..]), (&b"h"[..], &b""[..]));
 
     scenario.run(&handle, &mut acknowledged_indexes).unwrap();
@@ -263,11 +263,11 @@ fn snapshots_of_split_children_can_be_installed_on_another_node() {
         install_snapshot(&target, &info);
         assert_eq!(target.digest(group).unwrap(), handle.digest(group).unwrap());
         assert_eq!(
-            target.descriptor(group).unwrap().unwrap().0,
-            handle.descriptor(group).unwrap().unwrap().0
+            target.key_range_and_size(group).unwrap().unwrap().0,
+            handle.key_range_and_size(group).unwrap().unwrap().0
         );
     }
-    assert!(target.descriptor(GROUP).unwrap().is_none());
+    assert!(target.key_range_and_size(GROUP).unwrap().is_none());
     close(target);
     let target = open(second_node_options(&target_disk)).unwrap();
     assert_eq!(target.digest(2).unwrap(), handle.digest(2).unwrap());

@@ -104,7 +104,7 @@ fn a_written_snapshot_reads_back_unchanged() {
     assert_eq!(found, header(1));
     assert_eq!(rows, (0..25).map(|i| row(i, 100)).collect::<Vec<_>>());
     assert_eq!((summary.chunks, summary.rows), (3, 25));
-    let reader = Reader::open_file_with_length(&fs, Path::new(FILE)).unwrap();
+    let reader = Reader::open_single(&fs, Path::new(FILE)).unwrap();
     // The header, 3 chunks and the trailer are parts 0 to 4.
     let mut whole = Vec::new();
     for number in 0..reader.part_count() {
@@ -244,7 +244,7 @@ fn missing_reordered_or_foreign_parts_are_detected() {
     let fs = disk();
     let split_into_parts = |bytes: &[u8]| {
         replace_file(&fs, bytes);
-        let reader = Reader::open_file_with_length(&fs, Path::new(FILE)).unwrap();
+        let reader = Reader::open_single(&fs, Path::new(FILE)).unwrap();
         (0..reader.part_count())
             .map(|number| {
                 let mut part = Vec::new();

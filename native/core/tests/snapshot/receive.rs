@@ -37,7 +37,7 @@ fn sample_snapshot(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
         writer.end_chunk().unwrap();
     }
     writer.finish(&fs).unwrap();
-    let reader = Reader::open_file_with_length(&fs, path).unwrap();
+    let reader = Reader::open_single(&fs, path).unwrap();
     let parts = (0..reader.part_count()).map(|number| {
         let mut part = Vec::new();
         reader.read_part(number, &mut part).unwrap();

@@ -62,7 +62,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
     assert_eq!(store.flushed_index(GROUP), 1);
     apply(&store, &second);
     // Updates `flushed_index` after any flush that RocksDB started itself.
-    store.refresh_flushed_indexes().unwrap();
+    store.reload_flushed_indexes_if_stale().unwrap();
     assert_eq!(
         (store.applied(GROUP).index, store.flushed_index(GROUP)),
         (2, 1)
@@ -96,7 +96,7 @@ fn a_background_flush_advances_the_flushed_index() {
     }
     // The last memtable may never fill up, so wait only for the first flush.
     wait_until(|| {
-        store.refresh_flushed_indexes().unwrap();
+        store.reload_flushed_indexes_if_stale().unwrap();
         store.flushed_index(GROUP) > 0
     });
     let flushed = store.flushed_index(GROUP);

@@ -89,7 +89,7 @@ impl SplitScenario {
             let mut is_done = true;
             for group in 1..=3 {
                 // Groups 2 and 3 exist only once their split entry has been applied.
-                if group == 1 || handle.descriptor(group)?.is_some() {
+                if group == 1 || handle.key_range_and_size(group)?.is_some() {
                     is_done &= !self.advance(handle, group, acknowledged)?;
                 }
             }

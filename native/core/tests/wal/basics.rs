@@ -11,7 +11,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use eraft_core::record::{self, records, records_trusted};
+use eraft_core::record::{self, records, records_without_checksum_check};
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
 
@@ -124,7 +124,7 @@ fn records_are_readable_before_they_are_durable_and_after_eviction() {
     assert_eq!(last, 59);
     let found: Vec<u64> = chunks
         .iter()
-        .flat_map(|c| records_trusted(c).map(|r| r.unwrap().header().index))
+        .flat_map(|c| records_without_checksum_check(c).map(|r| r.unwrap().header().index))
         .collect();
     assert_eq!(found, [58, 59]);
 }

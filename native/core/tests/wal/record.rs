@@ -105,6 +105,6 @@ fn iteration_stops_after_the_first_invalid_record() {
     bytes[64 + 56] ^= 1;
     let found: Vec<bool> = records(&bytes).map(|r| r.is_ok()).collect();
     assert_eq!(found, [true, false]);
-    // `records_trusted` skips the checksums.
-    assert_eq!(records_trusted(&bytes).count(), 3);
+    // `records_without_checksum_check` skips the checksums.
+    assert_eq!(records_without_checksum_check(&bytes).count(), 3);
 }

@@ -190,7 +190,7 @@ impl ApplyQueue {
     /// first, so that one write covers both.
     pub(super) fn take_work(&self) -> Option<Work<'_>> {
         let state = &mut *self.state.lock();
-        if !state.has_work() {
+        if !state.has_runnable_work() {
             state.is_draining = !state.jobs.is_empty() || !state.pending_writes.is_empty();
             return None;
         }
@@ -269,7 +269,7 @@ impl ApplyQueue {
     /// Sleeps until there may be work.
     pub(super) fn wait_for_work(&self, stopped: impl Fn() -> bool) {
         let mut state = self.state.lock();
-        if !state.has_work() && !stopped() {
+        if !state.has_runnable_work() && !stopped() {
             self.wake.wait(&mut state);
         }
     }
@@ -332,7 +332,7 @@ impl State {
 
     /// Returns true if the apply thread can make progress. It cannot during an inline write, which
     /// excludes other writes and leaves RocksDB stale for execute jobs.
-    fn has_work(&self) -> bool {
+    fn has_runnable_work(&self) -> bool {
         !self.is_writing()
             && self
                 .next_write_position()

@@ -167,11 +167,11 @@ fn read_and_execute(
     };
     if let Some((chunks, _)) = core.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
         let bytes = chunks.iter().map(|chunk| chunk.len()).sum();
-        // A record is one encoded log entry. `records_trusted` does not verify their checksums
+        // A record is one encoded log entry. `records_without_checksum_check` does not verify their checksums
         // again.
         let mut records = chunks
             .iter()
-            .flat_map(|chunk| record::records_trusted(chunk))
+            .flat_map(|chunk| record::records_without_checksum_check(chunk))
             .map_while(Result::ok);
         return Ok((
             execute_records(core, group, from, &mut records, mode, results)?,
@@ -185,7 +185,7 @@ fn read_and_execute(
         .wal
         .read(group, from, job.to, EXECUTE_BYTES_MAX)
         .map_err(|error| classify_wal_error(group, from, &error))?;
-    let mut records = record::records_trusted(&chunk).map_while(Result::ok);
+    let mut records = record::records_without_checksum_check(&chunk).map_while(Result::ok);
     Ok((
         execute_records(core, group, from, &mut records, mode, results)?,
         chunk.len(),

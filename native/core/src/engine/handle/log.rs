@@ -35,8 +35,8 @@ impl EngineHandle {
                 ));
             }
             let mut last_indexes: Vec<(Arc<Group>, u64)> = Vec::new();
-            // `records_trusted` does not check checksums. They were computed or verified earlier.
-            for record_view in record::records_trusted(records) {
+            // `records_without_checksum_check` does not check checksums. They were computed or verified earlier.
+            for record_view in record::records_without_checksum_check(records) {
                 let header = record_view
                     .map_err(|e| EngineError::bad_request(e.to_string()))?
                     .header();
@@ -170,7 +170,7 @@ impl EngineHandle {
         self.with_healthy_core(|core| {
             // A group counts as damaged after a suspected rollback or after WAL corruption. Clear
             // both causes.
-            core.mark_repaired(group)?;
+            core.clear_rollback_suspicion(group)?;
             core.wal.set_repaired(group).map_err(|error| {
                 let is_resource_exhausted = error.is_resource_exhausted();
                 let code = if is_resource_exhausted {

@@ -274,7 +274,7 @@ impl EngineHandle {
     }
 
     /// Releases a read snapshot that a scan has kept open for its later pages.
-    pub fn close_read_snapshot(&self, snapshot_id: u64) -> Result<(), EngineError> {
+    pub fn close_scan_snapshot(&self, snapshot_id: u64) -> Result<(), EngineError> {
         self.with_core(|core| {
             core.store.close_scan_snapshot(snapshot_id);
             Ok(())
@@ -332,7 +332,7 @@ impl EngineHandle {
 
     /// Returns the group's key range and its approximate size on disk, or `None` if the group has
     /// no state on this node.
-    pub fn descriptor(&self, group: u32) -> Result<Option<(KeyRange, u64)>, EngineError> {
+    pub fn key_range_and_size(&self, group: u32) -> Result<Option<(KeyRange, u64)>, EngineError> {
         self.with_core(|core| Ok(core.store.key_range_and_size(group)))
     }
 

@@ -90,7 +90,7 @@ impl Catalog {
             let Some(key) = snapshot_key_from_name(name) else {
                 continue;
             };
-            match Reader::open_file_with_length(fs, &path) {
+            match Reader::open_single(fs, &path) {
                 Ok(reader) if key_of(reader.header()) == key => {
                     catalog.add(reader);
                 }

@@ -195,7 +195,7 @@ fn finish(core: &Core, task: CreateTask) -> Result<(), EngineError> {
     let path = snapshot_path(&core.dir, (header.group, header.index, header.term));
     let finished = writer
         .finish(fs)
-        .and_then(|_| Reader::open_file_with_length(fs, &path));
+        .and_then(|_| Reader::open_single(fs, &path));
     match finished {
         Ok(reader) => {
             // The catalog lists the snapshot files. Adding this one unlists the group's older ones,

@@ -122,7 +122,7 @@ fn prepare(
     let (group, index, _) = key;
     reject_if_stale(core, group, index)?;
     let path = snapshot_path(&core.dir, key);
-    let reader = Reader::open_file_with_length(&*core.fs, &path)
+    let reader = Reader::open_single(&*core.fs, &path)
         .map_err(|error| handle_read_error(core, key, &error))?;
     let header = reader.header();
     let conf = conf.unwrap_or_else(|| (header.conf_index, header.conf.clone()));

@@ -163,11 +163,9 @@ fn finish_or_keep(
     let next = receiver.next_part();
     if receiver.is_done() {
         let Announcement { index, term, .. } = *receiver.announcement();
-        let reader = Reader::open_file_with_length(
-            &*core.fs,
-            &snapshot_path(&core.dir, (group, index, term)),
-        )
-        .map_err(|e| snapshot_error(&e))?;
+        let reader =
+            Reader::open_single(&*core.fs, &snapshot_path(&core.dir, (group, index, term)))
+                .map_err(|e| snapshot_error(&e))?;
         core.snapshots.receiving.lock().remove(&group);
         // Adding the snapshot drops the group's older, unused ones from the catalog. Their files
         // are then deleted.

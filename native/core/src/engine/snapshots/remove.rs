@@ -133,9 +133,9 @@ fn advance(
             // A removed log needs no repair, so clear both marks that it may have lost entries: WAL
             // corruption, and the suspicion that the data directory is an older copy.
             core.wal
-                .clear_damage(group)
+                .clear_removed_group_damage(group)
                 .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
-            core.mark_repaired(group)?;
+            core.clear_rollback_suspicion(group)?;
             // Again, because a snapshot may have been received since the first stage.
             drop_snapshots(core, worker, group)?;
             Stage::Finish

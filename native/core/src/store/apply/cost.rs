@@ -103,7 +103,7 @@ impl CostBudget {
     }
 
     /// Fails with `Busy` if the call has exceeded the inline budget.
-    pub(in crate::store) fn check_inline(&self) -> Result<(), StoreError> {
+    pub(in crate::store) fn check_nonblocking_limit(&self) -> Result<(), StoreError> {
         self.check_below(INLINE_BYTES_MAX)
     }
 

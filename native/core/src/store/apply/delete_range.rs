@@ -90,7 +90,7 @@ impl Executor<'_> {
         // The scan cannot run while earlier writes have left the overlay but not yet reached
         // RocksDB. Its duration is unknown, so it also cannot run on a thread that must not block
         // (`no_slowdown`). The caller retries after `Busy`.
-        if self.context.has_unwritten_batch || self.context.mode.no_slowdown {
+        if self.context.has_unwritten_closed_batch || self.context.mode.no_slowdown {
             return Err(StoreError::Busy);
         }
         // `trim` also replaces an empty `end` with a bound above all keys.
@@ -120,7 +120,7 @@ impl Executor<'_> {
                 Ordering::Less
             },
             limit: limit.unwrap_or(keys_max_without_limit + 1), // one extra key detects an overflow
-            record_first_write: self.record_first_write,
+            first_write_of_record: self.first_write_of_record,
             time: self.time,
             budget: &mut self.budget,
         };
@@ -144,7 +144,7 @@ struct KeyMerger<'m, 'o> {
     limit: usize,
     /// The overlay numbers its writes in order. This is the position of the first write of the
     /// current record (Raft log entry).
-    record_first_write: usize,
+    first_write_of_record: usize,
     /// The current log time (the replicated clock). Keys that have expired by then are skipped.
     time: u64,
     budget: &'m mut CostBudget,
@@ -175,7 +175,7 @@ impl<'o> KeyMerger<'_, 'o> {
                 // Charge for skipping a deleted key only if this record deleted it. All replicas
                 // must charge the same, and on some of them older deletions have already left the
                 // overlay.
-                if !is_live && position >= self.record_first_write {
+                if !is_live && position >= self.first_write_of_record {
                     self.budget.charge_skipped_key(key);
                 }
                 is_live.then_some(key)

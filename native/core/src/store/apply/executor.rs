@@ -48,7 +48,7 @@ pub(in crate::store) struct ExecutionContext<'a> {
     pub(in crate::store) limits: StoreLimits,
     /// True while the previous apply batch is closed but not yet written. RocksDB then lacks that
     /// batch's changes, and must not be read.
-    pub(in crate::store) has_unwritten_batch: bool,
+    pub(in crate::store) has_unwritten_closed_batch: bool,
 }
 
 /// The state of one call of `Store::execute`.
@@ -60,11 +60,11 @@ pub(in crate::store) struct Executor<'a> {
     pub(in crate::store) budget: CostBudget,
     /// The position of the current record's first write in `open_batch.overlay`, the list of writes
     /// to client keys.
-    pub(in crate::store) record_first_write: usize,
+    pub(in crate::store) first_write_of_record: usize,
     /// A cross-shard command temporarily adds copies of other shards' keys to `open_batch.overlay`
     /// (see `txn/cross_shard.rs`). This is the position of the first copy, or `usize::MAX` outside
     /// such a command.
-    pub(in crate::store) imported_first_write: usize,
+    pub(in crate::store) first_imported_write: usize,
     /// The log time of the current record: the replicated clock, in ms, that decides expiry.
     pub(in crate::store) time: u64,
     pub(in crate::store) term: u64,
@@ -84,8 +84,8 @@ impl<'a> Executor<'a> {
             open_batch,
             result_builder: ResultBuilder::default(),
             budget: CostBudget::default(),
-            record_first_write: 0,
-            imported_first_write: usize::MAX,
+            first_write_of_record: 0,
+            first_imported_write: usize::MAX,
             time: 0,
             term: 0,
             change_log_bytes: 0,
@@ -115,7 +115,7 @@ impl<'a> Executor<'a> {
     ) -> Result<(), StoreError> {
         let header = record.header();
         self.check_log_position(&header)?;
-        self.record_first_write = self.open_batch.overlay.writes().len();
+        self.first_write_of_record = self.open_batch.overlay.writes().len();
         // Log time never goes backwards, even if `header.time` does, so expired keys cannot
         // reappear. `NUMBER_MAX` is the largest integer that JavaScript represents exactly.
         self.time = header

@@ -94,14 +94,14 @@ impl<'a> Executor<'a> {
         if self.context.mode.no_slowdown {
             // A thread that must not block may do only a small amount of work. Beyond that, fail
             // with `Busy`.
-            self.budget.check_inline()?;
+            self.budget.check_nonblocking_limit()?;
         }
         if let Some(position) = overlay_position {
             return Ok(CurrentValue::InOverlay(position));
         }
         // The previous overlay is still being written to RocksDB, so its writes are visible in
         // neither place.
-        if self.context.has_unwritten_batch {
+        if self.context.has_unwritten_closed_batch {
             return Err(StoreError::Busy);
         }
         self.key_buffer.clear();
@@ -119,13 +119,13 @@ impl<'a> Executor<'a> {
     }
 
     /// Like `current`, but charges the value's length to the cost budget, unless the current record
-    /// wrote the value. That record's writes are at overlay positions from `record_first_write` on.
+    /// wrote the value. That record's writes are at overlay positions from `first_write_of_record` on.
     pub(in crate::store) fn read_and_charge(
         &mut self,
         key: &[u8],
     ) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current(key)?;
-        if !matches!(current, CurrentValue::InOverlay(position) if position >= self.record_first_write)
+        if !matches!(current, CurrentValue::InOverlay(position) if position >= self.first_write_of_record)
         {
             let entry = current.entry(&self.open_batch.overlay);
             self.budget
@@ -139,7 +139,7 @@ impl<'a> Executor<'a> {
     pub(in crate::store) fn is_appended_by_this_record(&self, current: &CurrentValue<'a>) -> bool {
         match current {
             CurrentValue::InOverlay(position) => {
-                *position >= self.record_first_write
+                *position >= self.first_write_of_record
                     && matches!(
                         self.open_batch.overlay.writes()[*position].value,
                         Value::Buffer { .. }

@@ -107,7 +107,7 @@ impl<'a> Executor<'a> {
         }
         // The results may be in an earlier RocksDB write that has not finished. The caller retries
         // after `Busy`.
-        if self.context.has_unwritten_batch {
+        if self.context.has_unwritten_closed_batch {
             return Err(StoreError::Busy);
         }
         let stored = self.context.database.session_result(

@@ -70,12 +70,12 @@ impl Store {
     /// clients.
     pub fn write_all(&self, groups: &[u32], no_slowdown: bool) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        self.write_closed(writer, no_slowdown)?;
+        self.write_closed_batches(writer, no_slowdown)?;
         writer.write_batch.start();
         for group in groups {
             self.close_apply_batch(*group, writer);
         }
-        self.write_closed(writer, no_slowdown)
+        self.write_closed_batches(writer, no_slowdown)
     }
 
     /// Closes the group's open apply batch, unless it is empty, and adds its writes to the write
@@ -163,7 +163,7 @@ impl Store {
     }
 
     /// Writes and publishes the closed apply batches, if there are any.
-    pub(in crate::store) fn write_closed(
+    pub(in crate::store) fn write_closed_batches(
         &self,
         writer: &mut Writer,
         no_slowdown: bool,

@@ -14,7 +14,7 @@ const DELETIONS_MAX: u32 = 32 * 1024;
 impl Store {
     /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
     /// so do not call it on the JavaScript thread.
-    pub fn refresh_flushed_indexes(&self) -> Result<(), StoreError> {
+    pub fn reload_flushed_indexes_if_stale(&self) -> Result<(), StoreError> {
         // RocksDB's super version number changes with each flush.
         let version = self.database.super_version();
         if version == self.checked_super_version.load(Ordering::Relaxed) {
@@ -28,7 +28,13 @@ impl Store {
     /// Reads the flushed indexes from the table files, and copies them into `published`, the
     /// in-memory group state that readers see.
     pub(in crate::store) fn reload_flushed_indexes(&self) -> Result<(), StoreError> {
-        let groups: Vec<u32> = self.published.lock().unflushed.iter().copied().collect();
+        let groups: Vec<u32> = self
+            .published
+            .lock()
+            .unflushed_groups
+            .iter()
+            .copied()
+            .collect();
         for group in groups {
             let flushed = self.database.flushed_index(group)?;
             let mut published = self.published.lock();
@@ -37,7 +43,7 @@ impl Store {
             };
             published_group.flushed_index = published_group.flushed_index.max(flushed);
             if published_group.flushed_index >= published_group.applied.index {
-                published.unflushed.remove(&group);
+                published.unflushed_groups.remove(&group);
             }
         }
         Ok(())

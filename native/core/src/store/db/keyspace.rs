@@ -24,7 +24,7 @@ pub(in crate::store) struct Garbage {
     pub(in crate::store) rows: Option<RowRange>,
     /// True if the write by which the group gave up these rows has been flushed to disk. Until
     /// then, a crash may undo that write, and the group would need the rows again.
-    pub(in crate::store) is_disowning_flushed: bool,
+    pub(in crate::store) is_durably_orphaned: bool,
 }
 
 /// Allocates keyspace ids, and queues garbage for deletion.
@@ -60,7 +60,7 @@ impl Keyspaces {
 
     /// Removes and returns garbage that no reader needs. A whole keyspace must wait until it has no
     /// readers, because it is deleted by removing its SST files. Before that, the caller flushes
-    /// unless `is_disowning_flushed` is set. A range of rows need not wait, because deleted rows
+    /// unless `is_durably_orphaned` is set. A range of rows need not wait, because deleted rows
     /// stay visible to existing RocksDB snapshots.
     pub(in crate::store) fn take_deletable_garbage(&mut self) -> Option<Garbage> {
         let is_deletable = |garbage: &Garbage| {

@@ -136,7 +136,7 @@ impl ExpiryIndex {
     pub(in crate::store) fn check_in(
         &mut self,
         first: &Key,
-        merged_due: u64,
+        due_if_merged: u64,
         new_spans: Vec<(Key, u64)>,
     ) {
         let due_added_during_scan = self.spans.remove(first).unwrap_or(NEVER);
@@ -145,7 +145,7 @@ impl ExpiryIndex {
         for (key, due) in new_spans {
             self.set_span(key, due.min(due_added_during_scan));
         }
-        self.lower_due_time(first, merged_due.min(due_added_during_scan));
+        self.lower_due_time(first, due_if_merged.min(due_added_during_scan));
         // A search checks in all of its spans under one lock, so the first check-in can reset this.
         self.checked_out_due = NEVER;
     }

@@ -74,8 +74,8 @@ impl Store {
         // is still checked out.
         scanned_spans.sort_by(|(a, _), (b, _)| a.cmp(b));
         let mut index = apply_state.expiry_index.lock();
-        for (first, (merged_due, new_spans)) in scanned_spans {
-            index.check_in(&first, merged_due, new_spans);
+        for (first, (due_if_merged, new_spans)) in scanned_spans {
+            index.check_in(&first, due_if_merged, new_spans);
         }
         search.finish(out);
         outcome

@@ -25,7 +25,7 @@ pub(in crate::store) struct PublishedState {
     pub(in crate::store) split_children: Vec<SplitChild>,
     /// The groups whose applied index may be ahead of their flushed index, which is the index that
     /// would survive a crash.
-    pub(in crate::store) unflushed: FxHashSet<u32>,
+    pub(in crate::store) unflushed_groups: FxHashSet<u32>,
     /// Allocates keyspaces (numeric prefixes of RocksDB keys). Also queues the deletion of rows
     /// (RocksDB keys with their values) that no group owns any more.
     pub(in crate::store) keyspaces: Keyspaces,
@@ -105,14 +105,14 @@ impl PublishedState {
         } = written_batch;
         let published_group = self.groups.entry(group).or_default();
         (published_group.descriptor, published_group.applied) = (descriptor, applied);
-        self.unflushed.insert(group);
+        self.unflushed_groups.insert(group);
         match split_off {
             None => {}
             // The entries split the group, but this node already has or once had a replica of the
             // new group. So the rows that were split off are not needed.
             Some(SplitOff::Discarded(keyspace, ranges)) => {
                 for rows in ranges {
-                    self.discard_rows(&keyspace, rows, /* is_disowning_flushed */ false);
+                    self.discard_rows(&keyspace, rows, /* is_durably_orphaned */ false);
                 }
             }
             Some(SplitOff::NewGroup(descriptor, child)) => {
@@ -122,21 +122,21 @@ impl PublishedState {
                     flushed_index: 0,
                 };
                 self.groups.insert(child.group, published_group);
-                self.unflushed.insert(child.group);
+                self.unflushed_groups.insert(child.group);
                 self.split_children.push(child);
             }
         }
     }
 
     /// Schedules the deletion of rows that a group no longer owns. If no other group uses their
-    /// keyspace, the whole keyspace is deleted. `is_disowning_flushed` is true if the write by
+    /// keyspace, the whole keyspace is deleted. `is_durably_orphaned` is true if the write by
     /// which the group gave up the rows is flushed to disk. Until then, a crash could undo that
     /// write.
     pub(in crate::store) fn discard_rows(
         &mut self,
         keyspace: &Keyspace,
         rows: RowRange,
-        is_disowning_flushed: bool,
+        is_durably_orphaned: bool,
     ) {
         let mut groups = self.groups.values();
         let is_shared =
@@ -144,7 +144,7 @@ impl PublishedState {
         self.keyspaces.add_garbage(Garbage {
             keyspace: keyspace.clone(),
             rows: is_shared.then_some(rows),
-            is_disowning_flushed,
+            is_durably_orphaned,
         });
     }
 
@@ -156,17 +156,17 @@ impl PublishedState {
         self.discard_rows(
             &descriptor.session_keyspace,
             sessions,
-            /* is_disowning_flushed */ true,
+            /* is_durably_orphaned */ true,
         );
         self.discard_rows(
             &descriptor.data_keyspace,
             data,
-            /* is_disowning_flushed */ true,
+            /* is_durably_orphaned */ true,
         );
         self.discard_rows(
             &descriptor.data_keyspace,
             timers,
-            /* is_disowning_flushed */ true,
+            /* is_durably_orphaned */ true,
         );
     }
 }

@@ -24,9 +24,9 @@ impl Store {
     /// Call `finish_removal` after deleting the log. After an error, call `remove` again.
     pub fn remove(&self, group: u32, replica_id: u64) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        // `write_closed` writes executed log entries that are still waiting to go to RocksDB. If
+        // `write_closed_batches` writes executed log entries that are still waiting to go to RocksDB. If
         // they were written after the removal, they could recreate the group.
-        self.write_closed(writer, /* no_slowdown */ false)?;
+        self.write_closed_batches(writer, /* no_slowdown */ false)?;
         let previous = self.published.lock().tombstones.get(&group).copied();
         let tombstone = Tombstone {
             replica_id: replica_id.max(previous.map_or(0, |tombstone| tombstone.replica_id)),
@@ -50,7 +50,7 @@ impl Store {
         self.apply_states.remove(group);
         let mut published = self.published.lock();
         published.tombstones.insert(group, tombstone);
-        published.unflushed.remove(&group);
+        published.unflushed_groups.remove(&group);
         published
             .split_children
             .retain(|child| child.group != group);

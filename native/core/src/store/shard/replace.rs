@@ -81,7 +81,7 @@ impl Store {
             rows: None,
             // `true` skips the flush before the deletion. None is needed, because no group ever
             // owned these rows.
-            is_disowning_flushed: true,
+            is_durably_orphaned: true,
         });
     }
 
@@ -106,7 +106,7 @@ impl Store {
         let must_write_first =
             |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
         if writer.closed_batches.iter().any(must_write_first) {
-            self.write_closed(writer, /* no_slowdown */ false)?;
+            self.write_closed_batches(writer, /* no_slowdown */ false)?;
         }
         let StagedState {
             data_keyspace,
@@ -223,7 +223,7 @@ impl Store {
         // `delete_keyspace` deletes table files, which a crash does not undo. So the write by which
         // the group gave up ("disowned") the keyspace must be flushed first, or a crash could
         // restore a group state that refers to those files.
-        if !garbage.is_disowning_flushed {
+        if !garbage.is_durably_orphaned {
             self.flush_memtables()?;
         }
         self.database.delete_keyspace(garbage.keyspace.id())

@@ -18,7 +18,7 @@
 //!          removed it. The parent gives up the keys regardless.
 //! Assumes: `Store::execute` fails with `Busy` after a split until the split is written. Group
 //!          states are created and deleted only under the `writer` lock, and only after any pending
-//!          write that could create the same group has finished (`write_closed`).
+//!          write that could create the same group has finished (`write_closed_batches`).
 //! Tested:  tests/store/split.rs; tests/engine/split.rs, which simulates a power failure at every
 //!          file operation.
 

@@ -79,8 +79,8 @@ impl TxnLocks {
     pub(in crate::store) fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
         let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
         // Build the results for the caller, but do not store them in a client session.
-        let (is_enabled, has_session) = (true, false);
-        results.begin_batch(is_enabled, has_session, batch.header_count());
+        let (builds_results, has_session) = (true, false);
+        results.begin_batch(builds_results, has_session, batch.header_count());
         while let Some(command) = commands.next() {
             let with_sub_commands = std::iter::once(command)
                 .chain(commands.by_ref().take(command.sub_command_count.into()));
@@ -108,7 +108,7 @@ impl Executor<'_> {
     ) -> Result<(), StoreError> {
         let savepoint = self.open_batch.data_and_timers_savepoint();
         // The staged values begin at this position in the overlay (see `can_access`).
-        self.imported_first_write = self.open_batch.overlay.writes().len();
+        self.first_imported_write = self.open_batch.overlay.writes().len();
         let with_sub_commands = std::iter::once(*command)
             .chain(sub_commands.clone().take(command.sub_command_count.into()));
         let bytes_before = self.open_batch.overlay.memory_bytes();
@@ -137,13 +137,13 @@ impl Executor<'_> {
         }
         let writes = self.encode_writes_since(command_first_write);
         self.open_batch.undo_data_and_timers(savepoint);
-        self.imported_first_write = usize::MAX;
+        self.first_imported_write = usize::MAX;
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
-        // `no_slowdown` is set on a thread that must not block. There, `check_inline` fails with
+        // `no_slowdown` is set on a thread that must not block. There, `check_nonblocking_limit` fails with
         // `Busy` if the work was too expensive, and the entry is retried on another thread.
         match self.context.mode.no_slowdown {
-            true => self.budget.check_inline(),
+            true => self.budget.check_nonblocking_limit(),
             false => Ok(()),
         }
     }
@@ -157,7 +157,7 @@ impl Executor<'_> {
                 .open_batch
                 .overlay
                 .find(key)
-                .is_some_and(|position| position >= self.imported_first_write),
+                .is_some_and(|position| position >= self.first_imported_write),
         }
     }
 

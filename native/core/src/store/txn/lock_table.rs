@@ -78,7 +78,7 @@ impl TxnLock {
         keys: impl Iterator<Item = &'k [u8]>,
     ) -> Option<TxnLock> {
         let mut bytes = Vec::new();
-        keys.for_each(|key| TxnItem::unread(key).encode_into(&mut bytes));
+        keys.for_each(|key| TxnItem::key_only(key).encode_into(&mut bytes));
         TxnLock::new(/* participant_time */ 0, stage, bytes)
     }
 

@@ -61,7 +61,7 @@ impl Executor<'_> {
         // `no_slowdown` is set on a thread that must not block. If the commands so far have done
         // too much work there, fail with `Busy`, so that another thread retries them.
         if self.context.mode.no_slowdown {
-            self.budget.check_inline()?;
+            self.budget.check_nonblocking_limit()?;
         }
         let result = match command.kind {
             // `budget` also limits the work of one log entry, and `rejection` is set once that

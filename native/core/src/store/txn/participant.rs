@@ -43,7 +43,7 @@ impl Executor<'_> {
                 Some(current) => {
                     TxnItem::from_stored(key, current.stored(&self.open_batch.overlay))
                 }
-                None => TxnItem::unread(key),
+                None => TxnItem::key_only(key),
             };
             if read_set.len() + item.encoded_len() > ITEMS_BYTES_MAX
                 || self.budget.rejection().is_some()

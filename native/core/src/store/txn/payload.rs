@@ -63,7 +63,7 @@ pub(super) struct TxnItem<'p> {
 }
 
 impl<'p> TxnItem<'p> {
-    pub(super) fn unread(key: &'p [u8]) -> TxnItem<'p> {
+    pub(super) fn key_only(key: &'p [u8]) -> TxnItem<'p> {
         TxnItem {
             state: ItemState::Unread,
             cause: 0,
@@ -80,12 +80,12 @@ impl<'p> TxnItem<'p> {
         match stored {
             None => TxnItem {
                 state: ItemState::Absent,
-                ..TxnItem::unread(key)
+                ..TxnItem::key_only(key)
             },
             Some(stored) => TxnItem {
                 state: ItemState::Present,
                 stored,
-                ..TxnItem::unread(key)
+                ..TxnItem::key_only(key)
             },
         }
     }

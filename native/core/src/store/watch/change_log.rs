@@ -25,7 +25,7 @@ use crate::store::db::keys::{
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 
-pub(in crate::store) const PAGE_BYTES: u64 = CHANGE_LOG_PAGE_BYTES as u64;
+pub(in crate::store) const STORED_PAGE_BYTES: u64 = CHANGE_LOG_PAGE_BYTES as u64;
 pub(in crate::store) const CHANGE_HEADER_BYTES: usize = size_of::<ChangeHeader>();
 
 /// The values of `ChangeHeader.kind`.
@@ -132,14 +132,15 @@ pub(in crate::store) fn parse_page(
     row: Option<&[u8]>,
     end: u64,
 ) -> Result<(Option<u64>, &[u8]), StoreError> {
-    let page_start = page_number * PAGE_BYTES;
+    let page_start = page_number * STORED_PAGE_BYTES;
     match row.and_then(|row| row.split_first_chunk()) {
         Some((&first_change_offset, bytes))
-            if bytes.len() as u64 == PAGE_BYTES.min(end - page_start) =>
+            if bytes.len() as u64 == STORED_PAGE_BYTES.min(end - page_start) =>
         {
             let first_change_offset = u64::from(u16::from_le_bytes(first_change_offset));
             Ok((
-                (first_change_offset < PAGE_BYTES).then_some(page_start + first_change_offset),
+                (first_change_offset < STORED_PAGE_BYTES)
+                    .then_some(page_start + first_change_offset),
                 bytes,
             ))
         }
@@ -177,9 +178,9 @@ impl ChangeLog {
             )
         };
         let head = ChangeLogHead::decode(get(&[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
-        let page_number = head.end / PAGE_BYTES;
+        let page_number = head.end / STORED_PAGE_BYTES;
         let row = get(&change_log_page_key(page_number))?;
-        let (first_change_position, tail) = match head.end % PAGE_BYTES {
+        let (first_change_position, tail) = match head.end % STORED_PAGE_BYTES {
             0 => (None, &[][..]),
             _ => parse_page(page_number, row.as_deref(), head.end)?,
         };
@@ -242,7 +243,7 @@ impl ChangeLog {
         if self
             .first_change_positions
             .last()
-            .is_none_or(|last| last / PAGE_BYTES < head.end / PAGE_BYTES)
+            .is_none_or(|last| last / STORED_PAGE_BYTES < head.end / STORED_PAGE_BYTES)
         {
             self.first_change_positions.push(head.end);
         }
@@ -258,7 +259,7 @@ impl ChangeLog {
     pub(in crate::store) fn stop_recording(&mut self) {
         if self.is_recording() {
             // Skip to the next page boundary, so that `floor` is above every issued position.
-            let end = (self.head.end + 1).next_multiple_of(PAGE_BYTES);
+            let end = (self.head.end + 1).next_multiple_of(STORED_PAGE_BYTES);
             self.tail
                 .resize(self.tail.len() + (end - self.head.end) as usize, 0);
             (self.head.floor, self.head.end, self.head.record_until) = (end, end, 0);
@@ -287,25 +288,29 @@ impl ChangeLog {
         if head == old_head {
             return;
         }
-        let (prefix, first_page) = (session_prefix(session_keyspace), head.floor / PAGE_BYTES);
+        let (prefix, first_page) = (
+            session_prefix(session_keyspace),
+            head.floor / STORED_PAGE_BYTES,
+        );
         write_batch.put(
             &prefix,
             &[CHANGE_LOG_HEAD_TAG],
             /* header */ &[],
             head.encode().as_flattened(),
         );
-        for page_number in
-            old_head.floor / PAGE_BYTES..first_page.min(old_head.end.div_ceil(PAGE_BYTES))
+        for page_number in old_head.floor / STORED_PAGE_BYTES
+            ..first_page.min(old_head.end.div_ceil(STORED_PAGE_BYTES))
         {
             write_batch.delete(&prefix, &change_log_page_key(page_number));
         }
-        let pages = (old_head.end / PAGE_BYTES..).zip(self.tail.chunks(CHANGE_LOG_PAGE_BYTES));
+        let pages =
+            (old_head.end / STORED_PAGE_BYTES..).zip(self.tail.chunks(CHANGE_LOG_PAGE_BYTES));
         for (page_number, page) in pages.filter(|(page_number, _)| *page_number >= first_page) {
             let start = self
                 .first_change_positions
-                .binary_search_by_key(&page_number, |start| start / PAGE_BYTES);
+                .binary_search_by_key(&page_number, |start| start / STORED_PAGE_BYTES);
             let start = start.map_or(u16::MAX, |index| {
-                (self.first_change_positions[index] % PAGE_BYTES) as u16
+                (self.first_change_positions[index] % STORED_PAGE_BYTES) as u16
             });
             write_batch.put(
                 &prefix,
@@ -316,7 +321,7 @@ impl ChangeLog {
         }
         // Keep only the last, partly filled page in memory.
         self.first_change_positions = self.first_change_positions.pop().into_iter().collect();
-        self.tail = self.tail[self.tail.len() - (head.end % PAGE_BYTES) as usize..].to_vec();
+        self.tail = self.tail[self.tail.len() - (head.end % STORED_PAGE_BYTES) as usize..].to_vec();
         self.last_batched_head = head;
     }
 }

@@ -17,7 +17,7 @@
 use flatbuffers::FlatBufferBuilder;
 
 use super::change_log::{
-    CHANGE_HEADER_BYTES, Change, ChangeLogHead, PAGE_BYTES, change, parse_page,
+    CHANGE_HEADER_BYTES, Change, ChangeLogHead, STORED_PAGE_BYTES, change, parse_page,
 };
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::command::{ParsedChangeRequest, parse_changes};
@@ -226,7 +226,7 @@ impl<'v> ChangeLogReader<'v> {
         let mut reader = ChangeLogReader {
             snapshot,
             end,
-            buffer_start: position - position % PAGE_BYTES,
+            buffer_start: position - position % STORED_PAGE_BYTES,
             bytes: Vec::new(),
         };
         if position >= end {
@@ -269,7 +269,7 @@ impl<'v> ChangeLogReader<'v> {
         if position + length as u64 > self.end {
             return Err(StoreError::HistoryLost);
         }
-        let offset = (position % PAGE_BYTES) as usize;
+        let offset = (position % STORED_PAGE_BYTES) as usize;
         let consumed_bytes = position - offset as u64 - self.buffer_start;
         self.bytes
             .drain(..self.bytes.len().min(consumed_bytes as usize));
@@ -284,7 +284,7 @@ impl<'v> ChangeLogReader<'v> {
     /// begins in it, if any.
     fn load_next_stored_page(&mut self) -> Result<Option<u64>, StoreError> {
         let prefix = session_prefix(self.snapshot.descriptor().session_keyspace.id());
-        let page_number = (self.buffer_start + self.bytes.len() as u64) / PAGE_BYTES;
+        let page_number = (self.buffer_start + self.bytes.len() as u64) / STORED_PAGE_BYTES;
         let row = self
             .snapshot
             .get(&prefix, &change_log_page_key(page_number))?;
