@@ -7,8 +7,8 @@
  *
  * Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
  * only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
- * `markInitialized`, `setRepaired` and `digest` wait for the disk. Thrown errors have an ERAFT_*
- * name as their `code`.
+ * `markInitialized`, `setRepaired` and `digest` wait for the disk. (Other source files define some
+ * of the methods.) Thrown errors have an ERAFT_* name as their `code`.
  */
 export declare class Engine {
   /**
@@ -22,9 +22,8 @@ export declare class Engine {
   static open(options: EngineOptions, onProgress: () => void): Promise<Engine>
   /**
    * Attaches a worker thread to the open engine that has this `token`. The new handle receives
-   * only the results and responses of its own requests.
-   *
-   * Throws ERAFT_CLOSED if no open engine has this token.
+   * only the command results and storage responses for its own requests. Throws ERAFT_CLOSED if
+   * no open engine has this token.
    */
   static attach(token: number, onProgress: () => void): Engine
   /**
@@ -40,9 +39,9 @@ export declare class Engine {
    */
   static copyMemoryDisk(from: string, to: string): void
   /**
-   * Returns the bytes last passed to `setMembershipRecord` that have reached an in-memory disk.
-   *
-   * Throws ERAFT_DATA_MISSING if the disk has no data directory.
+   * Returns the *membership record* that was last written to the named in-memory disk. It holds
+   * what the node knows about the other nodes (see `setMembershipRecord`). Throws
+   * ERAFT_DATA_MISSING if the disk has no data directory.
    */
   static readMemoryDiskMembership(name: string): Uint8Array
   /**
@@ -71,7 +70,10 @@ export declare class Engine {
   static corruptMemoryDisk(name: string, seed: number): string
   /** Identifies this engine within the process, for `attach`. */
   get token(): number
-  /** Returns the identity of the data directory. */
+  /**
+   * Returns the identity of the data directory. Also returns a random candidate cluster id,
+   * which becomes the cluster's id if this node bootstraps the cluster.
+   */
   identity(): EngineIdentity
   /**
    * Returns the state of each group at the time the directory was opened. Empty for a new
@@ -80,13 +82,14 @@ export declare class Engine {
   groups(): Array<EngineGroup>
   /**
    * Durably clears the `uninitialized` flag, which marks a node that has never voted or
-   * acknowledged an entry. Blocks. Called once, before the node first does so.
+   * acknowledged an entry. Blocks. Called once, before the node's first vote or acknowledgement.
    */
   markInitialized(): void
   /**
-   * Returns the current incarnation, the id of this start of the data directory, as 16
-   * hexadecimal digits. Peers use it to detect a *rollback*: an older copy of the directory was
-   * put back. All zeros if incarnations are not tracked.
+   * Returns the current incarnation as 16 hexadecimal digits. An incarnation is a random id that
+   * the data directory gets each time it is opened. Peers use it to detect a *rollback*: the
+   * replacement of the directory by an older copy. All zeros if the engine's options turn this
+   * tracking off.
    */
   incarnation(): string
   /** Returns true if the id is a past or current incarnation of this data directory. */
@@ -128,9 +131,9 @@ export declare class Engine {
    */
   crash(seed: number): void
   /**
-   * Makes the n-th file operation from now fail (1 is the next one): with EIO ('error'), with
-   * ENOSPC ('full'), by writing only half ('short'), or together with all later ones
-   * ('power-loss'). In-memory disks only.
+   * Makes the n-th file operation from now fail (1 is the next one). In-memory disks only. The
+   * kinds are 'error' (EIO), 'full' (ENOSPC), 'short' (only half of the bytes are written) and
+   * 'power-loss' (all later operations fail too).
    */
   failOperation(n: number, kind: 'error' | 'full' | 'short' | 'power-loss'): void
   /** Like `setMemoryDiskCapacity`, for this engine's in-memory disk. */
@@ -140,7 +143,10 @@ export declare class Engine {
    * only detaches that handle. Waits for any running sync and store write. Idempotent.
    */
   close(): Promise<void>
-  /** Returns the group's key range and size, or null if it has no state on this node. Allocates. */
+  /**
+   * Returns the group's key range and size, or null if the group has not applied an entry or
+   * installed a snapshot on this node. Allocates.
+   */
   descriptor(group: number): EngineDescriptor | null
   /** Returns the transaction locks in the group's applied state. Allocates. */
   transactionLocks(group: number): Array<EngineTxnLock>
@@ -148,21 +154,21 @@ export declare class Engine {
   takeSplitChildren(): Array<EngineSplitChild>
   /**
    * Returns true if a split has created a group that `takeSplitChildren` has not returned yet.
-   * `descriptor` may already show the parent's reduced range then.
+   * In that case, `descriptor` may already return the parent's reduced range.
    */
   hasUnreportedSplitChild(): boolean
   /**
-   * Permanently removes this node's replica of the group, and tombstones all replica ids up to
-   * the given one. When the removal is durable, an empty response with the caller's request id
-   * `tag` arrives through `takeResponses`.
+   * Permanently removes this node's replica of the group, and records a tombstone for all
+   * replica ids up to `replica_id`. `tag` is a request id that the caller chooses. When the
+   * removal is durable, `takeResponses` returns an empty response with that tag.
    */
   removeGroup(group: number, replicaId: number, tag: number): void
   /** Returns the tombstones of all removed replicas. Allocates. */
   tombstones(): Array<EngineTombstone>
   /**
    * Validates the CommandBatch (a client's encoded commands) in bytes[start..end). Returns its
-   * number of commands, not counting those nested in others, or the negated wire code of the
-   * error.
+   * number of commands, not counting sub-commands such as those of a transaction, or the negated
+   * wire code of the error.
    */
   verifyBatch(bytes: Uint8Array, start: number, end: number): number
   /**
@@ -184,8 +190,8 @@ export declare class Engine {
   /**
    * Queues hard states (four numbers each: group, term, vote, commit), followed by the sealed
    * records in buffer[start..end), as one WAL submission. The data is copied. Returns the WAL
-   * sequence number, which `poll` reports once the submission is durable. Call `startWrite` to start
-   * the write; a WAL thread that is already busy may pick the submission up earlier.
+   * sequence number, which `poll` reports once the submission is durable. Call `startWrite` to
+   * start the write; a WAL thread that is already busy may pick the submission up earlier.
    *
    * Throws ERAFT_OVERLOADED (only if there are records; nothing is queued), ERAFT_FAILED,
    * ERAFT_CLOSED, ERAFT_BAD_REQUEST.
@@ -196,9 +202,10 @@ export declare class Engine {
   /** Queues the group's configuration as of `index`. Returns the WAL sequence number. */
   saveConf(group: number, index: number, conf: Uint8Array): number
   /**
-   * Copies the records `from` to `to` (inclusive) from memory into `out` at `outStart`: whole
-   * records up to `maxBytes`, but at least one. Returns the bytes written, 0 if they are not in
-   * memory, or -n if n bytes of space are needed.
+   * Copies the records at the log indexes `from` to `to` (inclusive) from the WAL's in-memory
+   * cache into `out` at `outStart`: whole records up to `maxBytes`, but at least one. Returns
+   * the number of bytes written, 0 if the records are not cached, or -n if `out` is too small
+   * and n bytes are needed.
    */
   readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): number
   /**
@@ -212,13 +219,13 @@ export declare class Engine {
    */
   allowCompaction(group: number, index: number): void
   /**
-   * Returns the part of the group's log that completed syncs have made durable. Allocates a
-   * JavaScript object.
+   * Returns the state of the group's log, counting only the writes that have been synced to
+   * disk. Allocates a JavaScript object.
    */
   durable(group: number): EngineDurable
   /**
-   * Records durably that the group's damaged log has been repaired: its peers have sent again
-   * everything that this replica may have acknowledged. Blocks.
+   * Durably marks the group's damaged log as repaired: its peers have resent everything that
+   * this replica may have acknowledged. Blocks until the mark is on disk.
    */
   setRepaired(group: number): void
   /** Returns the index just before the first entry that the log still holds. */
@@ -229,9 +236,10 @@ export declare class Engine {
    */
   createSnapshot(group: number, tag: number): void
   /**
-   * Opens a backup stream over the given cross-shard snapshot (a point-in-time view of several
-   * shards), or over the applied state if that id is 0. Nothing is written to disk. The response
-   * with `tag` is the stream's id as a u32.
+   * Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
+   * cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
+   * that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
+   * u32.
    */
   openStream(group: number, crossShardId: number, tag: number): void
   /** Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end. */
@@ -256,12 +264,13 @@ export declare class Engine {
   readSnapshot(id: string, chunk: number, tag: number): void
   /**
    * Starts or resumes receiving a snapshot. The response with `tag` is the number of the next
-   * chunk to send, as a u32. It equals `chunks` once the snapshot is complete and durable.
+   * chunk that this node needs, as a u32. It equals `chunks` once the snapshot is complete and
+   * durable.
    */
   receiveSnapshot(group: number, index: number, term: number, id: string, chunks: number, bytes: number, tag: number): void
   /**
-   * Copies buffer[start..end) as one chunk of the snapshot that the group is receiving. The chunk
-   * is verified before it is written. Responds like `receiveSnapshot`.
+   * Copies buffer[start..end) as one chunk of the snapshot that the group is receiving. The
+   * chunk is verified before it is written. Responds like `receiveSnapshot`.
    */
   receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void
   /**
@@ -286,7 +295,8 @@ export declare class Engine {
    * one will be kept.
    *
    * `snapshots` lists the ids of the engine's snapshots that are ahead of their group's log, and
-   * so hold newer data. The directory, node id and bootstrap id in `options` are ignored.
+   * so hold newer data. The fields of `options` that name a directory or identify a node and its
+   * cluster are ignored.
    *
    * Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO or
    * ERAFT_DISK_FULL; nothing is changed then.
@@ -302,8 +312,8 @@ export declare class Engine {
   static inspectFiles(path: string): Promise<string>
   /**
    * Executes the committed, durable entries up to index `to`, and queues their results. Returns
-   * true if this finished inline. If not, the work is queued, and the `onProgress` callback of
-   * `open` reports its completion.
+   * true if this finished inline. If not, the work is queued, and the `onProgress` callback that
+   * was passed to `Engine.open` reports its completion.
    *
    * Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
    */
@@ -347,9 +357,9 @@ export declare class Engine {
    */
   readChanges(group: number, tag: number, request: Uint8Array): void
   /**
-   * Scans about `bytes` of the current keys and values, starting at the key `first`. The
-   * response with `tag` holds the bytes seen, as a u32, and then the last key scanned. It is
-   * empty if there are no keys.
+   * Adds up the sizes of keys and values from the key `first` on, until the total reaches about
+   * `bytes`. The response with `tag` holds the total as a u32, and then the last key counted.
+   * The response is empty if there are no keys from `first` on.
    */
   measureSize(group: number, tag: number, first: Uint8Array, bytes: number): void
   /**
@@ -363,8 +373,8 @@ export declare class Engine {
    */
   nextExpiry(group: number): number
   /**
-   * Adds the group's applied state to a cross-shard snapshot, a point-in-time view of several
-   * shards.
+   * Pins a read snapshot of the group's applied state, as part of the cross-shard snapshot
+   * `snapshot_id`: a point-in-time view of several shards.
    */
   pinCrossShardSnapshot(snapshotId: number, group: number): void
   /** Releases a cross-shard snapshot. Unknown ids are ignored. */
@@ -381,10 +391,8 @@ export declare class Engine {
   takeResponses(out: Uint8Array, outStart: number): number
   /**
    * Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
-   * the value's length, or:
-   * - -1 if the key does not exist;
-   * - -2 if the read would need the disk, or acknowledged writes are not applied yet;
-   * - -3 - n if `out` needs n bytes.
+   * the value's length, or -1 if the key does not exist. Returns -2 if the read would need the
+   * disk, or acknowledged writes are not applied yet. Returns `-(n + 3)` if `out` needs n bytes.
    */
   getCached(group: number, key: Uint8Array, out: Uint8Array): number
   /** Returns the index of the last executed entry. */
@@ -408,7 +416,10 @@ export declare class Engine {
    * and may wait for the disk.
    */
   digest(group: number): EngineDigest
-  /** Starts a flush of the store. `flushCount` in `poll` counts completed flushes. */
+  /**
+   * Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts
+   * completed flushes.
+   */
   flush(): void
 }
 
@@ -423,13 +434,13 @@ export interface EngineDamage {
   /** A human-readable description of the damage. */
   description: string
   /**
-   * The highest index that the log is known to have reached, judging by its remains and by the
-   * store's applied index.
+   * The highest index that the log is known to have reached, judging by its readable parts and
+   * by the store's applied index.
    */
   highestIndex: number
   /**
-   * The highest term found in the remains of the log; `highestTermVote` is the vote in that term.
-   * `EngineGroup.term` and `vote` already take these two into account.
+   * The highest term found in the readable parts of the log; `highestTermVote` is the vote in
+   * that term. `EngineGroup.term` and `EngineGroup.vote` already reflect both values.
    */
   highestTerm: number
   highestTermVote: number
@@ -465,7 +476,10 @@ export interface EngineDigest {
   digest: string
 }
 
-/** The part of a group's log that completed syncs have made durable. A crash may preserve more. */
+/**
+ * The part of a group's log that is known to be durable, because its fsync has completed. More may
+ * survive a crash.
+ */
 export interface EngineDurable {
   term: number
   vote: number
@@ -482,6 +496,7 @@ export interface EngineGroup {
   term: number
   vote: number
   commit: number
+  /** The index and term of the last entry that log compaction has discarded. */
   compactedIndex: number
   compactedTerm: number
   lastIndex: number
@@ -515,8 +530,8 @@ export interface EngineGroup {
   /** The last applied index that the store has flushed to disk. */
   flushedIndex: number
   /**
-   * Set if the log may have lost entries or votes, until `Engine.setRepaired` reports that peers
-   * have sent them again.
+   * Set if the log may have lost entries or votes. It stays set until `Engine.setRepaired` is
+   * called, after the replica has recovered from its peers.
    */
   damaged?: EngineDamage
 }
@@ -529,7 +544,7 @@ export interface EngineIdentity {
    */
   bootstrapId: string
   nodeId: number
-  /** The directory id, chosen when the directory was formatted, as 16 hexadecimal digits. */
+  /** A random id that the directory received when it was created, as 16 hexadecimal digits. */
   directoryId: string
   /** True if the node has never voted or acknowledged an entry. */
   uninitialized: boolean
@@ -549,17 +564,17 @@ export interface EngineOptions {
   dir: string
   /**
    * From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
-   * formatted.
+   * initialized.
    */
   nodeId: number
   /**
-   * The data directory's unique id to use when formatting, as 16 hexadecimal digits. An empty
-   * string derives it from `entropy`.
+   * The unique id to give a new data directory, as 16 hexadecimal digits. An empty string
+   * derives it from `entropy`.
    */
   directoryId: string
   /**
    * A hash of the cluster's name and initial members, as 32 hexadecimal digits. An empty string
-   * accepts the stored value, or derives one from `entropy` when formatting.
+   * accepts the stored value or, for a new directory, derives one from `entropy`.
    */
   bootstrapId: string
   /**
@@ -572,13 +587,16 @@ export interface EngineOptions {
    * all work through `Engine.step`.
    */
   mode: 'threads' | 'stepped'
-  /** The name of an in-memory disk. An empty string selects the real file system. */
+  /**
+   * The name of an in-memory disk, for the simulator. An empty string selects the real file
+   * system.
+   */
   memoryDisk: string
   /** Whether to reject a directory that has no database yet, instead of creating one. */
   mustExist: boolean
   /**
-   * Whether to record each start, so that peers can detect that the directory was replaced by an
-   * older copy. Needed if the node has peers or may get some.
+   * Whether to record each start (an incarnation), so that peers can detect that the directory
+   * was replaced by an older copy. Needed if the node has peers or may get some.
    */
   trackIncarnations: boolean
   /**
@@ -586,7 +604,7 @@ export interface EngineOptions {
    * `EngineGroup.damaged`.
    */
   repair: boolean
-  /** The size of a full WAL file. */
+  /** The maximum size of a WAL file (a segment). */
   segmentBytes: number
   /** The bytes of recent log entries that the WAL keeps in memory. */
   tailBytes: number
@@ -595,24 +613,36 @@ export interface EngineOptions {
   directIo: boolean
   /** How long the WAL thread busy-polls for new work before it sleeps. */
   pollMicros: number
-  /** The size of RocksDB's block cache. */
+  /**
+   * The total size of the read caches: RocksDB's block cache and a cache of recently read
+   * values.
+   */
   cacheBytes: number
   memtableBytes: number
   compression: 'lz4' | 'zstd' | 'none'
   readThreads: number
-  /** The largest RocksDB write that may run on the JavaScript thread instead of the apply thread. */
+  /**
+   * The largest RocksDB write that may run on the JavaScript thread instead of the background
+   * thread that applies committed entries.
+   */
   inlineBytesMax: number
   /** New log entries are rejected while more WAL bytes than this are not yet durable. */
   queueBytesMax: number
-  /** Apply waits while JavaScript has not taken this many bytes of results of executed entries. */
+  /**
+   * Applying entries pauses while this many bytes of their results wait for JavaScript to
+   * collect them.
+   */
   resultsBytesMax: number
-  /** Asynchronous reads are rejected while their pending or untaken responses have this size. */
+  /**
+   * Asynchronous reads are rejected while the responses that are in progress or not yet
+   * collected by JavaScript total this size.
+   */
   responsesBytesMax: number
   /** RocksDB is flushed after this many applied log bytes, so that the log can be compacted. */
   flushLogBytes: number
   /** Maximum number of RocksDB snapshots that scans may pin at a time. */
   readSnapshotsMax: number
-  /** Such a snapshot is released after this time without use. */
+  /** A scan's RocksDB snapshot is released after this time without use. */
   readSnapshotIdleMs: number
 }
 
@@ -651,7 +681,7 @@ export interface EngineSplitChild {
   group: number
   /** The group that was split. */
   parent: number
-  /** The index of the split entry. The child's log starts after it. */
+  /** The log index of the parent's entry that made the split. The child's log starts after it. */
   index: number
   term: number
   /**
@@ -665,7 +695,10 @@ export interface EngineSplitChild {
   conf: Uint8Array
 }
 
-/** Statistics for metrics. Counters start at zero when the engine is opened. */
+/**
+ * Statistics for metrics. The `log` and `sync` fields describe the WAL, and the `store` fields
+ * RocksDB. Counters start at zero when the engine is opened.
+ */
 export interface EngineStats {
   logBytes: number
   logSegments: number
@@ -703,10 +736,16 @@ export interface EngineStats {
   storeSessions?: number
 }
 
-/** The tombstone of a replica that was removed from this node. */
+/**
+ * The tombstone of a replica: a durable mark that it was removed from this node, which keeps it
+ * from being created again.
+ */
 export interface EngineTombstone {
   group: number
-  /** The replica's id. The tombstone also covers the group's lower replica ids. */
+  /**
+   * The removed replica's id. This is not a node id: each replica that is added to a group gets
+   * a higher id than the earlier ones. The tombstone also applies to all lower ids.
+   */
   replicaId: number
 }
 
@@ -715,13 +754,13 @@ export interface EngineTombstone {
  * the coordinator.
  */
 export interface EngineTxnLock {
-  /** The lock's 16-byte id. */
+  /** The lock's unique 16-byte id, which the TypeScript code calls its name. */
   name: Uint8Array
   /** The coordinator's group id. */
   coordinator: number
-  /** The lowest locked key. A participant counts only the keys in its own range. */
+  /** The lowest locked key. A participant's lock covers only the keys in its own range. */
   first: Uint8Array
-  /** The highest locked key, counted like `first`. */
+  /** The highest locked key. */
   last: Uint8Array
 }
 
