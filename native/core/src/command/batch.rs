@@ -41,8 +41,8 @@ pub struct BatchView<'a> {
     /// The number of commands, excluding sub-commands.
     pub count: u32,
     /// True if the results can be derived from the revision of the first command, and so need not
-    /// be encoded or stored. This holds for a command that registers a session, and for puts and
-    /// deletes that do not return the previous value.
+    /// be encoded or stored. Puts and deletes return only their revision, unless they ask for the
+    /// previous value. A register command's revision is the id of the new session.
     pub has_implied_results: bool,
     pub register: bool,
     /// True if the batch addresses system keys (cluster metadata) instead of client keys.
@@ -126,9 +126,7 @@ impl<'a> Iterator for Commands<'a> {
     }
 }
 
-/// Checks that a batch may be proposed. Does not allocate.
-///
-/// `bytes` is one `CommandBatch`, without trailing padding.
+/// Validates a batch with `parse_batch`, and returns only what the leader needs to propose it.
 pub fn verify_batch(bytes: &[u8]) -> Result<BatchSummary, BatchError> {
     let batch = parse_batch(bytes)?;
     Ok(BatchSummary {
@@ -137,7 +135,8 @@ pub fn verify_batch(bytes: &[u8]) -> Result<BatchSummary, BatchError> {
     })
 }
 
-/// Validates a batch like `verify_batch`, and returns a view of it.
+/// Validates a batch, and returns a view of it. Does not allocate. `bytes` is one `CommandBatch`,
+/// without trailing padding.
 pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
     let table = verify_root::<fbs::CommandBatch>(bytes, BATCH_BYTES_MAX, "not a CommandBatch")?;
     let headers = table.commands().map_or(&[][..], |vector| vector.bytes());
@@ -196,7 +195,7 @@ fn check_session(batch: &BatchView<'_>) -> Result<(), BatchError> {
 
 /// Checks that a command is compatible with the batch's flags and its other commands.
 fn check_allowed_in_batch(header: &Header, batch: &BatchView<'_>) -> Result<(), BatchError> {
-    // "Alone" also means outside a session and not on system keys.
+    // True if this is the only command, and the batch uses neither a session nor system keys.
     let is_alone = || batch.headers.len() == 1 && batch.session == 0 && !batch.system;
     match header.kind {
         _ if batch.cross_shard != (header.flags & flag::CROSS_SHARD != 0)
@@ -249,6 +248,7 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     if data_bytes != batch.data.len() {
         return malformed("the key and value lengths do not add up to the data length");
     }
+    // The number of deleteRange commands has its own limit. The error reports only their count.
     if delete_range_count > BATCH_RANGES_MAX {
         return Err(BatchError::TooLarge {
             bytes: data_bytes,

@@ -38,8 +38,8 @@ pub(crate) const REQUESTS: Target = &[
         "changes",
         || vec![sample_changes()],
         |bytes| {
-            // A request for the changes to the keys in `[first, end)`. While a watch is still
-            // receiving the existing keys, `next_unsent_key` is where they resume.
+            // A watch requests the changes to the keys in `[first, end)`. It may begin with a scan
+            // of the current values, which continues at `next_unsent_key`.
             parse_changes(bytes)
                 .map(|request| {
                     assert!(
@@ -150,7 +150,8 @@ pub(crate) fn repair_record_checksums(mut bytes: &mut [u8]) -> impl Iterator<Ite
     })
 }
 
-/// Builds a record that reserves 100 revisions, starting at `100 * index`.
+/// Builds a record with room for 100 commands. They are numbered with revisions from `100 * index`
+/// on.
 pub(crate) fn sample_record(kind: u8, index: u64, payload: &[u8]) -> Vec<u8> {
     let header = Header {
         kind,
@@ -187,18 +188,19 @@ pub(crate) fn sample_batches() -> Samples {
             .map(|item| format!("{}\0\0\0{item}", item.len() as u8 as char))
             .collect()
     };
+    // Three lists: the readable key prefixes, the writable ones, and the command `INCR n`.
     let redis_incr = &list(&[
         &list(&["a", "n", "t"]),
         &list(&["n"]),
         &list(&["incr", "n"]),
-    ]); // the readable key prefixes, the writable ones, then the Redis command
+    ]);
     // The id of the transaction lock that `PREPARE` creates below: participant group 1, coordinator
     // group 1, and revision 119 (0x77), because 19 commands precede it.
     let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
     // A `TxnPayload` (store/txn/payload.rs): the keys that the shards of a transaction exchange.
     let txn_payload = &[
         lock_id,
-        // as the header of a read set: log time 0, and 1 item
+        // `IMPORT` reads this as log time 0 and 1 item; `RESOLVE` as chunk 0 with 1 more to come
         "\0\0\0\0\0\0\0\0\x01\0\0\0",
         // an item: state 2 (present), cause 0 (ordinary write), key and value lengths 1
         "\x02\0\x01\0\x01\0\0\0",
@@ -208,6 +210,8 @@ pub(crate) fn sample_batches() -> Samples {
     ]
     .concat();
     vec![
+        // The arguments are the session and the commands. Each command is (kind, sub-command count,
+        // key, value, number).
         build_batch(0, &[(REGISTER, 0, "", "", 0)]),
         build_batch(0, &[(USERS, 0, "", "{}", 0)]),
         build_batch(
@@ -232,6 +236,7 @@ pub(crate) fn sample_batches() -> Samples {
         ),
         build_batch(
             0,
+            // The range deletion removes at most 2 keys from ["c", "k").
             &[(DELETE, 0, "c", "", 0), (DELETE_RANGE, 0, "c", "k", 2)],
         ),
         build_batch(
@@ -279,6 +284,7 @@ pub(crate) fn sample_batches() -> Samples {
         // Locks "w" and "x", and requests only the value of "w". Each key is encoded as `| wants
         // value u8 | key length u16 | key |`. The coordinator is group 1.
         build_batch(0, &[(PREPARE, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
+        // The final 1 is the current Raft term.
         build_batch(0, &[(IMPORT, 0, "", txn_payload, 1)]),
         build_batch(0, &[(DECIDE, 0, "", lock_id, 0)]),
         build_batch(0, &[(RESOLVE, 0, "w", txn_payload, 0)]),

@@ -45,7 +45,8 @@ impl Header {
 #[derive(Default)]
 pub(super) struct SubCommandState {
     pub(super) remaining: usize,
-    /// Set by the first write of a transaction. All its conditions must come before that.
+    /// Set by the first operation of a transaction: a put, append, delete or increment. All
+    /// conditions must come before it.
     has_seen_operation: bool,
     is_redis: bool,
 }
@@ -55,11 +56,12 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
     // key, which is one byte longer.
     let (key_max, value_max) = match header.kind {
         kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
-        // A journal command increments a counter, and stores its value under the key followed by
-        // the new count, a u64.
+        // A journal command adds an item to a client's numbered list. It increments the counter at
+        // its key. The item's key is that key followed by the new count, a u64.
         kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
         // The values of Redis commands and of the two-phase commit steps hold several keys and
-        // values.
+        // values. The steps are prepare, import, decide, resolve and forget (see
+        // `store/txn/mod.rs`).
         kind::REDIS | kind::PREPARE..=kind::FORGET => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
         _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
     };
@@ -96,13 +98,16 @@ pub(super) fn check_command(
         // `number` is the most keys to delete, or -1 for all. Only a limited deletion can start
         // from the end of the range.
         kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
+        // `IF_UNCHANGED` skips the command if a key of a Redis WATCH has changed. `ACL_SCOPED`
+        // means that the value starts with the key prefixes that may be read and written.
         kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED | flag::ACL_SCOPED | flag::CROSS_SHARD,
         _ => 0,
     };
     if header.flags & !allowed_flags != 0 {
         return malformed("a flag is not valid for this kind of command");
     }
-    // A transact command must have sub-commands, a Redis command may, and the others must not.
+    // A Redis command may have any number of sub-commands. Any other command has some if and only
+    // if it is a transact.
     if (header.sub_command_count != 0) != (header.kind == kind::TRANSACT)
         && header.kind != kind::REDIS
     {
@@ -116,6 +121,7 @@ pub(super) fn check_command(
     match header.kind {
         // `REGISTER` opens a client session.
         kind::TRANSACT | kind::REGISTER => require_no_arguments(header),
+        // `number` is a Unix time in ms.
         kind::REDIS if !(0..=NUMBER_MAX).contains(&header.number) => {
             malformed("the timestamp of a Redis command is out of range")
         }
@@ -147,7 +153,9 @@ pub(super) fn check_command(
         kind::EXPIRE => require_no_value_or_number(header),
         // `RETAIN_CHANGES` makes the key's shard record its changes for watches.
         kind::RETAIN_CHANGES => require_key(header).and(require_no_value_or_number(header)),
+        // Lock, renew and unlock.
         kind::LOCK..=kind::UNLOCK => check_lock(header),
+        // The two-phase commit steps: first their `number` field, then their key.
         kind::PREPARE..=kind::FORGET if !(0..=NUMBER_MAX).contains(&header.number) => {
             malformed("the number of a two-phase commit step is out of range")
         }
@@ -193,8 +201,8 @@ pub(super) fn check_sub_command(
     }
     if sub_commands.is_redis {
         return require_key(header).and(match header.kind {
-            // `USES` names a key that the request accesses, and `UNCHANGED` a key of a preceding
-            // WATCH.
+            // `USES` names another key that the Redis command accesses. `UNCHANGED` names a key of
+            // an earlier Redis WATCH, and its value is the version that the key must still have.
             kind::USES => require_no_value_or_number(header),
             kind::UNCHANGED if header.number == 0 => Ok(()),
             _ => malformed("invalid sub-command in a Redis command"),
@@ -225,6 +233,7 @@ fn check_condition(header: &Header) -> Result<(), BatchError> {
     }
 }
 
+/// Validates a put, append, delete or increment, whether top-level or within a transaction.
 fn check_operation(header: &Header) -> Result<(), BatchError> {
     if !(kind::PUT..=kind::INCREMENT).contains(&header.kind) {
         return malformed("unknown operation kind");
@@ -272,6 +281,7 @@ fn require_unset(are_unset: bool) -> Result<(), BatchError> {
     Ok(())
 }
 
+/// Returns true for `REVISION_IS`, `VALUE_IS`, `EXISTS` and `ABSENT`.
 pub(super) fn is_condition(kind: u8) -> bool {
     (kind::REVISION_IS..=kind::ABSENT).contains(&kind)
 }

@@ -67,16 +67,19 @@ pub mod kind {
     /// A sub-command of `REDIS`: a key from an earlier Redis WATCH, with the version that it must
     /// still have.
     pub const UNCHANGED: u8 = 21;
-    /// Increments the counter at the key, and stores the value under a new key: the counter's key
-    /// with the new count appended.
+    /// Appends an entry to a numbered list of keys. Increments the counter at the key, and stores
+    /// the value under that key followed by the new count.
     pub const JOURNAL: u8 = 32;
     // The steps of two-phase commit for cross-shard transactions (see `store/txn/mod.rs`).
     pub const PREPARE: u8 = 33;
     /// Copies the keys that `PREPARE` has locked to the coordinator, the shard that executes the
     /// transaction.
     pub const IMPORT: u8 = 34;
+    /// Ends the coordinator's use of the copied keys, and returns the writes that it made to them.
     pub const DECIDE: u8 = 35;
+    /// Applies those writes on the shard that owns the keys, and unlocks the keys.
     pub const RESOLVE: u8 = 36;
+    /// Deletes the coordinator's copy of the lock.
     pub const FORGET: u8 = 37;
 }
 
@@ -95,9 +98,9 @@ pub mod flag {
     pub const ACL_SCOPED: u8 = 16;
     /// The keys may belong to other shards. Either all commands of a batch have this flag, or none.
     pub const CROSS_SHARD: u8 = 32;
-    /// Two bits that tell the leader how to treat keys that are already locked (prepare). Value 1:
-    /// wait for them. Value 2: this prepare continues an earlier one. The state machine ignores
-    /// both bits. They reuse the bits of `PREVIOUS` and `FROM_END`, which prepare does not accept.
+    /// A mask of two flags that only the leader reads (prepare). Flag 1: if the keys are locked,
+    /// wait for them. Flag 2: this prepare adds keys to a granted lock, so it does not queue.
+    /// They reuse the bits of `PREVIOUS` and `FROM_END`, which prepare does not accept.
     pub const WAIT_MODE: u8 = 1 | 2;
 }
 

@@ -13,9 +13,9 @@ const FLAG_NO_VALUES: u8 = 1;
 const CONSISTENCY_LINEARIZABLE: u8 = 0;
 /// A bit of `ReadBatch.flags`: see `ReadRequest::wants_absence_tokens`.
 const FLAG_ABSENCE_TOKENS: u8 = 2;
-/// A bit of `ReadBatch.flags`: fail if a cross-shard transaction has locked one of the keys, even
-/// in a stale read. That key's value may be older than the others, so the read could otherwise
-/// return only part of the transaction.
+/// A bit of `ReadBatch.flags`: all values must be from the same moment. The read therefore fails if
+/// a cross-shard transaction has locked one of the keys, even if it is a stale read. The locked
+/// key's value may be older than the others.
 const FLAG_POINT_IN_TIME: u8 = 4;
 /// The highest value of the `consistency` field: read from a snapshot of several shards that was
 /// opened earlier. The request's `min_revision` field then holds the id of that snapshot.
@@ -26,9 +26,8 @@ const CONSISTENCY_CROSS_SHARD_SNAPSHOT: u8 = 2;
 pub struct ReadRequest<'a> {
     /// If true, only existence and revision are returned.
     pub no_values: bool,
-    /// The read must see all writes up to this revision. A cross-shard transaction's lock blocks
-    /// the read if it could still produce such a write. With `u64::MAX`, any lock on a requested
-    /// key blocks.
+    /// The read fails if a cross-shard transaction's lock on one of its keys could hide a write up
+    /// to this revision. With `u64::MAX`, every such lock makes it fail.
     pub required_revision: u64,
     /// If true, each absent key gets a token in place of a revision. If two reads return the same
     /// token, the key was not created and deleted again between them.

@@ -147,8 +147,8 @@ fn contains_split(wal: &Wal, parent: &GroupState, child: &GroupState) -> bool {
     let Ok(bytes) = wal.read(parent.group, index, index, 0) else {
         return false;
     };
-    // A record is one encoded entry. `records_without_checksum_check` skips the checksums, which the WAL has
-    // verified.
+    // A record is one encoded entry. `records_without_checksum_check` skips the checksums, which
+    // the WAL has verified.
     record::records_without_checksum_check(&bytes)
         .flatten()
         .any(|record| {

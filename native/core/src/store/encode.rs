@@ -63,7 +63,7 @@ pub(super) struct ResultBatchHeader {
 ///
 /// ```text
 /// 0    4      20          24             32            40    44       48    52     56   60         64
-/// root vtable -> vtable | first_revision last_sequence count results→ data→ status zero | n, results … | n, data …
+/// root vtable vtable→   | first_revision last_sequence count results→ data→ status zero | n, results … | n, data …
 /// ```
 pub(super) fn write_result_batch(
     out: &mut Vec<u8>,
@@ -71,7 +71,8 @@ pub(super) fn write_result_batch(
     results: &[u8],
     data: &[u8],
 ) {
-    // The offsets below are for status, first_revision, count, last_sequence, results and data.
+    // The vtable lists status, first_revision, count, last_sequence, results and data. Its offsets
+    // are those of the diagram minus `TABLE_OFFSET`. The table has 36 bytes.
     let offset_if_present = |offset: u16| if results.is_empty() { 0 } else { offset };
     let start = begin_message(
         out,
@@ -98,7 +99,7 @@ pub(super) fn write_result_batch(
 ///
 /// ```text
 /// 0    4      20          24       32       36    40     44 48
-/// root vtable -> vtable | revision entries→ data→ | zero n, entries … | n, data …
+/// root vtable vtable→   | revision entries→ data→ | zero n, entries … | n, data …
 /// ```
 pub(super) struct ReadResultWriter<'o> {
     out: &'o mut Vec<u8>,
@@ -120,7 +121,7 @@ pub(super) struct WrittenEntry {
 
 impl<'o> ReadResultWriter<'o> {
     pub(super) fn new(out: &'o mut Vec<u8>, revision: u64, count: usize) -> ReadResultWriter<'o> {
-        // The offsets are for revision, entries and data.
+        // The vtable lists revision, entries and data, relative to `TABLE_OFFSET`.
         let start = begin_message(out, &[4, 12, 16], 20);
         let data_offset = start + READ_ENTRIES_OFFSET + count * ENTRY_BYTES;
         put_u64(out, start + 24, revision);
@@ -246,10 +247,10 @@ impl ScanPageWriter {
     ///
     /// ```text
     /// 0    4      20          24       32       40       44    48   49   52 56
-    /// root vtable -> vtable | revision snapshot entries→ data→ more zero n, entries … | n, data …
+    /// root vtable vtable→   | revision snapshot entries→ data→ more zero n, entries … | n, data …
     /// ```
     pub(super) fn finish(&self, out: &mut Vec<u8>, header: ScanPageHeader) {
-        // The offsets are for revision, more, snapshot, entries and data.
+        // The vtable lists revision, more, snapshot, entries and data, relative to `TABLE_OFFSET`.
         let start = begin_message(out, &[4, 28, 12, 20, 24], 32);
         put_u64(out, start + 24, header.revision);
         put_u64(out, start + 32, header.snapshot_id);

@@ -44,6 +44,8 @@ pub enum StoreError {
     /// existed.
     #[error("the read snapshot has expired or was closed")]
     SnapshotLost,
+    /// A watch asked for changes that the shard has already discarded. The `initial` option makes a
+    /// new watch begin with the current values.
     #[error(
         "the changes since this cursor are no longer retained; start a new watch with `initial`"
     )]

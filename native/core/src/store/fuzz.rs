@@ -2,11 +2,11 @@
 //! store that receives arbitrary command batches, reads and snapshot rows. Each check returns true
 //! if it accepted its input.
 //!
-//! test/fuzz/complete.test.ts checks that every parser is named in a fuzz file, so the following
-//! lists name those that the targets reach. Files: staged_sessions.rs, change_log.rs, keys.rs,
-//! log_base.rs, redis.rs, sessions.rs, group_state.rs and payload.rs. Functions:
-//! StoredValue::decode, parse_if_live, decode_session, decode_applied_batch, decode_applied,
-//! decode_row, decode_items, decode_lock_requests, TxnItem::decode and TxnPayload::decode.
+//! test/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The targets
+//! reach the following parsers. Files: staged_sessions.rs, change_log.rs, keys.rs, log_base.rs,
+//! redis.rs, sessions.rs, group_state.rs and payload.rs. Functions: StoredValue::decode,
+//! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
+//! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
@@ -29,8 +29,9 @@ use crate::fuzz::{Decoder, Samples, Target};
 use crate::generated::command::eraft::command as fbs;
 use crate::record::{KIND_COMMANDS, records_without_checksum_check};
 
-/// A `Target` is a list of `Decoder`s. Each describes code to fuzz, not necessarily a parser: it
-/// has a name, a function that returns sample inputs, and a function that checks one input.
+/// The fuzz target for rows. A `Target` is a list of fuzz cases, whose type is `Decoder`. Each case
+/// has a name, sample inputs, and a function that checks one input. The constants after this one
+/// are single cases.
 pub(crate) const ROWS: Target = &[
     Decoder::new("row", sample_rows, fuzz_row),
     Decoder::new(
@@ -120,7 +121,8 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
             <= 1
     );
     if let Ok(stored) = StoredValue::parse(value) {
-        // Bytes 1..9 of a value's header hold its revision, which must survive re-encoding.
+        // `header()` re-encodes the value's header as `(buffer, length)`. Bytes 1..9 hold the
+        // revision, which must be unchanged.
         assert!(value.ends_with(stored.bytes) && stored.header().0[1..9] == value[1..9]);
     }
     if let Ok(head) = ChangeLogHead::decode(Some(value)) {
@@ -158,8 +160,8 @@ fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), S
         mode,
         &mut Vec::new(),
     ) {
-        // Execution stopped at its memory limit before index 3, so nothing was reverted. The write
-        // makes `with_store` discard this store.
+        // Execution stopped at its memory limit before index 3, so nothing was reverted. Writing
+        // the changes advances the applied index, which tells `with_store` not to reuse this store.
         Ok(_) => store.write(GROUP, /* no_slowdown */ false).map(drop),
         Err(StoreError::InvalidEntry { index: 3, .. } | StoreError::Busy) => Ok(()),
         Err(error) => Err(error),

@@ -80,12 +80,13 @@ pub struct ApplyMode {
 /// Dropping the store does not flush it; unflushed records are applied again from the log. A
 /// `ReadSnapshot` keeps the database open.
 pub struct Store {
-    /// The RocksDB snapshots that scans keep open. The next field holds those of reads that span
-    /// several shards.
+    /// The RocksDB snapshots that scans keep open.
     scan_snapshots: Mutex<ScanSnapshots>,
+    /// The RocksDB snapshots of reads that span several shards.
     pub(super) cross_shard_snapshots: Mutex<CrossShardSnapshots>,
     pub(super) writer: Mutex<Writer>,
-    /// Each group's execution state, including its open apply batch.
+    /// One *slot* per group. A slot holds the group's execution state, including its open apply
+    /// batch, and its expiry index. Each of the two has its own mutex.
     pub(super) apply_states: ApplyStates,
     /// Each group's key range and applied position as readers see them, updated after each write.
     pub(super) published: Mutex<PublishedState>,
@@ -95,8 +96,8 @@ pub struct Store {
     pub(super) cached_digest: Mutex<Option<CachedDigest>>,
     pub(super) deletions_since_flush: AtomicU32,
     pub(super) bytes_since_flush: AtomicU64,
-    /// RocksDB's super version number as of the last `reload_flushed_indexes_if_stale`. Each flush changes
-    /// the number, so it shows whether there has been a flush since then.
+    /// RocksDB's super version number as of the last `reload_flushed_indexes_if_stale`. Each flush
+    /// changes the number, so it shows whether there has been a flush since then.
     pub(super) checked_super_version: AtomicU64,
     limits: StoreLimits,
 }
@@ -181,7 +182,7 @@ impl Store {
         })
     }
 
-    /// Returns the ids of the groups that have state, in ascending order.
+    /// Returns the ids of the groups whose applied index is above zero, in ascending order.
     pub fn groups(&self) -> Vec<u32> {
         let published = self.published.lock();
         let groups = published.groups.iter();
@@ -326,8 +327,8 @@ impl Store {
         &self.scan_snapshots
     }
 
-    /// Turns compaction throttling on or off, depending on the compaction backlog. Call this about
-    /// once per second. Takes a few microseconds.
+    /// Lifts compaction throttling while the backlog makes compaction urgent, and restores it
+    /// afterwards. Call this about once per second. Takes a few microseconds.
     pub fn update_compaction_throttle(&self) {
         self.database.compaction_urgency.update(&self.database);
     }

@@ -139,7 +139,8 @@ impl Replayer {
         }
         self.has_checkpoint = true;
         let mut record_offset = frame.records_offset as u32;
-        // The frame was already verified, so `records_without_checksum_check` skips the records' checksums.
+        // The frame was already verified, so `records_without_checksum_check` skips the records'
+        // checksums.
         for view in record::records_without_checksum_check(frame.records) {
             let view = view.map_err(|_| malformed(self))?;
             let header = view.header();

@@ -167,8 +167,8 @@ fn read_and_execute(
     };
     if let Some((chunks, _)) = core.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
         let bytes = chunks.iter().map(|chunk| chunk.len()).sum();
-        // A record is one encoded log entry. `records_without_checksum_check` does not verify their checksums
-        // again.
+        // A record is one encoded log entry. `records_without_checksum_check` does not verify their
+        // checksums again.
         let mut records = chunks
             .iter()
             .flat_map(|chunk| record::records_without_checksum_check(chunk))

@@ -35,7 +35,8 @@ impl EngineHandle {
                 ));
             }
             let mut last_indexes: Vec<(Arc<Group>, u64)> = Vec::new();
-            // `records_without_checksum_check` does not check checksums. They were computed or verified earlier.
+            // `records_without_checksum_check` does not check checksums. They were computed or
+            // verified earlier.
             for record_view in record::records_without_checksum_check(records) {
                 let header = record_view
                     .map_err(|e| EngineError::bad_request(e.to_string()))?

@@ -21,11 +21,11 @@ use crate::store::watch::change_log::{ChangeLog, ChangeLogHead};
 
 #[derive(Default)]
 pub(in crate::store) struct ApplyBatch {
-    /// The *data*: writes to client keys. An `Overlay` is an in-memory list of writes that take
-    /// precedence over RocksDB.
+    /// The writes to client keys, called *data* in the methods below. An `Overlay` is an in-memory
+    /// list of writes that take precedence over RocksDB.
     pub(in crate::store) overlay: Overlay,
-    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). In these writes, the
-    /// `revision` field holds the timer's due time.
+    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). A timer has no
+    /// revision, so the `revision` field of these writes holds the due time instead.
     pub(in crate::store) timers: Overlay,
     /// Writes to the row that holds the cluster's user accounts.
     pub(in crate::store) users: Overlay,
@@ -159,9 +159,9 @@ impl ApplyBatch {
 
     /// Adds the change log, users and sessions to `write_batch`, under the RocksDB key prefix
     /// `session_keyspace`, and commits the sessions to `session_table`. The caller adds the
-    /// remaining rows: the applied position, transaction locks, data and timers.
-    ///
-    /// Returns the next apply batch, which reuses the empty `spare_overlay`, and `self.overlay`.
+    /// remaining rows: the applied position, transaction locks, data and timers. Returns the next
+    /// apply batch, and this one's writes to client keys. The next apply batch reuses the memory of
+    /// `spare_overlay`, which must be empty.
     pub(in crate::store) fn close(
         mut self,
         session_table: &mut SessionTable,
@@ -171,7 +171,7 @@ impl ApplyBatch {
     ) -> (ApplyBatch, Overlay) {
         self.staged_sessions
             .close(session_table, session_keyspace, write_batch);
-        // Shortens the known-empty ranges into which this apply batch has put keys.
+        // A range stops being empty where this apply batch has put a key, so cut it off there.
         self.empty_ranges.on_apply_batch_closed(&mut self.overlay);
         write_batch.add_overlay(&session_prefix(session_keyspace), &self.users);
         self.change_log

@@ -31,8 +31,8 @@ pub(in crate::store) struct ApplyState {
 }
 
 impl ApplyState {
-    /// Creates the state of a group that has no sessions. `change_log` holds its recent changes,
-    /// for watches.
+    /// Creates the state of a new group, which has no sessions yet. `change_log` records its
+    /// changes for watches.
     pub(in crate::store) fn new(
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
@@ -157,6 +157,7 @@ impl ApplyStates {
         self.open_bytes.fetch_sub(old_bytes, Ordering::Relaxed);
     }
 
+    /// Returns the size of the group's open apply batch.
     pub(in crate::store) fn open_bytes(&self, group: u32) -> usize {
         let slot = self.find(group);
         slot.map_or(0, |slot| slot.open_bytes.load(Ordering::Relaxed))

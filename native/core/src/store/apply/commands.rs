@@ -2,7 +2,7 @@
 //! append and increment. Each command has its own *revision*, a number that counts the shard's
 //! commands.
 //!
-//! `self.open_batch` is not a client batch, but the pending write to RocksDB. Commands write to its
+//! `self.open_batch` collects the changes for the next write to RocksDB. Commands write to its
 //! *overlay*, an in-memory layer over RocksDB. Commands that read are charged to the *cost budget*,
 //! a deterministic limit on the work of one record (Raft log entry; see `cost.rs`), and are
 //! rejected once it is used up.
@@ -63,9 +63,11 @@ impl Executor<'_> {
             // Starts a watch. The shard retains its changes in the change log for the next few
             // minutes, and the result is the position from which to watch.
             kind::RETAIN_CHANGES => self.push_watch_start_result(),
+            // A client's distributed lock: lock, renew and unlock.
             kind::LOCK..=kind::UNLOCK => self.execute_lock(command, revision)?,
-            // The steps of two-phase commit.
+            // The steps of a cross-shard transaction: prepare, import, decide, resolve and forget.
             kind::PREPARE..=kind::FORGET => self.execute_txn_step(command, revision)?,
+            // Conditions and operations that take effect atomically, as in an etcd transaction.
             kind::TRANSACT => self.transact(command, sub_commands, revision)?,
             kind::REDIS => self.execute_redis(command, sub_commands, revision)?,
             kind::DELETE_RANGE => self.delete_range(command, revision)?,
@@ -121,7 +123,8 @@ impl Executor<'_> {
             kind::INCREMENT => return self.increment(command, revision),
             // Replaces the cluster's user accounts.
             kind::USERS => return self.replace_users(command, revision),
-            // Stores the value under the next key of a numbered sequence.
+            // Increments the counter at the key. Stores the value under that key followed by the
+            // new count.
             kind::JOURNAL => return self.journal(command, revision),
             kind => unreachable!("parse_batch rejects operations of kind {kind}"),
         }

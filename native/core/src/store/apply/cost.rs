@@ -18,22 +18,22 @@
 use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use crate::store::StoreError;
 
-/// The size of both the budget of a record and the budget of each command in it. A command is
-/// rejected with `RETRY_LATER` if the record's budget is used up when the command starts, and with
-/// `OVER_LIMIT` if the command exceeds its own budget. A record can thus cost about twice this
-/// value, which takes about 30 ms.
+/// The budget of a record. Each command also has its own budget of this size. A command that starts
+/// after the record's budget is used up is rejected with `RETRY_LATER`. A command that exceeds its
+/// own budget is rejected with `OVER_LIMIT`. The last command may start just below the record's
+/// limit, so a record can cost about twice this value. That takes about 30 ms.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The fixed cost of each key that a range scan finds, in addition to its length.
 const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
 /// cannot be charged because they differ between replicas.
 const RANGE_SCANS_MAX: usize = 64;
-/// The budget of an *inline* call: a `Store::execute` call on a thread that must not block
+/// The budget of a `Store::execute` call on a thread that must not block
 /// (`ApplyMode::no_slowdown`). More expensive work fails with `Busy`, and is retried on the
 /// background apply thread.
 const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The inline budget for Redis requests. The Lua instructions of scripts are also charged in bytes,
-/// but take longer than copying that many bytes, so this budget is lower.
+/// Like `INLINE_BYTES_MAX`, for Redis requests. It is lower because the Lua instructions of scripts
+/// are charged in bytes, but take longer than copying that many bytes.
 const INLINE_REDIS_BYTES_MAX: usize = 512 * 1024;
 /// A `Store::execute` call runs several records. It ends at the next record boundary once it has
 /// cost this much.
@@ -102,11 +102,12 @@ impl CostBudget {
         self.call_cost += key.len() + RANGE_KEY_COST;
     }
 
-    /// Fails with `Busy` if the call has exceeded the inline budget.
+    /// Fails with `Busy` if the call has cost more than a thread that must not block may spend.
     pub(in crate::store) fn check_nonblocking_limit(&self) -> Result<(), StoreError> {
         self.check_below(INLINE_BYTES_MAX)
     }
 
+    /// Like `check_nonblocking_limit`, with the lower limit for Redis requests.
     pub(in crate::store) fn check_inline_redis(&self) -> Result<(), StoreError> {
         self.check_below(INLINE_REDIS_BYTES_MAX)
     }

@@ -87,9 +87,9 @@ impl Executor<'_> {
         limit: Option<usize>,
         from_end: bool,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        // The scan cannot run while earlier writes have left the overlay but not yet reached
-        // RocksDB. Its duration is unknown, so it also cannot run on a thread that must not block
-        // (`no_slowdown`). The caller retries after `Busy`.
+        // A *closed* batch holds writes that have left the overlay but not yet reached RocksDB, so
+        // the scan would miss them. The scan also cannot run on a thread that must not block
+        // (`no_slowdown`), because its duration is unknown. The caller retries after `Busy`.
         if self.context.has_unwritten_closed_batch || self.context.mode.no_slowdown {
             return Err(StoreError::Busy);
         }
@@ -159,14 +159,16 @@ impl<'o> KeyMerger<'_, 'o> {
         let mut overlay_keys: Peekable<_> = overlay_keys.peekable();
         let mut keys = Vec::new();
         while keys.len() < self.limit {
+            // Compare the next key of each side. A side that has no more keys comes last.
             let ordering = match (overlay_keys.peek(), self.stored.key()) {
                 (None, None) => break,
                 (Some(_), None) => self.scan_order,
                 (None, Some(_)) => self.scan_order.reverse(),
                 (Some(overlay_keys), Some(stored)) => (*overlay_keys).cmp(stored),
             };
-            // `ordering` equals `scan_order` if the overlay's key comes first, and its reverse if
-            // the stored key does. If the keys are equal, both sides advance.
+            // `ordering` is `scan_order` if the overlay's key comes first, its reverse if the
+            // stored key does, and `Equal` for the same key. Each side advances unless the other
+            // comes first.
             let advance_stored = ordering != self.scan_order;
             let found = if ordering != self.scan_order.reverse() {
                 let key = overlay_keys.next().expect("peeked");

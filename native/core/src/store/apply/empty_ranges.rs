@@ -7,15 +7,15 @@
 //! The *open apply batch* holds the writes that are executed but not yet in RocksDB. It is *closed*
 //! just before it is written.
 //!
-//! SAFETY: deleteRange skips the cached ranges in RocksDB.
+//! SAFETY: skipping the cached ranges never hides a key from deleteRange.
 //! Claim:   it finds the same keys as it would without the cache.
 //! Why:     every RocksDB row in a cached range has expired or is shadowed by a write in the open
 //!          apply batch, which deleteRange always scans. This holds when the range is added,
 //!          because its keys were just deleted, and until the apply batch is written. When the
 //!          apply batch closes, each range is cut off before the first key that the batch has put
-//!          into it and not deleted again.
+//!          into it and not deleted again. So it still holds after the write.
 //! Assumes: `undo` drops the ranges of a failed `Store::execute` call, whose deletions are
-//!          reverted. No range is scanned while a closed apply batch is unwritten (`Busy`). A group
+//!          reverted. deleteRange is postponed while a closed apply batch is unwritten. A group
 //!          whose state is replaced by a snapshot gets a new cache.
 //! Tested:  tests/store/execute.rs, a_put_invalidates_the_empty_range_cache; tests/store/model.rs.
 

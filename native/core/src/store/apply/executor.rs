@@ -32,8 +32,7 @@ const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// is restored from a backup. ts/multiraft/log/inbound.ts has the same limit.
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 
-/// A response reports the number of the session's last applied batch, `last_sequence`. This is its
-/// value if the batch has no valid session.
+/// The `last_sequence` of a response to a batch that has no valid session.
 const NO_SEQUENCE: u64 = 0;
 
 /// The inputs that execution reads but does not change.
@@ -205,8 +204,8 @@ impl<'a> Executor<'a> {
     /// SAFETY: a committed record may be malformed, although a correct leader never creates one.
     /// Claim:   all replicas handle such a record identically, and none of them fails.
     /// Why:     execution of the record stops at the first batch that is malformed or exceeds the
-    ///          record's command count. Revisions increase regardless of the header. Both rules
-    ///          depend only on the log.
+    ///          record's command count. `execute_record` corrects a `first_revision` that goes
+    ///          backwards or jumps too far. Both rules depend only on the log.
     /// Assumes: all replicas agree on which batches are malformed. A version that adds commands
     ///          must use a new record kind, because an unknown kind stops apply on older versions
     ///          (safety rule 7 in docs/design-safety.md).

@@ -104,8 +104,9 @@ impl Executor<'_> {
     }
 
     /// Adds the request to the queue, or extends its expiry time if it is already waiting. The
-    /// command's result is the current end position of the change log, the stream that serves
-    /// watches. The client watches from there for a `LOCK_AVAILABLE` event, and then retries.
+    /// command's result has the number 0 instead of a token. It also tells the client where to
+    /// start watching the change log. The client waits there for a `LOCK_AVAILABLE` event, and then
+    /// retries.
     fn enqueue_waiter(&mut self, state: &mut LockState, request_id: RequestId, expires_at: u64) {
         let count = state.waiters.len();
         match state
@@ -127,7 +128,10 @@ impl Executor<'_> {
         name: &[u8],
         revision: u64,
     ) -> Result<LockState, StoreError> {
+        // `Some` if the key is still live.
         let revision_and_expiry = self.delete_if_expired(name, revision)?;
+        // The timer row is either in RocksDB or among the unwritten `timers`. `entry` returns its
+        // due time and its bytes.
         let timer = self.timer(name)?;
         let (_, bytes) = timer.entry(&self.open_batch.timers).unwrap_or_default();
         self.budget.charge(bytes.len());
@@ -166,6 +170,7 @@ impl Executor<'_> {
         let due = first_waiter.map_or(expires_at, |(_, waiter_expiry)| {
             expires_at.min(*waiter_expiry)
         });
+        // `timers` takes a due time where `overlay` takes a revision. A deleted timer is never due.
         if due == NEVER {
             return self.open_batch.timers.delete(name, NEVER);
         }

@@ -31,7 +31,7 @@ impl CurrentValue<'_> {
         }
     }
 
-    /// Returns the revision and the value, or `None` if the key is absent.
+    /// Like `stored`, but returns only the revision and the value.
     pub(in crate::store) fn entry<'s>(&'s self, overlay: &'s Overlay) -> Option<(u64, &'s [u8])> {
         let stored = self.stored(overlay)?;
         Some((stored.revision, stored.bytes))
@@ -44,14 +44,13 @@ impl CurrentValue<'_> {
 }
 
 impl<'a> Executor<'a> {
-    /// Returns the current value of `key`. An expired key is absent. Fails with `Busy`, as `fetch`
-    /// does.
+    /// Looks up `key` in the overlay and then in RocksDB. An expired key is absent. The caller
+    /// charges the budget for the returned value. Fails with `Busy`, as `fetch` does.
     pub(in crate::store) fn current(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current_including_expired(key)?;
         match current.stored(&self.open_batch.overlay) {
             Some(stored) if stored.expires_at <= self.time => {
-                // Callers charge for the length of the value that they receive. They receive none
-                // here, although one was read, so charge for it now.
+                // The caller will not see the expired value, so charge for reading it here.
                 self.budget.charge(stored.bytes.len());
                 Ok(CurrentValue::Absent)
             }
@@ -119,7 +118,8 @@ impl<'a> Executor<'a> {
     }
 
     /// Like `current`, but charges the value's length to the cost budget, unless the current record
-    /// wrote the value. That record's writes are at overlay positions from `first_write_of_record` on.
+    /// wrote the value. That record's writes are at overlay positions from `first_write_of_record`
+    /// on.
     pub(in crate::store) fn read_and_charge(
         &mut self,
         key: &[u8],

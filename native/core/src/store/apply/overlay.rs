@@ -48,7 +48,7 @@ pub(in crate::store) enum Value {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Write {
     key: Span,
-    /// The sequence number of the command that made this write.
+    /// The revision of the command that made this write. As in etcd, it grows with each command.
     pub(in crate::store) revision: u64,
     pub(in crate::store) value: Value,
     /// The log time (replicated clock) at which the key expires, or `NEVER`.
@@ -103,8 +103,8 @@ impl Overlay {
         self.push(key, revision, Value::Absent);
     }
 
-    /// Writes `existing + suffix` as the value of `key`. This is an append to a value that is in
-    /// RocksDB.
+    /// Appends `suffix` to a value that is not in the overlay. `existing` is that value, as read
+    /// from RocksDB.
     pub(in crate::store) fn put_concatenated(
         &mut self,
         key: &[u8],
@@ -181,7 +181,8 @@ impl Overlay {
         });
     }
 
-    /// Returns the most recent write, so that the caller can set its expiry time or cause.
+    /// Returns the newest write, whatever its key, so that the caller can set its expiry time or
+    /// cause.
     pub(in crate::store) fn last_write(&mut self) -> &mut Write {
         self.writes
             .last_mut()
@@ -339,8 +340,8 @@ fn hash(key: &[u8]) -> u64 {
 pub(in crate::store) struct Lookup<'o>(&'o Overlay);
 
 impl Lookup<'_> {
-    /// Returns the position of the last write of `key`, and whether the key exists and is unexpired
-    /// at `time`. Panics if `key` has no write.
+    /// Returns `(position, is_live)` for the last write of `key`. The key is live if it is neither
+    /// deleted nor expired at `time`. Panics if `key` has no write.
     pub(in crate::store) fn last_write(&self, key: &[u8], time: u64) -> (usize, bool) {
         let position = self
             .0

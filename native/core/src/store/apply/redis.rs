@@ -49,14 +49,15 @@ impl AclScope<'_> {
     }
 }
 
-/// How the request ended. The command's result carries this number in its revision field.
+/// How the request ended. A Redis result has no revision, so its revision field carries this number
+/// instead.
 enum RedisStatus {
     Done,
     WatchedKeyChanged,
     RolledBack,
     /// Rolled back, because the request used a key that is in another shard or is locked by a
-    /// cross-shard transaction. The result's value is that key. The retry can then list it among
-    /// the keys that the request uses.
+    /// cross-shard transaction. The result's value is that key. When the sender retries, it must
+    /// declare the key in a sub-command.
     KeyInaccessible,
 }
 
@@ -246,8 +247,9 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         self.executor.time
     }
 
-    /// Each shard has its own log time. Converts `time` from this shard's to that of the shard that
-    /// owns `key`. The two differ only in a cross-shard transaction.
+    /// Each shard has its own log time. Converts `time` from this shard's clock to that of the
+    /// shard that owns `key`. The two differ only if the owner is a participant in a cross-shard
+    /// transaction.
     fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
         self.executor.to_participant_time(key, time)
     }
@@ -300,8 +302,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
                 "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
             ));
         }
-        // `Some` is a rejection: this log entry has reached its limit on range scans or its cost
-        // budget.
+        // Abort if the budget rejects the scan: this log entry has done too many scans or too much
+        // work.
         if self.executor.budget.begin_range_scan().is_some() {
             return Err(RedisError::Abort(
                 "TRYAGAIN keys were listed too often at once; nothing was changed",

@@ -25,8 +25,8 @@ pub(in crate::store) const STATUS_WRONG_SECRET: u8 = 4;
 /// Another Raft group serves some of the keys. Also used if a batch for cluster metadata reaches a
 /// group that holds client keys, or the other way round.
 pub(in crate::store) const STATUS_WRONG_SHARD: u8 = 5;
-/// Some keys are locked by a cross-shard transaction. Also used if a cross-shard batch lacks keys
-/// of other shards: its transaction must first lock them there and copy them to this shard.
+/// Some keys are locked by a cross-shard transaction. Also used if a cross-shard batch uses keys of
+/// other shards that have not yet been locked there and copied to this shard.
 pub(in crate::store) const STATUS_BLOCKED: u8 = 6;
 
 impl<'a> Executor<'a> {
@@ -85,8 +85,9 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Replies to a retried batch with the results of the original. If they are not `Stored`, only
-    /// `header` is sent: either the client can derive the results from it, or they were discarded.
+    /// Replies to a retried batch with the results of the original. `Stored` results are in the
+    /// session, either in memory or in RocksDB. Otherwise only `header` is sent: the client can
+    /// derive the results from it, or they were discarded.
     pub(in crate::store) fn reply_to_duplicate(
         &self,
         batch: &BatchView<'_>,

@@ -1,6 +1,7 @@
-//! Collects the results of one client batch (the commands that one client sent together) during
-//! execution. `proto/command.fbs` describes the `CommandResult` layout, statuses and flags. A
-//! *record* is the Raft log entry that holds the batch. An *entry* is a key's revision and value.
+//! Collects the results of one client batch, the commands that one client sent together.
+//! `proto/command.fbs` describes the `CommandResult` layout, statuses and flags. As in the client
+//! API, an *entry* here is a key's revision and value. The Raft log entry that holds the batch is
+//! therefore called a *record*.
 
 use crate::command::limits::REPLY_BYTES_MAX;
 use crate::store::encode::RESULT_BYTES;
@@ -8,6 +9,8 @@ use crate::store::encode::RESULT_BYTES;
 pub(in crate::store) const OK: u8 = 0;
 pub(in crate::store) const CONDITION_FAILED: u8 = 1;
 pub(in crate::store) const NOT_A_NUMBER: u8 = 2;
+/// The command exceeds a limit by itself, such as the maximum value size. Unlike with
+/// `RETRY_LATER`, a later record does not help.
 pub(in crate::store) const OVER_LIMIT: u8 = 3;
 /// The command was not executed, but may succeed in a later record. The usual cause is that this
 /// record has reached its limit on work (see `cost.rs`).
@@ -24,8 +27,8 @@ const VALUE_OMITTED: u8 = 4;
 ///
 /// Batches with a client session and batches without one are counted separately. Every replica
 /// stores the results of a session's batches to answer retries, so those results must be identical
-/// everywhere. Batches without a session produce results only on some replicas, so a combined count
-/// would differ between replicas.
+/// everywhere. Batches without a session produce results only where a client waits for them, so a
+/// combined count would differ between replicas.
 const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The status and numeric result of an operation.

@@ -56,8 +56,8 @@ pub(in crate::store) struct Session {
     pub(in crate::store) sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
     pub(in crate::store) acknowledged: u64,
-    /// The first revision of the session's latest batch. A batch that is not applied, such as a
-    /// duplicate, counts too. No two sessions have the same value.
+    /// The LRU timestamp: the revision at which the session's latest batch began. Every batch in
+    /// the log takes revisions, even a duplicate, so no two sessions have the same value.
     pub(in crate::store) last_used: u64,
     /// The applied batches with sequence numbers from `acknowledged + 1` to `sequence`.
     pub(in crate::store) window: VecDeque<AppliedBatch>,
@@ -135,8 +135,9 @@ impl SessionTable {
         Ok(table)
     }
 
-    /// Merges in the *staged* sessions, those that log entries have changed since the last write to
-    /// RocksDB. Called just before the next write.
+    /// Merges the *staged* sessions into this in-memory table, just before they are written to
+    /// RocksDB. They are the sessions that log entries have changed since the previous write. This
+    /// is unrelated to a Raft commit.
     pub(in crate::store) fn commit(&mut self, staged_sessions: Vec<StagedSession>) {
         for staged in staged_sessions {
             if let Some(old) = self.sessions.get(&staged.id) {

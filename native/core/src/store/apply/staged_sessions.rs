@@ -1,8 +1,7 @@
-//! Changes to client sessions that are not in RocksDB yet. A session numbers one client's *batches*
-//! (commands sent together), so that a retried batch is applied once; see `sessions.rs`. The
-//! *staged* changes here are layered over the `SessionTable`. They are part of the *apply batch*,
-//! the in-memory effects of a Raft group's log entries since its last write to RocksDB began. When
-//! the next write begins, `close` merges them into the table.
+//! Changes to client sessions that are not in RocksDB yet. These *staged* changes are layered over
+//! the `SessionTable` (see `sessions.rs`). A plain *batch* is the commands that one client sent
+//! together. The *apply batch* is different: it collects the effects of a group's log entries for
+//! the next RocksDB write, including the staged changes.
 
 use rustc_hash::FxHashMap;
 
@@ -27,8 +26,8 @@ pub(in crate::store) struct StagedSession {
     pub(in crate::store) sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
     pub(in crate::store) acknowledged: u64,
-    /// The revision (a per-group command counter) of the first command in the last batch that used
-    /// the session.
+    /// The LRU timestamp: the revision at which the client's latest batch began. Revisions count
+    /// the commands of a group.
     pub(in crate::store) last_used: u64,
     /// The batches applied after those that the `SessionTable` has for this session.
     pub(in crate::store) added: Vec<AppliedBatch>,
@@ -330,8 +329,9 @@ impl StagedSessions {
             .map(|(_, bytes)| &bytes[..])
     }
 
-    /// Adds the writes for all staged sessions and their stored results to `write_batch`, under the
-    /// RocksDB key prefix `keyspace`. Then merges the sessions into `table`.
+    /// Called when the apply batch ends, just before it is written. Adds the staged sessions and
+    /// their stored results to `write_batch`, under the RocksDB key prefix `keyspace`. Then merges
+    /// the sessions into `table`.
     pub(in crate::store) fn close(
         mut self,
         table: &mut SessionTable,
@@ -347,6 +347,8 @@ impl StagedSessions {
                 write_batch.delete(&prefix, &session_row_key(session.id));
             } else if !session.evicted {
                 encode_session(&mut encoded_session, session, in_table);
+                // `put` concatenates its last two arguments into the value. Only one is needed
+                // here.
                 write_batch.put(&prefix, &session_row_key(session.id), &encoded_session, &[]);
             }
         }
@@ -379,8 +381,8 @@ impl StagedSessions {
     }
 }
 
-/// Encodes `| length of results u32 LE | results … | data … |`. As in a `ResultBatch`, the results
-/// have a fixed size, and `data` holds the variable-length bytes, such as values, that they return.
+/// Encodes `| length of results u32 LE | results … | data … |`. `results` holds the fixed-size
+/// `CommandResult`s. `data` holds the values that they return.
 fn encode_stored_results(result_builder: &ResultBuilder) -> Vec<u8> {
     let length = result_builder.results().len() as u32;
     [

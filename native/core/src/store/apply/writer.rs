@@ -36,8 +36,9 @@ pub(in crate::store) struct ClosedBatch {
     pub(in crate::store) group: u32,
     pub(in crate::store) applied: AppliedPosition,
     pub(in crate::store) descriptor: Arc<RangeDescriptor>,
-    /// Set if the apply batch ends with a shard split. Says whether the keys that leave this group
-    /// form a new group on this node, or are deleted.
+    /// Set if the apply batch ends with a shard split. The keys that leave this group normally form
+    /// a new group on this node. They are deleted instead if this node has, or once had, a replica
+    /// of that group.
     pub(in crate::store) split_off: Option<SplitOff>,
     /// The initial change log (the stream that serves watches) of the group that the split creates,
     /// if any.
@@ -82,8 +83,7 @@ impl Store {
     /// batch. Later log entries go into a new apply batch.
     fn close_apply_batch(&self, group: u32, writer: &mut Writer) {
         let (old_descriptor, mut closed, overlay) = {
-            // `slot.lock()` locks the group's in-memory apply state. `slot.expiry_index` has a
-            // separate mutex.
+            // A slot holds one group's apply state and its expiry index, each under its own mutex.
             let Some(slot) = self.apply_states.find(group) else {
                 return;
             };
@@ -226,13 +226,13 @@ impl Store {
     fn publish(&self, mut closed: Vec<ClosedBatch>) {
         for closed in &mut closed {
             let slot = self.apply_states.find(closed.group);
+            // The group's next expiry time, or `NEVER` if it has no timers.
             let earliest_due = slot.as_ref().map_or(NEVER, |slot| {
                 slot.expiry_index
                     .lock()
                     .on_apply_batch_written(&closed.timers)
             });
-            // `earliest_due` is the group's next expiry time, or `NEVER` if it has no timers. After
-            // a split, the parent's expiry index must drop the timers past its new end.
+            // After a split, the parent's expiry index must drop the timers past its new end.
             if let Some(slot) = slot.filter(|_| closed.split_off.is_some() && earliest_due != NEVER)
             {
                 slot.expiry_index
@@ -242,7 +242,8 @@ impl Store {
             if let Some(SplitOff::NewGroup(descriptor, child)) = &closed.split_off {
                 let child_change_log = std::mem::take(&mut closed.child_change_log);
                 let state = ApplyState::new(descriptor.clone(), child.applied, child_change_log);
-                // The child may have timers only if the parent had some.
+                // The argument of `ExpiryIndex::new` is `has_timers`. The child may have timers
+                // only if the parent had some.
                 self.apply_states.insert(
                     child.group,
                     (state, ExpiryIndex::new(earliest_due != NEVER)),

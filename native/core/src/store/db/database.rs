@@ -207,8 +207,7 @@ impl Database {
             if memory_disk.should_fail_flush() {
                 return Err(injected_io_error());
             }
-            // Returns true if this size exceeds the disk's capacity, and remembers the answer for
-            // `is_full`.
+            // If the flushed data would not fit, the disk becomes full, and later writes fail too.
             if memory_disk.update_is_full(self.estimated_bytes_after_flush()) {
                 return Err(memory_disk_full_error());
             }

@@ -4,8 +4,8 @@
 //! A *row* is one RocksDB key with its value. Each key begins with a *keyspace* id. Keyspaces
 //! separate the states of different Raft groups, and also a group's old state from the snapshot
 //! that replaces it. *Log time* is the replicated clock that each Raft entry carries. A *timer*
-//! schedules the expiry of a key, and the *change log* serves watches. The kind *session* covers
-//! client sessions and all other rows that belong to a group as a whole.
+//! schedules the expiry of a key, and the *change log* serves watches. A *kind* byte follows the
+//! keyspace id. All rows that belong to a group as a whole share the kind of its client sessions.
 //!
 //! ```text
 //! key    | keyspace id u32 BE | kind u8 | suffix …
@@ -50,7 +50,8 @@ pub(in crate::store) const SESSION_RESULT_TAG: u8 = b'r';
 pub(in crate::store) const USERS_KEY: &[u8] = b"users";
 pub(in crate::store) const CHANGE_LOG_HEAD_TAG: u8 = b'w';
 const CHANGE_LOG_PAGE_TAG: u8 = b'x';
-/// The size of the head row's value: five u64 fields (see `ChangeLogHead`).
+/// The size of the change log's header row, which holds its bounds: five u64 fields (see
+/// `ChangeLogHead`).
 pub(in crate::store) const CHANGE_LOG_HEAD_BYTES: usize = 40;
 /// The change log is stored in pages. They are small because every write of new changes rewrites
 /// the last page.
@@ -72,9 +73,9 @@ pub(in crate::store) const fn timer_prefix(keyspace: u32) -> Prefix {
     prefix(keyspace, KIND_TIMER)
 }
 
-/// Splits the key of a row from a Raft snapshot, which has no keyspace id, into the prefix under
-/// which this node stores the row, and the suffix. A group has two keyspaces: one for rows of the
-/// session kind, and one for data and timers.
+/// Returns the local prefix and the suffix for a row that was received in a Raft snapshot.
+/// `exported_key` has no keyspace id. Rows of the session kind go to `session_keyspace`, and data
+/// and timers to `data_keyspace`.
 pub(in crate::store) fn locate_exported_row(
     exported_key: &[u8],
     data_keyspace: u32,
@@ -180,7 +181,8 @@ pub(in crate::store) fn parse_state_key(key: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
-/// Returns the key suffix, after `METADATA_PREFIX`, of a group's `LogBase`.
+/// Returns the key suffix, after `METADATA_PREFIX`, of a group's `LogBase`. It records where the
+/// Raft log must begin after the group's state was installed from a snapshot or a split.
 pub(in crate::store) fn log_base_key(group: u32) -> [u8; 13] {
     let mut key = [0; 13];
     key[..9].copy_from_slice(&LOG_BASE_TAG);

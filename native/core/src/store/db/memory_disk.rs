@@ -25,9 +25,8 @@ pub struct MemoryDisk {
     write_failures_left: Arc<AtomicU32>,
     flush_failures_left: Arc<AtomicU32>,
     quota: Arc<DiskQuota>,
-    /// Overrides the limit on client sessions per Raft group, so that tests can reach it. It is
-    /// unrelated to the disk, but is kept here because tests pass a `MemoryDisk` to each store that
-    /// they open.
+    /// A test setting that is passed to the store along with the disk: the limit on client sessions
+    /// per Raft group. Tests lower it so that they can reach it.
     sessions_max: Arc<AtomicUsize>,
 }
 

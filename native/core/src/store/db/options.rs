@@ -14,10 +14,11 @@ use crate::store::{MemoryDisk, StoreError};
 
 const MIB: u64 = 1024 * 1024;
 
-/// RocksDB compacts a file early if any `DELETIONS_WINDOW` consecutive entries contain
-/// `DELETIONS_IN_WINDOW` tombstones. A scan has to skip each tombstone, which is slow for a queue
-/// that is consumed from its head.
+/// The size of a sliding window over the entries of a table file. RocksDB compacts the file early
+/// if a window has too many tombstones. A scan has to skip each tombstone, which is slow for a
+/// queue that is consumed from its head.
 pub(in crate::store) const DELETIONS_WINDOW: usize = 8 * 1024;
+/// The number of tombstones in one window that triggers the compaction.
 const DELETIONS_IN_WINDOW: usize = 6 * 1024;
 
 /// The partition size of a table file's index and filter.
@@ -145,9 +146,9 @@ impl StoreOptions {
     }
 
     fn configure_memtables_and_levels(&self, options: &mut Options) {
-        // The storage engine (`crate::engine`) flushes at `memtable_bytes`, after checking the free
-        // disk space. RocksDB's own limit is twice that, and is only a fallback: RocksDB does not
-        // check the space, and rejects writes for seconds after a flush finds the disk full.
+        // `crate::engine` starts a flush at `memtable_bytes`, after checking the free disk space.
+        // RocksDB's own limit is twice that, and is only a fallback: RocksDB does not check the
+        // space, and rejects writes for seconds after a flush finds the disk full.
         let (write_buffer_bytes, write_buffer_count) = match self.memory_disk {
             None => (2 * self.memtable_bytes, 2),
             // An in-memory disk (tests and the simulator) has no real free space to check, so

@@ -59,6 +59,7 @@ impl WriteBatchBuilder {
         self.count
     }
 
+    /// Returns the size of the batch in bytes.
     pub(in crate::store) fn bytes(&self) -> usize {
         self.bytes.len()
     }
@@ -74,6 +75,8 @@ impl WriteBatchBuilder {
         &self.key_hashes
     }
 
+    /// Adds a row whose key is `prefix` followed by `key`, and whose value is `header` followed by
+    /// `value`.
     #[inline]
     pub(in crate::store) fn put(
         &mut self,
@@ -82,7 +85,6 @@ impl WriteBatchBuilder {
         header: &[u8],
         value: &[u8],
     ) {
-        // The RocksDB key is `prefix` plus `key`, and the RocksDB value is `header` plus `value`.
         self.begin_record(TAG_PUT, prefix, key);
         push_varint(&mut self.bytes, header.len() + value.len());
         self.bytes.extend_from_slice(header);

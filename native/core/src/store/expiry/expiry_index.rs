@@ -68,9 +68,8 @@ impl ExpiryIndex {
             .min(self.checked_out_due)
     }
 
-    /// Accounts for timers that were just set in the open apply batch. A timer is stored like the
-    /// write of a key, but its `revision` field holds the due time, or `NEVER` if the timer was
-    /// deleted.
+    /// Accounts for timers that were just set in the open apply batch. Timers reuse the `Write`
+    /// type, with the due time in the `revision` field. A deleted timer has the due time `NEVER`.
     pub(in crate::store) fn on_executed(&mut self, timers: &[Write]) {
         self.open_batch_due = timers
             .iter()
@@ -101,8 +100,8 @@ impl ExpiryIndex {
         }
     }
 
-    /// Called at the start of a search. Returns the number of timers set between two searches. Uses
-    /// the smaller of the last two counts, to ignore a single burst.
+    /// Called at the start of a search. Estimates how many timers are set per interval between
+    /// searches. Takes the smaller count of the last two intervals, to ignore a single burst.
     pub(in crate::store) fn take_arrival_rate(&mut self) -> usize {
         let [last, previous] = self.recent_timer_counts;
         self.recent_timer_counts = [0, last];
@@ -130,9 +129,8 @@ impl ExpiryIndex {
     }
 
     /// Replaces the checked-out span that starts at `first` with `new_spans`, each a first key and
-    /// a due time. If `new_spans` is empty, the span is merged into its predecessor instead.
-    /// `due_if_merged` is the earliest due time of the merged timers, or `NEVER` if there is no
-    /// merge.
+    /// a due time. Pass `NEVER` as `due_if_merged` in that case. To merge the span into its
+    /// predecessor instead, pass no new spans, and the span's due time as `due_if_merged`.
     pub(in crate::store) fn check_in(
         &mut self,
         first: &Key,
@@ -145,8 +143,10 @@ impl ExpiryIndex {
         for (key, due) in new_spans {
             self.set_span(key, due.min(due_added_during_scan));
         }
+        // Without new spans, `first` now lies in the preceding span, which takes over the due time.
         self.lower_due_time(first, due_if_merged.min(due_added_during_scan));
-        // A search checks in all of its spans under one lock, so the first check-in can reset this.
+        // Other spans may still be checked out. But the search holds the index's mutex until it has
+        // checked in all of them, so nobody sees this early reset.
         self.checked_out_due = NEVER;
     }
 

@@ -19,9 +19,9 @@ const TIMERS_PER_SPAN: usize = 64;
 const TIMERS_SCANNED_MAX: usize = 32 * 1024;
 const KEYS_MAX: usize = 8 * 1024;
 const BYTES_MAX: usize = 256 * 1024;
-/// The base limit on keys per search. It is small because deleting the keys delays other commands.
-/// The actual limit adds twice the number of timers that are set between two searches
-/// (`arrival_rate`), so that expiry keeps up with writers.
+/// The number of keys that one search may find when no new timers are being set. It is small
+/// because deleting the keys delays other commands. To keep up with writers, each search raises its
+/// limit by twice the `arrival_rate` of new timers, up to `KEYS_MAX`.
 const KEYS_BASE_LIMIT: usize = 128;
 
 impl Store {
@@ -98,11 +98,10 @@ impl ExpirySearch {
             || self.keys.len() >= BYTES_MAX
     }
 
-    /// Collects the due keys of a span, and returns `(due_if_merged, new_spans)` for
-    /// `ExpiryIndex::check_in`. To replace the span, it returns `NEVER` and the first key and due
-    /// time of each new span. To merge the span into its predecessor, it returns the span's due
-    /// time and no new spans. A span with a collected key stays due, because the proposal that
-    /// deletes the key may be lost.
+    /// Collects the due keys of a span. A span with a collected key stays due, because the proposal
+    /// that deletes the key may be lost. Returns the arguments for `ExpiryIndex::check_in`: either
+    /// `(NEVER, new_spans)` to replace the span, or `(due_time, [])` to merge it into its
+    /// predecessor.
     fn scan_span(
         &mut self,
         snapshot: &ReadSnapshot,
@@ -124,6 +123,7 @@ impl ExpirySearch {
         self.timers_scanned += TIMERS_PER_SPAN;
         let (mut new_spans, mut count) = (vec![(span.first.clone(), NEVER)], 0);
         while let Some((key, row)) = timers.item() {
+            // A timer row reuses the format of a value, with the due time in place of the revision.
             let (key, due) = (&key[PREFIX_BYTES..], StoredValue::parse(row)?.revision);
             if count > 0 && count % TIMERS_PER_SPAN == 0 {
                 if self.is_at_limit() {

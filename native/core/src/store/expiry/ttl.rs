@@ -77,7 +77,8 @@ impl Executor<'_> {
         // Mark the write as changing only the TTL.
         self.open_batch.overlay.last_write().is_ttl_only = true;
         match expires_at {
-            // Without a TTL, the key needs no timer.
+            // Without a TTL, the key needs no timer. The deletion of a timer is recorded with the
+            // due time `NEVER`.
             NEVER => self.open_batch.timers.delete(key, NEVER),
             _ => self.set_expiry_of_last_write(key, expires_at),
         }
@@ -98,8 +99,8 @@ impl Executor<'_> {
             return Ok(rejection);
         }
         if self.open_batch.txn_locks.is_locked(key) {
-            // A cross-shard transaction has locked the key. Postpone the timer, and keep the row's
-            // value (`.1` below), which is the state of a distributed lock, if the key is one.
+            // A cross-shard transaction is using the key, so postpone its timer. Keep the contents
+            // of the timer row, which may be the state of a client's distributed lock.
             let timer = self.timer(key)?;
             let lock_state = timer
                 .entry(&self.open_batch.timers)
@@ -112,16 +113,16 @@ impl Executor<'_> {
                 .put(key, self.time + LOCKED_KEY_RETRY_MS, &lock_state);
             return Ok(Outcome::DONE);
         }
-        // Ordinary keys share this code with distributed locks, and have an empty lock state.
-        // `load_lock_state` calls `delete_if_expired`, and `save_lock_state` reschedules or removes
-        // the timer.
+        // These two calls perform the expiry. The first deletes the key if it has expired. The
+        // second reschedules or removes its timer. They also serve distributed locks; an ordinary
+        // key has an empty lock state.
         let lock_state = self.load_lock_state(key, revision)?;
         self.save_lock_state(key, &lock_state);
         Ok(Outcome::DONE)
     }
 
-    /// Deletes the key if it has expired, as a write with `revision`. If the key is still live,
-    /// returns its own revision and its expiry time.
+    /// Deletes the key if it has expired. The deletion gets `revision`. Returns `None` if the key
+    /// is now absent. Otherwise, returns the revision and the expiry time of the live key.
     pub(in crate::store) fn delete_if_expired(
         &mut self,
         key: &[u8],

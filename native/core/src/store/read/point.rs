@@ -60,7 +60,8 @@ impl Store {
     ) -> Result<bool, StoreError> {
         match tier {
             ReadTier::Memory => {
-                // An unlimited budget.
+                // A temporary, unlimited budget. `clone` avoids the warning about mutably borrowing
+                // a constant.
                 self.read_cached_within(snapshot, batch, &mut usize::MAX.clone(), out)
             }
             ReadTier::All => {
@@ -113,9 +114,9 @@ impl Store {
         snapshot.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
     }
 
-    /// Appends the current value of `key` to `out`, as a new read snapshot would see it. Reads only
-    /// from memory. Also returns `NotInMemory` if the group does not serve the key or a transaction
-    /// has locked it, so that the caller falls back to `read`.
+    /// Appends the current value of `key` to `out`, reading only from memory. `NotInMemory` tells
+    /// the caller to fall back to `read`. It is returned if the key is not cached, is not served by
+    /// this group, or is locked by a transaction.
     pub fn get_cached(
         &self,
         group: u32,
@@ -125,6 +126,7 @@ impl Store {
         if let Some(found) = self.get_from_row_cache(group, key, out)? {
             return Ok(found);
         }
+        // The row cache missed, so take a new snapshot and try RocksDB's memtables and block cache.
         let Some(snapshot) = self
             .read_snapshot(group)
             .filter(|snapshot| is_readable(snapshot.descriptor(), key))
@@ -363,10 +365,10 @@ impl<'o> ReadResponse<'o> {
         }
     }
 
-    /// Returns the absence token of `key`, with which a client can tell whether an absent key was
-    /// written between two reads (see `RowCache::absence_token`). Zero means no token. A key that a
-    /// cross-shard transaction has locked gets no token. The shard that coordinates the transaction
-    /// holds a copy of such a key, and that copy may be live although the key has expired here.
+    /// Returns the absence token of `key`, or zero for no token. A client compares the tokens of
+    /// two reads to tell whether the key stayed absent in between (see `RowCache::absence_token`).
+    /// A key that a cross-shard transaction has locked gets no token, because it may not really be
+    /// absent: it can have expired here while the transaction's coordinator holds a live copy.
     fn absence_token(&self, key: &[u8]) -> u64 {
         let descriptor = self.snapshot.descriptor();
         let Some(row_cache) = self

@@ -40,7 +40,7 @@ impl OwnedSnapshot {
 }
 
 impl ReadSnapshot {
-    /// Takes a RocksDB snapshot, which `new` then combines with a group's state.
+    /// Takes a plain RocksDB snapshot. Pass it to `new` to combine it with a group's state.
     pub(in crate::store) fn pin(database: &Arc<Database>) -> OwnedSnapshot {
         let database = Arc::clone(database);
         let snapshot = database.db.snapshot();
@@ -101,8 +101,9 @@ impl ReadSnapshot {
     /// if a cross-shard transaction has locked one of them.
     pub(in crate::store) fn check_read(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
         let txn_locks = &self.descriptor().txn_locks;
-        // The read must see all writes up to `required_revision`. A lock that was taken before that
-        // revision may hide such a write, so it blocks the read.
+        // The read must see all writes up to `required_revision`. A transaction that locked the key
+        // before that revision may have committed a write that has not reached this shard yet. Its
+        // lock therefore blocks the read.
         let is_blocked = |key| txn_locks.blocks_key(key, request.required_revision);
         // `system` is true for a read of cluster metadata instead of client keys.
         match self

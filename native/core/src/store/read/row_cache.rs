@@ -2,8 +2,9 @@
 //! instead of a search through RocksDB's memtables and files. In this file, "snapshot" and
 //! "sequence number" refer to those of RocksDB.
 //!
-//! Writes do not remove cache entries. Instead, each key hashes to a *write stamp*, which holds the
-//! sequence number of the last write to any key with that stamp.
+//! Writes do not remove cache entries. Instead, each key hashes to one element of `write_stamps`.
+//! That element is the key's *stamp*: the sequence number of the last write to any key that hashes
+//! to it.
 //!
 //! SAFETY: a cached value is the one that the reader's snapshot holds.
 //! Claim:   `find` returns a value for sequence number `n` only if a snapshot at `n` has that value
@@ -99,9 +100,9 @@ impl RowCache {
     }
 
     /// Returns a token for a key that is absent in the snapshot at `sequence`. A client compares
-    /// revisions to learn whether a key changed between two reads, and an absent key has no
-    /// revision, so it compares these tokens instead. Tokens are below 2^53. Zero means that no
-    /// token is available.
+    /// two tokens to learn whether the key was written between two reads. Only the write stamps can
+    /// tell, because an absent key has no row. Tokens are below 2^53. Zero means that no token is
+    /// available.
     ///
     /// SAFETY: a key that is absent in two reads may have existed between them.
     /// Claim:   if two snapshots yield the same token, the key was not written between them, except

@@ -41,8 +41,10 @@ impl Store {
                 let id = self.scan_snapshots().lock().pin(snapshot.clone(), now_ms)?;
                 (snapshot, id)
             }
-            // Any other value is the id of a pinned snapshot. For a cross-shard snapshot, read the
-            // shard in which the range starts. Otherwise, this scan's first page pinned it.
+            // Any other value is the id of a snapshot that is already open. It may belong to a
+            // snapshot of several shards (see `cross_shard_snapshots.rs`); then use the part that
+            // contains the start of the range. If not, the first page of this scan pinned the
+            // snapshot.
             id => match self.cross_shard_snapshot_for_key(id, scan_request.first) {
                 Some(snapshot) => (snapshot, id),
                 None => (self.scan_snapshots().lock().get(id, group, now_ms)?, id),
@@ -79,8 +81,8 @@ impl Store {
     }
 }
 
-/// Reads one page of the keys in `[first, end)`, where an empty `end` means unbounded. Also returns
-/// whether more keys follow.
+/// Reads one page of the keys in `[first, end)`. `first` is the lower bound even in a reverse scan,
+/// and an empty `end` is unbounded. Also returns whether more keys follow.
 fn read_page(
     snapshot: &ReadSnapshot,
     scan_request: &ParsedScan<'_>,
@@ -103,19 +105,21 @@ fn read_page(
     if !scan_request.end.is_empty() && scan_request.first >= scan_request.end {
         return Ok((page, false));
     }
-    // A cross-shard transaction may have committed without having written its locked keys yet, so a
-    // scan that meets a lock fails with `KeyLocked`. An unpinned scan checks only the keys of this
-    // page. It must see all writes up to `required_revision`, and ignores locks that cannot hide
-    // one. A scan that pins a new snapshot checks its whole range for any lock (`u64::MAX`),
-    // because all its pages must show one point in time. Its later pages need no check.
+    // A cross-shard transaction may have committed a write that has not reached its locked key yet.
+    // A scan that could miss such a write fails with `KeyLocked`.
     let check_unlocked = |first: &[u8], end: &[u8]| match scan_request.snapshot {
         UNPINNED
             if descriptor
                 .txn_locks
+                // Check only this page's keys. The scan must see all writes up to
+                // `required_revision`, which follows from the request's consistency level and
+                // `min_revision`.
                 .blocks_range(first, end, scan_request.required_revision) =>
         {
             Err(StoreError::KeyLocked)
         }
+        // All pages must show one point in time, so any lock in the whole range blocks the first
+        // page. Later pages need no check.
         PIN if descriptor.txn_locks.blocks_range(
             scan_request.first,
             scan_request.end,

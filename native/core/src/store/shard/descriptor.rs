@@ -25,6 +25,7 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
+    /// Returns true if the range is unbounded at both ends.
     pub fn has_all_keys(&self) -> bool {
         self.start.is_empty() && self.end.is_empty()
     }
@@ -62,8 +63,8 @@ impl KeyRange {
     }
 
     /// Returns the ranges of the parent and the child after a split at `key`, or `None` if that
-    /// split is invalid. An empty `key` is the cluster's first split: it moves all client keys to
-    /// the child, and the parent then holds the system keys.
+    /// split is invalid. The cluster's first split is special, and has an empty `key`. It leaves
+    /// both ranges unbounded: the child gets all client keys, and the parent all system keys.
     pub(in crate::store) fn split(&self, key: &[u8]) -> Option<(KeyRange, KeyRange)> {
         if key.is_empty() {
             let parent = KeyRange {
@@ -83,8 +84,8 @@ impl KeyRange {
 #[derive(Clone, Default)]
 pub(in crate::store) struct RangeDescriptor {
     pub(in crate::store) data_keyspace: Keyspace,
-    /// Holds the client sessions, the change log for watches, the transaction locks and the user
-    /// accounts.
+    /// Holds all rows that belong to the group as a whole: the client sessions, the change log for
+    /// watches, the transaction locks and the user accounts.
     pub(in crate::store) session_keyspace: Keyspace,
     pub(in crate::store) key_range: KeyRange,
     /// The locks of cross-shard transactions: those on this group's keys, and those that it holds

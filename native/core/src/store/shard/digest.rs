@@ -1,5 +1,5 @@
-//! Computes a short hash of a Raft group's whole state, for comparing replicas. The hash is a
-//! CRC-32C followed by a 64-bit FNV-1a.
+//! Computes a short hash of a Raft group's whole state, for comparing replicas. It concatenates two
+//! hashes of the same bytes: a CRC-32C and a 64-bit FNV-1a.
 //!
 //! SAFETY: replicas that applied the same log entries have the same digest.
 //! Claim:   the digest depends only on the log up to the applied index, and changing any one byte
@@ -23,7 +23,7 @@ const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
 /// The last result of `Store::digest`. It is valid while RocksDB's sequence number, which every
-/// write advances, equals `sequence`.
+/// write advances, equals `sequence`. `Store::flush` also drops it.
 pub(in crate::store) struct CachedDigest {
     group: u32,
     sequence: u64,
@@ -53,11 +53,9 @@ impl DigestHasher {
 
 impl Store {
     /// Returns the group's applied position and a digest of 24 hexadecimal digits, which is equal
-    /// on all replicas at that position.
-    ///
-    /// Reads every row of the group, possibly from disk, unless nothing was written or flushed
-    /// since the last call. Log entries whose effects are not yet written to RocksDB are not
-    /// included. A group without state on this node yields the default position and an empty
+    /// on all replicas at that position. Without a valid `CachedDigest`, this reads every row of
+    /// the group, possibly from disk. Log entries whose effects are not yet written to RocksDB are
+    /// not included. A group without state on this node yields the default position and an empty
     /// string.
     pub fn digest(&self, group: u32) -> Result<(AppliedPosition, String), StoreError> {
         // Read the sequence number before `compute_digest` takes its RocksDB snapshot. A write in

@@ -18,7 +18,8 @@ pub(in crate::store) struct GroupState {
     /// The keyspace of the key-value data, and of the timers that expire keys. Other groups may
     /// share it.
     pub(in crate::store) data_keyspace: u32,
-    /// The keyspace of client sessions and the other rows that belong to this group alone.
+    /// The keyspace of all rows that belong to this group alone, such as its client sessions,
+    /// change log and transaction locks.
     pub(in crate::store) session_keyspace: u32,
     /// The keys that the group serves. Its `system` flag marks a range of cluster metadata instead
     /// of client keys.

@@ -33,12 +33,12 @@ impl AppliedPosition {
 }
 
 impl Store {
-    /// Returns the keyspaces into which to load one shard. The shard's client keys go into the
-    /// keyspaces of the merged state, `merged`. So do its sessions and user accounts if
-    /// `keeps_sessions` is set; otherwise they go into a new keyspace, which the merge abandons.
+    /// Returns the keyspaces into which to load one shard. Its client keys go into `merged`. Its
+    /// session keyspace, which also holds user accounts, joins `merged` only if `keeps_sessions` is
+    /// set.
     ///
-    /// If a shard that was loaded earlier has written rows in `key_range`, they are deleted. Such a
-    /// shard is stale: it has not applied the split that moved these keys away from it.
+    /// Load a shard before those that were split off from it. A shard that missed a split still has
+    /// stale copies of their keys, so this first deletes any rows in `key_range`.
     pub fn stage_shard_for_merge(
         &self,
         merged: &StagedState,
@@ -113,8 +113,8 @@ impl Store {
         Ok(timers.status()?)
     }
 
-    /// Returns the shards ordered by start key, and then by group id, which puts older shards
-    /// first.
+    /// Returns the shards ordered by start key, and then by group id. This puts each shard before
+    /// the shards that were split off from it.
     fn shards_in_order(&self) -> Vec<(u32, KeyRange)> {
         let with_range = |group| Some((group, self.key_range_and_size(group)?.0));
         let mut shards: Vec<_> = self.groups().into_iter().filter_map(with_range).collect();
@@ -160,7 +160,8 @@ impl Store {
         self.install_state(
             group,
             merged,
-            // The default range covers all keys.
+            // The default range covers all keys. The empty log base is a placeholder, which
+            // `override_applied_position` replaces afterwards.
             KeyRange::default(),
             applied,
             /* log_base */ &[],

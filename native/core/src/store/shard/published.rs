@@ -143,6 +143,7 @@ impl PublishedState {
             groups.any(|published_group| published_group.descriptor.uses_keyspace(keyspace));
         self.keyspaces.add_garbage(Garbage {
             keyspace: keyspace.clone(),
+            // `None` deletes the whole keyspace.
             rows: is_shared.then_some(rows),
             is_durably_orphaned,
         });
@@ -151,7 +152,6 @@ impl PublishedState {
     /// Schedules the deletion of all rows of a group that was removed, or replaced by a snapshot.
     /// The removal or replacement must already be flushed to disk.
     pub(in crate::store) fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
-        // Timer rows schedule the expiry of keys.
         let [sessions, data, timers] = descriptor.row_ranges();
         self.discard_rows(
             &descriptor.session_keyspace,

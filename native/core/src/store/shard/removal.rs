@@ -24,8 +24,8 @@ impl Store {
     /// Call `finish_removal` after deleting the log. After an error, call `remove` again.
     pub fn remove(&self, group: u32, replica_id: u64) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        // `write_closed_batches` writes executed log entries that are still waiting to go to RocksDB. If
-        // they were written after the removal, they could recreate the group.
+        // First write the batches of changes that are already queued for RocksDB. If they were
+        // written after the removal, they could recreate the group.
         self.write_closed_batches(writer, /* no_slowdown */ false)?;
         let previous = self.published.lock().tombstones.get(&group).copied();
         let tombstone = Tombstone {

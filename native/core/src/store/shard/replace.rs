@@ -64,8 +64,10 @@ impl Store {
         let (data_keyspace, session_keyspace) =
             (staged.data_keyspace.id(), staged.session_keyspace.id());
         for (key, value) in rows {
-            // `key` has no keyspace id yet. Choose the keyspace to which this kind of row belongs.
+            // A row exported into a Raft snapshot has no keyspace id. Choose the keyspace to which
+            // this kind of row belongs.
             let (prefix, suffix) = locate_exported_row(key, data_keyspace, session_keyspace);
+            // `put` stores its last two arguments concatenated. `value` is already complete.
             batch.put(&prefix, suffix, /* value_header */ &[], value);
         }
         self.bytes_since_flush
@@ -79,8 +81,8 @@ impl Store {
             keyspace: staged.data_keyspace,
             // `None` means the whole keyspace.
             rows: None,
-            // `true` skips the flush before the deletion. None is needed, because no group ever
-            // owned these rows.
+            // No group state on disk refers to this keyspace, so it can be deleted without a flush
+            // first.
             is_durably_orphaned: true,
         });
     }
@@ -214,15 +216,16 @@ impl Store {
         Ok(())
     }
 
-    /// Returns true if a flush is needed to reclaim the disk space.
+    /// Returns true if the deleted range was large. A flush is then needed to reclaim its disk
+    /// space.
     fn delete_garbage(&self, garbage: &Garbage) -> Result<bool, StoreError> {
         let _writer = self.writer.lock();
         if let Some((from, end)) = &garbage.rows {
             return self.database.delete_rows(from, end);
         }
-        // `delete_keyspace` deletes table files, which a crash does not undo. So the write by which
-        // the group gave up ("disowned") the keyspace must be flushed first, or a crash could
-        // restore a group state that refers to those files.
+        // `delete_keyspace` deletes table files, which a crash does not undo. So the keyspace must
+        // be *durably orphaned*: the write by which its group gave it up must be flushed. Otherwise
+        // a crash could restore a group state that refers to those files.
         if !garbage.is_durably_orphaned {
             self.flush_memtables()?;
         }

@@ -16,9 +16,9 @@
 //!          that the preceding records produced. One thing differs between nodes: a node does not
 //!          create the child's replica if it has already received that replica by snapshot, or has
 //!          removed it. The parent gives up the keys regardless.
-//! Assumes: `Store::execute` fails with `Busy` after a split until the split is written. Group
-//!          states are created and deleted only under the `writer` lock, and only after any pending
-//!          write that could create the same group has finished (`write_closed_batches`).
+//! Assumes: the parent executes no further records until the split is written. Group states are
+//!          created and deleted only under `Store::writer`, the lock for RocksDB writes. Any
+//!          pending write that could create the same group finishes first.
 //! Tested:  tests/store/split.rs; tests/engine/split.rs, which simulates a power failure at every
 //!          file operation.
 
@@ -44,8 +44,8 @@ use crate::store::{AppliedPosition, KeyRange};
 pub struct SplitChild {
     pub group: u32,
     pub parent: u32,
-    /// The index, term, time and revision of the split record. The child's log begins after that
-    /// record.
+    /// The parent's position at the split record. The child's log begins after that record, and its
+    /// clock and revision counter continue from the parent's.
     pub applied: AppliedPosition,
     /// The child's initial Raft configuration, encoded.
     pub conf: Vec<u8>,
@@ -98,15 +98,16 @@ impl PublishedState {
         applied: AppliedPosition,
         split: Split,
     ) -> SplitResult {
+        // `child_side` is the child's key range.
         let (parent_range, child_side) = descriptor
             .key_range
             .split(&split.key)
             .expect("the split was validated during execution");
         let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
         let parent_data_keyspace = match parent_range.has_all_keys() {
-            // Only the cluster's first split leaves the parent with an unbounded range, which then
-            // covers only system keys (cluster metadata). The child takes all client keys with
-            // their keyspace, so the parent needs a new keyspace.
+            // This is the cluster's first split. The child takes all client keys, with their
+            // keyspace. The parent keeps only the system keys (cluster metadata), in a new
+            // keyspace. `has_all_keys` is true because a range of system keys has no bounds.
             true => self.keyspaces.allocate(),
             false => descriptor.data_keyspace.clone(),
         };

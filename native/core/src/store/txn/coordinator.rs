@@ -4,11 +4,11 @@
 //! - *Import* copies a participant shard's lock into this group, with the locked keys and their
 //!   values (the read set).
 //! - *Decide* ends the use of the imported keys, and returns the writes made to them (the write
-//!   set). An empty write set means that the transaction is aborted.
+//!   set). There is no vote: an aborted transaction simply has no writes.
 //! - *Forget* deletes the coordinator's copy of the lock.
 //!
-//! Each step returns the revision and value fields of its command's result, or `None` if it is
-//! rejected.
+//! Each step returns `Some((revision, bytes))`, or `None` if it is rejected. Only decide fills in
+//! the pair.
 
 use std::sync::Arc;
 
@@ -24,7 +24,8 @@ impl Executor<'_> {
     /// revision. It must exceed the revision at which the participant created the lock, so that
     /// later writes give the locked keys higher revisions than they had.
     pub(super) fn import(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
-        // `participant_time` is the participant's replicated clock, to which expiry times refer.
+        // Each shard has its own clock, which its log entries advance. The items' expiry times
+        // refer to the participant's clock, whose reading is in the payload's `number` field.
         let TxnPayload {
             lock_id,
             number: participant_time,
@@ -38,8 +39,8 @@ impl Executor<'_> {
         if !is_new || !is_current || imported.len() >= TXN_LOCKS_MAX {
             return None;
         }
-        // The second argument becomes `lock.stage`. For an imported lock, that is the only term in
-        // which commands may use its keys, or zero once it is decided.
+        // Commands may use the imported keys only in the current term. The lock keeps that term in
+        // its `stage` field.
         let lock = TxnLock::new(participant_time, self.term, items.to_vec())?;
         Arc::make_mut(&mut self.open_batch.txn_locks)
             .imported
@@ -56,7 +57,7 @@ impl Executor<'_> {
             LockId(command.value.try_into().ok()?),
             command.number as u64,
         );
-        // The `stage` of an imported lock is zero once the lock is decided.
+        // `stage` holds the term of the import until the lock is decided, and zero afterwards.
         let undecided = self
             .open_batch
             .txn_locks

@@ -20,8 +20,9 @@ use crate::store::apply::executor::Executor;
 use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER, ResultBuilder};
 use crate::store::{KeyRange, StoreError};
 
-/// If a command's writes exceed this size, only the last write of each key is kept. A small script
-/// can reach it, because each Redis APPEND counts as a write of the whole value.
+/// If a command's writes exceed this size, only the last write of each key is kept. Local keys
+/// count too. A short list of Redis commands can reach it, because each APPEND counts as a write of
+/// the whole value.
 const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The most bytes that a coordinator imports for one attempt at a transaction
@@ -59,23 +60,23 @@ impl TxnLocks {
         }: &Command<'_>,
     ) -> bool {
         match kind {
-            // A deleteRange's key and value are its bounds. With `u64::MAX`, every lock in the
-            // range blocks.
+            // A deleteRange's key and value are its bounds. The last argument is a revision: locks
+            // taken before it block, so `u64::MAX` means all locks.
             kind::DELETE_RANGE => self.blocks_range(key, value, u64::MAX),
             // A journal command increments the counter at `key`, and stores its value under `key`
             // followed by the new big-endian count. This range covers both keys.
             kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), u64::MAX),
-            // Never blocked: `EXPIRE` itself postpones the expiry of a locked key, `RETAIN_CHANGES`
-            // (sent for a watch) uses no key, and `PREPARE..=FORGET` are the two-phase commit steps
-            // that manage the locks.
+            // These are never blocked. `EXPIRE`, the internal command that deletes an expired key,
+            // leaves a locked key for later. `RETAIN_CHANGES` starts a watch and accesses no key.
+            // `PREPARE..=FORGET` are the two-phase commit steps that manage the locks.
             kind::EXPIRE | kind::RETAIN_CHANGES | kind::PREPARE..=kind::FORGET => false,
             _ => self.is_locked(key),
         }
     }
 
     /// Builds the results for a blocked batch. None of its commands is executed, so the client must
-    /// resend them all. The outcomes only say which ones have to wait: `RETRY_LATER` for a command
-    /// that uses a locked key, and `DONE` for any other.
+    /// resend them all. A command that uses a locked key gets `RETRY_LATER`. Any other gets `DONE`,
+    /// which here only means that it need not wait.
     pub(in crate::store) fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
         let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
         // Build the results for the caller, but do not store them in a client session.
@@ -107,7 +108,8 @@ impl Executor<'_> {
         revision: u64,
     ) -> Result<(), StoreError> {
         let savepoint = self.open_batch.data_and_timers_savepoint();
-        // The staged values begin at this position in the overlay (see `can_access`).
+        // Staging adds the imported values to the overlay as writes, from this position on (see
+        // `can_access`).
         self.first_imported_write = self.open_batch.overlay.writes().len();
         let with_sub_commands = std::iter::once(*command)
             .chain(sub_commands.clone().take(command.sub_command_count.into()));
@@ -137,11 +139,12 @@ impl Executor<'_> {
         }
         let writes = self.encode_writes_since(command_first_write);
         self.open_batch.undo_data_and_timers(savepoint);
+        // Nothing is staged any more.
         self.first_imported_write = usize::MAX;
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
-        // `no_slowdown` is set on a thread that must not block. There, `check_nonblocking_limit` fails with
-        // `Busy` if the work was too expensive, and the entry is retried on another thread.
+        // On a thread that must not block, fail with `Busy` if the work was too expensive. The
+        // entry is then retried on another thread.
         match self.context.mode.no_slowdown {
             true => self.budget.check_nonblocking_limit(),
             false => Ok(()),

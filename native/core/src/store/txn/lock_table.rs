@@ -43,14 +43,15 @@ pub(super) const TXN_LOCKS_MAX: usize = 4_096;
 
 #[derive(Clone)]
 pub(super) struct TxnLock {
-    /// The participant's replicated clock (log time) when it locked the keys. The keys' TTLs are
-    /// frozen at that time while the coordinator uses them. Zero in a lock that holds no values.
+    /// The participant's log time when it locked the keys. The coordinator computes each key's
+    /// remaining TTL as of this time. Zero in a lock that holds no values.
     pub(super) participant_time: u64,
-    /// For a prepared lock, the number of write set chunks that the participant has applied so far.
-    /// For an imported lock, the Raft term in which it may be used, or zero after the decide step.
+    /// In a prepared lock, this is the number of write set chunks that the participant has applied.
+    /// In an imported lock, it is the coordinator's Raft term at the import, or zero after the
+    /// decide step. Commands may use the imported keys only in that term.
     pub(super) stage: u64,
-    /// The first chunk holds the locked keys. The others hold the write set in order, each as much
-    /// as fits in one message (`TxnPayload`).
+    /// `chunks[0]` holds one item for each locked key. `chunks[1..]` is the write set, in order.
+    /// Each of its chunks fits in one `TxnPayload`.
     chunks: Vec<Arc<Vec<u8>>>,
     /// The chunk and offset of each key's latest item, in key order. Never empty.
     latest_items: Vec<(usize, usize)>,
@@ -165,10 +166,10 @@ impl TxnLocks {
         self.blocks_key(key, u64::MAX)
     }
 
-    /// Returns true if a lock blocks a read of `key` that must see all writes up to `revision` (a
-    /// command's sequence number). A lock's id contains the revision at which it was taken, and its
-    /// transaction's writes have higher ones. So a lock blocks if it was taken before `revision`,
-    /// and also while its write set is partly applied. With `u64::MAX`, every lock blocks.
+    /// Returns true if a lock blocks a read of `key` that must see all writes up to `revision`. A
+    /// transaction's writes have higher revisions than its lock. A lock taken at or after
+    /// `revision` therefore withholds no write that the read needs. Every earlier lock blocks, and
+    /// so does a lock whose write set is partly applied. With `u64::MAX`, every lock blocks.
     pub(in crate::store) fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
         self.locks_blocking(revision)
             .any(|lock| lock.search(key).is_ok())
@@ -185,11 +186,12 @@ impl TxnLocks {
     fn locks_blocking(&self, revision: u64) -> impl Iterator<Item = &Arc<TxnLock>> {
         self.prepared
             .iter()
+            // `stage > 0` means that the write set is partly applied.
             .filter(move |(lock_id, lock)| lock_id.revision() < revision || lock.stage > 0)
             .map(|(_, lock)| lock)
     }
 
-    /// Finds an imported key that a log entry of `term` may use.
+    /// Finds an imported key whose lock was imported in `term` and is not decided yet.
     pub(super) fn find_imported(
         &self,
         key: &[u8],

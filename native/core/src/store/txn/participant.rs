@@ -95,7 +95,7 @@ impl Executor<'_> {
     pub(super) fn resolve(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
         let payload = TxnPayload::decode(command.value)?;
         let success = Some((
-            /* revision */ 0,
+            /* no revision to report */ 0,
             self.context.descriptor.key_range.end.clone(),
         ));
         let lock = self.open_batch.txn_locks.prepared.get(&payload.lock_id);
@@ -103,6 +103,9 @@ impl Executor<'_> {
             // A duplicate: this chunk was already applied.
             return success;
         };
+        // Reject a chunk that arrives too early, or whose revisions this group has not reached. The
+        // sender puts the chunk's highest revision in `command.number`, so that this group raises
+        // its own revision above it.
         if lock.stage < payload.number
             || decode_items(payload.items).any(|item| item.stored.revision >= revision)
         {
@@ -119,9 +122,9 @@ impl Executor<'_> {
         success
     }
 
-    /// Writes one key of a read set or write set to this group, and updates the timer that
-    /// schedules the key's expiry. `Unread` is a key whose value was not requested, and `Touched`
-    /// is a change of only the TTL. `cause` is reported to watchers as the reason for the write.
+    /// Writes one item to this group, and updates the timer that schedules the key's expiry. A
+    /// participant calls this for the items of a write set. A coordinator also calls it to make a
+    /// temporary copy of a key from a read set (see `cross_shard.rs`).
     pub(super) fn write_item(
         &mut self,
         TxnItem {
@@ -143,7 +146,8 @@ impl Executor<'_> {
         let write = self.open_batch.overlay.last_write();
         (write.cause, write.is_ttl_only) = (cause, state == ItemState::Touched);
         match (state, entry.expires_at) {
-            // The key's TTL was removed.
+            // The key's TTL was removed. The deletion of a timer is recorded with the due time
+            // `NEVER`.
             (ItemState::Touched, NEVER) => self.open_batch.timers.delete(key, /* due */ NEVER),
             (_, expires_at) => self.set_expiry_of_last_write(key, expires_at),
         }

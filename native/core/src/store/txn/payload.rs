@@ -35,8 +35,9 @@ impl LockId {
         (u128::from_le_bytes(self.0) >> 32) as u32
     }
 
-    /// Returns the revision (sequence number) of the prepare command. It is above all earlier
-    /// revisions of the locked keys, and below the revisions of the transaction's writes.
+    /// Returns the revision of the prepare command. A revision is a number that grows with each
+    /// command of a group. This one is above all earlier revisions of the locked keys, and below
+    /// the revisions of the transaction's writes.
     pub(super) fn revision(self) -> u64 {
         (u128::from_le_bytes(self.0) >> 64) as u64
     }
@@ -162,7 +163,8 @@ pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
             == bytes.len()
 }
 
-/// A read set, or one chunk of a write set.
+/// A read set, or one chunk of a write set. `IMPORT` commands carry the former, and `RESOLVE`
+/// commands the latter.
 pub(super) struct TxnPayload<'p> {
     pub(super) lock_id: LockId,
     /// In a read set, the participant's log time. In a write set, the index of this chunk.

@@ -1,8 +1,8 @@
 //! The change log of a Raft group, from which watches are served. It is one byte stream, stored in
 //! fixed-size pages among the group's RocksDB rows, so it is identical on all replicas, survives
 //! restarts and is included in snapshots. A *position* is a byte offset in the stream, and a
-//! separate *head* row holds the stream's bounds. All times are log time, the replicated clock that
-//! each Raft entry carries.
+//! separate header row, the *head*, holds the stream's bounds. All times are log time, the
+//! replicated clock that each Raft entry carries.
 //!
 //! Changes are recorded only while watchers keep calling `extend_recording`, so a group without
 //! watchers pays nothing. The *retention period* is `CHANGE_LOG_RETENTION_MS`.
@@ -36,7 +36,8 @@ pub(in crate::store) mod change {
     pub const SPLIT: u8 = 3;
     /// Only the key's TTL changed.
     pub const TOUCH: u8 = 4;
-    /// A client lock is free, and the first request in its wait queue may now take it.
+    /// A distributed lock (`apply/locks.rs`) is free, and the first request in its wait queue may
+    /// now take it.
     pub const LOCK_AVAILABLE: u8 = 5;
     /// A Redis pub/sub message.
     pub const MESSAGE: u8 = 6;
@@ -72,8 +73,8 @@ impl Change<'_> {
     }
 }
 
-/// The bounds and retention state of a change log. Stored as five little-endian u64 values, in
-/// field order.
+/// The header of a change log: its bounds and retention state. Stored as five little-endian u64
+/// values, in field order.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::store) struct ChangeLogHead {
     /// The oldest position that is still readable.
@@ -81,9 +82,9 @@ pub(in crate::store) struct ChangeLogHead {
     pub(in crate::store) end: u64,
     /// The log time until which changes are recorded. Zero if recording is off.
     record_until: u64,
-    /// A recent value of `end`, noted at the log time `next_floor_time`. It becomes `floor` one
-    /// retention period after that.
+    /// An earlier value of `end`. It becomes `floor` once it is one retention period old.
     next_floor: u64,
+    /// The log time at which `next_floor` was copied from `end`.
     next_floor_time: u64,
 }
 

@@ -6,7 +6,7 @@
 //!
 //! SAFETY: there is no gap between the initial keys and the stream of changes.
 //! Claim:   a watcher that applies all pages in order knows the value, as of the last page's
-//!          position, of every key below `next_unsent_key`.
+//!          position, of every key below `next_unsent_key`. An empty one means all watched keys.
 //! Why:     a page includes changes only for keys below `next_unsent_key`. More initial keys are
 //!          added only to a page that reached the end of the change log, and the keys and the
 //!          changes are read from the same RocksDB snapshot.
@@ -86,8 +86,8 @@ impl ChangePageBuilder<'_> {
             let next_change = reader.change_at(self.position)?;
             let scanned_bytes = (self.position - self.request.position) as usize;
             let is_over_limit = scanned_bytes >= SCAN_BYTES_MAX || self.is_full();
-            // All changes of a command have the same revision. They stay in one page, unless the
-            // watcher asked for keys only.
+            // All changes of a command have the same revision. A page with values grows past its
+            // limit to keep them together. A keys-only page does not.
             let is_same_command =
                 last_added_revision == Some(next_change.revision) && !self.request.keys_only;
             if (is_over_limit && !is_same_command)
@@ -194,6 +194,7 @@ impl ChangePageBuilder<'_> {
             FlatBufferBuilder::with_capacity(self.changes.len() + self.next_unsent_key.len() + 128);
         let fields = fbs::ChangePageArgs {
             position: self.position,
+            // The position just after the newest change.
             last: log_end,
             next_unsent_key: Some(builder.create_vector(&self.next_unsent_key)),
             changes: Some(builder.create_vector(&self.changes)),
@@ -205,7 +206,7 @@ impl ChangePageBuilder<'_> {
 }
 
 /// Reads a change log sequentially. The log is stored in fixed-size RocksDB rows, the *stored
-/// pages*, which are unrelated to the pages that are sent to watchers.
+/// pages*, which `parse_page` decodes. They are unrelated to the pages that are sent to watchers.
 struct ChangeLogReader<'v> {
     snapshot: &'v ReadSnapshot,
     end: u64,
