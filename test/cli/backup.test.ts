@@ -107,6 +107,7 @@ test('restore: a corrupt or truncated backup is rejected, and no data directory 
     copy[offset] = (copy[offset] ?? 0) ^ 0x10;
     writeFileSync(damaged, copy);
     const target = join(tempDir, 'never');
+    // `--dir` is an alias of `--data-dir`.
     const result = await eraft(['restore', damaged, '--dir', target]);
     assert.equal(result.code, EXIT.environment, `${offset}: ${result.stdout}${result.stderr}`);
     assert.match(result.stderr, /ERAFT_DATA_(DAMAGED|VERSION)/);
@@ -219,6 +220,7 @@ test('restore: empty nodes do not form a cluster with a restored node until they
 });
 
 test('snapshot: every node creates one snapshot file', async () => {
+  // `backup` downloads a snapshot file. `snapshot` makes each node write one to its own data directory.
   const result = await eraft(['snapshot', '--json', ...endpoints()]);
   assert.equal(result.code, EXIT.ok, result.stderr);
   assert.deepEqual(snapshotStatesByNode(result.stdout), { 1: 'done', 2: 'done', 3: 'done' });

@@ -155,6 +155,7 @@ test('KeyBuffer produces the same keys as keyAt', () => {
       assert.equal(Buffer.from(bytes.encode(index)).toString(), keyAt(index, 9, spread));
     }
   }
+  // The first character cycles through 0-9 and a-z, and 71 % 36 selects the last of them.
   assert.equal(keyAt(71, /* keyLength */ 4, /* spread */ true), 'z071');
 });
 

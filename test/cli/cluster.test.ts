@@ -208,6 +208,7 @@ describe('a local cluster', () => {
   test('two SIGINTs stop all nodes with exit code 0, and the data is there after a restart', async () => {
     const pids = [1, 2, 3].map((id) => supervisor.pid(id));
     const { endpoints } = supervisor;
+    // One Ctrl-C can arrive twice: from the terminal, and forwarded by npm. The second signal must be harmless.
     assert.equal(await supervisor.end('SIGINT', 'SIGINT'), 0, supervisor.output);
     await Promise.all(pids.map(waitForExit));
     supervisor = new Supervisor(dataDir);

@@ -90,7 +90,7 @@ test('a missing or malformed file is rejected', () => {
   // A byte order mark does not make a file malformed.
   assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
   assert.throws(
-    // The cache is larger than the machine's memory.
+    // A well-formed value can be rejected too: this cache is larger than the machine's memory.
     () => buildServeConfig(load({ cacheBytes: '1000000GiB' })),
     configErrorMentioning('cacheBytes', totalmem()),
   );

@@ -119,11 +119,11 @@ test(
         );
         if (nodes.filter(({ role }) => role === 'voter').length === 3) break;
       }
-      // So is a client of the old cluster.
+      // A client of the old cluster is rejected by the new one.
       await assert.rejects(client.put('late', 'x'), { code: 'ERAFT_WRONG_CLUSTER' });
 
-      // Recovery is rejected where it would do harm: for a removed node, and for node 1 while its peer, node 4, still
-      // runs. The nodes in dir(2) and dir(3) have joined with the new ids 4 and 5.
+      // Node 4 now uses dir(2), and node 5 uses dir(3). Recovery is rejected for node 5, because it was removed. It is
+      // also rejected for node 1, because its peer, node 4, still runs.
       await newClient.cluster.remove(5);
       await lastJoiner.waitForLog(/ERAFT_IDENTITY_MISMATCH|"event":"removed"/);
       await Promise.all([lastJoiner.stop(), recoveredNode.stop()]);

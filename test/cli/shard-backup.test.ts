@@ -80,6 +80,7 @@ test(
       const [firstShardBytes, secondShardBytes] = snapshots.map(({ bytes }) => bytes);
       writeFileSync(truncated, readFileSync(file).subarray(0, (firstShardBytes ?? 0) + (secondShardBytes ?? 0)));
       const refused = await eraft(['restore', truncated, '--data-dir', join(tempDir, 'never')]);
+      // This exit code means that the fault lies in the files or the machine, not in the command.
       assert.equal(refused.code, EXIT.environment, refused.stdout);
       assertMentions(refused.stderr, '"i"');
       assertGolden('restore of an incomplete backup', refused.stderr);
@@ -98,6 +99,7 @@ test(
 
       const recovered = await eraft(['recover', '--data-dir', join(dir, 'node-1'), '--yes']);
       assert.equal(recovered.code, EXIT.ok, recovered.stderr);
+      // Compares the table row of the shard that starts at 'i'. `cellsOf` returns the cells of the first matching row.
       assertGolden('shard in the summary of recover', maskNumbers(cellsOf(recovered.stdout, /(?<=\s)i\b/).join(' | ')));
       const [server, client] = await startFirstNode(dir);
       assert.equal(await keysOf(client), KEYS.join(''));
@@ -142,6 +144,7 @@ test(
       // The wording of the problem depends on which shard is missing, and that differs between runs. So take the
       // expected text from a dry run.
       const dryRun = await eraft(['recover', '--data-dir', dataDir, '--dry-run', '--json']);
+      // A `Survivor` describes the data directory of the surviving node.
       const { problems, shards } = JSON.parse(dryRun.stdout) as Survivor;
       assert.deepEqual([problems.length, shards.length], [1, 3], dryRun.stdout);
       assertMentions(refused.stderr, ...problems);

@@ -18,7 +18,7 @@ import { Supervisor } from './supervisor.js';
 const assertGolden = goldenFile(import.meta.url);
 
 interface ShardList {
-  /** The version of the shard layout. `--at` selects an earlier version. */
+  /** The configuration number, which is the version of the shard layout. `--at` selects an earlier one. */
   readonly number: number;
   readonly shards: readonly ShardStatus[];
 }
@@ -70,9 +70,10 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assert.deepEqual([nodeStatuses.length, shardCount], [5, 4]);
     const { stdout } = await run('status');
     const [nodeTable = '', shardTable = ''] = stdout.split('\n\n');
+    // `cellsOf` returns the cells of the first row that matches the pattern, here the header row.
     assertGolden('columns of the node table', cellsOf(nodeTable, / {2}/).join(' | '));
     assertMentions(firstLine(shardTable), 4);
-    // `cellsOf` returns the cells of the first row that matches: here the shard's id, start key and nodes.
+    // The cells of the first shard's row: its id, start key and nodes.
     const [, start, nodes = ''] = cellsOf(shardTable, /^\d+ {2}/);
     assert.equal(start, formatKey(''));
     assert.match(nodes, /^\d, \d, \d/);

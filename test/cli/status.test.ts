@@ -58,14 +58,14 @@ test('the node that still has the data is shown, even if most other nodes were w
   const unreachable = (id: number) => ({ id, address: '', reachable: false, role: 'unreachable' }) as const;
   const wiped = (id: number) => ({ id, address: `h${id}:1`, reachable: true, role: 'identityMismatch' }) as const;
   const survivor = { id: 3, address: 'h3:1', reachable: true, role: 'preCandidate' } as const;
-  const uninitializedView: ClusterStatus = { clusterId: '', leader: null, nodes: [wiped(1), wiped(2), unreachable(3)] };
+  const wipedNodeView: ClusterStatus = { clusterId: '', leader: null, nodes: [wiped(1), wiped(2), unreachable(3)] };
   const survivorView: ClusterStatus = {
     clusterId: 'c',
     leader: null,
     nodes: [unreachable(1), unreachable(2), survivor],
   };
   const expectedMerge = { clusterId: 'c', leader: null, nodes: [wiped(1), wiped(2), survivor] };
-  assert.deepEqual(mergeStatuses([uninitializedView, survivorView, uninitializedView]), expectedMerge);
+  assert.deepEqual(mergeStatuses([wipedNodeView, survivorView, wipedNodeView]), expectedMerge);
   // A status with a leader is preferred, and a status from a different cluster is not merged into it.
   const otherCluster: ClusterStatus = {
     clusterId: 'd',

@@ -69,9 +69,11 @@ test('invalid usage exits with 2, explains the error and prints nothing on stand
     ['bench', 'delete'],
     ['bench', 'put', '--keys', '100000', '--key-size', '3'],
     ['cluster', '--client-port-base', '70000'],
+    // Overlaps the range of client ports.
     ['cluster', '--peer-port-base', '2461'],
     ['cluster', '--log-level', 'loud'],
     ['cluster', '--nodes', '0'],
+    // The number of replicas must be odd.
     ['cluster', 'set', 'replicas', '4'],
     ['cluster', 'set', 'colour', 'red'],
     ['shard', 'move', '3'],
@@ -79,6 +81,7 @@ test('invalid usage exits with 2, explains the error and prints nothing on stand
     ['shard', 'split', 'xyz', '--hex-key'],
     ['shard', 'list', '--at', '0'],
     ['serve', '--config', '/nowhere.toml'],
+    // Reachable from other machines, without TLS or access control.
     ['serve', '--listen', '0.0.0.0:2460'],
     ['status', '--endpoints', ','],
     ['completion', 'tcsh'],

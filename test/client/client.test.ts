@@ -168,6 +168,7 @@ test('the client switches to another node when its node stops responding', async
   // The in-memory data, which both fake nodes share.
   const model = new GroupModel();
   const [one, two] = [await startFakeNode(1, model), await startFakeNode(2, model)];
+  // The client pings a node after `silenceMs` without traffic, and disconnects if the ping goes unanswered as long.
   const client = await connect([one.address, two.address], { silenceMs: 50, timeoutMs: 20_000 });
   const silent = one.sockets.size > 0 ? one : two;
   silent.intercept = () => true;

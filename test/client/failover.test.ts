@@ -152,6 +152,7 @@ test('if the announced leader is unreachable, the client keeps using its current
 test('a leader that is announced while the previous one is being dialled is connected to afterwards', async () => {
   const model = new GroupModel();
   const [one, three] = [await startFakeNode(1, model), await startFakeNode(3, model)];
+  // Leader 2 accepts the connection but never responds. Leader 3 is announced while the client waits for it.
   const silentServer = createServer().listen(0, '127.0.0.1');
   await once(silentServer, 'listening');
   const client = await connect(one.address, { connectTimeoutMs: 200 });

@@ -132,6 +132,7 @@ test('a leader connection ignores leader announcements, but closes if its node w
   send(2);
   respond(2, encodeLeader(leaderAt(3), /* endpoints */ '', /* group */ 1));
   assert.deepEqual([receivedKinds, lost], [[], []]);
+  // `removed` refers to the sender, node 2.
   respond(2, encodeLeader({ ...leaderAt(3), removed: true }, /* endpoints */ '', /* group */ 1));
   assert.deepEqual(lost, [2]);
   assert.deepEqual(send(3), ['1:3']);

@@ -67,7 +67,7 @@ const messages = fc.record({
 test('any chunking of the stream yields the sent messages in order', () => {
   const chunkBytes = fc.array(fc.integer({ min: 1, max: 100_000 }), { minLength: 1, maxLength: 20 });
   fc.assert(
-    fc.property(fc.array(messages, { maxLength: 8 }), chunkBytes, fc.boolean(), (sent, chunks, usePush) => {
+    fc.property(fc.array(messages, { maxLength: 8 }), chunkBytes, fc.boolean(), (sent, chunks, useCopyAndParse) => {
       const frames: Buffer[] = [];
       const expected: ReaderEvent[] = [];
       for (const { binary, payload, splitPoints, ping, lengthBytes } of sent) {
@@ -88,8 +88,8 @@ test('any chunking of the stream yields the sent messages in order', () => {
       const { events, reader } = recordingReader();
       for (let offset = 0, i = 0; offset < stream.length; i++) {
         const chunk = stream.subarray(offset, offset + (chunks[i % chunks.length] ?? 1));
-        // The reader has two inputs: `push` copies a chunk, and `feed` writes directly into the reader's buffer.
-        if (usePush) reader.copyAndParse(chunk);
+        // The reader has two inputs: `copyAndParse`, and its receive buffer, which `feed` fills.
+        if (useCopyAndParse) reader.copyAndParse(chunk);
         else feed(reader, chunk);
         offset += chunk.length;
       }

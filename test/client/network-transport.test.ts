@@ -79,9 +79,9 @@ test('a member list from a node without a leader does not remove known endpoints
     { ...options, clock, random: () => 0.5, dial },
     { ...listener, onPermanentFailure: noop },
   );
-  // The second argument says whether the list is complete.
+  // `updateEndpoints` takes the member list that a node reported, and whether that list is complete.
   transport.updateEndpoints('new:4,new:5,new:6', true);
-  // Incomplete, as from a node that has restarted and is partitioned from the others.
+  // A node without a leader may not know all members, so its list counts as incomplete.
   transport.updateEndpoints('new:4', false);
   transport.open(IGNORE_EVENTS);
   await clock.advance(10_000);
@@ -128,7 +128,7 @@ test('a pinned connection stays on its node, and moves to the leader after it is
     ],
   );
   transport.pinConnection();
-  // `removed` means that the current node (2) was removed from the cluster. It can serve no requests, so the client
+  // `removed` refers to the connected node, 2, not to the leader. A removed node can serve no requests, so the client
   // leaves it despite the pin.
   transport.followLeader({ id: 3, address: 'replica:3', removed: true });
   await clock.advance(2_000);
@@ -164,7 +164,7 @@ test('the client leaves a removed node even if the first attempt to reach the on
   transport.open(IGNORE_EVENTS);
   await clock.advance(10);
   transport.updateEndpoints('replica:2', /* isComplete */ true);
-  // `removed` means that the current node (1) was removed from the cluster.
+  // `removed` refers to the connected node, 1, not to the leader.
   transport.followLeader({ id: 2, address: 'replica:2', removed: true });
   await clock.advance(2_500);
   assert.deepEqual(connected, ['replica:1', 'replica:2']);

@@ -64,6 +64,7 @@ test('a write that was reported as not applied is left out when its batch is ret
 test('writes after an abandoned sequence number move to a new session and are applied once', async () => {
   const { kv, model, transport, clock } = await fixtureWithSession();
   transport.actionFor = (_frame, index) => (index === 0 ? UNAVAILABLE : 'hold');
+  // This batch is rejected and times out, so it is never resent. Its sequence number leaves a gap in the session.
   const first = track(kv.put('a', '1', { timeoutMs: 5 }));
   await clock.endTurn();
   const second = track(kv.put('b', '2'));
@@ -106,6 +107,7 @@ test('every retry of a batch has the same body', async () => {
     index < 4
       ? ([NOT_LEADER, OUTCOME_UNKNOWN, UNAVAILABLE, 'drop response' as const][index] ?? 'drop request')
       : 'respond';
+  // Here and in later tests, `down` followed by `up` is a reconnect, which makes the client resend pending batches.
   const put = track(kv.increment('k'));
   await clock.advance(300);
   transport.down(UNAVAILABLE);
@@ -159,6 +161,7 @@ test('after a sequence gap, the missing batch is resent before the later ones', 
 test('only received responses are acknowledged, so a retry recovers a lost result', async () => {
   const { kv, transport, clock } = await fixtureWithSession();
   transport.actionFor = (_frame, index) => (index === 0 ? 'drop response' : 'respond');
+  // The cluster stores a result until the client acknowledges it. The client must not acknowledge this lost one.
   const first = track(kv.increment('n', 5));
   await clock.endTurn();
   const second = track(kv.increment('n', 1));
@@ -289,6 +292,7 @@ test('a failed transaction whose entries did not fit in the response is retried 
   const { FRAME, encodeFrame, readFrameHeader } = await import('../../ts/proto/frame.js');
   transport.actionFor = (_frame, index) => (index === 0 ? 'hold' : 'respond');
   const put = track(kv.put('a', '1'));
+  // A failed transaction returns the current entry of each key whose condition failed.
   const swap = track(kv.as('utf8', 'utf8').compareAndSwap({ key: 'k', revision: 7 }, 'v'));
   await clock.runUntilIdle();
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;

@@ -78,6 +78,7 @@ test('a byte order mark is preserved in keys and values', async () => {
   const { kv, clock } = createFixture();
   const textKv = kv.as('utf8', 'utf8');
   void textKv.put('\ufeffk', '\ufeffv');
+  // This read races with the put, so only the second read must see the value.
   const entry = track(textKv.getEntry('\ufeffk'));
   await clock.advance(20);
   const secondRead = track(textKv.getEntry('\ufeffk'));
@@ -221,9 +222,11 @@ test('consecutive calls share a timer, and an idle client has none', async () =>
     timersStarted += 1;
     return after.call(clock, ms, run);
   };
+  // Nine pairs of calls, and a single call at the end.
   for (let i = 0; i < 10; i++) {
     const get = kv.get('a');
-    const done = get.then(() => (i === 9 ? undefined : kv.get('b'))); // Starts the next call in the same turn.
+    // Starts another call in the turn in which `get` completes.
+    const done = get.then(() => (i === 9 ? undefined : kv.get('b')));
     await clock.runUntilIdle();
     await done;
   }

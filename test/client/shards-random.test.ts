@@ -27,9 +27,9 @@ const UNKNOWN_OUTCOME_CODES = ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_TIMEOUT'] as cons
 const STATIC_KEYS = ['a', 'c', 'e', 'g', 'i'];
 const KEYS = ['b0', 'b1', 'd0', 'd1', 'f0', 'f1', 'h0', 'h1', 'j0', 'j1'];
 /**
- * Each write carries its id, so that it can be found in the log. An append has it as its value, `<id>;`. A deleteRange
- * has no value, so its limit is id * LIMIT_STEP. For each further shard, the client reduces that limit by the keys
- * deleted so far, so `writeIdOf` rounds up.
+ * Each write carries its id, so that it can be found in the log. An append writes the value `<id>;`. A deleteRange has
+ * no value, so it carries the id in its limit, as id * LIMIT_STEP. The client sends a deleteRange to one shard after
+ * another, and subtracts the keys already deleted from the limit. That is why `writeIdOf` rounds up.
  */
 const LIMIT_STEP = 1_000_000;
 
@@ -42,6 +42,7 @@ interface IssuedWrite {
 
 /** One run of the test: a client that issues random writes and scans while faults are injected. */
 class RandomRun {
+  /** `fixture.model` is the whole fake cluster. */
   readonly fixture: Fixture<FakeCluster>;
   readonly issued: IssuedWrite[] = [];
   readonly scans: Tracked<unknown>[] = [];
@@ -193,7 +194,7 @@ function checkWrites(issued: readonly IssuedWrite[], applied: readonly AppliedCo
   for (const key of KEYS) {
     const writes = appliedTo(key, applied);
     const ids = writes.map(writeIdOf);
-    // Leaves out range deletions that matched no keys.
+    // A range deletion that is reported as not applied may still be in the log, provided that it deleted nothing.
     const effectiveIds = writes.filter(({ changed }) => changed).map(writeIdOf);
     assert.equal(new Set(ids).size, ids.length, `a write to ${key} was applied more than once: ${ids}`);
     // A write that failed with an unknown outcome may still be applied after later writes, so only acknowledged writes

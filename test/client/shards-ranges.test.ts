@@ -84,8 +84,8 @@ test('the minimum revision carries over between the pages of a shard, but not to
   const minRevisions = fixture.transport.sent
     .filter((frame) => frame[0] === FRAME.scan)
     .map((f) => decodeScanRequest(frameBody(f)).minRevision);
-  // A shard's first page requires the caller's revision, 3. Its second requires the revision at which the first was
-  // read, 9.
+  // A shard's first page requires the caller's revision, 3. Its second page requires the revision at which the first
+  // was read. That is 9 in both shards, because a session registration and eight puts preceded the split.
   assert.deepEqual(minRevisions, [3, 9, 3, 9]);
 });
 
@@ -146,7 +146,7 @@ test('writes that are queued after a deleteRange keep their order when their sha
   fixture.model.split('r');
   // This read goes to the key's former shard, whose rejection makes the client refresh its shard map.
   void track(fixture.kv.get('t'));
-  // Waits for the second request for the shard map, which is that refresh.
+  // Waits for that refresh. It is the second frame of kind 'shards', which requests the shard map.
   while (groupsSentTo(fixture, 'shards').length < 2)
     await fixture.clock.endTurn().then(() => new Promise(setImmediate));
   await new Promise(setImmediate);
@@ -165,9 +165,9 @@ test('a deleteRange that fails after deleting from some shards has an unknown ou
   await runUntilSettled(fixture, fixture.kv.put('z', '')); // Loads the shard map and opens a session.
   const lastGroup = fixture.model.groupOf('m');
   fixture.transport.actionFor = (frame) => {
-    // Session 0 marks the request that registers a session, which must succeed.
-    const isBatch = readFrameHeader(frame).group === lastGroup && decodeBatchSummary(frameBody(frame)).session > 0;
-    return isBatch ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'respond';
+    // Let session registrations through. They carry session id 0.
+    const shouldReject = readFrameHeader(frame).group === lastGroup && decodeBatchSummary(frameBody(frame)).session > 0;
+    return shouldReject ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'respond';
   };
   const partial = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: 'b' }));
   // The summary is [code, outcome, retryable]. The message reports the 3 keys that were deleted.

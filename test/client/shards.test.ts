@@ -57,6 +57,7 @@ test('a misrouted batch and all later ones move to new sessions, and their delay
   });
   const frames = fixture.transport.sent.splice(0);
   assert.equal(frames.length, 3);
+  // The split moves 'k' to a new shard, so its batch is now misrouted. The batch for 'b' is the later one.
   fixture.model.split('f');
   fixture.model.applied.length = 0;
   fixture.transport.actionFor = () => 'respond';
@@ -64,6 +65,7 @@ test('a misrouted batch and all later ones move to new sessions, and their delay
   for (const heldFrame of frames.slice(0, 2)) fixture.transport.respondAsync(heldFrame);
   await fixture.clock.advance(100);
   for (const call of calls) assert.equal(call.state, 'fulfilled');
+  // Deliver the three original frames as delayed duplicates.
   for (const heldFrame of frames) fixture.model.handle(heldFrame);
   assert.deepEqual(fixture.model.applied.map(({ key }) => key).sort(), ['a', 'b', 'k']);
 });
@@ -71,6 +73,7 @@ test('a misrouted batch and all later ones move to new sessions, and their delay
 test('a write that was applied before a split gets its result from the parent shard', async () => {
   const fixture = await createShardedFixture(['first']);
   fixture.transport.actionFor = () => 'drop response';
+  // The original shard, the parent, applies this write. The client sends it again after the reconnect below.
   const lost = track(fixture.kv.increment('z', 5));
   await fixture.clock.runUntilIdle();
   fixture.model.split('m');
@@ -150,6 +153,7 @@ test('the sessions of idle groups are dropped when there are too many', async ()
   assert.equal(all.state, 'fulfilled', String(all.error));
   fixture.transport.sent.length = 0;
   await runUntilSettled(fixture, fixture.kv.put('k0000', ''));
+  // Registering a session is a write request too.
   assert.equal(groupsSentTo(fixture, 'write').length, 2, 'the client must register a new session');
   fixture.transport.sent.length = 0;
   await runUntilSettled(fixture, fixture.kv.put('k0000', ''));

@@ -59,6 +59,7 @@ test('connecting to a plain HTTP server fails with its status code', async () =>
 
 test('a handshake response and a first frame are parsed when they arrive byte by byte', async () => {
   const server = await rawServer(async (socket, request) => {
+    // Upper case also tests that headers are case-insensitive. The accept key is case-sensitive, so it is restored.
     const bytes = Buffer.concat([
       Buffer.from(
         upgradeResponse(request)
@@ -131,7 +132,7 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
   await new Promise((resolve) => setImmediate(resolve));
   server.socket?.write(Buffer.concat(Array.from({ length: 10_000 }, () => Buffer.of(0x89, 1, 3))));
   await waitUntil('the pings', () => connection.controlFrames === 10_000);
-  const before = server.received.length;
+  const bytesReadWhilePaused = server.received.length;
   server.socket?.resume();
   const expected = Buffer.concat(
     sent.map((message) => {
@@ -144,7 +145,7 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
     }),
   );
   const requestBytes = server.received.indexOf('\r\n\r\n') + 4;
-  assert.equal(before, requestBytes);
+  assert.equal(bytesReadWhilePaused, requestBytes);
   await waitUntil('all queued messages', () => server.received.length >= requestBytes + expected.length);
   assert.ok(server.received.subarray(requestBytes, requestBytes + expected.length).equals(expected));
   // No pong follows: the client skips pongs while much data is queued.

@@ -121,6 +121,7 @@ for (const [name, startServer] of Object.entries(SERVERS)) {
         scratch.fill(i);
         scratch.writeUInt32LE(i);
         client.send(scratch); // The next iteration overwrites this buffer.
+        // Starts a new turn of the event loop after every 100 messages.
         if (i % 100 === 0) await new Promise((resolve) => setImmediate(resolve));
       }
       await waitUntil('all echoes', () => messages.length === 20_000 || closeReasons.length > 0);

@@ -29,8 +29,8 @@ test('the writes of one turn are sent as one batch, after the session is registe
   assert.equal(transport.sent.length, 2);
   const [register, batch] = transport.sent.map((frame) => frameBody(frame));
   assert.ok(register && batch);
-  // `headerCount` is the number of commands, including those inside transactions. `acknowledged` is the sequence number
-  // up to which the client has received responses.
+  // Each command has one header, even inside a transaction, so `headerCount` counts all commands. `acknowledged` is the
+  // sequence number up to which the client has received responses.
   assert.deepEqual(decodeBatchSummary(register), { session: 0, sequence: 0, acknowledged: 0, headerCount: 1 });
   assert.deepEqual(decodeBatchSummary(batch), { session: 1, sequence: 1, acknowledged: 0, headerCount: 3 });
 });

@@ -123,6 +123,7 @@ test('small responses are not delayed by a blocked or an earlier large response'
   client.onlySmallResponses = true;
   client.send(readFrame(['large']));
   for (let n = 0; n < 10; n += 1) client.send(readFrame(['small']));
+  // The node remembers that this client's last response was large. The ten small reads must be served anyway.
   assert.equal((await client.waitForResponses(11)).length, 11);
 });
 
@@ -162,10 +163,12 @@ test('reads blocked by their own backpressure or minRevision do not use the read
   await using sim = await Simulation.start({ seed: 305, options: { limits: { readFramesMax: 4 } } });
   const leader = sim.waitForLeader();
   const lightClient = new BackpressureClient(sim, leader);
-  // The first client is blocked by having no send capacity, and the second by waiting for a revision (write number)
-  // that is never reached. `readFramesMax` is the number of read slots.
+  // A node admits `readFramesMax` active reads from all its clients. Blocked reads have a separate limit of the same
+  // size.
   for (const options of [{}, { stale: true, minRevision: 1_000_000 }]) {
     const blockedClient = new BackpressureClient(sim, leader);
+    // A stale read is blocked by a `minRevision` that is never reached. The other reads are blocked by having no send
+    // capacity.
     blockedClient.unreadBytesMax = options.stale === true ? Number.POSITIVE_INFINITY : 0;
     for (let n = 0; n < 5; n += 1) {
       blockedClient.send(readFrame(['a'], { deadlineMs: 60_000, ...options }));
@@ -235,6 +238,7 @@ test('a leader that steps down releases the read snapshots of forwarded scans', 
   // This page arrives after the leader change.
   followerClient.send(encodeScanRequest({ linearizable: true, ...openScan }));
   sim.node(leader).raft?.transferLeadership();
+  // The transfer was started directly on the Raft core, so make the node process the core's output.
   sim.node(leader).multiRaft?.requestTurn();
   sim.runUntil(() => ![0, leader].includes(sim.leader()), 'a new leader');
   await followerClient.waitForResponses();

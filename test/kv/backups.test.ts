@@ -61,10 +61,10 @@ test('a backup from a follower includes every acknowledged write, and other node
       Buffer.alloc(0),
     );
     assert.deepEqual(
+      // The client releases the backup by sending END_OF_BACKUP in place of a chunk index.
       await requestChunk(sim, leader, { backupId: 7 + i, chunkIndex: END_OF_BACKUP, node: follower }),
       Buffer.alloc(0),
     );
-    // Requesting END_OF_BACKUP has released the backup.
     assert.equal(await requestChunk(sim, follower, { backupId: 7 + i, chunkIndex: 2 }), 'ERAFT_SNAPSHOT_LOST');
   }
 });

@@ -11,7 +11,6 @@ import { FrameClient, fillDisk, Simulation } from '../support/simulated/simulati
 
 /** Long enough that no request in these tests times out. */
 const deadlineMs = 600_000;
-/** As a watch's `nextUnsentKey`, this means that no initial scan of current values is in progress. */
 const EMPTY_KEY = new Uint8Array(0);
 
 /** Returns the error code or the kind of the response to `request`, or 'none' if there is no response yet. */
@@ -25,6 +24,7 @@ function watchFrame(): Buffer {
   const keys = {
     first: Buffer.from('x'),
     end: Buffer.from('y'),
+    // Empty means that the watch asks only for changes, and not for current values.
     nextUnsentKey: EMPTY_KEY,
     kinds: 0xff, // All kinds of changes.
     keysOnly: false,
@@ -41,16 +41,17 @@ function watchFrame(): Buffer {
  */
 function disconnectOneWay(sim: Simulation, from: number, to: number): void {
   sim.hub.partitionOneWay(from, to);
-  const network = sim.node(from).endpoint ?? assert.fail('the node is down');
-  const connected = network.connected.bind(network);
-  network.connected = (id) => id !== to && connected(id);
+  const endpoint = sim.node(from).endpoint ?? assert.fail('the node is down');
+  const connected = endpoint.connected.bind(endpoint);
+  endpoint.connected = (id) => id !== to && connected(id);
   // The simulated network (`hub`) has one connection for both directions, and delivers nothing without it. So deliver
   // the frames from `to` to `from` here.
   const { onSend } = sim.hub;
   sim.hub.onSend = (sender, receiver, frame) => {
     onSend?.(sender, receiver, frame);
     if (sender !== to || receiver !== from) return;
-    sim.time.at(sim.time.now() + 1, () => network.eventLoop.poll(() => network.receive(to, frame)));
+    // `poll` runs its callback at once, unless the process is paused.
+    sim.time.at(sim.time.now() + 1, () => endpoint.eventLoop.poll(() => endpoint.receive(to, frame)));
   };
 }
 
@@ -97,6 +98,7 @@ test('a committed but unapplied write fails with an unknown outcome when the lea
   const oldLeader = sim.waitForLeader();
   sim.run(1_000);
   const stateMachine = sim.node(oldLeader).storage?.stateMachine ?? assert.fail('the node is down');
+  // The stubs below hide all progress from the node: it gets zero bytes of results, and sees no entry as executed.
   const { takeResults, execute, executedIndex } = stateMachine;
   stateMachine.takeResults = () => 0; // Simulates an apply thread that is blocked on the disk.
   stateMachine.executedIndex = () => 0;

@@ -191,6 +191,7 @@ test('a local disk failure found while handling a peer message fails the node, n
   const snapshotInfo = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
   const frame = encodeSnapshotOffer({ ...snapshotInfo, transferId: 1, index: 1_000, chunkCount: 3, bytes: 3_000 });
   follower.peerEvents?.onFrame(leader, PEER_FRAME.snapshotOffer, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
+  // Asserts that the node has failed with this error.
   goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(follower.failure);
 });
 
@@ -326,9 +327,9 @@ test('a crashed follower holds back log compaction, and catches up from the log 
 
 test('when nodes restart after voting but with empty logs, the first write still gets revision 1', async () => {
   await using sim = await Simulation.start({ seed: 98 });
-  // `tracker.meta.image` is the simulator's copy of the Raft state and log that a node has written for its only shard.
+  // `tracker.meta.image` is the simulator's copy of the Raft state and log that a node has written for group 1.
   const allHaveVoted = (): boolean => sim.ids.every((id) => sim.node(id).tracker.meta.image.durableHardState.term > 0);
-  // Losing half of all messages delays the first append, so that some logs are still empty after the vote.
+  // Lose half of the messages on all links. That delays the first append, so some logs are still empty after the vote.
   for (const id of sim.ids) for (const other of sim.ids) if (id !== other) sim.hub.lossRate = 0.5;
   sim.runUntil(allHaveVoted, 'all nodes to persist a vote');
   const emptyLogNodes = sim.ids.filter((id) => sim.node(id).tracker.meta.image.log.length === 0);

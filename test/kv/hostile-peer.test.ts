@@ -52,6 +52,7 @@ test('a message with the maximum term is rejected, and later elections still suc
     { type: 'voteReply', ...header, granted: false },
     { type: 'timeoutNow', ...header },
   ];
+  // In these labels, "the last term" is `maxTerm`.
   for (const message of messages) assertGolden(`${message.type} of the last term`, maskNumbers(deliver(sim, message)));
   await sim.crash(leader);
   const newLeader = sim.waitForLeader(sim.ids.filter((id) => id !== leader));
@@ -75,7 +76,9 @@ test('a message that contradicts the state of the leader is rejected, and the le
       'reply in an unknown session',
       maskNumbers(deliver(sim, { type: 'heartbeatReply', ...reply, session: 2 ** 50 })),
     );
-    // Try the sessions of both followers. A reply in the other follower's session is ignored, not rejected.
+    // The leader numbers its sessions from 1, so its followers have sessions 1 and 2. A reply in the other follower's
+    // session is ignored. The error text is checked for every rejection, and whenever the session number equals the
+    // sender's id.
     for (const session of [1, 2]) {
       const rejection = deliver(sim, { type: 'heartbeatReply', ...reply, session, index: 1_000 });
       if (session === from || rejection !== '')
@@ -97,7 +100,7 @@ test('when unauthenticated peers claim that a node was removed, the node shows t
   const reportPeerError = (peerError: PeerError | null): void => {
     for (const id of [leader, otherFollower]) sim.node(target).peerEvents?.onPeerError(id, peerError);
   };
-  // `subjectNode` 0 means that the refusal is not about a particular node's data directory.
+  // `subjectNode` does not matter here.
   reportPeerError(
     refusedByPeer({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 0, reason }, /* isAuthenticated */ false),
   );

@@ -100,9 +100,9 @@ test('when a leader that is slow to apply transfers leadership, no write fails',
   const stateMachine = sim.node(leader).storage?.stateMachine;
   if (stateMachine === undefined) throw new Error('the leader is down');
   const { takeResults, execute, executedIndex } = stateMachine;
-  stateMachine.takeResults = () => 0; // Simulates a busy apply thread, which never reports progress.
+  stateMachine.takeResults = () => 0; // Simulates a busy apply thread, which returns no results.
   stateMachine.executedIndex = () => 0;
-  // Returning false tells the caller that the work was queued and has not finished.
+  // Still applies the entries up to index `to`, but always returns false, which means "queued, not finished".
   stateMachine.execute = (group, to) => execute.call(stateMachine, group, to) && false;
   const write = (): number => client.send(leader, putFrame([{ key: 'k', value: 'v' }]));
   const requests: number[] = [];

@@ -52,7 +52,7 @@ for (const seed of seeds(501, 502, 503, 504, 505, 506)) {
     assert.equal(sim.kvNode(damaged).metrics().logDamaged, 0);
     // The repaired replica has every entry that it may have acknowledged, so it can form a quorum with either peer.
     await sim.crash(otherFollower);
-    // This write needs the acknowledgement of the repaired replica.
+    // Writes the key 'with it'. This can commit only with the acknowledgement of the repaired replica.
     write(client, leader, 'with it');
     await sim.crash(leader);
     await sim.start(otherFollower);
@@ -77,7 +77,8 @@ test('a replica with a corrupt log does not vote while only one of its two peers
     'one of two peers has answered',
     statusProblem(sim, damaged).replace(corruptionOf(sim, damaged), '<damage>'),
   );
-  // 0 means no leader. Repair needs the answers of both peers.
+  // The damaged replica ignores Raft messages until both peers have reported their terms. The old leader therefore had
+  // no quorum, and stepped down. 0 means no leader.
   assert.equal(sim.leader(), 0, 'no leader may be elected, because one of the two running nodes is under repair');
   await sim.start(otherFollower);
   sim.runUntil(() => statusProblem(sim, damaged) === '', 'log repair to finish');

@@ -156,6 +156,7 @@ test('a new leader does not make a membership change whose quorum needs a member
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
   sim.run(500);
+  // Removing the old leader would leave these two as the only voters. That quorum needs the crashed node.
   const [crashedFollower, liveFollower] = otherNodes(sim, leader);
   await sim.crash(crashedFollower);
   sim.run(5_000);
@@ -206,6 +207,7 @@ test('the original node of a store that grew into a cluster does not bootstrap a
   sim.run(1_000);
   await sim.crash(1);
   sim.waitForLeader(joined);
+  // Node 1 was the cluster's first replica. It now restarts with an empty disk.
   sim.wipe(1);
   await sim.start(1);
   sim.run(20_000);
@@ -246,7 +248,7 @@ test('a removed node redirects clients to each current member in rotation, and n
   const leader = sim.waitForLeader();
   sim.run(500);
   transferLeadership(sim, leader);
-  // Wait until another node leads.
+  // Wait until another node leads. That node is removed first, and the original leader is removed after it.
   sim.runUntil(() => ![0, leader].includes(sim.leader()), 'a new leader');
   const transferee = sim.leader();
   changeMembership(sim, client, { type: 'lead', id: leader });
@@ -304,13 +306,13 @@ test('a repaired replica has the current configuration, even if its configuratio
   const leader = sim.waitForLeader();
   const damaged = sim.node([1, 2, 3].find((id) => id !== leader) ?? 0);
   await damaged.stop();
-  // Try seeds until the corruption hits one of WAL frames 2 to 9, which precede the configuration entries. Recovery
-  // truncates the log at that frame, and restarts it after the store's applied index. `rollBack` undoes a miss by
-  // restoring the copy of the directory.
+  // Try seeds until the corruption hits one of frames 2 to 9 of the WAL file, which precede the configuration entries.
+  // Recovery will discard the log from that frame on. The log then continues after the store's applied index.
   for (let seed = 1; ; seed++) {
     damaged.copyDirectory();
     const frame = parseBitRot(damaged.injectBitRot(seed))?.frame ?? 0;
     if (frame >= 2 && frame <= 9) break;
+    // The corruption hit another frame, so restore the copy of the directory.
     damaged.rollBack();
   }
   await damaged.start();

@@ -135,7 +135,8 @@ test('a leadership transfer can be requested at any node, and fails if the trans
   for (const expected of [2, 3, 1, 1]) {
     const previousLeader = sim.waitForLeader();
     sim.run(500); // Let the followers catch up.
-    // The first request goes to the leader, and the others to a follower.
+    // The first request, for node 2, goes to the leader. The others go to a follower. The last one names the node that
+    // already leads.
     const contactNode = expected === 2 ? previousLeader : (sim.ids.find((id) => id !== previousLeader) ?? 0);
     const response = adminClient.call(contactNode, membersFrame({ type: 'lead', id: expected }));
     assert.equal(response.kind, 'members', errorCodeOrKind(response));

@@ -98,6 +98,8 @@ test('a node with keepAlive: false keeps the process alive while a ready() call 
       storage,
       keepAlive: false,
     });
+    // Node 2 is not running, so this times out after 200 ms. Only the pending call keeps the process from exiting
+    // first.
     await assert.rejects(node.ready(200), { code: 'ERAFT_UNAVAILABLE' });
     await node.close();
   }));
@@ -156,7 +158,8 @@ test('a joined node whose disk is wiped does not bootstrap its own cluster', () 
     };
     await (await KvNode.open({ ...options, join: requestJoin })).close();
     await rm(options.dir, { recursive: true });
-    // `refused` resolves when the wiped node logs that the first node has rejected its new data directory.
+    // The first node contacts the wiped node, and still has its old data directory on record. `refused` resolves when
+    // the wiped node logs this mismatch.
     const { promise: refused, resolve } = withResolvers();
     let reason = '';
     const log = (text: string, fields?: Readonly<Record<string, unknown>>): void => {

@@ -118,6 +118,7 @@ test('a move that times out reports the unreachable node or the leaderless shard
   const crashedNode = sim.ids.find((id) => id !== leader) ?? 0;
   const move = (shard: number, nodes: readonly number[]) =>
     requestPlacement(sim, leader, { type: 'move', shard, nodes });
+  // Put this shard's only replica on the node that is about to crash, so that the shard loses its leader.
   await move(second, [crashedNode]);
   await sim.crash(crashedNode);
   await runForAsync(sim, 1_000);

@@ -64,6 +64,8 @@ test('a shard stays quiesced when the nodes of its leader and a follower exchang
   const metaLeader = sim.waitForLeader();
   await requestPlacement(sim, metaLeader, { type: 'split', key: base64('m') });
   const replicaAt = (id: number) => sim.node(id).multiRaft?.find(3);
+  // The meta group never quiesces, so its leader keeps talking to every node. The other two nodes have no such traffic
+  // between them, so one of them must lead the shard.
   const currentMetaLeader = (): number => sim.leader(sim.ids);
   const shardLeader = (): number => sim.ids.find((id) => replicaAt(id)?.raft.role === 'leader') ?? 0;
   await runUntilAsync(
@@ -103,7 +105,7 @@ test('a full disk is logged once per node, not once per shard', async () => {
     sim.node(metaLeader).logLines.filter((line) => line.includes(`"health":"${health}"`)).length;
   const replicas = sim.node(metaLeader).multiRaft?.replicas ?? [];
   const freeDisk = fillDisk(sim, metaLeader);
-  // Makes each replica run, even a quiesced one, so that all of them notice the full disk.
+  // A quiesced replica does not tick. Make each replica run, so that all of them notice the full disk.
   for (const replica of replicas) replica.schedule();
   await runForAsync(sim, 1_000);
   freeDisk();

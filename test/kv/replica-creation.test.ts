@@ -18,7 +18,7 @@ import {
 } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
-/** The id of the shard that a split at the empty key creates. It takes all user keys from the meta group. */
+/** The shard that holds all user keys. The tests create it by splitting the meta group at the empty key. */
 const SHARD = 2;
 
 async function put(sim: Simulation, nodeId: number, value: string, shard = SHARD): Promise<void> {
@@ -81,7 +81,7 @@ async function writeThenRollBack(sim: Simulation, { leader, lagging, rolledBack 
  * Asserts that the shard elects no leader while `leader`, the only node that still has the write, is down, and that the
  * write is readable after it restarts.
  */
-async function assertNoElectionWithoutLeader(sim: Simulation, { leader, lagging }: ShardMembers): Promise<void> {
+async function assertWriteSurvivesLeaderCrash(sim: Simulation, { leader, lagging }: ShardMembers): Promise<void> {
   await sim.crash(leader);
   sim.hub.healOneWay(leader, lagging);
   sim.hub.healOneWay(lagging, leader);
@@ -100,7 +100,7 @@ test('a node rolled back to before a split does not recreate its replica of the 
   await requestPlacement(sim, metaLeader, { type: 'split', key: '' });
   await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
   await writeThenRollBack(sim, members);
-  await sim.crash(leader); // Restarting the leader ends its leadership, so it cannot repair the replica for a while.
+  await sim.crash(leader); // The restart ends its leadership, which delays the repair of the shard on `rolledBack`.
   for (const id of [leader, lagging, rolledBack]) await sim.start(id);
   await runUntilAsync(
     sim,
@@ -113,7 +113,7 @@ test('a node rolled back to before a split does not recreate its replica of the 
     'the meta group replica to be repaired',
   );
   await runForAsync(sim, 100);
-  await assertNoElectionWithoutLeader(sim, members);
+  await assertWriteSurvivesLeaderCrash(sim, members);
 });
 
 test('a node rolled back to before a move does not recreate its replica as a voter, even at the request of the leader', async () => {
@@ -134,10 +134,11 @@ test('a node rolled back to before a move does not recreate its replica as a vot
     () => sim.node(rolledBack).multiRaft?.isRepairingLog === true,
     'the peers to report the rollback',
   );
+  // The leader is still running, and asks the node to create its missing replica. Stop waiting if the node does so.
   const isRepairedOrRecreated = (): boolean =>
     sim.node(rolledBack).multiRaft?.isRepairingLog === false || replicaOn(sim, rolledBack, SHARD) !== undefined;
   await runUntilAsync(sim, isRepairedOrRecreated, 'the meta group replica to be repaired');
-  await assertNoElectionWithoutLeader(sim, members);
+  await assertWriteSurvivesLeaderCrash(sim, members);
 });
 
 const SEGMENT_BYTES = 128 * 1024;

@@ -74,6 +74,7 @@ test('without a leader, a write waits until its deadline, and is not applied if 
     'ERAFT_UNAVAILABLE',
   );
   assert.equal(errorCodeOrKind(client.call(1, readFrame(['a'], { deadlineMs: 500 }))), 'ERAFT_READ_TIMEOUT');
+  // The write of '1' was rejected at its deadline. The write of '2' waits long enough for a leader.
   const longDeadlineWrite = client.send(1, putFrame([{ key: 'a', value: '2' }], { deadlineMs: 60_000 }));
   await sim.start(2);
   await sim.start(3);

@@ -63,7 +63,7 @@ function assertCompleteBackup(bytes: Buffer | string): void {
 test('a backup taken while shards split and move contains each key exactly once', async () => {
   const { sim, leader, backupNode, remoteShard } = await startShardedCluster(321);
   await using _ = sim;
-  const [oldMember = 0, ...others] = remoteShard.nodes;
+  const [moveSource = 0, ...others] = remoteShard.nodes;
   // One change runs after each downloaded chunk.
   const changes = [
     () => requestPlacement(sim, leader, { type: 'split', key: base64('c') }), // At or near the keys being downloaded.
@@ -75,8 +75,8 @@ test('a backup taken while shards split and move contains each key exactly once'
     await changes.shift()?.();
   });
   assertCompleteBackup(bytes);
-  // All changes have run, and the move replaced a replica with one on `backupNode`.
-  assert.deepEqual([changes.length, oldMember === backupNode], [0, false]);
+  // All changes have run. The replica that moved to `backupNode` came from a different node.
+  assert.deepEqual([changes.length, moveSource === backupNode], [0, false]);
 });
 
 test('a backup from a node that missed a split has the current values of the keys that moved', async () => {
@@ -108,8 +108,8 @@ test('a partition while a remote shard is transferred fails the backup, and the 
   await using _ = sim;
   let isPartitioned = false;
   const failedBackup = await downloadBackup(sim, backupNode, /* backupId */ 1, async (chunks) => {
-    // Each snapshot in the backup begins with the magic string ERAFTSNP. The partition starts once four have begun,
-    // before `remoteShard`, the last shard, is complete.
+    // The backup has one snapshot per shard, and each begins with the magic string ERAFTSNP. The fourth is that of
+    // `remoteShard`. Start the partition once it has begun.
     const snapshotsStarted = Buffer.concat(chunks).toString('latin1').split('ERAFTSNP').length - 1;
     if (snapshotsStarted < 4 || isPartitioned) return;
     isPartitioned = true;
@@ -126,6 +126,7 @@ test('a backup that times out on a shard without a quorum names the shard in its
   // `remoteShard` loses its quorum, and so may other shards on these two nodes.
   for (const id of remoteShard.nodes.slice(0, 2)) await sim.crash(id);
   for (let chunkIndex = 0; ; chunkIndex++) {
+    // `node: 0` lets the node that receives the request create the backup.
     const response = await sendRequest(sim, backupNode, encodeBackupRequest({ backupId: 1, node: 0, chunkIndex }));
     if (response[0] !== FRAME.error) continue;
     const { code, message } = decodeError(frameBody(response));

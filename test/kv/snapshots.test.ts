@@ -194,8 +194,8 @@ test('while a follower stays down, the log size on the leader stays bounded by m
     peakLogBytes = Math.max(peakLogBytes, sim.kvNode(leader).metrics().logBytes);
   }
   assert.ok(status(sim, leader).firstIndex > 150, sim.describe());
-  // The log may grow to twice its limit. Two 16 MiB segments are added, because the WAL is deleted in whole segments
-  // and one more is preallocated.
+  // The bound is twice the limit, plus two 16 MiB segments: the WAL is deleted in whole segments, and one more is
+  // preallocated.
   assert.ok(peakLogBytes <= 2 * limits.maxLogBytes + 2 * 16 * MiB, `${peakLogBytes / MiB} MiB of log`);
   await sim.start(lagging);
   waitUntilApplied(sim, lagging, leader);

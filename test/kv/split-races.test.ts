@@ -64,6 +64,7 @@ function receiveBeforeSplitNotifications(sim: Simulation, nodeId: number): () =>
  * the ids of the two other nodes.
  */
 async function createTwoShards(sim: Simulation): Promise<readonly [number, number, number]> {
+  // The first split creates two shards, because all user keys leave group 1.
   const leader = sim.waitForLeader();
   await requestPlacement(sim, leader, { type: 'split', key: base64('t') });
   await runUntilAsync(sim, () => sim.ids.every((id) => replicaOn(sim, id, 3) !== undefined), 'shard 3 on all nodes');
@@ -200,11 +201,12 @@ test('a placement command for an outdated configuration is ignored', async () =>
 
 test('a removed leader that loses power before it deletes its replica tombstones the replica after the restart', async () => {
   await using sim = await Simulation.start({ seed: 926 });
+  // The removed leader crashes before it deletes its replica. After the restart, it must write the tombstone.
   const [leader, other, readdedNode] = await createTwoShards(sim);
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other, readdedNode] });
   const id = replicaOn(sim, readdedNode, 2)?.raft.id ?? 0;
-  // A replica id is the node id plus upper bits that are nonzero for a replica that was added after the split.
+  // A replica that a move has added has an id above 2^32. One that a split has created has its node's id.
   assert.ok(id > 2 ** 32);
   sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: 2, node: readdedNode });
   await runUntilAsync(sim, () => replicaOn(sim, readdedNode, 2)?.raft.role === 'leader', 'the leadership transfer');
@@ -246,6 +248,7 @@ test('a write to a newly created child shard survives a power failure of all nod
 test('a request to create a replica that a split has just created in storage leaves that replica intact', async () => {
   await using sim = await Simulation.start({ seed: 933 });
   const [leader, , laggingNode] = await createTwoShards(sim);
+  // The node appears to lack its replica of the child shard, so the child's leader asks it to create one.
   const resumeNotifications = delaySplitNotifications(sim, laggingNode);
   await requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await runForAsync(sim, 500);
@@ -256,6 +259,7 @@ test('a request to create a replica that a split has just created in storage lea
 test('a request to create a replica for part of a newly split shard does not replace the replica from the split', async () => {
   await using sim = await Simulation.start({ seed: 935 });
   const [leader, , laggingNode] = await createTwoShards(sim);
+  // The second split creates shard 5 from part of shard 4. Its leader asks the lagging node to create a replica of it.
   const resumeNotifications = receiveBeforeSplitNotifications(sim, laggingNode);
   await requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await requestPlacement(sim, leader, { type: 'split', key: base64('j') });
@@ -300,6 +304,7 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   const moved = requestPlacement(sim, metaLeader, { type: 'move', shard: 3, nodes });
   const hasRemovedOldLeader = (id: number): boolean => replicaOn(sim, id, 3)?.conf.members.has(oldLeader) === false;
   await runUntilAsync(sim, () => nodes.every(hasRemovedOldLeader), 'the new members to apply the change');
+  // The old leader is no longer a member, but its replica must keep running until it has transferred leadership.
   await runForAsync(sim, 150);
   assert.equal(
     replicaOn(sim, oldLeader, 3)?.raft.role,
@@ -331,7 +336,8 @@ test('a delayed request to create a replica does not recreate a removed replica'
   const [leader, other, formerMember] = await createTwoShards(sim);
   const oldReplica = replicaOn(sim, formerMember, 2);
   assert.ok(oldReplica !== undefined);
-  // `parent` is zero in every configuration except the first one after a split.
+  // In a child shard's first configuration, `parent` is the id of the parent shard. Zero imitates a later
+  // configuration.
   const conf = Buffer.from(encodeGroupConf({ ...oldReplica.conf, parent: 0 })).toString('base64');
   const { id: replicaId } = oldReplica.raft;
   const { confIndex: index } = oldReplica;

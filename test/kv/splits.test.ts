@@ -73,6 +73,7 @@ test('a stale read with minRevision gets a wrong-shard error if its key moves be
     'the response to the read that started before the split',
     /* timeoutMs */ 200,
   );
+  // The fallback after `??` only satisfies the type checker: the response has arrived.
   assert.equal(errorCodeOrKind(client.responses.get(earlyRead) ?? { kind: 'other', frame: 0 }), 'ERAFT_WRONG_SHARD');
   const pageOptions = { linearizable: false, minRevision: 1_000, snapshot: SNAPSHOT.none, limit: 9, pageBytes: 1_000 };
   const range = { first: Buffer.from('n'), end: Buffer.from('p'), reverse: false, keysOnly: false };
@@ -113,8 +114,8 @@ test('a client with a route from before the first split gets a wrong-shard error
   const registerSession = Buffer.from(encodeRegisterFrame(new Uint8Array(8).fill(7)));
   stampRequest(registerSession, FRAME.write, /* requestId */ 1, /* deadlineMs */ 5_000);
   const requestIds = [registerSession, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {
-    // The neighbor field names the shard that the client believes to follow the addressed one. Here it is group 1
-    // itself, which means that there is none.
+    // The neighbor is the next shard in key order, according to the client's map. A node uses it to detect a split that
+    // the client has missed. Naming group 1 as its own neighbor claims that it is the last shard.
     stampNeighbor(frame, 1);
     return client.send(id, frame);
   });

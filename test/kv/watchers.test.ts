@@ -19,6 +19,7 @@ const CHANGE_COUNT = 12;
 const BASE_WATCH_REQUEST = {
   cluster: '',
   group: 1,
+  // Empty, because no initial scan of current values is in progress.
   nextUnsentKey: new Uint8Array(0),
   kinds: 1 << CHANGE.put,
   pageBytes: 0,
@@ -41,7 +42,7 @@ function pageOf(keys: readonly number[], from: number, to: number): Buffer {
       builder,
       /* position */ BigInt(to),
       /* last */ BigInt(CHANGE_COUNT),
-      /* nextUnsentKey */ 0,
+      /* nextUnsentKey: absent */ 0,
       ChangePage.createChangesVector(builder, changes),
     ),
   );

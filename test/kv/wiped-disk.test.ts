@@ -83,7 +83,8 @@ test('a node stays uninitialized until enough peers record its directory id, eve
   for (const id of [1, 2, 3, 4]) await sim.start(id);
   const leader = sim.waitForLeader();
   const client = new FrameClient(sim);
-  // Node 5 can reach only the leader, but needs confirmations from three peers. `sim.hub` is the simulated network.
+  // In a cluster of n nodes, a new node needs confirmations from ceil(n / 2) peers, here three. Node 5 can reach only
+  // the leader. `sim.hub` is the simulated network.
   for (const id of [1, 2, 3, 4]) {
     if (id === leader) continue;
     sim.hub.partitionOneWay(id, 5);

@@ -56,7 +56,8 @@ function setUp(): {
   const writes = new WritePipeline(
     context,
     replica,
-    // Each budget admits 10 requests and 1,000 bytes.
+    // Each budget admits 10 requests and 1,000 bytes. The second is for the two-phase commit steps of cross-shard
+    // transactions.
     { proposalBudget: new RequestBudget(10, 1000), txnStepBudget: new RequestBudget(10, 1000) },
     new LoadMeter(seededRandom(SEED)),
   );
@@ -128,7 +129,8 @@ test('results are requested only for index ranges with a pending write, even whi
   assert.equal(writes.wantsResults(3, 9), false);
   propose(5, 2);
   propose(8, 2);
-  assert.equal(writes.wantsResults(3, 5), true); // Its results never arrive, so write 5 stays pending below.
+  // The test delivers no results for this range, as if another thread were still executing it. Write 5 stays pending.
+  assert.equal(writes.wantsResults(3, 5), true);
   assert.equal(writes.wantsResults(5, 7), false);
   assert.equal(writes.wantsResults(7, 9), true);
   assert.equal(writes.wantsResults(8, 12), false);

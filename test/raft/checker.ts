@@ -63,6 +63,7 @@ export class SafetyChecker {
 
   /** Log Matching: an index and a term determine the entry's content and the term of the previous entry. */
   #checkLog(replica: TestReplica, records: readonly TestEntry[]): void {
+    // `record.text` stands for the payload, which the Raft core never sees.
     for (const record of records) {
       const prevTerm = this.#termAt(replica.records, record.index - 1) ?? replica.disk.compacted.term;
       const firstSeen = this.#entries.get(`${record.term}/${record.index}`);
@@ -189,6 +190,7 @@ export class SafetyChecker {
       (message.type === 'voteReply' && message.granted);
     if (impliesVote && hardState.term === message.term)
       assert.equal(hardState.vote, expectedVote, `safety rule 1: ${description} was sent before the vote was durable`);
+    // Unlike in the Raft paper, a heartbeat reply also acknowledges the entries up to its `index`.
     if (message.type === 'heartbeatReply' || (message.type === 'appendReply' && message.granted))
       this.#checkAck(replica, message, description);
   }

@@ -176,27 +176,24 @@ describe('inflights', () => {
 });
 
 describe('progress', () => {
-  /**
-   * Returns the leader's progress record for follower 2, with the given next index. (The 1 is an id that lets the
-   * leader ignore replies from before a progress reset.) `onAppendSent` takes an append's last index and size.
-   * `onAppendRejected` takes the index that preceded the append and the follower's hint of where the logs may match,
-   * and returns false if it ignores the rejection. For an accepted append, `acknowledge` raises the match index, and
-   * `onAppendAccepted` then ends probing.
-   */
+  /** Returns the leader's progress record for follower 2, in replication session 1, with the given next index. */
   const newProgress = (next: number) => new Progress(2, 1, next, new Inflights(4, 1_000));
 
   test('in probe state, a rejection is ignored unless it refers to the probe in flight', () => {
     const progress = newProgress(10);
     progress.onAppendSent(12, 300);
+    // The append ends at index 12 and has 300 bytes. `onAppendRejected` takes the index before the rejected append and
+    // the follower's hint of where the logs may match. It returns false if it ignores the rejection.
     assert.equal(progress.onAppendRejected(4, 3), false);
     assert.equal(progress.onAppendRejected(9, 6), true);
-    // The next probe carries no entries, because it is not known to match and may be rejected too.
+    // The hint may be wrong too, so a probe after a rejection carries no entries unless it is certain to match.
     assert.deepEqual([progress.state, progress.next, progress.sendsEmptyAppend], ['probe', 7, true]);
   });
 
   test('in replicate state, a rejection at or below the match index is ignored', () => {
     const progress = newProgress(10);
     progress.onAppendSent(12, 300);
+    // `acknowledge` raises the match index, and `onAppendAccepted` then ends probing.
     progress.acknowledge(12);
     progress.onAppendAccepted();
     assert.equal(progress.state, 'replicate');
@@ -208,7 +205,7 @@ describe('progress', () => {
   });
 
   test('each rejection lowers the next index even if its hint is too high, so probing terminates', () => {
-    // Counts down from 9 to 1: a fresh record's `next` is `rejected + 1`, so the step subtracts 1.
+    // `rejected` counts down from 9 to 1.
     for (let rejected = 9; rejected > 0; rejected = newProgress(rejected + 1).next - 2) {
       const progress = newProgress(rejected + 1);
       progress.onAppendSent(rejected, 0);

@@ -25,6 +25,7 @@ describe('elections', () => {
   test('a leader elected without an uncommitted entry of a newer term overwrites that entry (LeaderElectionOverwriteNewerLogs)', () => {
     // `log` lists the term of each entry.
     const disk = (log: number[], term: number, vote: number) => diskWith(log, { term, vote, commit: 0 });
+    // Only replica 3 has the entry of term 2. Replica 1 wins term 3 without it, and overwrites it.
     const disks = { 1: disk([1], 1, 1), 2: disk([1], 1, 1), 3: disk([2], 2, 3), 4: disk([], 2, 3), 5: disk([], 2, 3) };
     const cluster = new TestCluster({ voters: [1, 2, 3, 4, 5], disks, preVote: false });
     cluster.raft(1).campaign();
@@ -153,6 +154,7 @@ describe('check-quorum and pre-vote', () => {
     const cluster = new TestCluster({ voters: [1, 2, 3], preVote: false });
     cluster.elect(1);
     cluster.isolate(1);
+    // Only the leader is ticked, and it stays leader. Replica 2 keeps its lease and ignores 3, which stays a candidate.
     expireLeaderLease(cluster, 1);
     cluster.raft(3).campaign();
     cluster.stabilize();

@@ -3,6 +3,10 @@
 //
 // Replicas report their disk health to the leader, which prefers a healthy transferee. From best to worst, a disk is
 // 'healthy', 'degraded' (recently full or stalled), 'full' or 'stalled' (writes do not complete).
+//
+// `cluster.raft(id)` is a Raft core, and `cluster.replica(id)` wraps it with a disk. `cluster.tick(id)` ticks the core
+// and processes its Readys. `stabilize` delivers all messages and completes all writes. `propose` returns 0 if it is
+// rejected. A `transferee` of 0 means none.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -25,9 +29,9 @@ function clusterWithLeader(health: { readonly [id: number]: Health } = {}, slowD
   return cluster;
 }
 
-// In the tests below, `cluster.tick(id)` ticks one replica, and `stabilize` delivers all messages and completes all
-// writes. `propose` returns the new entry's index, or 0 if it is rejected. A `transferee` of 0 means none.
-const leaderOf = (cluster: TestCluster) => [...cluster.replicas.values()].find((m) => m.raft.role === 'leader')?.id;
+// Returns the id of the leader.
+const leaderOf = (cluster: TestCluster) =>
+  [...cluster.replicas.values()].find((replica) => replica.raft.role === 'leader')?.id;
 
 describe('leadership transfer', () => {
   test('with followers of mixed health, the healthiest one that can campaign becomes the leader', () => {
@@ -41,6 +45,7 @@ describe('leadership transfer', () => {
     assert.equal(leaderAfterTransfer({ 2: 'full', 3: 'degraded', 4: 'stalled', 5: 'stalled' }), 3);
     assert.equal(leaderAfterTransfer({ 2: 'stalled', 3: 'stalled', 4: 'stalled', 5: 'stalled' }), 1);
     const cluster = clusterWithLeader();
+    // Replica 2 would be chosen first. With voting disabled it stays a voter, but neither votes nor campaigns.
     cluster.raft(2).setVotingEnabled(false);
     cluster.tick(1);
     cluster.stabilize();
@@ -65,7 +70,7 @@ describe('leadership transfer', () => {
     const cluster = clusterWithLeader({}, /* slowDisks */ true);
     cluster.replica(1).propose('x');
     cluster.raft(1).transferLeadership();
-    // Still accepted, because timeoutNow has not been sent yet.
+    // The transfer has begun, but this proposal is accepted because timeoutNow has not been sent yet.
     cluster.replica(1).propose('batched before the transfer');
     const sentTimeoutNow = () => cluster.takeMessages(1, 2).some((m) => m.type === 'timeoutNow');
     cluster.replica(1).processReady();
@@ -194,6 +199,7 @@ test('a replica with worse disk health campaigns later, and one with a stalled d
 test('the leader reports full disks only if they, together with unreachable voters, block a quorum', () => {
   const cluster = new TestCluster({ voters: [1, 2, 3] });
   cluster.elect(1);
+  // `blockingFullDisks` tells the core's caller which voters have full disks, if that prevents commits.
   const fullDisksAfterHeartbeat = () => {
     cluster.tick(1);
     cluster.stabilize();

@@ -20,6 +20,7 @@ function threeReplicas(options: Partial<ClusterOptions> = {}): TestCluster {
   return new TestCluster({ voters: [1, 2, 3], ...BASIC_RAFT, ...options });
 }
 
+// When an append is delivered, the harness fills `entries` from `records`, which are entries with their payloads.
 const emptyAppend = (from: number, to: number, term: number): Message => ({
   type: 'append',
   from,

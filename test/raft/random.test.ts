@@ -47,7 +47,9 @@ class RandomRun {
       inflightMessagesMax: 1 + Math.floor(random() * 4),
       appendBytesMax: 100 + Math.floor(random() * 400),
       uncommittedBytesMax: 3_000,
+      // Throttles a lagging follower that the quorum does not need.
       catchUpBytesPerTick: random() < 0.5 ? 1_000_000_000 : 1_000,
+      // The leader retains the log for a follower that lags by at most this much.
       catchUpBytesMax: random() < 0.5 ? 1_000_000_000 : 1_000,
       preVote: random() < 0.7,
       checkQuorum: random() < 0.7,
@@ -111,6 +113,7 @@ class RandomRun {
   #completeWrites(replica: TestReplica): void {
     replica.completeWrites(1 + Math.floor(this.#random() * 3));
     if (this.#random() < 0.2) replica.pendingNotifications.reverse();
+    // Reports all completed writes, or sometimes only one.
     replica.notifyDurable(this.#random() < 0.8 ? undefined : 1);
   }
 

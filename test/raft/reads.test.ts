@@ -1,11 +1,12 @@
 // Linearizable reads with ReadIndex (Raft thesis, §6.4), including regression cases from other implementations.
 //
 // The argument of `readIndex` is the read's *context*, an id that the caller chooses. A *round* is one numbered
-// exchange with the followers, which confirms leadership for a batch of reads. A *session* identifies one period of
-// replication to a follower, and the leader ignores replies from other sessions.
+// exchange with the followers, which confirms leadership for a batch of reads. The leader starts a new replication
+// *session* whenever it resets a follower's progress, and ignores replies from other sessions.
 //
-// `turn(id)` processes a replica's Ready, which queues its messages. `deliver(from, to)` delivers queued messages,
-// `takeMessages` removes them undelivered, and `stabilize` delivers until none are left.
+// `replica(id)` is a test replica, and `raft(id)` is the Raft core inside it. `turn(id)` processes a replica's Ready,
+// which queues its messages in `links`. `deliver(from, to)` delivers queued messages, `takeMessages` removes them
+// undelivered, and `stabilize` delivers until none are left.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -49,6 +50,7 @@ describe('ReadIndex (thesis §6.4)', () => {
     assert.equal(cluster.raft(1).readIndex(7), true);
     cluster.turn(1);
     assert.equal(
+      // No queued message may carry a round yet. Rounds are numbered from 1.
       [...cluster.links.values()].flat().some((m) => 'round' in m && m.round > 0),
       false,
     );
@@ -114,6 +116,7 @@ describe('ReadIndex (thesis §6.4)', () => {
     cluster.raft(1).readIndex(8);
     cluster
       .replica(1)
+      // Only the higher term matters here: it makes the leader step down.
       .step({ type: 'heartbeat', from: 2, to: 1, term: 9, session: 1, commit: 0, compactionLimit: 0, round: 0 });
     cluster.turn(1);
     assert.deepEqual(aborted, [7, 8]);

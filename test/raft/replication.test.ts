@@ -62,6 +62,7 @@ describe('replication', () => {
     cluster.replica(1).propose('x');
     cluster.turn(1);
     assert.equal(cluster.takeMessages(1, 2).length, 0);
+    // `health` is the state of the sender's disk, and `round` echoes the leader's latest ReadIndex round.
     const m = {
       type: 'appendReply',
       health: 'healthy',
@@ -181,7 +182,8 @@ describe('replication', () => {
       cluster.takeMessages(2, 1).map((m) => m.type === 'appendReply' && [m.granted, m.index]),
       [[true, 4]],
     );
-    // Epoch 0 shows that the log was never truncated, and term 0 that entry 1 is still compacted.
+    // `epoch` counts truncations, so the log was never truncated. `termAt(1)` returns 0 because entry 1 is still
+    // compacted.
     assert.deepEqual([cluster.raft(2).epoch, cluster.raft(2).lastIndex, cluster.raft(2).termAt(1)], [0, 4, 0]);
   });
 

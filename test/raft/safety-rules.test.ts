@@ -47,6 +47,8 @@ function append(fields: {
 const takeAcks = (cluster: TestCluster, to: number) =>
   cluster.takeMessages(1, to).filter((m): m is AppendReply => m.type === 'appendReply' && m.granted);
 
+// A replica asserts a term when it requests, grants or counts votes in it, or sends as its leader. `cluster.links`
+// holds the undelivered messages.
 describe('safety rule 1: a term is asserted only once it is durable', () => {
   test('a candidate does not request or count votes until its term is durable', () => {
     const cluster = slowDiskCluster([1, 2, 3]);
@@ -133,6 +135,7 @@ describe('safety rule 2: an acknowledgement covers only entries that are durable
     cluster.completeWrites(1);
     assert.deepEqual(
       takeAcks(cluster, 2).map((m) => m.index),
+      // The first reply was built when no entry was durable, so it acknowledges index 0.
       [0, 2],
     );
   });
@@ -276,6 +279,7 @@ describe('safety rule 5: the log is not compacted past entries that are still ne
       [2, 1, 1],
     );
     cluster.heal();
+    // Reports that the earlier messages to replica 3 were lost, so that the leader probes it again.
     cluster.raft(1).onUnreachable(3);
     cluster.stabilize();
     cluster.tick(1);
@@ -364,8 +368,8 @@ describe("safety rule 8: a process pause is not evidence of a peer's failure", (
 });
 
 test('a new leader commits up to its persisted committed configuration entry, and no further', () => {
-  // The hard state has commit index 2, but the first element of `confs` records that the configuration at index 3 is
-  // committed.
+  // The first configuration in `confs` is always a committed one. Here it is at index 3, beyond the persisted commit
+  // index 2.
   const initial = initialStateOf(diskWith([1, 1, 1, 1], { term: 1, vote: 0, commit: 2 }));
   const raft = new RaftNode(
     { ...DEFAULT_CONFIG, id: 1, preVote: false },
@@ -375,6 +379,7 @@ test('a new leader commits up to its persisted committed configuration entry, an
   const { persist } = raft.ready();
   assert.ok(persist !== null);
   raft.onDurable(persist);
+  // A candidate's own entry 3 might differ from the committed one. Winning the election proves that it does not.
   assert.equal(raft.commit, 2, 'only a leader is guaranteed to have that exact entry');
   raft.step({ type: 'voteReply', from: 2, to: 1, term: 2, granted: true });
   assert.deepEqual([raft.role, raft.ready().applyUpTo], ['leader', 3]);

@@ -40,7 +40,10 @@ function clusterWithFollowerNeedingSnapshot(options: Partial<ClusterOptions> = {
   return cluster;
 }
 
-/** Returns a snapshot message from the leader of `term` to replica 1. */
+/**
+ * Returns a snapshot message from the leader of `term` to replica 1. `round` is the leader's ReadIndex round, and
+ * `session` numbers its replication sessions with the follower.
+ */
 function snapshotMessage(fields: {
   from: number;
   term: number;
@@ -184,6 +187,8 @@ describe('a follower that receives a snapshot', () => {
   test('ignores durability notifications for the log that the snapshot replaced', () => {
     const cluster = new TestCluster({ voters: [1, 2, 3], slowDisks: true });
     const follower = cluster.replica(1);
+    // The harness takes an append's log entries from `records`, so `entries` stays empty. `last` is the last one's
+    // index.
     const records = [1, 2, 3].map((index) => ({ index, term: 1, bytes: 100, text: '' }));
     const leaderFields = { from: 2, to: 1, term: 1, session: 1, commit: 0, compactionLimit: 0, round: 0 } as const;
     follower.step({ type: 'append', ...leaderFields, index: 0, logTerm: 0, entries: [], last: 3, records });
@@ -201,6 +206,7 @@ describe('a follower that receives a snapshot', () => {
     follower.processReady();
     follower.step(snapshotMessage({ from: 2, term: 1, index: 6, logTerm: 1 }));
     follower.processReady();
+    // Unlike `cluster.completeWrites`, this does not notify the Raft core.
     follower.completeWrites();
     // Report the snapshot as durable first, and entry 4 of the old log after it.
     follower.pendingNotifications.reverse();
@@ -243,6 +249,8 @@ describe('a follower that receives a snapshot', () => {
   test('ignores a second snapshot while the first is being installed (raft-rs#417)', () => {
     const cluster = new TestCluster({ voters: [1, 2, 3], slowDisks: true });
     const follower = cluster.replica(1);
+    // `completeWrites(1, 1)` completes only the oldest write. At first that is the new term, so the install stays
+    // pending.
     for (const index of [6, 8]) {
       follower.step(snapshotMessage({ from: 2, term: 1, index, logTerm: 1 }));
       follower.processReady();

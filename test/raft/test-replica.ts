@@ -20,7 +20,7 @@ import {
   type SnapshotPosition,
 } from '../../ts/raft/index.js';
 
-/** A log entry with its payload, also called a *record*. The Raft core sees only the entry's metadata. */
+/** A log entry with its payload. Lists of these are named `records`. The Raft core's `entries` have no payloads. */
 export interface TestEntry extends Entry {
   /** The payload. */
   readonly text: string;

@@ -8,8 +8,8 @@ import { test } from 'node:test';
 import { TestCluster } from './harness.js';
 
 /**
- * Returns a cluster with thrifty replication, led by replica 1. The followers with the lowest ids replied first, so
- * they form the quorum.
+ * Returns a cluster with thrifty replication, led by replica 1. `stabilize` delivers messages in the order of replica
+ * ids, so the followers with the lowest ids acknowledge first and form the quorum.
  */
 function thriftyCluster(voters = [1, 2, 3]): TestCluster {
   const cluster = new TestCluster({ voters, isThrifty: () => true });

@@ -96,6 +96,7 @@ class Interpreter {
   execute(command: string): string[] {
     this.#output = [];
     this.#quiet = false;
+    // Commands joined by `+` all run before any replica processes its Readys.
     for (const part of command.split(' + ')) {
       const [verb = '', ...args] = part.match(/"[^"]*"|\S+/g) ?? [];
       this.#runCommand(verb, args, command);
@@ -245,14 +246,15 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
     const index = Number(args[2]);
     const term = Number(parseOptions(args.slice(3)).term ?? raft.term);
     const position = { index, logTerm: raft.termAt(index) || raft.termAt(raft.firstIndex - 1), commit: raft.commit };
-    // The receiver echoes the replication session, which the leader keeps for each follower. Use the follower's
-    // position among the leader's followers, counted from 1.
+    // The leader numbers a new replication session whenever it resets a follower's progress, and ignores replies from
+    // other sessions. The first sessions are numbered from 1, in the order of the followers.
     const session =
       cluster
         .raft(from)
         .progress()
         .filter((p) => p.id !== from)
         .findIndex((p) => p.id === to) + 1;
+    // The zeros mean that the message permits no log compaction and confirms no ReadIndex round.
     cluster.replica(to).step({ type: 'snapshot', from, to, term, session, compactionLimit: 0, round: 0, ...position });
     cluster.turn(to);
   },
@@ -265,6 +267,7 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
   'transfer-leadership': ({ cluster, id, print }) => {
     if (!cluster.raft(id).transferLeadership()) print(`${id}: no eligible transferee`);
   },
+  // Allows or forbids the replica to vote in elections.
   voting: ({ cluster, id, args }) => cluster.raft(id).setVotingEnabled(args[1] === 'on'),
   deliver: ({ cluster, args }) => {
     const [from, to] = parseLink(args[0]);
@@ -336,8 +339,9 @@ function parseClusterOptions(settings: { [name: string]: string | undefined }): 
     inflightBytesMax: settings['inflight-bytes'],
     appendBytesMax: settings['append-bytes'],
     uncommittedBytesMax: settings.uncommitted,
-    // The rate at which a lagging follower catches up, and the largest lag for which the leader retains its log.
+    // Throttles a lagging follower that the quorum does not need.
     catchUpBytesPerTick: settings['catch-up-per-tick'],
+    // The leader retains the log for a follower that lags by at most this much.
     catchUpBytesMax: settings['catch-up'],
   };
   const specified = Object.entries(numbers).filter(([, value]) => value !== undefined);

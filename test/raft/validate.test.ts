@@ -15,8 +15,9 @@ const smallNumber = fc.nat({ max: 9 });
 const anyNumber = fc.oneof({ weight: 6, arbitrary: smallNumber }, fc.constantFrom(2 ** 40, Number.MAX_SAFE_INTEGER));
 const term = fc.nat({ max: 7 });
 const envelope = { from: fc.constantFrom(2, 3), to: fc.constant(1), term };
-// Besides the commit index, a leader sends its replication `session` with the follower (replies echo it), the index up
-// to which the follower may compact its log, and the latest ReadIndex `round`.
+// The fields of a leader's messages. `session` changes when the leader resets the follower's progress, and replies echo
+// it. `compactionLimit` is the index up to which the follower may compact its log. `round` is the latest ReadIndex
+// round.
 const leaderFields = {
   ...envelope,
   session: anyNumber,
@@ -160,6 +161,7 @@ describe('validateMessage', () => {
       InvariantError,
       'without validation, the message violates an invariant',
     );
+    // Replica 1 is now the former leader, still in term 1.
     cluster.forceStepDown(1);
     assertGolden('heartbeat in a term that the receiver led', cluster.raft(1).validateMessage(heartbeat(3, 1, 1)));
     assert.equal(cluster.raft(1).validateMessage(heartbeat(3, 1, 2)), '');

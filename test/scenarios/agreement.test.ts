@@ -59,6 +59,7 @@ test('FailNoAgree2B: nothing commits while three of five replicas are partitione
   const secondLeader = harness.waitForLeader();
   const accepted = harness.propose(secondLeader);
   assert.ok(accepted !== null);
+  // Between `before` and this proposal are the new leader's own entries, and the uncommitted entry if it survived.
   const index = harness.waitForEntryId(accepted)?.index ?? 0;
   assert.ok(
     index >= before + 2 && index <= before + 5,
@@ -79,6 +80,7 @@ test('ConcurrentStarts2B: concurrent proposals are each committed once, in order
   for (const proposal of proposals) {
     const entryId = harness.waitForEntryId(proposal);
     assert.equal(entryId?.term, term);
+    // Waits until all 3 replicas have applied the entry. Returns false if a node moves past `term` first.
     assert.ok(harness.waitForApplied(entryId?.index ?? 0, 3, term), 'the term has changed');
     assert.ok(harness.log.valuesAt(entryId?.index ?? 0).includes(proposal.value));
   }

@@ -93,8 +93,8 @@ export async function runOwnKeyWorkload(config: WorkloadOptions): Promise<void> 
   harness.unreliable = false;
   for (const client of clients) client.verify();
   const operations = clients.reduce((sum, client) => sum + client.operations, 0);
-  // With partitions, fewer operations are expected: each lasts about as long as an election, so there is no leader most
-  // of the time.
+  // Partitions change about as often as an election completes, so there is usually no leader and fewer operations
+  // finish.
   const minOperations = (config.partitions === true ? 15 : 50) * ROUNDS;
   assert.ok(operations >= minOperations, `only ${operations} operations completed`);
   // Every store must hold exactly the applied writes, including all acknowledged ones.

@@ -34,7 +34,7 @@ test('lock waiters are served promptly and in FIFO order after a split and a pow
   assert.deepEqual([firstLock.lost.aborted, order], [false, []]);
   await harness.runUntilDone(firstLock.release());
   await harness.runFor(500);
-  // The tokens must be strictly increasing.
+  // Two checks: the waiters were served in order, and the tokens are strictly increasing.
   assert.deepEqual([order, tokens], [[0, 1, 2, 3], [...new Set(tokens)].sort((a, b) => a - b)]);
   assert.equal(await harness.runUntilDone(harness.textKv.holder('m')), undefined);
 });

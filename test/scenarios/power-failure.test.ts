@@ -107,9 +107,8 @@ test('Figure 8: an entry from an earlier term is not committed by reaching a maj
   assert.equal(newerTerm, harness.raft(s5).term);
   await harness.crash(s5);
 
-  // (c) s1 restarts and is elected. It replicates its old entry to s3, but appends whose `last` index is beyond that
-  // entry are dropped. Appends whose preceding entry (`index`, `logTerm`) does not match the follower's log are still
-  // delivered, so that the leader can find the point of divergence.
+  // (c) s1 restarts, is elected, and replicates its old entry to s3. Drop each append that would add a later entry to a
+  // follower's log. Appends that the follower will reject are delivered, so that s1 can find where the logs diverge.
   harness.shouldDrop = (message) =>
     message.type === 'append' &&
     message.from === s1 &&
@@ -121,6 +120,7 @@ test('Figure 8: an entry from an earlier term is not committed by reaching a maj
   await runUntilRole(harness, s1, [s2, s3]);
   harness.runUntil(() => harness.raft(s3).durableIndex >= index, 'the old entry to reach s3');
   harness.run(300);
+  // All three replicas have the old entry.
   assert.deepEqual([s1, s2, s3].map((id) => harness.raft(id).termAt(index)), [1, 1, 1].map(() => oldProposal.term)); // biome-ignore format: one line
   assert.equal(harness.countApplied(index), 0, 'the old entry must not be applied, although a majority has it');
 

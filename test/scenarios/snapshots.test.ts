@@ -23,7 +23,10 @@ const MiB = 1024 * KiB;
 const VALUE_BYTES = 50 * KiB;
 const RECORD_BYTES_MIN = 150; // The record size of one small put.
 const MAX_LOG_BYTES = MiB;
-/** Options that compact the log after about six values of `VALUE_BYTES`. */
+/**
+ * Options for frequent compaction. The store flushes after every `flushLogBytes`, which is about six values of
+ * `VALUE_BYTES`, and the log can then be compacted.
+ */
 const SMALL_LOG: Partial<KvNodeOptions> = {
   limits: { maxLogBytes: MAX_LOG_BYTES, trailingLogBytes: 128 * KiB },
   storage: { segmentBytes: MiB, frameBytesMax: 256 * KiB, flushLogBytes: 256 * KiB },
@@ -40,6 +43,7 @@ interface InstallCase {
   readonly unreliable: boolean;
 }
 
+/** The names are those of the labs. "UnCrash" stands for an unreliable network with crashes. */
 const CASES: readonly InstallCase[] = [
   { name: 'SnapshotBasic2D', fault: 'none', unreliable: false },
   { name: 'SnapshotInstall2D', fault: 'partitioned', unreliable: false },

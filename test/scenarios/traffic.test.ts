@@ -46,6 +46,7 @@ for (const seed of [2601, 2602, 2603]) {
       'all replicas to commit the initial entries',
     );
     const { messages, frames } = harness.trafficSince();
+    // `messages` counts only Raft messages. The bound is on frames, so that it includes the handshakes.
     assert.ok(frames >= messages && frames <= 60, `${frames} frames`);
   });
 }
@@ -62,9 +63,9 @@ test('Count2B: after the leader of three replicas crashes, the election costs at
   harness.run(1_000);
   assert.equal(harness.term(), term + 1, 'the election must take exactly one term');
   const { messages } = harness.trafficSince(before);
-  // Six request-response pairs: pre-vote, vote, the new leader's two initial entries, and a commit index update for
-  // each. Both followers detect the crash at once, so one extra pre-vote request is sent. The last term of the sum is
-  // the heartbeats to the one remaining follower, with their responses.
+  // Six request-response pairs: one for the pre-vote, one for the vote, two for the new leader's initial entries, and
+  // two to announce their commits. Both followers detect the crash at once, which adds one pre-vote request. The rest
+  // is heartbeats to the remaining follower, and their responses.
   const limit = 6 * 2 + 1 + 2 * (Math.floor((harness.now - electedAt) / HEARTBEAT_MS) + 1);
   assert.ok(messages <= limit, `${messages} messages, at most ${limit}`);
 });
@@ -140,6 +141,7 @@ test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 26
   for (let i = 0; i < 10; i++) assert.equal(harness.commitOne(3, { retry: false, bytes: 5_000 }), firstIndex + 1 + i);
   const { messages, bytes } = harness.trafficSince(before);
   assert.ok(messages <= 10 * 2 * MESSAGES_PER_ROUND + heartbeatMessages(harness.now - start), `${messages} messages`);
+  // Each copy of an entry adds under 260 bytes to its value, and each message adds 168 bytes.
   const limit = FOLLOWERS * 10 * (5_000 + ENTRY_OVERHEAD_BYTES) + messages * FRAME_BYTES;
   // The ten values total 50,000 bytes, so the limit is too low for a third copy of them.
   assert.ok(bytes <= limit && limit < 3 * 50_000, `${bytes} bytes, at most ${limit}`);

@@ -73,6 +73,7 @@ for (const seed of seeds(1, 2)) {
       const expected = [...'234567'].flatMap((key) => Array.from({ length: rounds }, (_, i) => `${key}=${i + 1}`));
       for (const events of [liveEvents, replayedEvents])
         assert.deepEqual(
+          // The sort is stable: it groups the events by key, and keeps the order of each key's changes.
           events.toSorted((a, b) => a.charCodeAt(0) - b.charCodeAt(0)),
           expected,
         );
@@ -90,9 +91,12 @@ test('a watch with initial: true misses nothing when keys change and the shard s
   const valuesByKey = new Map<string, string[]>();
   const splits = [...'8145'];
   let [round, readyCount] = [0, 0];
+  // Each round splits a shard and increments every counter, so the counters equal `round`. Read until the watch has
+  // delivered `ready` and these values.
   while (readyCount === 0 || DIGIT_KEYS.some((key) => valuesByKey.get(key)?.at(-1) !== `${round}`)) {
     for (const { type, key, value } of (await harness.runUntilDone(batches.next())).value.changes) {
       if (type === 'put') valuesByKey.set(key, [...(valuesByKey.get(key) ?? []), value.trim()]);
+      // The only other event is a single `ready`, after all 50 keys.
       else assert.deepEqual([type, ++readyCount, valuesByKey.size], ['ready', 1, 50]);
     }
     if (round === splits.length) continue;
@@ -228,6 +232,7 @@ test('a watch fails over from a node that is partitioned from the other nodes', 
 for (const nodes of [1, 3]) {
   test(`a graceful restart of the leader does not extend a TTL in a ${nodes}-node cluster`, async () => {
     await using harness = await ShardedHarness.open({ seed: 8, nodes, splits: '' });
+    // A separate check, before the restart: a misspelled TTL option is rejected.
     await assert.rejects(
       harness.textKv.put('k', '', { ttl: 5_000 } as object),
       goldenError('ttl instead of ttlMs', TypeError, { mentions: ['ttl', 'ttlMs'] }),

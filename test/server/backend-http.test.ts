@@ -114,6 +114,7 @@ for (const backendKind of HTTP_BACKENDS) {
         response.start(200, {});
         response.write('a'.repeat(100_000));
         await response.drained();
+        // Sends this text, and then closes the connection without the empty chunk that ends a complete response.
         response.abortStream('last words');
       };
       await withBackend({ onRequest }, async (backend) => {

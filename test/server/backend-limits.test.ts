@@ -139,6 +139,7 @@ for (const backendKind of HTTP_BACKENDS) {
       const allFinished = deferred();
       const handler: RequestHandler = ({ path }, response) => {
         if (path === '/second') response.start(200, {});
+        // `finished()` must resolve on a disconnect too, although the response was never completed.
         void response.finished().then(() => {
           finishedPaths.push(path);
           if (finishedPaths.length === expectedCount) allFinished.fire();

@@ -170,6 +170,7 @@ for (const backendKind of HTTP_BACKENDS) {
         client.send('text');
         assert.equal((await client.next()).toString(), 'last words');
         assert.deepEqual(await client.closed(), { code: 1008, reason: 'because' });
+        // `send` returns false only if the send buffer overflows, so it returns true on a closed connection.
         const connection = await closed.promise;
         assert.equal(
           connection.send([Buffer.alloc(1)]),

@@ -94,7 +94,8 @@ for (const backend of HTTP_BACKENDS) {
         };
         for (let request = 1; request <= 2_000; request += 1) client.send(writeFrame(request));
         for (let request = 1; request <= 2_000; request += 1) assert.equal(await nextResponseId(client), request);
-        // Twice the limit, because the turns that this test counts are not aligned with the server's.
+        // `framesInFlightMax` also limits the frames per turn. Allow twice as many, because the turns that this test
+        // counts are not aligned with the server's.
         assert.ok(maxFramesPerTurn <= 200, `${maxFramesPerTurn} frames were processed in one turn`);
         client.ws.close();
         await client.closed();
@@ -260,7 +261,8 @@ for (const backend of HTTP_BACKENDS) {
     test('a slow reader is paused, and receives every response once it resumes', async () => {
       const limits = { pauseBytes: 256 * KiB, pausedBytesMax: 8 * MiB };
       await withServer(limits, async (server, node) => {
-        // Small enough that all responses together stay below the limit that closes a connection.
+        // Unread responses over `pauseBytes` pause the connection. The 48 MiB of responses stay below
+        // `bufferedBytesMax` (64 MiB), which would close it. `pausedBytesMax` limits only the queued requests.
         node.autoRespond = () => MiB;
         const client = await connectWithHandshake(server);
         client.ws.pause();

@@ -28,7 +28,10 @@ export interface PendingFrame {
 
 const SAMPLE_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, count: 4 };
 
-/** Node 7, which initially leads. It also acts as its own key-value service. */
+/**
+ * Node 7, which initially leads. It implements both interfaces that the server uses: the node, and its request handler
+ * (`service`).
+ */
 export class FakeNode implements ServedNode, ServedService {
   readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT_LOGGER, systemClock({ keepAlive: false })));
   readonly clusterId = CLUSTER_ID;
@@ -124,10 +127,10 @@ export class FakeNode implements ServedNode, ServedService {
   }
 
   metrics(): MetricsSnapshot {
-    // A placeholder that only satisfies the type. Spreading it copies no fields.
-    const numbers = new Proxy({}, { get: () => 3 }) as MetricsSnapshot;
+    // Stands in for the remaining metrics in the type only. It adds no fields at run time.
+    const omittedMetrics = new Proxy({}, { get: () => 3 }) as MetricsSnapshot;
     return {
-      ...numbers,
+      ...omittedMetrics,
       role: 'leader',
       term: 5,
       rejected: { ERAFT_DISK_FULL: 2 },

@@ -69,7 +69,8 @@ for (const backend of HTTP_BACKENDS) {
             [429, 429, 404],
           );
         },
-        // With a single slot each, any request takes more than half of the slots. A scan counts as a download.
+        // Scans are limited by `httpDownloadsMax`, and other requests by `httpRequestsMax`. With a limit of 1, even one
+        // request takes more than half of the slots.
         { httpRequestsMax: 1, httpDownloadsMax: 1 },
       ));
 
@@ -97,6 +98,7 @@ for (const backend of HTTP_BACKENDS) {
           ['POST', 'op=move&id=1&nodes=1'],
           ['POST', 'op=lead&id=1&node=1'],
           ['POST', 'op=release&id=9'],
+          // `replicas` sets the number of replicas per shard, which must be odd.
           ['POST', 'op=replicas&count=2'],
         ];
         for (const [method, query] of invalidRequests) {

@@ -46,6 +46,7 @@ for (const backend of HTTP_BACKENDS) {
           await using client = await Client.connect(address);
           // A second watch, through eraft's own client, must survive the restart too.
           const clientEvent = client.as('utf8', 'utf8').watch({ key: 'a2' })[Symbol.asyncIterator]().next();
+          // One round trip gives the client's watch time to start.
           await client.put('b', '');
           using events = openWatch(port, 'prefix=a&initial');
           assert.deepEqual(await events.next(2), ['put a1 x', 'ready']);
@@ -86,8 +87,9 @@ for (const backend of HTTP_BACKENDS) {
       withServedNode(backend, async ({ server: { port } }) => {
         assert.equal((await http(port, '/v1/watch?cursor=7')).status, 400);
         // A cursor is a watch's resume position: `clusterId~endKey`, then `~group.position.firstKey.nextUnsentKey` for
-        // each shard. Keys are in base64url ('YQ' is "a", 'Yg' is "b"). The cluster id used here, 32 a's, is not this
-        // cluster's.
+        // each shard (see ts/client/watch/cursor.ts). Keys are in base64url: 'YQ' is "a" and 'Yg' is "b". The cluster
+        // id used here is not this cluster's. In the first cursor below, shard 2 starts at the empty key, outside the
+        // watched prefix.
         const statusWithCursor = async (query: string, afterClusterId: string) =>
           (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${afterClusterId}` }))
             .status;
@@ -96,7 +98,8 @@ for (const backend of HTTP_BACKENDS) {
           400,
           'the cursor extends beyond the watched range',
         );
-        // The cursor lists far more shards than the node knows.
+        // The cursor lists far more shards than the node knows. The error is retryable, because the node's shard map
+        // may be stale.
         assert.equal(await statusWithCursor('initial', '~9.0..'.repeat(60_000)), 503);
         // A well-formed cursor from another cluster gets 410 Gone.
         assert.equal((await http(port, '/v1/watch', { method: 'POST', body: `${'a'.repeat(32)}~~1.0..` })).status, 410);
@@ -108,6 +111,7 @@ for (const backend of HTTP_BACKENDS) {
         const kv = client.as('utf8', 'utf8');
         const keys = Array.from({ length: 2_000 }, (_, i) => `k${i}`);
         const received = Promise.all(keys.map((key) => kv.watch({ key })[Symbol.asyncIterator]().next()));
+        // One round trip gives the watches time to start.
         await kv.put('other', '');
         await Promise.all(keys.map((key) => kv.put(key, key)));
         assert.deepEqual(

@@ -68,6 +68,7 @@ for (const backend of HTTP_BACKENDS) {
 
     test('If-Match and If-None-Match make a write conditional', () =>
       withServedNode(backend, async ({ server: { port } }) => {
+        // Sends a conditional write: a PUT by default, or a DELETE.
         const put = (headers: Record<string, string>, body: string, method = 'PUT') =>
           httpJson<ErrorBody & { revision: number }>(port, '/v1/kv/k', { method, headers, body });
         assert.equal((await put({ 'If-Match': '*' }, 'x')).status, 412);

@@ -104,14 +104,16 @@ for (const backend of HTTP_BACKENDS) {
           '1-1',
           `${session}-0`,
           `-${session}-1`,
+          // An all-zero secret is reserved for "no session".
           `1-${zeroSecret}-1`,
+          // The session id exceeds the largest safe integer.
           `${'9'.repeat(17)}${session}-1`,
         ]) {
           const refused = await increment(port, malformedKey);
           assert.deepEqual([refused.status, refused.json.code], [400, 'ERAFT_BAD_REQUEST'], malformedKey);
         }
         assert.equal((await http(port, '/v1/kv/n')).status, 404);
-        // A session keeps only the results of its last 16 writes, so key 1 becomes outdated.
+        // A session keeps only the results of its last 16 writes, so the result for sequence number 1 is forgotten.
         for (let n = 1; n <= 40; n += 1) assert.equal((await increment(port, `${session}-${n}`)).status, 200);
         const old = await increment(port, `${session}-1`);
         assert.deepEqual([old.status, old.json.code], [409, 'RESULT_FORGOTTEN']);
@@ -126,6 +128,7 @@ for (const backend of HTTP_BACKENDS) {
         for (let id = 1; id <= 4; id++) {
           const guessed = await write(port, `${id}-${'1'.repeat(16)}-2`, 'PUT', '/v1/kv/k', 'theirs');
           assert.ok(
+            // An id that exists gets 403 with SESSION_FOREIGN. Any other id is reported as expired.
             ['SESSION_FOREIGN', 'ERAFT_SESSION_EXPIRED'].includes(guessed.json.code ?? ''),
             guessed.body.toString(),
           );
@@ -175,6 +178,7 @@ test('a retry at another node returns the original result, also after the leader
           retry = await increment(server.port, `${session}-1`);
         }
         assert.deepEqual(retry.json, responses[0]?.json);
+        // Checks that the surviving node knows a leader.
         await node.ready(10_000);
       }
     } finally {

@@ -8,7 +8,7 @@ import { seededRandom } from '../../ts/base/random.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { u32At } from '../../ts/proto/integers.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
-import { encodePart, putBatch, StorageDriver } from '../support/storage.js';
+import { encodeFramedBatch, putBatch, StorageDriver } from '../support/storage.js';
 
 /** With values of about 1 KB, this many keys overflow RocksDB's block cache. */
 const KEY_COUNT = 3_000;
@@ -45,7 +45,7 @@ async function cacheHitPattern(memoryDisk: string): Promise<string> {
     const keyBuffer = new ReadKeyBuffer();
     keyBuffer.add(`k${Math.floor(random() * KEY_COUNT)}`);
     // The engine takes the body of a read frame, prefixed with its length and a request id (`tag`).
-    const request = encodePart(
+    const request = encodeFramedBatch(
       /* tag */ 1,
       keyBuffer.encodeFrame(CONSISTENCY.stale, /* flags */ 0, /* minRevision */ 0).subarray(FRAME_HEADER_BYTES),
     );

@@ -8,7 +8,7 @@ import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { BATCH_STATUS, ResultReader } from '../../ts/proto/result-batch.js';
 import { encodeSplit, type Split } from '../../ts/proto/split-record.js';
 import { CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
-import { encodePart, GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
+import { encodeFramedBatch, GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 
 /** An encoded Raft configuration, which the storage engine treats as opaque bytes. */
 const CONF = Uint8Array.from([1, 2, 3, 4]);
@@ -56,7 +56,7 @@ async function applySplit(driver: StorageDriver, splitRecord: Split): Promise<vo
 async function readErrorCode(driver: StorageDriver, group: number, key: string): Promise<string | undefined> {
   const keyBuffer = new ReadKeyBuffer();
   keyBuffer.add(key);
-  const request = encodePart(
+  const request = encodeFramedBatch(
     /* tag */ 3,
     keyBuffer.encodeFrame(CONSISTENCY.stale, /* flags */ 0, /* minRevision */ 0).subarray(FRAME_HEADER_BYTES),
   );

@@ -23,7 +23,7 @@ import {
   RECORD_INFO_LENGTH,
   RECORD_KINDS,
 } from '../../ts/storage/index.js';
-import { encodePart, fullScanRequest, GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
+import { encodeFramedBatch, fullScanRequest, GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
@@ -145,7 +145,10 @@ test('reads from memory return synchronously, and scans and log fetches return a
   const { log, stateMachine } = driver.storage;
   await driver.writeAndApply(putBatch({ a: '1', b: '2', c: '3' }));
   // Two read batches, with the tags 7 and 8.
-  const requests = Buffer.concat([encodePart(7, encodeReadBatch('b', 'x')), encodePart(8, encodeReadBatch('a'))]);
+  const requests = Buffer.concat([
+    encodeFramedBatch(7, encodeReadBatch('b', 'x')),
+    encodeFramedBatch(8, encodeReadBatch('a')),
+  ]);
   const out = new Uint8Array(4096);
   // If the output is too small, read() returns the required size, negated.
   const requiredBytes = -stateMachine.read(GROUP, requests, 0, requests.length, out.subarray(0, 8), 0);

@@ -1,5 +1,6 @@
-// Assertions on error messages and CLI output that need no edit when the text is reworded. They check the error code
-// and the values that the text names, or compare the text with a golden file (see golden.ts).
+// Assertions on error messages and CLI output. They check the error code and the values that the text names, or compare
+// the text with a golden file (see golden.ts). Golden files are regenerated, so rewording a message requires no edit to
+// a test.
 import assert from 'node:assert/strict';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
 import { type AssertGolden, maskTemporaryDirectories } from './golden.js';

@@ -22,8 +22,8 @@ const START_ATTEMPTS_MAX = 20;
 const POLL_MS = 20;
 
 /**
- * `stall` blocks fsync, and `fail` makes it return EIO. `full` and `quota` make allocations fail with ENOSPC and
- * EDQUOT.
+ * `stall` blocks fsync, and `fail` makes it return EIO. `full` and `quota` make calls that allocate disk space fail
+ * with ENOSPC and EDQUOT.
  */
 type DiskFault = 'stall' | 'full' | 'quota' | 'fail';
 
@@ -106,8 +106,8 @@ export class ProcessCluster {
   }
 
   /**
-   * Returns the value of `--peers` for node `from`. The default of 0 stands for no node, and gives the real addresses
-   * instead of those of the proxies.
+   * Returns the value of `--peers` for node `from`. In a partitionable cluster, each node reaches its peers through its
+   * own proxies. Without `from`, returns the real addresses.
    */
   peersFlag(from = 0): string {
     return this.#nodes.map((peer) => `${peer.id}=127.0.0.1:${this.#peerPortSeenBy(from, peer)}`).join(',');

@@ -1,11 +1,13 @@
 // Builds the bodies of write, read and scan responses. The encoders use the generated FlatBuffers code, so that the
-// bytes do not depend on the hand-written decoders under test. proto/command.fbs describes the fields. FlatBuffers
-// vectors are built back to front.
+// bytes do not depend on the hand-written decoders under test. FlatBuffers vectors are built back to front.
 import { Builder } from 'flatbuffers';
 import { EntryHeader } from '../../ts/proto/generated/command/entry-header.js';
 import * as wire from '../../ts/proto/generated/command.js';
 
-/** The result of one command. Omitted fields are zero, and `valueLength` defaults to the length of `value`. */
+/**
+ * The result of one command. `CommandResult` in proto/command.fbs defines `status`, `flags` and `count`. Omitted fields
+ * are zero, and `valueLength` defaults to the length of `value`.
+ */
 export interface CommandResultFields {
   readonly status?: number;
   readonly flags?: number;
@@ -17,6 +19,7 @@ export interface CommandResultFields {
   readonly number?: number;
 }
 
+/** The response to a batch. `ResultBatch` in proto/command.fbs defines the fields. */
 export interface ResultBatchFields {
   readonly status?: number;
   readonly firstRevision?: number;
@@ -61,6 +64,7 @@ export function buildResultBatch(batch: ResultBatchFields): Uint8Array {
   return builder.asUint8Array();
 }
 
+/** One key in a read or scan response. See `EntryHeader` in proto/command.fbs. */
 export interface EntryFields {
   /** Whether the key exists. */
   readonly present: boolean;

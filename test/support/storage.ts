@@ -64,7 +64,7 @@ const paddedTo8 = (bytes: number): number => Math.ceil(bytes / 8) * 8;
  * Encodes one batch as it is framed inside a record: length, tag (an id that the caller chooses), bytes and padding to
  * a multiple of 8.
  */
-export function encodePart(tag: number, bytes: Uint8Array): Uint8Array {
+export function encodeFramedBatch(tag: number, bytes: Uint8Array): Uint8Array {
   const out = new Uint8Array(paddedTo8(BATCH_HEADER_BYTES + bytes.length));
   const view = new DataView(out.buffer);
   view.setUint32(0, bytes.length, true);
@@ -83,7 +83,7 @@ export interface StorageResponse {
 
 /** The results of one executed log entry: one encoded `ResultBatch` per client batch. */
 export interface EntryResult {
-  /** The log index of the entry. */
+  /** The log index of the entry that produced these results. */
   readonly lastIndex: number;
   readonly term: number;
   readonly group: number;
@@ -153,7 +153,7 @@ export class StorageDriver {
     let offset = RECORD_HEADER_BYTES;
     let totalCommands = 0;
     for (const batch of batches) {
-      record.set(encodePart(/* tag */ 0, batch), offset);
+      record.set(encodeFramedBatch(/* tag */ 0, batch), offset);
       offset += BATCH_HEADER_BYTES + paddedTo8(batch.length);
       const commandCount = this.storage.log.verifyBatch(batch, 0, batch.length);
       assert.ok(commandCount > 0, `verifyBatch rejected the batch with code ${commandCount}`);
@@ -182,6 +182,7 @@ export class StorageDriver {
   /** Submits the next record to the WAL, and returns its WAL sequence number, which numbers the submissions. */
   submit(...batches: readonly Uint8Array[]): number {
     const record = this.buildRecord(...batches);
+    // The last argument is the number of hard states.
     return this.storage.log.submit(record, 0, record.length, NO_HARD_STATES, 0);
   }
 

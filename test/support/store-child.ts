@@ -54,7 +54,7 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
     setInterval(() => undefined, 1000);
   },
 
-  /** Opens the data directory, then lets a worker thread try to open it too (the scenario `tries`). */
+  /** Opens the data directory. A worker thread then runs the `tries` scenario on the same directory. */
   async threads() {
     const store = await Store.open({ dir });
     const worker = new Worker(new URL(import.meta.url), { argv: ['tries', dir], stdout: false });

@@ -395,8 +395,8 @@ export class MultiRaft<Waiter> {
     }
     const { phase } = this.#admission.repair;
     // The damage may have erased shard replicas, which must not be created again. So `persisting`, the last phase of
-    // log repair, waits for their tombstones. `tombstoneFirstShardIfLost` starts writing these, and returns true once they
-    // are durable.
+    // log repair, waits for their tombstones. `tombstoneFirstShardIfLost` starts writing these, and returns true once
+    // they are durable.
     const canFinishRepair =
       this.metaReplica.isPersisted && (phase !== 'persisting' || this.#scheduler.lifecycle.tombstoneFirstShardIfLost());
     if (this.#admission.advanceRepair(this.metaReplica.raft, canFinishRepair))

@@ -35,7 +35,8 @@ function leaderOf({ sim }: ShardedHarness, group: number, candidates = sim.ids):
 }
 
 /**
- * Returns a shard that has no replica on the meta leader. `digit` is the shard's start key, or '0' for the first shard.
+ * Returns a shard that has no replica on the meta leader. `digit` is a key prefix inside that shard: its start key, or
+ * '0' for the first shard.
  */
 async function remoteShard(harness: ShardedHarness): Promise<{ id: number; digit: string; metaLeader: number }> {
   const { shards } = await harness.fetchShards();
@@ -91,7 +92,7 @@ test('a node learns of the shards that were created while it waited for its reco
   await harness.start(rolledBack);
   for (const digit of '0369') await harness.runUntilDone(harness.textKv.put(digit, 'x'));
   await harness.crash(rolledBack, crashedNode);
-  node.rollBack(); // Restore the old copy. The node must then hear from all its peers (its recovery quorum).
+  node.rollBack(); // Restore the old copy. The node must then hear from a set of peers, its recovery quorum.
   // The node's warning for the operator, or '' if it has none.
   const problem = (): string => sim.node(rolledBack).multiRaft?.problem ?? '';
   await harness.start(rolledBack);
@@ -152,7 +153,8 @@ test('after half of all control messages are lost, the shard maps converge and n
     if (isControlFrame(frame)) messages.push(...decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES)));
   };
   await harness.runFor(20_000);
-  // Every message must be a digest with a single hash, which covers the whole map, and all those hashes must be equal.
+  // A digest starts with one hash sum over the whole shard map, and more sums follow only if the maps differ. So every
+  // message must be a digest with the same single sum.
   const sums = messages.map((message) =>
     message.type === 'digest' && message.sums.length === 1 ? message.sums[0] : message,
   );

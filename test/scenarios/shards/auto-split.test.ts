@@ -91,6 +91,7 @@ test('a store over the size limit splits between key prefixes, keeps five replic
   await stableShards(harness);
   const { shards = [], splitLimits } = await harness.runUntilDone(harness.sim.kvNode(6).service.clusterStatus());
   const origins = [
+    // Shard 2 took over all keys from Raft group 1. A shard's id is the id of its Raft group.
     { from: 1, ...SIZE_SPLIT_REASON },
     { from: 2, ...SIZE_SPLIT_REASON },
     { from: 3, by: 'manual', limit: 0 },
@@ -117,7 +118,8 @@ test('a store far over the size limit splits into even shards despite crashes, a
     await harness.start(id);
   }
   await harness.runFor(6_000); // Long enough for a request that was lost in a crash to time out.
-  // A split key is only a prefix of a padded number, so pad it with zeros. A full key would parse as NaN.
+  // A split key must be only a prefix of a padded number, so pad it with zeros. If it revealed a full key, the
+  // `/secret` suffix would make it NaN and fail the assertion.
   const startIndexes = (await stableShards(harness)).map((shard) => Number(startKeyOf(shard).padEnd(6, '0')));
   // The 4 MiB are 512 values of 8 KiB, so the last shard ends at index 512.
   const sizesMiB = startIndexes.map((first, i) => (((startIndexes[i + 1] ?? 512) - first) * VALUE.length) / MiB);
@@ -158,7 +160,8 @@ test('a shard with a placement override splits only after its release, and a sha
 test('a split command for an outdated key range is ignored', async () => {
   await using harness = await openUnsplitCluster(/* seed */ 4705, /* nodes */ 1);
   await harness.runUntilDone(harness.cluster.split('m'));
-  // `end` is the shard's end key as the sender knows it. '' (unbounded) is outdated after the split at 'm'.
+  // `id` is the id of the new shard. `end` is the end key of shard 2 as the sender knows it. The unbounded end '' is
+  // outdated after the split at 'm'.
   const command = { type: 'split', group: 2, id: 99, key: 'l' } as const;
   harness.sim.node(1).multiRaft?.sendPlacementCommand({ ...command, end: '' });
   assert.equal((await stableShards(harness)).length, 2);
@@ -231,6 +234,7 @@ test('load, even on missing keys, causes at most four splits per node', async ()
   assert.equal((await stableShards(harness)).length, 2 + 8);
 });
 
+// A second node stays a learner, because two voters are no safer than one. New shards must not depend on a learner.
 test('a store with one voter and one learner does not split automatically', async () => {
   await using harness = await openUnsplitCluster(/* seed */ 4710, /* nodes */ 1);
   await harness.addNode();
@@ -264,7 +268,7 @@ test('load from cross-shard transactions splits the coordinator shard', async ()
   await harness.runUntilDone(harness.cluster.split('m'));
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 750 }));
   await generateLoad(harness, 3 * SPLIT_AFTER_MS, () =>
-    // The coordinator is the shard that executes a cross-shard transaction.
+    // The shard with the highest id coordinates these transactions. Here that is the shard of the 'n' keys.
     harness.client.transact([{ delete: 'a' }, { delete: `n${paddedKey(harness.randomInt(1_000))}` }]),
   );
   assert.ok((await stableShards(harness)).length > 2);

@@ -57,7 +57,8 @@ test('nodes at their limit of concurrent backups still send their shards to each
   await using harness = await openThreeShards(5503);
   const responseKinds: unknown[] = [];
   const connection = { alive: true, reply: ([kind]: Uint8Array) => void responseKinds.push(kind) };
-  // Start eight backups, the limit, on each of nodes 1 and 2. `node: 0` selects the node that receives the request.
+  // Start eight backups, the limit, on each of nodes 1 and 2. Each backup fetches shards from the other nodes, and
+  // those transfers have a separate limit. With `node: 0`, the node that receives the request serves it.
   for (let backupId = 1; backupId <= 16; backupId++)
     harness.sim
       .kvNode(1 + (backupId % 2))
@@ -87,6 +88,7 @@ test('the per-shard reads of one getMany do not count against each other in the 
 
 test('a node takes cross-shard snapshots at a higher rate when no other node takes them', async () => {
   await using harness = await ShardedHarness.open({ seed: 5506, nodes: 5 });
+  // A node waits after each snapshot. The wait grows with the number of nodes that have recently taken snapshots.
   const snapshotsPerNode = async (...nodes: number[]): Promise<number> => {
     let snapshots = 0;
     const loops = nodes.map((node) =>

@@ -136,7 +136,7 @@ test('a cross-shard snapshot is retried if a leader writes after its pin during 
 test('a cross-shard snapshot is retried if a shard splits before its pin', async () => {
   await using harness = await openThreeShards(1914);
   await harness.runUntilDone(harness.textKv.put('27', 'split off'));
-  // The callback makes the backup retry whenever a leader is unavailable.
+  // The argument is `shouldRetry`, which the backup calls while a leader is unavailable.
   const backup = buffer(harness.sim.kvNode(1).service.backup(() => true));
   await delaySnapshotStep(harness, 'drain', 3, 1_000);
   await harness.runUntilDone(harness.cluster.split('25'));
@@ -171,8 +171,8 @@ test('scans, backups and getMany never see a partially applied cross-shard trans
 test('a snapshot scan of keys locked for an unavailable coordinator times out without pausing any writes', async () => {
   await using harness = await openThreeShards(1923, { nodes: 5 });
   // The shard that decides the transaction. It loses its quorum when nodes 4 and 5 crash.
-  const coordinator = await nthShardId(harness, 3);
-  await harness.runUntilDone(harness.cluster.move(coordinator, [3, 4, 5]));
+  const transactionCoordinator = await nthShardId(harness, 3);
+  await harness.runUntilDone(harness.cluster.move(transactionCoordinator, [3, 4, 5]));
   const putBoth = (value: string) =>
     harness.textKv.transact([
       { put: '2', value },
@@ -222,11 +222,11 @@ test('a snapshot scan of an unavailable shard names it in the error, and does no
   await harness.runUntilDone(harness.cluster.move(unavailableShard, [3, 4, 5]));
   await harness.crash(4, 5);
   const drainStepCount = countSnapshotSteps(harness, 'drain');
-  const namesUnavailableShard = goldenError('scan of a dead shard', 'ERAFT_READ_TIMEOUT', {
+  const isExpectedError = goldenError('scan of a dead shard', 'ERAFT_READ_TIMEOUT', {
     mentions: [unavailableShard],
     mask: maskNumbers,
   });
-  await assert.rejects(harness.runUntilDone(scanValues(harness.textKv, { timeoutMs: 4_000 })), namesUnavailableShard);
+  await assert.rejects(harness.runUntilDone(scanValues(harness.textKv, { timeoutMs: 4_000 })), isExpectedError);
   assert.equal(drainStepCount(), 0);
   assert.deepEqual(await harness.runUntilDone(scanValues(harness.textKv, { lt: '3' })), ['0', '0']);
 });
@@ -235,16 +235,18 @@ test('a cross-shard snapshot is unaffected by later splits, moves and expiry, an
   await using harness = await openThreeShards(1918, { nodes: 4 });
   const { textKv, cluster } = harness;
   await harness.runUntilDone(
+    // '3a' expires before the snapshots are taken, and '3b' afterwards.
     Promise.all([textKv.put('3a', 'over', { ttlMs: 20 }), textKv.put('3b', 'lives', { ttlMs: 900 })]),
   );
   await harness.runFor(20);
   const readRemaining = await startScan(harness, localClientOn(harness, 1));
+  // The argument is `shouldRetry`.
   const backup = harness.sim.kvNode(1).service.backup(() => true);
   const parts = [(await harness.runUntilDone(backup.next())).value ?? Buffer.of()];
   await harness.runUntilDone(incrementInOrder(textKv));
   await harness.runUntilDone(cluster.move(await nthShardId(harness, 3), [1, 2, 4]));
   await harness.runUntilDone(cluster.split('25'));
-  // A read snapshot is dropped unless it is renewed within PIN_TIMEOUT_MS.
+  // Nodes drop a read snapshot after PIN_TIMEOUT_MS. These survive, because node 1 took them and keeps renewing them.
   harness.sim.run(PIN_TIMEOUT_MS + 5_000);
   assert.deepEqual(await readRemaining(), ['0', '0', 'lives']);
   const entries = readBackupEntries(Buffer.concat([...parts, await harness.runUntilDone(buffer(backup))]));
@@ -261,6 +263,7 @@ test('a cross-shard snapshot is released when its client closes, or its coordina
   await harness.runUntil(() => countReadSnapshots(harness) === 0, 'all read snapshots to be released', 1_000);
   const readRemaining = await startScan(harness, localClientOn(harness, 1));
   await startScan(harness, localClientOn(harness, 3));
+  // A snapshot's coordinator is the node that takes it. Node 3 participates in one snapshot and coordinates the other.
   await harness.crash(3);
   await assert.rejects(readRemaining(), { code: 'ERAFT_SNAPSHOT_LOST' });
   harness.sim.run(PIN_TIMEOUT_MS + 1_000);
@@ -274,7 +277,7 @@ test('a snapshot of 100 shards counts as one read snapshot, and one client canno
   await using harness = await ShardedHarness.open({ seed: 1920, nodes: 3, splits: keys.slice(1).join(''), options });
   await harness.runUntilDone(Promise.all(keys.map((key) => harness.textKv.put(key, key))));
   const kv = localClientOn(harness, 1);
-  // A client gets another snapshot only while it holds fewer than remain available: here, two of the four.
+  // A client may open a snapshot only while it holds fewer than are still free. With a limit of four, it can open two.
   const openScans = [await startScan(harness, kv), await startScan(harness, kv)];
   await assert.rejects(harness.runUntilDone(scanValues(kv, { timeoutMs: 100 })), { code: 'ERAFT_OVERLOADED' });
   assert.deepEqual(

@@ -66,7 +66,7 @@ for (const crashedNodes of [[], [3]]) {
     // The last value written to each key was filled with 19.
     for (const key of DIGIT_KEYS) assert.equal((await harness.runUntilDone(harness.client.get(key)))?.[0], 19);
     assert.equal(
-      // Node 3 needed snapshots, for several shards, only if it was down.
+      // If node 3 was down, it caught up through snapshots of several shards. Its metrics must count more than one.
       harness.sim.kvNode(3).metrics().snapshotsInstalled > 1,
       crashedNodes.length > 0,
       'metrics must count the snapshots of all shards',
@@ -75,8 +75,8 @@ for (const crashedNodes of [[], [3]]) {
 }
 
 test('a split is rejected when the WAL has no capacity for another shard', async () => {
-  // The segment size limits the number of shards per node, because the state of all of them must fit into an eighth of
-  // a segment. This size allows 16, which the 15 split keys below create.
+  // Each WAL file (segment) starts with the Raft state of every shard on the node. These states may fill an eighth of
+  // it. This segment size allows 16 shards, which the 15 split keys below create.
   const storage = { segmentBytes: 64 * KiB, frameBytesMax: 16 * KiB };
   await using harness = await ShardedHarness.open({
     seed: 4603,

@@ -1,7 +1,8 @@
 // `getMany` of keys in several shards must return a point-in-time view. It first uses *double collect*: it reads the
 // keys in two rounds, and accepts the result if nothing changed. Otherwise it takes a cross-shard snapshot, which
-// briefly pauses writes. The tests count snapshots by counting their `drain` messages. `openThreeShards(seed)` creates
-// one shard for each of the `SHARD_KEYS` '1', '2' and '3', each with the value '0'. Node n leads the shard of key n.
+// briefly pauses writes. The tests count snapshots by the messages of one of their steps, `drain`.
+// `openThreeShards(seed)` creates one shard for each of the `SHARD_KEYS` '1', '2' and '3', each with the value '0'.
+// Node n leads the shard of key n.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FRAME } from '../../../ts/proto/frame.js';
@@ -63,6 +64,7 @@ for (const isAbsent of [false, true]) {
 test('getMany of unchanged or missing keys on busy shards needs no cross-shard snapshot, and keeps the key order', async () => {
   await using harness = await openThreeShards(1902);
   const snapshotCount = countSnapshotSteps(harness, 'drain');
+  // These loops write other keys of the same shards.
   const writers = [...'123123'].map((shard) =>
     repeatUntilStopped(harness, () => harness.textKv.put(`${shard}/${harness.randomInt(99)}`, '')),
   );
@@ -91,7 +93,7 @@ test('a repeated getMany takes one round if its keys are unchanged, and returns 
   });
   await harness.runUntilDone(getManyValues(kv, ['1', '2x']));
   reads = 0;
-  // One round is two reads, one per shard.
+  // The versions cached by the first call replace the first round. One round is two reads, one per shard.
   assert.deepEqual([await harness.runUntilDone(getManyValues(kv, ['1', '2x'])), reads], [['0', undefined], 2]);
   // After a change, the next call takes two rounds, which brings the total to six reads.
   await harness.runUntilDone(harness.textKv.put('2x', 'new'));
@@ -106,6 +108,8 @@ test('1,000 concurrent getMany calls on hot keys share cross-shard snapshots and
   const hotWriters = [...hotKeys, ...hotKeys, ...hotKeys].map((key) =>
     repeatUntilStopped(harness, () => harness.textKv.increment(key)),
   );
+  // `incrementInOrder` increments '1', '2' and '3' in turn. `assertPointInTime` accepts only values that this loop
+  // passes through, such as [5, 5, 4].
   const stopBaselineWriter = repeatUntilStopped(harness, () => incrementInOrder(harness.textKv));
   await harness.runFor(300);
   const baselineWrites = await stopBaselineWriter();

@@ -54,7 +54,8 @@ test('Snapshot: no data is lost when nodes join and leave with log compaction, a
 
 test('a node that joins at the address of a crashed learner does not evict it while the learner has replicas', async () => {
   await using harness = await ShardedHarness.open({ seed: 4213, nodes: 3 });
-  // The new node (4) is a learner of the group that stores the cluster's metadata, but receives replicas of shards.
+  // A node that joins at a learner's address normally evicts that learner. Node 4 is a learner only in the group that
+  // stores the cluster's metadata. It also receives replicas of shards.
   const learner = await harness.addNode();
   assert.ok((await harness.waitForStablePlacement()).shards.some(({ nodes }) => nodes.includes(learner)));
   const { peerAddress: address = '' } = (await harness.runUntilDone(harness.cluster.nodes())).at(-1) ?? {};
@@ -84,6 +85,7 @@ test('a node removal that would leave no quorum fails and moves no replica', asy
   const before = await replicasOnNode3();
   await assert.rejects(
     harness.runUntilDone(harness.cluster.remove(3, { timeoutMs: 6_000 })),
+    // The message must name nodes 4 and 5. Its numbers are then masked, and it is compared with the golden file.
     goldenError('removal without a majority', 'ERAFT_TIMEOUT', { mentions: [4, 5], mask: maskNumbers }),
   );
   assert.equal(await replicasOnNode3(), before);

@@ -54,6 +54,7 @@ async function openWithLockedKey(
   await moveShard(harness, '3', PARTICIPANT.nodes);
   if (knowsSplit) await harness.runUntilDone(kv.put('3', 'x'));
   delayMessages(harness, [isTxnStep(COMMAND.resolve)], /* delays */ []); // Drop the message that would unlock key 1.
+  // This transaction leaves key '1' locked. Its value does not matter.
   await harness.runUntilDone(putAll(harness.textKv, '17', 'lent'));
   await harness.crash(...COORDINATOR.nodes);
   await harness.runFor(3_000);
@@ -89,6 +90,7 @@ test('a put to a locked key with an unknown outcome blocks no other key, and is 
 test('a put to a locked key blocks no other key when its client learns of a split while it waits', async () => {
   const { harness, kv } = await openWithLockedKey(11, /* knowsSplit */ false);
   await using _ = harness;
+  // Ensures that the client is connected after the crash, without using a key that would reveal the split.
   await harness.runUntilDone(kv.status());
   void outcomeOf(kv.put('1', 'a', { timeoutMs: 60_000 }));
   // Reset the connection 0.1 ms later, while the put is in flight.
@@ -136,11 +138,14 @@ test('a transaction with an unknown outcome does not overwrite a later put from 
   await harness.runUntilDone(harness.cluster.split('8'));
   await moveShard(harness, '9', COORDINATOR.nodes);
   const kv = (await harness.connect()).as('utf8', 'utf8');
+  // Warm-up: the client learns of the split before the faults begin.
   for (const keys of ['19', '19', '78']) await harness.runUntilDone(putAll(kv, keys, 'first'));
   await harness.runFor(500);
   // The shard of key '1' loses its quorum. Keys '7', '8' and '9' stay available.
   await harness.crash(1, 2);
   await harness.runFor(4_000);
+  // A client queues its cross-shard writes per coordinator. This one has the same coordinator as the next, so that
+  // queue is already in use when the next is added.
   const unaffectedTransaction = putAll(kv, '78', 'keeps the cross-shard queue active');
   await harness.runFor(1);
   const oldTransaction = outcomeOf(putAll(kv, '19', 'old', 6_000));

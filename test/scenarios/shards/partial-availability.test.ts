@@ -74,7 +74,7 @@ test('Challenge2Partial: shards with a quorum finish their moves and are served 
 
 test('without a meta group quorum, a node is ready while any shard has a leader, and errors name the leaderless shard', async () => {
   await using harness = await ShardedHarness.open({ seed: 4503, nodes: 6 });
-  const [first] = await placeInTwoHalves(harness);
+  const [firstShardId] = await placeInTwoHalves(harness);
   await harness.crash(1, 2, 3);
   await harness.runFor(5_000);
   await harness.crash(4);
@@ -86,11 +86,11 @@ test('without a meta group quorum, a node is ready while any shard has a leader,
   assert.deepEqual([service.leader.id, service.canReachLeader], [0, true]);
   assert.deepEqual([service.isShardLeaderless('0'), service.isShardLeaderless('9')], [true, false]);
   // The error must mention the shard's id and the unreachable replica 1, and match its section in the .golden file.
-  const namesShard = goldenError('read of a shard without a leader', 'ERAFT_READ_TIMEOUT', {
-    mentions: [`${first}`, 1],
+  const isExpectedError = goldenError('read of a shard without a leader', 'ERAFT_READ_TIMEOUT', {
+    mentions: [`${firstShardId}`, 1],
     mask: (message) => message.replaceAll(/\d+ s\b/g, 'N s'),
   });
-  await assert.rejects(harness.runUntilDone(harness.textKv.get('0', { timeoutMs: 1_000 })), namesShard);
+  await assert.rejects(harness.runUntilDone(harness.textKv.get('0', { timeoutMs: 1_000 })), isExpectedError);
   await harness.crash(5, 6);
   await harness.runFor(5_000);
   assert.equal(service.canReachLeader, false);
@@ -100,7 +100,7 @@ test('calls that wait for a shard without a quorum leave client queue capacity f
   await using harness = await ShardedHarness.open({ seed: 4504, nodes: 6 });
   await placeInTwoHalves(harness);
   const client = await harness.connect({ queueCommandsMax: 64 });
-  // The first call makes the client load the key range and leader of every shard.
+  // The first call makes the client load the shard map: the key range and leader of every shard.
   await harness.runUntilDone(client.put('9', 'the map'));
   await harness.crash(1, 2);
   const rejections = new Set<string>();

@@ -69,6 +69,7 @@ test('in an unsharded store, a follower that cannot reach the leader catches up 
   const follower = (leader % 3) + 1;
   partitionPair(harness, leader, follower);
   await harness.runUntilDone(textKv.put('k', 'x'));
+  // `metaReplica` is a node's replica of group 1.
   const commitAt = (id: number): number => sim.node(id).multiRaft?.metaReplica.raft.commit ?? 0;
   const commit = commitAt(leader);
   await harness.runUntil(() => commitAt(follower) >= commit, 'the follower to commit the write', 15_000);
@@ -113,6 +114,8 @@ test('a node that missed a membership change does not cause a false report of a 
   await harness.runFor(8_000);
   await harness.crash(newNode);
   await harness.runFor(10_000);
+  // Nodes tell each other how many peers they cannot reach. The leader must not conclude that it misses more than
+  // others.
   assert.equal(sim.node(sim.leader()).multiRaft?.hasBrokenLink(sim.leader()), false);
 });
 
@@ -160,7 +163,7 @@ test('a flapping link does not move leadership back and forth', async () => {
 test('a rejected leadership transfer appends nothing to the log', async () => {
   await using harness = await ShardedHarness.open({ seed: 13, nodes: 3, splits: '' });
   const { sim } = harness;
-  // A key with a TTL, which does not expire during the test.
+  // While a key has a TTL, a leader logs the current time before it starts a transfer. A rejected transfer must not.
   await harness.runUntilDone(harness.textKv.put('k', 'x', { ttlMs: 1e8 }));
   const crashedNode = (sim.leader() % 3) + 1;
   await harness.crash(crashedNode);

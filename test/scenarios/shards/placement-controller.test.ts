@@ -177,6 +177,7 @@ test('a crashed node keeps its replicas until replaceAfterMs has passed and anot
 
 test('a preferred leader keeps its shards when nodes join, and a rejected override does not cancel a pending one', async () => {
   await using harness = await ShardedHarness.open({ seed: 4113, nodes: 3, splits: '36' });
+  // For each shard, the invalid request for node 9 is sent while the valid one for node 3 is still pending.
   const leadRequests = (await harness.fetchShards()).shards.map(({ id: shard }) => [
     harness.cluster.lead(3, { shard }),
     assert.rejects(

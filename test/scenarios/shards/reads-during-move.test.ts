@@ -67,7 +67,7 @@ async function readWhileReplicaMoves(
     () => harness.sim.node(nodeId).multiRaft?.find(group) === undefined,
     'the replica to be removed',
   );
-  // The error is sent even without send capacity.
+  // Removing the replica fails the read. Backpressure does not hold back error responses.
   await harness.runUntil(() => reader.responses.has(request), 'a response', 1_000);
   return reader.responses.get(request);
 }

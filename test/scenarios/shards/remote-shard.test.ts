@@ -64,6 +64,7 @@ test('when its queue to a peer is full, a node retries forwarding once per tick 
   const writes = Array.from({ length: 80 }, () =>
     client.send(nonMember, withGroup(id, putFrame([{ key: '0', value }], { deadlineMs: 60_000 }))),
   );
+  // A tick happens at one instant of virtual time. The bound of 100 below allows one attempt for each of the 80 writes.
   await harness.runFor(1_000);
   assert.ok(
     maxRejectedSends > 0 && maxRejectedSends < 100,
@@ -87,6 +88,7 @@ test('when a node fails, its waiting requests fail with ERAFT_FAILED as not appl
   const frames = [withGroup(id, putFrame([{ key: '0', value: 'x' }])), membersFrame({ type: 'list' })];
   const waiting = frames.map((frame) => client.send(nonMember, frame));
   await harness.runFor(200);
+  // This is the failure under test: a fatal error stops the node at which the requests are waiting.
   sim.node(nonMember).multiRaft?.fail(new Error('the disk is broken'));
   for (const request of waiting) {
     const response = client.responses.get(request);

@@ -27,10 +27,10 @@ import {
   waitForNoTransactions,
 } from './disjoint-shards.js';
 
-// `openDisjointShards(seed)` puts the participant on nodes 1 to 3 and the coordinator on nodes 4 to 6, and sets the
-// keys 1, 3 and 7 to '0'. `delayMessages(harness, matchers, delays, times = 1)` replaces any earlier rule: the next
-// `times` matching messages each arrive once per element of `delays`, after that many ms. It returns a function that
-// counts the matches.
+// `openDisjointShards(seed)` puts the participant on nodes 1 to 3 and the coordinator on nodes 4 to 6. It sets the keys
+// 1, 3 and 7 to '0'. `delayMessages(harness, matchers, delays, times = 1)` delays the next `times` matching messages.
+// `delays` is in ms: one element delays a message, and two duplicate it. The call replaces any earlier rule, and
+// returns a function that counts the matches.
 const incrementAll = (kv: Store, keys: string, timeoutMs?: number) =>
   kv.transact(
     [...keys].map((key) => ({ increment: key, by: 1 })),
@@ -39,7 +39,10 @@ const incrementAll = (kv: Store, keys: string, timeoutMs?: number) =>
 const readValues = (harness: ShardedHarness, keys: string) =>
   harness.runUntilDone(Promise.all([...keys].map((key) => harness.textKv.get(key))));
 const connectClient = async (harness: ShardedHarness): Promise<Store> => (await harness.connect()).as('utf8', 'utf8');
-/** The messages that can unlock a participant: the coordinator's resolve, and its own abort request. */
+/**
+ * The messages that can unlock a participant. One is the coordinator's resolve. The other is the participant's abort
+ * request, which is sent as a decide command.
+ */
 const RESOLUTION_STEPS = [isTxnStep(COMMAND.resolve), isTxnStep(COMMAND.decide)];
 
 test('a read after the response sees the transaction, even if the participant has not resolved it yet', async () => {
@@ -108,8 +111,8 @@ test('a participant stays locked while the coordinator waits for another partici
   await harness.runUntilDone(harness.cluster.split('2'));
   await moveShard(harness, '3', PARTICIPANT.nodes);
   delayMessages(harness, [isTxnStep(COMMAND.prepare)], [800]);
-  // The keys 1 and 3 are now in two participants. The client does not know of the split, but still sends the
-  // transaction to the shard of key 7.
+  // The keys 1 and 3 are now in two participants. The client picks the shard with the highest id as the coordinator. It
+  // does not know of the split, so that is still the shard of key 7.
   await harness.runUntilDone(incrementAll(harness.textKv, '137'));
   assert.deepEqual(await readValues(harness, '137'), ['1', '1', '1']);
 });
@@ -175,6 +178,7 @@ test('a shard without a quorum blocks only the transactions that use it', async 
   await using harness = await openDisjointShards(5209);
   await harness.runUntilDone(harness.cluster.split('8'));
   await moveShard(harness, '9', COORDINATOR.nodes);
+  // This read makes the client learn of the split.
   await readValues(harness, '9');
   await harness.crash(1, 2);
   const rejection = assert.rejects(incrementAll(harness.textKv, '18', 8_000), { outcome: 'not-applied' });

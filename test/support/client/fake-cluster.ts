@@ -116,7 +116,10 @@ export class FakeCluster {
   }
 }
 
-/** Also raises the target group's revision to that of the source, so that the key's revision never decreases. */
+/**
+ * Moves `key` to another group. Raises that group's revision to the source's, so that the key's revision never
+ * decreases.
+ */
 function moveKey(key: string, from: GroupModel, to: GroupModel): void {
   const hexKey = Buffer.from(key).toString('hex');
   const stored = from.state.get(hexKey);

@@ -195,11 +195,11 @@ export class GroupModel {
   /** Executes a transaction. `parts` are its conditions (the kinds from `revisionIs` upwards) and its operations. */
   #transact(parts: readonly DecodedCommand[], revision: number): CommandResultFields[] {
     const conditions = parts.filter((p) => p.kind >= COMMAND.revisionIs);
-    // `count` is the condition's index in the result of a failed condition, and the number of failed conditions in the
-    // transaction's own result.
+    // Each failed condition gets its own result, whose `count` says which condition it was.
     const failed = conditions.flatMap((c, index): CommandResultFields[] =>
       conditionHolds(this.state, c) ? [] : [{ ...entryResult(this.#storedEntryFor(c)), count: index }],
     );
+    // The transaction's own result comes first. Its `count` is the number of failed conditions.
     if (failed.length > 0)
       return [
         { status: COMMAND_STATUS.conditionFailed, count: failed.length },
@@ -216,6 +216,7 @@ export class GroupModel {
       const result = this.#apply(staged, operation, revision);
       if (result.status !== undefined && result.status !== COMMAND_STATUS.ok) {
         this.applied.length = appliedBefore;
+        // In a failed transaction's result, `number` says which operation failed.
         return [{ status: result.status, number: index }];
       }
     }

@@ -95,8 +95,9 @@ export function membersFrame(request: MembersRequest, deadlineMs = 5_000): Buffe
 }
 
 /**
- * For a write, `status` is a `BATCH_STATUS`, `revision` belongs to the first command, and `count` is the number of
- * commands. For `other`, `frame` is the `FRAME` kind.
+ * The kind 'written' means any reply to a write: the batch was applied only if `status` is 0 (`BATCH_STATUS.applied`).
+ * `revision` belongs to its first command, and `count` is the number of commands. For 'other', `frame` is the `FRAME`
+ * kind.
  */
 export type DecodedResponse =
   | { readonly kind: 'written'; readonly status: number; readonly revision: number; readonly count: number }

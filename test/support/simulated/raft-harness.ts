@@ -24,7 +24,8 @@ export interface RaftHarnessOptions {
 /** A write that a node accepted while it considered itself the leader. */
 export interface Proposal {
   /**
-   * A unique marker that identifies the proposal in the log. Despite its name, it is the key that the proposal writes.
+   * The unique key that the proposal writes. It identifies the proposal in the log, like a command's value in the 6.824
+   * labs.
    */
   readonly value: string;
   readonly nodeId: number;
@@ -52,7 +53,10 @@ const KEYS_PER_READ = 1_000;
 export class RaftHarness implements AsyncDisposable {
   readonly sim: Simulation;
   readonly ids: readonly number[];
-  /** Records the entries that each node writes and applies, and checks that the nodes agree. */
+  /**
+   * A checker of all nodes' Raft logs. It records the entries that each node writes and applies, and checks that the
+   * nodes agree.
+   */
   readonly log = new LogOracle();
   /** If true, 10% of Raft frames are dropped. The others are delayed by up to 26 ms and may be reordered. */
   unreliable = false;
@@ -64,7 +68,10 @@ export class RaftHarness implements AsyncDisposable {
   shouldDrop: (message: Message) => boolean = () => false;
   readonly #disconnected = new Set<number>();
   readonly #stalledDisks = new Set<number>();
-  /** Each node's attachment to the in-memory network. `raft` reaches the node's Raft core through its handler. */
+  /**
+   * Each node's endpoint on the in-memory network. The method `raft()` uses the endpoint's handler to find the node's
+   * Raft core.
+   */
   readonly #endpoints = new Map<number, MemoryNetwork>();
   readonly #proposals: Proposal[] = [];
   readonly #client: FrameClient;
@@ -389,6 +396,7 @@ export class RaftHarness implements AsyncDisposable {
       this.#sent.frames++;
       this.#sent.bytes += frame.length;
       this.#sent.messages += messages.length;
+      // In an append reply, `granted` means that the follower accepted the append.
       this.#sent.rejectedAppends += messages.filter((m) => m.type === 'appendReply' && !m.granted).length;
       // Returning true tells the sender that the frame was accepted, even if it is then lost.
       if (messages.some((message) => this.shouldDrop(message))) return true;

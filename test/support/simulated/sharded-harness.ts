@@ -36,6 +36,7 @@ const PLACEMENT_INTERVAL_MS = 500;
 
 export class ShardedHarness implements AsyncDisposable {
   readonly sim: Simulation;
+  /** Connects clients to nodes. The network between the nodes is `sim.hub`. */
   readonly #network: ClientNetwork;
   readonly #clients: Client[] = [];
   /** The default client, which `open` creates. */
@@ -51,7 +52,7 @@ export class ShardedHarness implements AsyncDisposable {
       nodes: () => this.sim.nodes,
       checker: { onRequest: () => undefined, onResponse: () => undefined },
       latencyMs: () => 0.2 + 0.3 * random(),
-      requestMicrotaskDrain: () => undefined, // `runUntil` already lets promises settle every millisecond
+      requestMicrotaskDrain: () => undefined, // not needed: `runUntil` runs pending promise callbacks every millisecond
     });
   }
 
@@ -136,6 +137,7 @@ export class ShardedHarness implements AsyncDisposable {
   async connect(options: ClientOptions = {}): Promise<Client> {
     const clock = new ProcessClock(this.sim.time);
     const dial = this.#network.dialerFor(this.#clients.length + 1, clock);
+    // An address belongs to a simulated host (`machineId`), which a later node with another id may reuse.
     const endpoints = this.sim.nodes.map(({ machineId }) => clientAddressOf(machineId));
     const environment = { clock, keepAliveClock: clock, random: this.sim.random, dial };
     const client = await this.runUntilDone(

@@ -26,7 +26,8 @@ export class Simulation extends Cluster {
     super({ ids, random: seededRandom(seed), options, observer });
     this.#invariants = observer;
     observer.addNodes(...this.nodes);
-    // After each check, record whether the node has finished repairing a corrupt or rolled-back log.
+    // The simulator flags a node whose log it has corrupted or replaced by an older copy. `pollRepair` clears the flag
+    // once the node has repaired its log.
     observer.onChecked = (node) => node.pollRepair();
     // The hub is the in-memory network between the nodes.
     this.hub.onSend = (from, _, frame) => observer.onSend(this.node(from), frame);

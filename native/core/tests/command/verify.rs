@@ -18,11 +18,11 @@ fn error_code(batch: &Batch) -> u16 {
 #[test]
 fn valid_batches_pass_and_report_their_command_count() {
     let long = vec![b'k'; limits::KEY_BYTES_MAX];
-    // Pairs of a batch and its command count. The builder's methods are `in_session(session,
-    // sequence, acknowledged)`, `delete_range(first, end, limit or -1, from_end)`, and
-    // `transact(n)`, which makes the next n commands (its "parts") one transaction. `register`
-    // opens a session. A sequence number may be at most 256 ahead of the acknowledged one, and a
-    // range bound may be one byte longer than a key.
+    // Pairs of a batch and its command count. `register` opens a session. In `in_session(session,
+    // sequence, acknowledged)`, the client has the replies up to `acknowledged`, and `sequence` may
+    // be at most 256 ahead. In `delete_range(first, end, limit or -1, from_end)`, a bound may be
+    // one byte longer than a key. `transact(n)` makes the next n commands the *parts* of one
+    // transaction.
     let valid = [
         (Batch::new().put(b"k", b""), 1),
         (
@@ -67,7 +67,7 @@ fn valid_batches_pass_and_report_their_command_count() {
                 register: false
             })
         );
-        assert_eq!(command_count, batch.count());
+        assert_eq!(command_count, batch.command_count());
     }
     assert_eq!(
         verify_batch(&Batch::register().encode()),
@@ -105,6 +105,7 @@ fn each_invalid_batch_is_rejected_with_its_error_code() {
         ("unknown kind", Batch::new().command(99, 0, 0, b"k", b"", 0), 25),
         ("kind 0", Batch::new().command(0, 0, 0, b"k", b"", 0), 25),
         ("condition outside a transaction", Batch::new().exists(b"k"), 25),
+        // `USERS` replaces the user accounts, and is valid only in a system batch.
         ("USERS command in a data batch", Batch::new().command(kind::USERS, 0, 0, b"", b"{}", 0), 25),
         ("unknown flag", Batch::new().command(kind::PUT, 4, 0, b"k", b"", 0), 25),
         ("PREVIOUS flag on an append", Batch::new().command(kind::APPEND, flag::PREVIOUS, 0, b"k", b"", 0), 25),
@@ -132,6 +133,7 @@ fn each_invalid_batch_is_rejected_with_its_error_code() {
         ("register with other commands", put(Batch::register()), 25),
         ("register with a session", Batch { session: 1, sequence: 1, ..Batch::register() }, 25),
         ("register with a key", Batch::register().command(kind::REGISTER, 0, 0, b"k", b"", 0), 25),
+        // A client picks a secret when it registers, so that other clients cannot use its session.
         ("register without a secret", Batch::register().with_secret(0), 25),
         ("session without a secret", put(Batch::in_session(1, 1, 0).with_secret(0)), 25),
         ("secret without a session", put(Batch::new().with_secret(1)), 25),
@@ -246,7 +248,7 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
             );
             seen_operation |= !part.is_condition();
         }
-        // The two ranges are all top-level kinds. The kinds between them occur only as parts.
+        // The kinds between `USERS` and `JOURNAL` occur only as parts.
         prop_assert!(matches!(command.kind, 1..=kind::USERS | kind::JOURNAL..=kind::FORGET));
         prop_assert!(
             command.key.len() <= limits::KEY_BYTES_MAX + 1

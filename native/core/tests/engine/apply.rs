@@ -101,16 +101,16 @@ fn results_are_returned_in_whole_records() {
     }
     run_until_idle(&handle);
     handle.apply(GROUP, 4, true).unwrap();
-    // `take_results` adds 8 bytes, for the group id, to the header of each of the four queued
-    // results.
+    // Each of the four results grows by 8 bytes when it is taken, because the group id is added.
     let total_bytes = handle.poll().results_bytes as usize + 4 * 8;
-    // If the buffer is too small, the return value is minus the size that the first entry needs.
+    // If the buffer is too small, the return value is minus the size of the first result.
     let needed = handle.take_results(&mut []);
     assert!(needed < 0 && -needed as usize <= total_bytes / 4);
     let mut buffer = vec![0; (-needed) as usize + 3];
     let mut total = 0;
     for remaining in (0..4).rev() {
         let written = handle.take_results(&mut buffer);
+        // Each call returns the result of one log entry, which starts with the log index.
         assert!(written > 0, "{remaining} left: {written}");
         assert_eq!(
             u64::from_le_bytes(buffer[..8].try_into().unwrap()),
@@ -142,8 +142,8 @@ fn apply_pauses_while_the_result_queue_is_full() {
     run_until_idle(&handle);
     assert_eq!(handle.applied(GROUP).unwrap(), 2);
     assert_eq!(take_results(&handle).len(), 2);
-    // The queue has space and the batch is small, but entry 3 is still pending and its results were
-    // requested.
+    // Entry 4 is small and the queue has space, but it is not applied inline: it must wait for
+    // entry 3.
     assert!(!handle.apply(GROUP, 4, false).unwrap());
     run_until_idle(&handle);
     assert_eq!(handle.applied(GROUP).unwrap(), 4);

@@ -24,7 +24,8 @@ fn large_segment_options(name: &str) -> Options {
     }
 }
 
-/// Opens a stream of the group's current state (which the argument 0 selects), and returns its id.
+/// Opens a stream of the group's current state, and returns its id. The argument 0 means that the
+/// stream does not read from a cross-shard snapshot.
 fn open_stream(handle: &EngineHandle) -> u32 {
     handle.open_stream(GROUP, 0, 50).unwrap();
     decode_u32(&expect_ok(handle, 50))

@@ -65,8 +65,10 @@ fn expected(n: u64) -> BTreeMap<Vec<u8>, Vec<u8>> {
 fn small_options(name: &str) -> Options {
     Options {
         segment_bytes: 8 * 1024,
+        // The WAL keeps only this many bytes of recent entries in memory.
         tail_bytes: 4 * 1024,
         frame_bytes_max: 4 * 1024,
+        // Larger RocksDB writes go to the apply thread.
         inline_bytes_max: 2_000,
         ..memory_options(name)
     }
@@ -133,8 +135,8 @@ fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
         handle.apply(GROUP, observed.durable, /* want_results */ true)?;
         step_until_idle(&handle, observed)?;
         take_results(&handle);
-        // Allows log compaction beyond the index that the store has flushed to disk, since it
-        // flushes only in every second term. The engine must keep the unflushed entries anyway.
+        // Allows compaction of entries whose effects the store has not flushed yet. The engine must
+        // keep them anyway.
         handle.allow_compaction(GROUP, observed.applied)?;
         step_until_idle(&handle, observed)?;
         if term % 2 == 0 {
@@ -172,6 +174,7 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
         group.log.hard_state.term >= observed.term,
         "an acknowledged vote was lost, seed {seed}"
     );
+    // The log has every entry that was reported as durable, and none that was not submitted.
     let last = group.log.last_index;
     assert!(
         (observed.durable..=observed.submitted).contains(&last),
@@ -265,6 +268,7 @@ fn the_script_completes_without_faults() {
     );
     let handle = open(small_options(&name)).unwrap();
     let group = &handle.recovered()[0];
+    // The script must have compacted the log.
     assert!(group.log.compacted_index > 0, "the script must truncate");
     assert_eq!((group.applied.index, group.flushed), (40, 40));
 }
@@ -284,6 +288,7 @@ fn a_power_loss_at_any_file_operation_loses_nothing_acknowledged() {
         let mut observed = Observed::default();
         // The script may succeed if the power fails during one of its last operations.
         let _ = run_script(&name, &mut observed);
+        // Here and in the check, `operation` only serves as a random seed.
         crash_memory_disk(&name, operation).unwrap();
         check_recovery(&name, &observed, operation);
         delete_memory_disk(&name);
@@ -317,6 +322,7 @@ fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
                 handle.flush().unwrap();
             }
         }
+        // Here and in the check, the step count only serves as a random seed.
         handle.engine().crash(steps_before_crash).unwrap();
         assert_eq!(
             handle.poll().failure_code,

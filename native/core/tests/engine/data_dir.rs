@@ -29,7 +29,8 @@ fn must_exist_does_not_create_a_missing_directory() {
 #[test]
 fn a_directory_with_unrelated_files_is_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
-    // The engine also uses the names `reserve` and `log`, but these files belong to someone else.
+    // These files belong to someone else, but have names that the engine uses: `log` for its WAL,
+    // and `reserve` for a file that sets disk space aside.
     for (name, text) in [("reserve", "the wine list"), ("log/today", "")] {
         std::fs::create_dir_all(dir.path().join("log")).unwrap();
         std::fs::write(dir.path().join(name), text).unwrap();
@@ -122,7 +123,8 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     };
     let handle = start_with_entropy(1);
     let first = handle.incarnation().unwrap();
-    // The membership record holds opaque data about the other nodes.
+    // The membership record is what this node knows about its peers, as opaque bytes. It is stored
+    // in the incarnations file.
     handle.set_membership_record(b"of others").unwrap();
     run_until_idle(&handle);
     close(handle);
@@ -140,19 +142,21 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     let handle = start_with_entropy(3);
     assert!(handle.has_incarnation(first).unwrap() && !handle.has_incarnation(second).unwrap());
     submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
-    // This marks every log as damaged, across restarts, until `set_repaired`.
+    // Records that the directory may have been replaced by an older copy. Every start then reports
+    // all logs as damaged, until `set_repaired` is called.
     handle.set_rollback_suspected("it is an old copy").unwrap();
     run_until_idle(&handle);
     handle.engine().crash(/* seed */ 1).unwrap();
     let handle = start_with_entropy(4);
-    // `is_exact` is false if it is not known how much of the log was lost.
-    let corruption = handle.recovered()[0]
+    // An older copy may lack any number of entries, so the extent of the damage is not known
+    // exactly.
+    let damage = handle.recovered()[0]
         .log
         .damage
         .clone()
         .expect("the log is still marked for repair");
     assert_eq!(
-        (&corruption.description[..], corruption.is_exact),
+        (&damage.description[..], damage.is_exact),
         ("it is an old copy", false)
     );
     handle.set_repaired(GROUP).unwrap();

@@ -75,7 +75,8 @@ fn execute_returns_results_without_advancing_the_applied_index() {
     );
 }
 
-/// A read that must see a certain log index calls `apply` up to that index, and relies on this.
+/// A read that must see a certain log index first calls `apply` up to that index. So `apply` must
+/// write even a small batch.
 #[test]
 fn apply_writes_executed_entries_of_any_size() {
     let handle = open(memory_options(&disk_name("demand"))).unwrap();
@@ -151,6 +152,7 @@ fn a_failed_store_write_is_retried_without_losing_data() {
         let before = applied(&handle);
         store.fail_next_writes(failed_attempts);
         assert!(!handle.apply(GROUP, n, /* want_results */ false).unwrap());
+        // `step` returns false if it made no progress, here because the write failed again.
         for _ in 1..failed_attempts {
             assert!(!handle.step().unwrap());
         }
@@ -163,6 +165,8 @@ fn a_failed_store_write_is_retried_without_losing_data() {
             &mut log,
             &[Batch::new().append(b"all", &[n as u8])],
         );
+        // While the failed write is still pending, the append cannot run inline. The call after
+        // this check executes or queues it in either case.
         if applied(&handle) == before {
             assert!(!handle.execute(GROUP, index).unwrap());
         }
@@ -195,8 +199,9 @@ fn a_failed_store_write_is_retried_before_the_entries_that_depend_on_it() {
     memory_store(&name).unwrap().fail_next_writes(2);
     assert!(!handle.apply(GROUP, 1, /* want_results */ false).unwrap());
     assert!(!handle.step().unwrap());
-    // The append must read the store, so it waits for the failed write. Recovery must take few
-    // steps, because the real apply thread backs off for up to a second after each failed one.
+    // The append must read the store, so it waits for the failed write. The retry must succeed
+    // within a few steps, because the real apply thread backs off for up to a second after each
+    // failure.
     assert!(
         !handle
             .apply(GROUP, index, /* want_results */ false)
@@ -295,8 +300,8 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
         let mut handle = open(memory_options(&name)).unwrap();
         let mut log = LogBuilder::default();
         let session_id = execute(&handle, &mut log, &[Batch::register()])[0].first_revision;
-        // The last argument is always 0: the client acknowledges no reply, so the session keeps all
-        // of them.
+        // `n` stays below 30, so the last argument is always 0. The client acknowledges no reply,
+        // and the session keeps all of them.
         let batch =
             |n: u64| Batch::in_session(session_id, n, n.saturating_sub(30)).increment(b"n", 1);
         let mut original_replies = Vec::new();

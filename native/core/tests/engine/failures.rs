@@ -27,7 +27,7 @@ fn an_unknown_record_kind_stops_apply_before_that_record() {
     handle.apply(GROUP, 3, /* want_results */ true).unwrap();
     run_until_idle(&handle);
     let failure = handle.failure().expect("failed");
-    // Entries 1 to 3 were submitted for apply together, and the cause names the first of them.
+    // The cause names the first entry of the range that was being applied, not the faulty entry 2.
     let cause = Cause::ApplyFailed {
         group: GROUP,
         index: 1,

@@ -135,6 +135,7 @@ fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
             requested = next_part(&handle, 6);
         }
     }
+    // `None` keeps the Raft configuration that the snapshot contains.
     for (info, _) in &sent {
         handle
             .install_snapshot(info.group, info.index, info.term, None, 7)
@@ -177,6 +178,7 @@ fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
         let record = record_of(1, &mut log, steps);
         let seq = handle.submit(&record, Vec::new()).unwrap();
         while handle.poll().durable_seq < seq && handle.step().unwrap() {}
+        // Group 1 is still executed at once.
         assert!(handle.execute(1, log.index).unwrap(), "at step {steps}");
         if steps == 30 {
             break;
@@ -243,10 +245,11 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
     handle
         .install_snapshot(OTHER_GROUP, info.index, info.term, None, 5)
         .unwrap();
-    // Starts the installation.
+    // Runs the first few steps of the installation.
     for _ in 0..5 {
         assert!(handle.step().unwrap());
     }
+    // Entry 1 of group 1 must be executed, and the engine must then become idle.
     handle.execute(1, 1).unwrap();
     let steps = (0..1000).take_while(|_| handle.step().unwrap()).count();
     assert!(steps < 1000, "the engine never becomes idle");
@@ -276,6 +279,8 @@ fn executed_entries_of_several_groups_are_written_and_retried_together() {
             assert!(handle.execute(group, index).unwrap());
         }
         // No write fails for index 1. For index 2, one write fails and is retried.
+        // `apply_deferred` is like `apply`, but queued work waits until the apply thread is next
+        // woken.
         store.fail_next_writes(index as u32 - 1);
         for group in groups {
             assert!(

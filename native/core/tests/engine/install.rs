@@ -81,9 +81,10 @@ fn an_install_replaces_keys_sessions_and_log() {
     assert_eq!(digest(&reopened), digest(&leader));
 }
 
-/// When entries after the snapshot are lost, the log's next revision and its time (the replicated
-/// clock that decides expiry) must go back too, because the leader sends the same entries again.
-/// This must also hold if the node is repaired and restarted before it receives any entry.
+/// Corruption destroys the entries after the snapshot, and the leader will send them again. The
+/// log's next revision and its time must therefore return to the snapshot's values. The time is the
+/// replicated clock that decides expiry. The values must also survive a restart after the damage is
+/// marked as repaired.
 #[test]
 fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
     let mut empty_log_cases = 0;
@@ -105,7 +106,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
         handle.engine().crash(seed).unwrap();
         inject_bit_rot(&follower_disk, seed).unwrap();
         let repairing = Options {
-            // As on any node that has peers: record each start of the data directory.
+            // These two options let a node with peers open a corrupted log and have it repaired.
             track_incarnations: true,
             repair: true,
             ..follower_options(&follower_disk)
@@ -120,8 +121,8 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
             21 + entries_after_snapshot,
             "seed {seed}: {group:?}"
         );
-        // The rest applies only if the corruption left the log empty right after the snapshot.
-        // `store_ahead` means that recovery had to move the log's start up to the store's index.
+        // The remaining checks need a log that ends exactly at the snapshot. With `store_ahead`,
+        // the corruption reached further back, and the log was restarted at the store's index.
         if entries_after_snapshot > 0 || group.store_ahead {
             continue;
         }
@@ -215,7 +216,8 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
         }
         .encode()
     };
-    // Snapshot id 1 asks the scan to pin a new read snapshot, whose id the page returns.
+    // A *read snapshot* is a fixed view for a scan, unrelated to Raft snapshots. The reserved id 1
+    // requests a new one, and the page returns its real id.
     handle.scan(GROUP, 30, &scan(1)).unwrap();
     let page = batches::decode_scan_page(&expect_ok(&handle, 30));
     assert_eq!(page.entries[0].key, b"key-0100");
@@ -228,6 +230,7 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
         let mut buffer = vec![0; 4096];
         let keys =
             batches::encode_read_batch(&[b"key-0100", b"key-0016"], /* no_values */ false);
+        // `frame` adds the request header, with the arbitrary tag 9.
         handle.read(GROUP, &frame(9, &keys), &mut buffer).unwrap();
         // The response follows an 8-byte header that starts with its length.
         let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;

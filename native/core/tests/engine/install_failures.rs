@@ -35,6 +35,7 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
         // installed.
         let (handle, mut log) = follower(&to, 6, 3);
         send_snapshot(&read_parts(&leader, &info), &info, &handle);
+        // Brings this follower to the same state as the deleted one, whose digest is `before`.
         for n in 6..entries {
             submit_and_apply(&handle, &mut log, &[put(100 + n, n)]);
         }
@@ -217,6 +218,8 @@ fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
     handle
         .install_snapshot(GROUP, info.index, info.term, None, 1)
         .unwrap();
+    // `store` is RocksDB's in-memory disk, which is separate from that of the WAL and the
+    // snapshots.
     assert_eq!(expect_error(&handle, 1), ErrorCode::Io);
     assert_eq!((digest(&handle), handle.failure()), (before.clone(), None));
     submit_and_apply(&handle, &mut log, &[put(7, 7)]);

@@ -61,6 +61,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
     assert!(distinct.len() > 50, "{distinct:?}");
 }
 
+// `inject_bit_rot` fails while an engine has the disk open.
 #[test]
 fn bit_rot_is_rejected_on_an_open_disk_and_does_nothing_on_an_empty_one() {
     let name = disk_name("rot-open");
@@ -154,6 +155,7 @@ fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
     assert_eq!(handle.flushed(GROUP).unwrap(), 10);
     assert!(!handle.poll().disk_full && handle.poll().failure_code == 0);
     close(handle);
+    // Like `set_capacity`, but needs no open engine.
     limit_memory_disk(&name, Some(0)).unwrap();
     assert_eq!(error_code(open(memory_options(&name))), ErrorCode::Io);
 }

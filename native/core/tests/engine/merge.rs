@@ -199,6 +199,7 @@ fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String
         entropy: [9; 32],
         ..options(dir, None)
     };
+    // The empty list says that no snapshot is ahead of its group's log.
     recover_data_dir(handle.engine(), &[], b"alone".to_vec(), new_options).unwrap();
     close(handle);
     let handle = open(options(dir, None)).unwrap();
@@ -213,6 +214,7 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("data");
         let handle = open(options(&dir, None)).unwrap();
+        // A node does this before it first votes or acknowledges an entry.
         handle.mark_initialized().unwrap();
         let mut first = LogBuilder::default();
         write(
@@ -236,6 +238,7 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
                 &mut second,
                 &[Batch::new().delete(b"m"), put_text("o", "5")],
             );
+            // "m" is gone, and "o" is new.
             all[3] = ("o", "5");
         }
         // The entry with "b" and "n" comes after the split. Only the batch with "n" is rejected,
@@ -312,8 +315,9 @@ fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
     let handle = open(memory_options(&name)).unwrap();
     let (found, _) = read_contents(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
     assert_eq!(
-        // The value is empty, so only its stored expiry time remains. "a" had 9 ms left, which now
-        // count from the second shard's log time: 1 ms per entry.
+        // The value is empty, so `read_contents` returns only the expiry time that is stored with
+        // it. The split entry took 1 ms of the TTL. The other 9 ms now count from the second
+        // shard's log time, which is `START_TIME + second.index`.
         found["a"].as_bytes(),
         (START_TIME + second.index + 9).to_le_bytes()
     );

@@ -1,7 +1,7 @@
 //! The checks made when a data directory is opened: its identity, and whether its WAL (`log/`) and
 //! its RocksDB store (`store/`) belong together. The identity file has the node id, a random
-//! directory id, and the bootstrap id, which identifies the cluster. A node is `uninitialized`
-//! until it may have voted or acknowledged an entry.
+//! directory id, and the bootstrap id, which identifies the cluster. It also has the flag
+//! `uninitialized`, which a node clears before it first votes or acknowledges an entry.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,7 +1,8 @@
 //! Reads, scans, log fetches and their limits. A key in memory is read synchronously. Other keys
 //! are read later from the same read snapshot, and returned through the response queue. Each
-//! request has a `tag`, an id that the caller chooses. `take_responses` returns `(tag, status,
-//! bytes)` tuples, where status 0 means success. `put(k, v)` writes `key-000k` = `value-v`.
+//! request has a `tag`, an id that the caller chooses. A *frame* is one read request with its tag.
+//! `take_responses` returns `(tag, status, bytes)` tuples, where status 0 means success. `put(k,
+//! v)` writes `key-000k` = `value-v`.
 
 use eraft_core::engine::{Engine, EngineHandle, ErrorCode, Options, ReadOutcome};
 use eraft_core::record;
@@ -109,6 +110,7 @@ fn a_read_serves_only_the_frames_that_fit_the_buffer() {
         "only the first frame fits"
     );
     assert!(take_responses(&handle).is_empty());
+    // The invalid second frame adds only an 8-byte header. Its error goes to the response queue.
     buffer.resize(MIB, 0);
     assert_eq!(
         handle.read(GROUP, &frames, &mut buffer).unwrap(),
@@ -249,6 +251,8 @@ fn an_idle_scan_snapshot_expires() {
 
 #[test]
 fn log_records_are_read_from_memory_or_fetched_from_disk() {
+    // `read_tail(group, first, last, byte limit, buffer)` reads only the records that are in
+    // memory.
     let name = disk_name("records");
     let handle = open_with_cold_cache(&name, 30);
     let mut buffer = vec![0; MIB];
@@ -309,6 +313,7 @@ fn a_full_response_queue_rejects_new_requests() {
     handle.fetch_records(GROUP, 1, 1, MIB, 1).unwrap();
     run_until_idle(&handle);
     handle.fetch_records(GROUP, 1, 1, MIB, 2).unwrap();
+    // The buffer is too small, so the method returns -n, where n is the size that it needs.
     let needed = handle.take_responses(&mut [0; 20]);
     assert!(needed < -2000, "{needed}");
     let responses = take_responses(&handle);

@@ -17,10 +17,13 @@ use crate::support::engines::*;
 use crate::support::snapshots::*;
 use crate::support::split_scenario::{LAST_INDEXES, SplitScenario, small_options};
 
-/// A replica id is a counter (7) above a 32-bit node id (1).
+/// The low 32 bits of a replica id are the node id, here 1. The high bits are arbitrary in these
+/// tests.
 const REPLICA_ID: u64 = 7 << 32 | 1;
 
-/// Returns an engine with three groups in one keyspace. Group 2 also has a snapshot.
+/// Returns an engine with three groups in one keyspace. Group 2 also has a snapshot. `scenario.run`
+/// continues from the engine's current state. Its map receives each group's last durable index,
+/// which these tests ignore.
 fn open_with_three_groups(name: &str, scenario: &mut SplitScenario) -> EngineHandle {
     let handle = open(small_options(name)).unwrap();
     scenario.run(&handle, &mut BTreeMap::new()).unwrap();

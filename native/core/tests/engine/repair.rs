@@ -21,7 +21,7 @@ use crate::support::snapshots::create_snapshot;
 const ENTRIES: u64 = 40;
 
 /// Writes `ENTRIES` entries, and applies and flushes the first `flushed` of them. Then shuts down
-/// cleanly if `clean` is set, and crashes otherwise.
+/// cleanly or crashes.
 fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
     let handle = open(memory_options(name)).unwrap();
     handle.mark_initialized().unwrap();
@@ -49,7 +49,8 @@ fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
 
 fn repair_options(name: &str) -> Options {
     Options {
-        // Record each start, as a node that has peers does.
+        // As on a node with peers: record each start, so that they can detect a rolled-back
+        // directory.
         track_incarnations: true,
         repair: true,
         ..memory_options(name)
@@ -84,7 +85,7 @@ fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
 
 /// Returns the recovered state of the only group, after checking the invariants between its log and
 /// its store.
-fn checked_recovery(handle: &EngineHandle) -> eraft_core::engine::GroupRecovery {
+fn verified_group_state(handle: &EngineHandle) -> eraft_core::engine::GroupRecovery {
     let [group] = handle.recovered() else {
         panic!("{:?}", handle.recovered())
     };
@@ -131,12 +132,13 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         );
         let handle =
             open(repair_options(&name)).unwrap_or_else(|error| panic!("{context}: {error}"));
-        let first = checked_recovery(&handle);
+        let first = verified_group_state(&handle);
         let corruption = first.log.damage.clone().expect("damaged");
         assert_eq!(first.applied.index, flushed, "{context}");
         assert!(corruption.highest_index <= ENTRIES, "{context}");
-        // Intact data after the corruption shows exactly how far the log went. Otherwise the values
-        // are lower bounds.
+        // `corruption` has the highest index and term found in the WAL, and the vote in that term.
+        // They are exact if intact data follows the corruption. Otherwise the log may have gone
+        // further.
         if corruption.is_exact {
             assert_eq!(corruption.highest_index, ENTRIES, "{context}");
             assert_eq!(
@@ -146,12 +148,12 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
             );
         }
         assert_eq!(
+            // `store_ahead` means that the damaged log ended before the flushed index, and so was
+            // emptied. `log.sizes` has one element per retained entry.
             first.store_ahead,
             first.log.sizes.is_empty() && flushed > 0,
             "{context}"
         );
-        // `store_ahead` means that the damaged log ended before the flushed index, and so was
-        // emptied. `log.sizes` has one element per retained entry.
         store_ahead_cases += u32::from(first.store_ahead);
         for key in 1..=flushed {
             assert_eq!(
@@ -163,7 +165,7 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         // After a power loss, the corruption is still reported and the log is unchanged.
         handle.engine().crash(seed).unwrap();
         let handle = open(memory_options(&name)).unwrap();
-        let second = checked_recovery(&handle);
+        let second = verified_group_state(&handle);
         assert_eq!(second.log.damage, Some(corruption), "{context}");
         assert_eq!(second.log.last_index, first.log.last_index, "{context}");
         assert_eq!(second.log.hard_state, first.log.hard_state, "{context}");
@@ -197,7 +199,7 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         }
         close(handle);
         let handle = open(memory_options(&name)).unwrap();
-        assert_eq!(checked_recovery(&handle).log.damage, None, "{context}");
+        assert_eq!(verified_group_state(&handle).log.damage, None, "{context}");
         drop(handle);
         delete_memory_disk(&name);
     }
@@ -215,7 +217,7 @@ fn a_completely_lost_log_restarts_at_the_last_applied_entry() {
         let corrupted_at = inject_bit_rot(&name, seed).unwrap();
         let handle =
             open(repair_options(&name)).unwrap_or_else(|error| panic!("{corrupted_at}: {error}"));
-        let group = checked_recovery(&handle);
+        let group = verified_group_state(&handle);
         if !group.log.sizes.is_empty() {
             drop(handle);
             delete_memory_disk(&name);
@@ -226,7 +228,7 @@ fn a_completely_lost_log_restarts_at_the_last_applied_entry() {
         run_until_idle(&handle);
         close(handle);
         let handle = open(memory_options(&name)).unwrap();
-        let second = checked_recovery(&handle);
+        let second = verified_group_state(&handle);
         assert_eq!(
             (second.log.damage, second.log.sizes),
             (None, vec![]),
@@ -274,7 +276,7 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
         let corrupted_at = inject_bit_rot(&name, seed).unwrap();
         let handle =
             open(repair_options(&name)).unwrap_or_else(|error| panic!("{corrupted_at}: {error}"));
-        let group = checked_recovery(&handle);
+        let group = verified_group_state(&handle);
         assert_eq!(
             (group.applied.index, group.applied.term),
             (9, 2),
@@ -284,7 +286,7 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
         handle.engine().crash(seed).unwrap();
         let handle = open(memory_options(&name)).unwrap();
         assert_eq!(
-            checked_recovery(&handle).log.hard_state,
+            verified_group_state(&handle).log.hard_state,
             group.log.hard_state,
             "{corrupted_at}"
         );
@@ -304,13 +306,13 @@ fn a_repair_works_with_background_threads() {
         ..repair_options(&name)
     };
     let handle = open(options).unwrap();
-    let group = checked_recovery(&handle);
+    let group = verified_group_state(&handle);
     assert!(group.log.damage.is_some());
     assert_eq!(group.log.last_index, ENTRIES);
     handle.set_repaired(GROUP).unwrap();
     close(handle);
     assert_eq!(
-        checked_recovery(&open(memory_options(&name)).unwrap())
+        verified_group_state(&open(memory_options(&name)).unwrap())
             .log
             .damage,
         None
@@ -322,7 +324,7 @@ fn repair_mode_does_not_change_an_intact_directory() {
     let name = disk_name("repair-sound");
     write_entries(&name, 12, true);
     let handle = open(repair_options(&name)).unwrap();
-    let group = checked_recovery(&handle);
+    let group = verified_group_state(&handle);
     assert_eq!((group.log.last_index, &group.log.damage), (ENTRIES, &None));
     assert!(!group.store_ahead);
     handle

@@ -61,6 +61,7 @@ fn snapshot_rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut reader = Reader::open_single(&*memory_files(&name).unwrap(), &file).unwrap();
     let mut snapshot_rows = Vec::new();
     loop {
+        // The closure is a row validator that accepts every row.
         let is_last_part = reader.verify_next(&mut |_| true).unwrap();
         let part = reader.rows().flatten();
         snapshot_rows.extend(part.map(|(key, value)| (key.to_vec(), value.to_vec())));
@@ -99,7 +100,7 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     let file = write_backup_file(&name, &bytes);
     restore_data_dir(&file, b"new members".to_vec(), restored_options(&name)).unwrap();
     let handle = open(Options {
-        // Opening with different random bytes must not matter.
+        // `entropy` seeds generated ids, and is new at each start.
         entropy: [5; 32],
         ..restored_options(&name)
     })
@@ -107,6 +108,8 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     let identity = handle.identity().unwrap();
     // `uninitialized` means that the node has never voted or acknowledged an entry.
     assert_eq!((identity.node_id, identity.uninitialized), (3, true));
+    // A restore mixes the backup's id into the configured bootstrap id. Opening the directory
+    // undoes that before it compares the id with the options.
     assert_ne!(
         identity.bootstrap_id, [8; 16],
         "the bootstrap id differs from that of an empty cluster with the same options"
@@ -247,9 +250,9 @@ fn a_failed_restore_can_be_retried_without_cleanup() {
         if let Err(error) = restore() {
             failed += 1;
             let retry = restore();
-            // The retry may fail only if the first attempt had already restored everything, and
-            // failed afterwards: while it synced the removal of the marker file "restoring", or
-            // while it opened the directory. `disk.id` fails if the file does not exist.
+            // The retry may fail only if the first attempt had already restored everything. In that
+            // case the marker file "restoring" is gone, and the identity file exists. `disk.id`
+            // serves as an existence check.
             let complete = disk.id(Path::new("/data/restoring")).is_err();
             assert!(
                 retry.is_ok() || (complete && disk.id(Path::new("/data/identity")).is_ok()),
@@ -276,6 +279,7 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);
         let outcome = restore_data_dir(&file, b"m".to_vec(), restored_options(&name));
+        // Loses some unsynced writes. `operation` is reused as the seed that selects them.
         crash_memory_disk(&name, operation).unwrap();
         let context = format!("operation {operation} ({outcome:?})");
         match open(restored_options(&name)) {
@@ -343,7 +347,7 @@ fn inspect_reports_the_contents_without_changing_any_file() {
     handle.engine().close(/* flush */ false);
     let before = read_all_files(dir.path());
     // The name has the group, index and term in hexadecimal. In the report, "4142" is the
-    // configuration "AB".
+    // configuration "AB", and "chunks" are the parts that hold rows.
     let snapshot = data.join("snapshots/00000001-000000000000000a-0000000000000003.snap");
     let report = inspect_files(&snapshot).unwrap();
     for expected in [

@@ -119,6 +119,7 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
         handle
             .apply(
                 GROUP,
+                // Each submission is one entry, so this WAL sequence number is also a log index.
                 handle.poll().durable_seq,
                 /* want_results */ false,
             )
@@ -160,7 +161,8 @@ fn time_and_term_are_those_of_the_last_applied_record() {
     let info = create_snapshot(&handle);
     assert_eq!((info.index, info.term), (2, 5));
     close(handle);
-    // No entry is executed after the restart, so the term and time come from persisted state.
+    // No entry is applied after the restart, so the term and time come from persisted state. The
+    // time is that of the replicated clock that decides expiry.
     memory_files(&name)
         .unwrap()
         .remove(&Path::new(SNAPSHOT_DIR).join(snapshot_name((GROUP, 2, 5))))
@@ -183,6 +185,7 @@ fn a_new_snapshot_replaces_the_old_one_unless_that_is_held() {
     let mut log = LogBuilder::default();
     write_entry(&handle, &mut log, 10);
     let first = create_snapshot(&handle);
+    // A hold protects the snapshot from deletion until it is released.
     assert!(handle.hold_snapshot(&first.id).unwrap());
     write_entry(&handle, &mut log, 10);
     let second = create_snapshot(&handle);
@@ -333,6 +336,7 @@ fn a_snapshot_older_than_the_compacted_log_is_deleted_once_released() {
     compact_log(&mut log);
     assert_eq!(handle.latest_snapshot(GROUP).unwrap(), None);
     assert_eq!(snapshot_files(&name), [""; 0]);
+    // The log still has every entry after this snapshot, so the snapshot is kept.
     let next = create_snapshot(&handle);
     handle.allow_compaction(GROUP, log.index).unwrap();
     run_until_idle(&handle);

@@ -47,6 +47,7 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
                 .unwrap()
         );
     }
+    // `split_count` counts the children created since the engine was opened.
     assert_eq!(handle.poll().split_count, 1);
     let children = handle.take_split_children().unwrap();
     assert_eq!(
@@ -240,7 +241,8 @@ fn a_child_log_without_a_matching_split_is_rejected() {
     };
     let dir = Path::new("/data/log");
     let (wal, _) = Wal::open(fs, dir, options, Arc::new(|| ())).unwrap();
-    // Gives group 2 a log that starts after index 5, although the split has not happened.
+    // Gives group 2 a log that starts after index 5, although the split has not happened. The
+    // arguments are the group, index, term, time, next revision and configuration.
     wal.rebase(2, 5, 1, 0, 1, None).unwrap();
     wal.close().unwrap();
     drop(wal);
@@ -281,8 +283,9 @@ fn second_node_options(name: &str) -> Options {
     }
 }
 
-/// A split reaches RocksDB at once, although other executed entries may stay in memory for a while.
-/// This test uses the apply thread; the other tests step the engine manually.
+/// *Executing* an entry computes its effects in memory, and *applying* it writes them to RocksDB.
+/// That write may be delayed, but not for a split. This test uses the apply thread; the other tests
+/// step the engine manually.
 #[test]
 fn a_split_is_written_as_soon_as_it_is_executed() {
     let name = disk_name("soon");

@@ -30,6 +30,7 @@ fn surviving_node(dir: &Path) -> EngineHandle {
         term: 3,
         ..LogBuilder::default()
     };
+    // A node is *uninitialized* until it first votes or acknowledges an entry.
     handle.mark_initialized().unwrap();
     handle
         .submit(&[], hard_state(/* term */ 3, /* vote */ 1, /* commit */ 0))
@@ -70,7 +71,7 @@ fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
     let mut buffer = vec![0; MIB];
     let batch = encode_read_batch(
         &[format!("key-{key:04}").as_bytes()],
-        /* no_values */ false,
+        /* omit_values */ false,
     );
     handle.read(GROUP, &frame(9, &batch), &mut buffer).unwrap();
     let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
@@ -100,6 +101,8 @@ fn recovery_applies_the_whole_log_and_preserves_the_old_data() {
         Some(b"swapped".to_vec()),
         "conditions are checked against the original revisions"
     );
+    // The node has not voted in the new cluster yet. Its new bootstrap id keeps it from forming a
+    // cluster with the old nodes. Its new directory id tells peers that this is another directory.
     let identity = handle.identity().unwrap();
     assert_eq!((identity.node_id, identity.uninitialized), (1, true));
     assert_ne!(identity.bootstrap_id, old.1.bootstrap_id);
@@ -107,13 +110,13 @@ fn recovery_applies_the_whole_log_and_preserves_the_old_data() {
     let group = handle.recovered()[0].clone();
     assert_eq!((group.log.compacted_index, group.log.last_index), (3, 3));
     assert_eq!(group.log.conf, Some((3, b"alone".to_vec())));
-    // The old cluster's id is cleared.
+    // The old cluster's random id is cleared.
     assert_eq!(group.applied.cluster_id, [0; 16]);
     assert_eq!(
         (group.applied.revision, group.log.next_revision),
         (SKIPPED_REVISIONS + 3, SKIPPED_REVISIONS + 4)
     );
-    // Repeating the call, as after an interruption, gives the same result.
+    // A second recovery does nothing while the recovered node is still uninitialized.
     assert_eq!(recover(&handle, &dir, &[]), old_data_dir);
     close(handle);
 

@@ -45,14 +45,14 @@ fn build_snapshot(entries: u64, bytes: usize) -> SentSnapshot {
     .unwrap();
     fill(&handle, &mut log, 500, entries, bytes);
     let info = create_snapshot(&handle);
-    let build_snapshot = SentSnapshot {
+    let sent = SentSnapshot {
         parts: read_parts(&handle, &info),
         digest: digest(&handle),
         info,
     };
     drop(handle);
     delete_memory_disk(&name);
-    build_snapshot
+    sent
 }
 
 /// Returns options with small memtables, so that RocksDB flushes on its own during a test.
@@ -94,25 +94,20 @@ fn open_receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineErro
     Ok((handle, before))
 }
 
-fn receive(handle: &EngineHandle, build_snapshot: &SentSnapshot) -> Result<(), EngineError> {
-    handle.receive_snapshot(GROUP, announcement(&build_snapshot.info), 1)?;
+fn receive(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
+    handle.receive_snapshot(GROUP, announcement(&sent.info), 1)?;
     // Each response is the number of the next part to send.
     let mut next = decode_u32(&try_await_response(handle, 1)?);
-    while next < build_snapshot.info.part_count {
-        handle.receive_part(GROUP, next, &build_snapshot.parts[next as usize], 2)?;
+    while next < sent.info.part_count {
+        handle.receive_part(GROUP, next, &sent.parts[next as usize], 2)?;
         next = decode_u32(&try_await_response(handle, 2)?);
     }
     Ok(())
 }
 
-fn install_sent(handle: &EngineHandle, build_snapshot: &SentSnapshot) -> Result<(), EngineError> {
-    handle.install_snapshot(
-        GROUP,
-        build_snapshot.info.index,
-        build_snapshot.info.term,
-        None,
-        3,
-    )?;
+fn install_sent(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
+    // The last two arguments are the Raft configuration and the tag.
+    handle.install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)?;
     try_await_response(handle, 3).map(drop)
 }
 
@@ -121,7 +116,7 @@ fn install_sent(handle: &EngineHandle, build_snapshot: &SentSnapshot) -> Result<
 /// reported success, so the state must be new.
 fn check_recovery(
     name: &str,
-    build_snapshot: &SentSnapshot,
+    sent: &SentSnapshot,
     before: &(u64, String),
     acknowledged: bool,
     context: &str,
@@ -132,21 +127,21 @@ fn check_recovery(
         .first()
         .map(|group| group.log.clone())
         .unwrap_or_default();
-    let installed = handle.applied(GROUP).unwrap() >= build_snapshot.info.index;
+    let installed = handle.applied(GROUP).unwrap() >= sent.info.index;
     assert!(
         installed || !acknowledged,
         "{context}: an acknowledged installation was undone"
     );
     if installed {
-        assert_eq!(digest(&handle), build_snapshot.digest, "{context}");
+        assert_eq!(digest(&handle), sent.digest, "{context}");
         assert_eq!(
             (log.compacted_index, log.compacted_term),
-            (build_snapshot.info.index, build_snapshot.info.term),
+            (sent.info.index, sent.info.term),
             "{context}"
         );
-        assert_eq!(log.last_index, build_snapshot.info.index, "{context}");
+        assert_eq!(log.last_index, sent.info.index, "{context}");
         assert!(
-            log.hard_state.commit >= build_snapshot.info.index && log.hard_state.term == 3,
+            log.hard_state.commit >= sent.info.index && log.hard_state.term == 3,
             "{context}"
         );
     } else {
@@ -154,15 +149,15 @@ fn check_recovery(
         handle.apply(GROUP, 5, /* want_results */ false).unwrap();
         run_until_idle(&handle);
         assert_eq!(&digest(&handle), before, "{context}");
-        receive(&handle, build_snapshot).unwrap_or_else(|e| panic!("{context}: {e}"));
-        install_sent(&handle, build_snapshot).unwrap_or_else(|e| panic!("{context}: {e}"));
-        assert_eq!(digest(&handle), build_snapshot.digest, "{context}");
+        receive(&handle, sent).unwrap_or_else(|e| panic!("{context}: {e}"));
+        install_sent(&handle, sent).unwrap_or_else(|e| panic!("{context}: {e}"));
+        assert_eq!(digest(&handle), sent.digest, "{context}");
     }
     // The recovered engine accepts new writes.
     let mut log = LogBuilder {
-        index: build_snapshot.info.index,
+        index: sent.info.index,
         term: 3,
-        next_revision: build_snapshot.info.next_revision,
+        next_revision: sent.info.next_revision,
         ..LogBuilder::default()
     };
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
@@ -178,32 +173,31 @@ fn check_recovery(
 }
 
 /// Returns the number of disk operations after the setup, and after the whole installation.
-fn count_operations(build_snapshot: &SentSnapshot) -> (u64, u64) {
+fn count_operations(sent: &SentSnapshot) -> (u64, u64) {
     let name = disk_name("count");
     let (handle, _) = open_receiver(&name).unwrap();
     let setup = memory_files(&name).unwrap().operation_count();
-    receive(&handle, build_snapshot).unwrap();
-    install_sent(&handle, build_snapshot).unwrap();
+    receive(&handle, sent).unwrap();
+    install_sent(&handle, sent).unwrap();
     let total = memory_files(&name).unwrap().operation_count();
     drop(handle);
     delete_memory_disk(&name);
     (setup, total)
 }
 
-fn inject_fault_at_every_operation(build_snapshot: &SentSnapshot, fault: Fault) {
-    let (setup, total) = count_operations(build_snapshot);
+fn inject_fault_at_every_operation(sent: &SentSnapshot, fault: Fault) {
+    let (setup, total) = count_operations(sent);
     assert!(total - setup > 30, "{setup} to {total}");
     for operation in setup + 1..=total {
         let name = disk_name("power");
         let (handle, before) = open_receiver(&name).unwrap();
         memory_files(&name).unwrap().fail_at(operation, fault);
-        let outcome =
-            receive(&handle, build_snapshot).and_then(|()| install_sent(&handle, build_snapshot));
+        let outcome = receive(&handle, sent).and_then(|()| install_sent(&handle, sent));
         // The process dies too, so unflushed state is lost.
         handle.engine().crash(operation).unwrap();
         check_recovery(
             &name,
-            build_snapshot,
+            sent,
             &before,
             outcome.is_ok(),
             &format!("{fault:?} at operation {operation} ({outcome:?})"),
@@ -219,6 +213,7 @@ fn an_install_is_atomic_under_a_power_loss_at_any_operation() {
 
 #[test]
 fn an_install_is_atomic_under_a_power_loss_after_a_partial_flush() {
+    // The snapshot is larger than a memtable, so RocksDB flushes part of it during the install.
     inject_fault_at_every_operation(&build_snapshot(10, 40_000), Fault::PowerLoss);
 }
 
@@ -234,20 +229,14 @@ fn an_install_is_atomic_under_a_full_disk_at_any_operation() {
 
 #[test]
 fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
-    let build_snapshot = build_snapshot(30, 40_000);
+    let sent = build_snapshot(30, 40_000);
     let mut steps = 0;
     loop {
         let name = disk_name("steps");
         let (handle, before) = open_receiver(&name).unwrap();
-        receive(&handle, &build_snapshot).unwrap();
+        receive(&handle, &sent).unwrap();
         handle
-            .install_snapshot(
-                GROUP,
-                build_snapshot.info.index,
-                build_snapshot.info.term,
-                None,
-                3,
-            )
+            .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
             .unwrap();
         let has_more_steps = (0..steps).all(|_| handle.step().unwrap());
         let acknowledged = take_responses(&handle)
@@ -260,7 +249,7 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
         }
         check_recovery(
             &name,
-            &build_snapshot,
+            &sent,
             &before,
             acknowledged,
             &format!("after {steps} steps"),
@@ -276,10 +265,10 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
 
 #[test]
 fn an_install_is_not_acknowledged_until_the_log_is_durable() {
-    let build_snapshot = build_snapshot(80, 50);
+    let sent = build_snapshot(80, 50);
     let name = disk_name("waits");
     let (handle, before) = open_receiver(&name).unwrap();
-    receive(&handle, &build_snapshot).unwrap();
+    receive(&handle, &sent).unwrap();
     // The disk is too full for the WAL to grow, but small writes still fit.
     let fs = memory_files(&name).unwrap();
     fs.set_capacity(Some(fs.used_bytes() + 2000));
@@ -292,7 +281,6 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
     // Counts the submissions that cannot become durable for lack of space.
     let mut stuck_submissions = 0;
     while stuck_submissions < 3 {
-        // Two of these exceed the space that the WAL reserves for copying live records forward.
         let filler = Batch::new().put(b"filler", &[1; 700]);
         let (seq, index) = submit(&handle, &mut log, &[filler]).unwrap();
         run_until_idle(&handle);
@@ -300,13 +288,7 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
         assert!(index < 60, "the disk never became full");
     }
     handle
-        .install_snapshot(
-            GROUP,
-            build_snapshot.info.index,
-            build_snapshot.info.term,
-            None,
-            3,
-        )
+        .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
         .unwrap();
     run_until_idle(&handle);
     assert_eq!(handle.failure(), None);
@@ -316,27 +298,23 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
     let context = "the WAL is waiting for space";
     assert_eq!(
         digest(&open(small_options(&name)).unwrap()),
-        build_snapshot.digest,
+        sent.digest,
         "{context}"
     );
-    check_recovery(&name, &build_snapshot, &before, true, context);
+    // The install was not acknowledged, but startup has completed it. `true` requires the new
+    // state.
+    check_recovery(&name, &sent, &before, true, context);
 }
 
 #[test]
 fn an_install_resumed_at_startup_survives_another_power_loss() {
-    let build_snapshot = build_snapshot(12, 200);
+    let sent = build_snapshot(12, 200);
     let crash_during_install = || {
         let name = disk_name("again");
         let (handle, before) = open_receiver(&name).unwrap();
-        receive(&handle, &build_snapshot).unwrap();
+        receive(&handle, &sent).unwrap();
         handle
-            .install_snapshot(
-                GROUP,
-                build_snapshot.info.index,
-                build_snapshot.info.term,
-                None,
-                3,
-            )
+            .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
             .unwrap();
         // Runs until the new state is activated, which is before the installation has finished.
         while digest(&handle) == before {
@@ -365,13 +343,13 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
             open(small_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
         assert_eq!(
             digest(&handle),
-            build_snapshot.digest,
+            sent.digest,
             "operation {operation}: an activated installation is completed at startup"
         );
         drop(handle);
         check_recovery(
             &name,
-            &build_snapshot,
+            &sent,
             &before,
             true,
             &format!("operation {operation}"),

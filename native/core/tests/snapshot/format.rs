@@ -19,6 +19,7 @@ fn disk() -> MemoryFileSystem {
 /// `end` are the key range, and `system` says that the rows are cluster metadata, not client data.
 fn header(id: u8) -> Header {
     Header {
+        // A hash of the cluster's name and initial members. `cluster_id` is random.
         bootstrap_id: [7; 16],
         cluster_id: [8; 16],
         group: 1,
@@ -26,6 +27,7 @@ fn header(id: u8) -> Header {
         index: 90,
         term: 4,
         time: 1234,
+        // The last revision used. Revisions may have gaps, so the next one is stored too.
         revision: 500,
         next_revision: 501,
         conf_index: 80,
@@ -105,7 +107,8 @@ fn a_written_snapshot_reads_back_unchanged() {
     assert_eq!(rows, (0..25).map(|i| row(i, 100)).collect::<Vec<_>>());
     assert_eq!((summary.chunks, summary.rows), (3, 25));
     let reader = Reader::open_single(&fs, Path::new(FILE)).unwrap();
-    // The header, 3 chunks and the trailer are parts 0 to 4.
+    // `open_single` expects a file with exactly one snapshot. The header, 3 chunks and the trailer
+    // are parts 0 to 4.
     let mut whole = Vec::new();
     for number in 0..reader.part_count() {
         reader.read_part(number, &mut whole).unwrap();

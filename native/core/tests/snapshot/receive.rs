@@ -247,7 +247,7 @@ fn a_partial_file_of_another_snapshot_is_discarded() {
 }
 
 /// Receives a whole snapshot, with one restart of the receiver. After an error, a new call resumes
-/// the transfer.
+/// the transfer. Its disk operations start at number 2, because `disk` performs the first.
 fn receive_with_restart(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
     let (parts, announcement) = sample_snapshot(1, 4);
     for until in [3, announcement.part_count] {
@@ -294,8 +294,9 @@ fn data_from_a_failed_sync_is_not_trusted_on_resume() {
         for extra_operations in 0..8 {
             let fs = disk();
             for _ in 0..extra_operations {
-                // Each `list` only advances the operation counter. The number of the failing
-                // operation decides what a failed sync loses.
+                // Each `list` advances the operation counter. The counter seeds the random choice
+                // of what a failed sync loses, so each value of `extra_operations` is another
+                // chance to lose data.
                 fs.list(Path::new("/s")).unwrap();
             }
             fs.fail_at(operation + extra_operations, Fault::Error);

@@ -1,8 +1,9 @@
-//! Apply batches are atomic and ordered. Also covers invalid and malformed log records. A *record*
-//! is a Raft log entry, and holds client command batches (`Batch`). An *apply batch* is the records
-//! that are written to RocksDB together. Each command takes one revision. `transact(n)` makes the
-//! next n commands one transaction, and `Batch::in_session` takes a session id, a sequence number
-//! and the last acknowledged sequence number.
+//! Tests how the store applies records. A *record* is a Raft log entry, and holds client command
+//! batches (`Batch`). The records that are written to RocksDB together form an *apply batch*, which
+//! is atomic and ordered. A record with a wrong index, term, group or kind fails the apply batch,
+//! but a malformed payload does not. Each command takes one revision. `transact(n)` makes the next
+//! n commands one transaction. `Batch::in_session` takes a session id, a sequence number and the
+//! last acknowledged sequence number.
 
 use eraft_core::record::{self, Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP};
 use eraft_core::store::{ApplyMode, StoreError};
@@ -199,7 +200,7 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     );
     unknown.extend_from_slice(single);
     // Each case has a name, the header's (first revision, command count), the payload, the expected
-    // number of replies and the expected last revision.
+    // number of replies and the expected last revision. Only the first case is well-formed.
     let cases = [
         ("sound", (2, 2), &payload[..], 2, 3),
         ("a repeated revision", (1, 2), &payload, 2, 3),

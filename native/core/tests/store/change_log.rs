@@ -23,8 +23,8 @@ fn watch(shards: &mut ShardedStore) -> Watcher {
     }
 }
 
-/// Counts the group's RocksDB rows: one per key, plus the change log's head row and its 4 KiB
-/// pieces.
+/// Counts the group's RocksDB rows. There is one per key, one per 4 KiB of the change log, and a
+/// head row that holds the change log's bounds.
 fn row_count(shards: &ShardedStore) -> usize {
     let mut count = 0;
     let mut count_row = |_: &[u8], _: &[u8]| {
@@ -112,6 +112,7 @@ fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
         watcher.next_page(shards.store(), GROUP, 0).unwrap(),
         ["put a=1"]
     );
+    // The listing has sent `a`, so its new value arrives as a change. `b` arrives with the listing.
     shards.apply_one(GROUP, put_both(b"2"));
     assert_eq!(
         watcher.next_page(shards.store(), GROUP, MIB).unwrap(),
@@ -130,6 +131,8 @@ fn a_cursor_stays_valid_until_a_change_is_not_recorded() {
         watcher.next_page(shards.store(), GROUP, MIB).unwrap().len(),
         1
     );
+    // The retention period is over, so this put is not recorded. That invalidates the cursor, and
+    // leaves only the key's row and the head row.
     shards.apply_one(GROUP, Batch::new().put(b"a", b"nobody has asked for long"));
     assert_eq!(row_count(&shards), 2, "all change log pages are deleted");
     let mut later = watch(&mut shards);
@@ -159,7 +162,7 @@ fn the_change_log_is_bounded_and_independent_of_apply_batches() {
         first.next_page(shards.store(), GROUP, MIB),
         Err(HistoryLost)
     );
-    // 128 MiB in 4 KiB pieces, plus one partial piece, the head row and the key.
+    // 128 MiB in rows of 4 KiB, plus one partial row, the head row and the key.
     assert!(row_count(&shards) <= 32 * 1024 + 3);
     let mut second = watch(&mut shards);
     shards.apply_one(GROUP, appends(10_000)); // This would be 10 GB of changes.
@@ -182,7 +185,8 @@ fn a_cursor_pointing_at_a_forged_change_header_is_rejected() {
     let mut watcher = watch(&mut shards);
     // Skips the 24-byte header and the one-byte key of the next change, and so points at its value.
     watcher.position += 25;
-    // The fields are kind (1 is a put), cause, key length, value length, revision and position.
+    // The fields are kind (1 is a put), cause (0 is a write), key length, value length, revision
+    // and position. The store still rejects the cursor, because no real change starts there.
     let forged = ChangeHeader::new(1, 0, 0, 30, 1, watcher.position);
     shards.apply_one(GROUP, Batch::new().put(b"a", &forged.0).put(b"b", b"other"));
     assert_eq!(

@@ -227,6 +227,7 @@ fn delete_range_respects_its_bounds_limit_and_direction() {
     assert_eq!(remaining_keys(&db), b"");
 }
 
+// The apply batch holds the executed changes that are not yet written to RocksDB.
 #[test]
 fn delete_range_sees_earlier_writes_of_the_apply_batch() {
     let mut db = TestStore::new();

@@ -94,6 +94,8 @@ fn background_compaction_preserves_the_state() {
             )
             .unwrap();
         store.flush().unwrap();
+        // Turns the throttling of compactions on or off, depending on their backlog. It must be
+        // called periodically.
         store.update_compaction_throttle();
     }
     let before = store.digest(GROUP).unwrap();
@@ -132,6 +134,7 @@ fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
     let before = store.status().bytes;
     assert!(before > 15 << 20, "{before} bytes");
     let parent_digest = store.digest(GROUP).unwrap();
+    // The replica id goes into a tombstone, which records that this replica was removed.
     store.remove(/* group */ 2, /* replica_id */ 1).unwrap();
     store.collect_garbage().unwrap();
     wait_until(|| store.status().bytes <= before * 2 / 3);

@@ -1,11 +1,11 @@
-//! A group's digest is a checksum of its state. It must change with the state, but must not depend
-//! on crashes or on how records (encoded log entries) were grouped into apply batches (RocksDB
-//! writes).
+//! A group's digest is a checksum of its state. It must change with the state. It must not depend
+//! on crashes, or on how many records each `Store::apply` call receives. A record is an encoded log
+//! entry, and the records of one call are an *apply batch*.
 //!
-//! A `Batch` is something else: the commands of one client request. `Batch::register()` creates a
-//! session, which deduplicates batches, and its revision is the session id. `Batch::in_session`
-//! takes (session id, sequence number, highest sequence number whose reply the client has
-//! received).
+//! The type `Batch` holds the commands of one client request. `put_previous` and `delete_previous`
+//! are writes that return the previous entry. `Batch::register()` creates a session, which
+//! deduplicates requests, and its revision is the session id. `Batch::in_session` takes (session
+//! id, sequence number, highest sequence number whose reply the client has received).
 
 use eraft_core::store::StoreLimits;
 use proptest::prelude::*;
@@ -69,14 +69,14 @@ fn store_with_unapplied_log(specs: &[BatchSpec]) -> TestStore {
     db
 }
 
-/// Applies the records in apply batches of the given sizes, cycling through the sizes. Two values
-/// are special: 0 means a crash, and 9 a flush. If there are no sizes, applies all records at once.
-fn apply_in_batches(specs: &[BatchSpec], batch_sizes: &[usize]) -> TestStore {
+/// Cycles through `steps` until all records are applied. Step 0 is a crash, and step 9 a flush. Any
+/// other step applies that many records. If there are no steps, applies all records at once.
+fn apply_in_batches(specs: &[BatchSpec], steps: &[usize]) -> TestStore {
     let mut db = store_with_unapplied_log(specs);
-    let mut batch_sizes = batch_sizes.iter().cycle();
+    let mut steps = steps.iter().cycle();
     while (db.applied().index as usize) < db.records.len() {
         let start = db.applied().index as usize;
-        match batch_sizes.next() {
+        match steps.next() {
             Some(0) => db.reopen(),
             Some(9) => db.store().flush().unwrap(),
             batch_size => {

@@ -33,7 +33,8 @@ fn execute_last(db: &TestStore) -> Result<Vec<Reply>, StoreError> {
     Ok(decode_replies(&results).pop().expect("one record").1)
 }
 
-/// Attempts a store write, and makes it fail.
+/// Attempts a store write, and makes it fail. With `no_slowdown`, a call would return `Busy`
+/// instead of waiting for a RocksDB write stall or a disk read.
 fn fail_to_write(db: &TestStore) {
     db.disk.fail_next_writes(1);
     let outcome = db.store().write(GROUP, /* no_slowdown */ false);
@@ -113,6 +114,7 @@ fn an_apply_batch_whose_write_failed_is_retried_before_later_ones() {
     assert_eq!(db.entries(), expected);
 }
 
+// The pending write is one that has failed and has not been retried yet.
 #[test]
 fn range_deletions_and_duplicates_wait_for_a_pending_write() {
     let mut db = TestStore::new();
@@ -177,7 +179,8 @@ fn replay_after_a_crash_produces_the_same_replies() {
     fail_to_write(&db);
     db.reopen();
     assert_eq!(db.applied().index, 7, "only flushed state is recovered");
-    // Record 0 is the registration, 1 to 12 are the originals, and 13 to 16 the duplicates.
+    // `n` counts from 0: the registration, then 1 to 12 for the originals and 13 to 16 for the
+    // duplicates. The log index is `n + 1`.
     let lost_records = db.records.split_off(7);
     for (n, record) in (7..).zip(lost_records) {
         db.records.push(record);
@@ -336,12 +339,15 @@ fn a_put_invalidates_the_empty_range_cache() {
     // A queue of nine keys with the prefix `q/`. The key `q0` is the first one after that prefix.
     let jobs = (0..9u8).fold(Batch::new(), |batch, n| batch.put(&[b'q', b'/', n], b""));
     execute(&mut db, &[jobs.put(b"q0", b"")]);
-    for writes_put_first in [true, false, true] {
+    // Each round deletes a key at each end, and puts `q/\0` back into the part that was just
+    // emptied. The next deletion must find it. A round removes four keys and adds two, so three
+    // keys remain.
+    for is_put_written in [true, false, true] {
         db.store().write(GROUP, /* no_slowdown */ false).unwrap();
         assert_eq!(delete_range(&mut db, 1, false), CommandResult::number(1));
         assert_eq!(delete_range(&mut db, 1, true), CommandResult::number(1));
         execute(&mut db, &[Batch::new().put(b"q/\0", b"again")]);
-        if writes_put_first {
+        if is_put_written {
             db.store().write(GROUP, /* no_slowdown */ false).unwrap();
         }
         assert_eq!(delete_range(&mut db, 2, false), CommandResult::number(2));

@@ -1,7 +1,8 @@
 //! Keys with a TTL: their visibility, and how expired keys are found and deleted.
 //!
-//! Times are in milliseconds. `expire_due_keys` deletes the expired keys and returns their number.
-//! `transact(n)` makes the next n commands one transaction. `TOUCH` sets a key's TTL, or removes it
+//! Times are in milliseconds. `expire_due_keys` applies an expire command for each key that is due,
+//! and returns the number of commands. `transact(n)` makes the next n commands one transaction.
+//! `put_previous` is a put that returns the previous entry. `TOUCH` sets a key's TTL, or removes it
 //! if the TTL is 0. `split(parent, child, key)` moves the keys from `key` on to a new group.
 
 use eraft_core::command::kind;
@@ -42,11 +43,12 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
         .absent(b"e")
         .revision_is(b"f", 0);
     // The commands treat each key as absent: nothing is deleted, the increment yields 1, and the
-    // append yields length 2.
+    // append yields length 2. The put, the touch and the transaction yield 0.
     assert_eq!(
         shards.apply_one(GROUP, batch).results,
         [0, 1, 2, 0, 0, 0].map(CommandResult::number)
     );
+    // All six keys get an expire command, including the three that were written again.
     assert_eq!(shards.expire_due_keys(GROUP), 6);
     assert_eq!(
         shards.entries(GROUP).len(),
@@ -59,7 +61,8 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
 #[test]
 fn append_and_increment_keep_the_ttl_while_put_and_touch_replace_it() {
     let mut shards = ShardedStore::new();
-    // Increments the key "counted" by 1. The TTL applies only if that creates the key.
+    // Increments the key "counted" by 1. The TTL applies only if that creates the key. The two
+    // zeros mean no flags and no sub-commands.
     let increment_with_ttl = |batch: Batch, ms: u64| {
         batch.command(kind::INCREMENT, 0, 0, b"counted", &ms.to_le_bytes(), 1)
     };
@@ -93,7 +96,9 @@ fn append_and_increment_keep_the_ttl_while_put_and_touch_replace_it() {
             .map(|(key, revision, _)| format!("{} {revision}", key.escape_ascii()))
             .collect::<Vec<_>>()
     };
-    // Each string is a remaining key and its revision. `TOUCH` does not change the revision.
+    // Each string is a remaining key and its revision. "kept" remains because its TTL was removed.
+    // "undone" expires because its transaction failed: the value "y" cannot be incremented. `TOUCH`
+    // does not change the revision.
     assert_eq!(keys_after(10), ["kept 5", "put 9", "touched 4"]);
     assert_eq!(keys_after(100), ["kept 5", "put 9"]);
     assert_eq!(shards.store().earliest_expiry(GROUP), None);
@@ -131,6 +136,7 @@ fn every_key_expires_exactly_once_across_splits_and_crashes() {
 fn a_group_whose_expiring_keys_were_split_off_has_no_timer() {
     let mut shards = ShardedStore::new();
     shards.apply_one(GROUP, Batch::new().put_with_ttl(b"z", b"", 1_000_000));
+    // The key's expiry timer moves with it, so only group 2 has an `earliest_expiry` afterwards.
     shards.split(GROUP, 2, b"m");
     assert_eq!(
         [GROUP, 2].map(|group| shards.expire_due_keys(group)),
@@ -158,8 +164,9 @@ fn expiry_batches_grow_only_when_writes_outpace_them() {
         shards.store().find_expired_keys(GROUP, &mut batch).unwrap();
         batch.len()
     };
-    // A batch grows with the number of TTLs that were set between searches. A single burst is
-    // ignored, so only the second search, which follows two bursts, returns a larger batch.
+    // `find_expired_keys` returns a batch of expire commands. Its size limit grows with the number
+    // of TTLs set between two calls. The store uses the smaller of the last two such numbers, so
+    // only the second call returns a larger batch.
     let normal_bytes = expiry_batch_bytes_after(0..5_000);
     assert!(expiry_batch_bytes_after(5_000..6_000) > 10 * normal_bytes);
     assert_eq!(expiry_batch_bytes_after(0..0), normal_bytes);

@@ -14,8 +14,8 @@ use crate::support::stores::WITHOUT_RESULTS;
 
 type RawRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The SipHash-2-4 of the session secret that `Batch` uses, computed independently of eraft. The
-/// store keeps this hash instead of the secret.
+/// A client proves that it owns a session with a secret, of which the store keeps only a hash. This
+/// is the SipHash-2-4 of the secret that `Batch` uses, computed independently of eraft.
 const SECRET_HASH: u64 = 0x95d2_f9f9_7315_48e1;
 
 /// Applies each element of `records` as one apply batch, flushes, and returns all RocksDB rows.
@@ -63,7 +63,8 @@ fn keys_and_values_have_their_documented_form() {
             Batch::in_session(1, 2, 0).put(b"key", b"newer"),
         ]),
     ];
-    // The stored result of the increment: a length, 24 bytes of command results that end in 7.
+    // The stored result of the increment is a length (24) and one `CommandResult`. All its fields
+    // are zero except the last, which is the new value 7.
     let result = [&[24, 0, 0, 0][..], &[0; 16], &7u64.to_le_bytes()].concat();
     // For each unacknowledged batch: its first revision, its command count (u32), and whether its
     // results are stored (u8).
@@ -86,13 +87,16 @@ fn keys_and_values_have_their_documented_form() {
     let expected: RawRows = [
         (
             b"\0\0\0\0\x01identity".to_vec(),
+            // Format version 4 (u32), and the identity that was passed to `Store::open`.
             b"\x04\0\0\0owner".to_vec(),
         ),
         (
             b"\0\0\0\0\x01group\0\0\0\x01".to_vec(),
             [
-                // Version, data and session keyspaces, system flag, and the lengths of the range's
-                // bounds. Then the applied index, term, log time, revision and cluster id.
+                // Version (u8), data keyspace (u32), session keyspace (u32), whether the group
+                // holds cluster metadata (u8), and the lengths of its start and end keys (u16
+                // each). Then the index, term, time and revision of the last applied entry, and the
+                // cluster id.
                 &[2, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0][..],
                 &u64_bytes(&[2, 4, START_TIME + 2, 4]),
                 &[0; 16],

@@ -122,7 +122,8 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
     let mut records: Vec<_> = (0..63)
         .map(|n| log.record(&[Batch::new().put(&key(n), &vec![b'x'; LARGE])]))
         .collect();
-    let more_than_half = vec![b'y'; 600 << 10];
+    // The next record appends to one key and deletes `gone`. The last record then uses both keys.
+    let over_half_a_mib = vec![b'y'; 600 << 10];
     records.push(
         log.record(&[Batch::new()
             .append(&key(0), b"1")
@@ -130,14 +131,14 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
             .append(b"gone", b"")
             .delete(b"gone")]),
     );
-    // After 63 large values, the budget allows the first append to the key `gone`, and the second,
-    // which copies the value. The third is rejected.
+    // Appends to 63 large values leave about 1 MiB of the budget. The first append to `gone` costs
+    // 600 KiB. The second exhausts the budget, and the third is rejected.
     let appends = (0..63).fold(Batch::new(), |batch, n| batch.append(&key(n), b"2"));
     records.push(
         log.record(&[
             appends,
             Batch::new()
-                .append(b"gone", &more_than_half)
+                .append(b"gone", &over_half_a_mib)
                 .append(b"gone", b"3")
                 .append(b"gone", b"4"),
         ]),
@@ -218,7 +219,6 @@ fn a_large_apply_batch_ends_early_at_a_record_boundary() {
     );
 }
 
-/// The keys of a large range are buffered in many chunks, and none may be lost or corrupted.
 #[test]
 fn a_large_range_is_deleted_completely() {
     let limits = StoreLimits {
@@ -227,11 +227,12 @@ fn a_large_range_is_deleted_completely() {
     };
     let mut db = TestStore::with_limits(limits);
     let key = |n: u32| [&n.to_be_bytes()[..], &[b'k'; 40]].concat();
-    for chunk in 0..2 {
+    for half in 0..2 {
         db.apply_one((0..8000).fold(Batch::new(), |batch, n| {
-            batch.put(&key(chunk * 8000 + n), b"v")
+            batch.put(&key(half * 8000 + n), b"v")
         }));
     }
+    // The results are the three counts of deleted keys, and the length after the append.
     let ranges = Batch::new()
         .delete_range(&key(5), &key(10_000), -1, false)
         .delete_range(
@@ -247,7 +248,6 @@ fn a_large_range_is_deleted_completely() {
         [9995, 1000, 2, 2].map(CommandResult::number)
     );
     let remaining = db.entries();
-    // The results above are the three counts of deleted keys, and the length after the append.
     assert_eq!(remaining.len(), 16_000 - 9995 - 1000 - 2);
     assert_eq!(
         (

@@ -44,6 +44,8 @@ fn waiters_acquire_in_fifo_order_with_increasing_tokens_across_a_split() {
     // Moves the lock to group 2. The holder and the queue must survive that, and a crash.
     shards.split(GROUP, 2, b"l");
     shards.crash();
+    // A `LOCK` that has to wait starts the recording of changes. The watcher below reads up to
+    // 1,000 bytes from the start of group 2's change log.
     assert_eq!(lock_command(shards, UNLOCK, b'a', 0), 1);
     assert_eq!(
         Watcher::default()
@@ -70,7 +72,8 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
         [0, 0]
     );
     assert_eq!(lock_command(shards, RENEW, b'a', 20), first_token);
-    // Starts recording changes, and watches from the current end of the change log.
+    // Starts recording changes, and watches from the current end of the change log. The key only
+    // selects the shard.
     let mut watcher = Watcher {
         position: shards.retain_changes(GROUP, b"k"),
         ..Watcher::default()

@@ -84,7 +84,7 @@ impl Harness {
     fn batch(&self, spec: &BatchSpec) -> Batch {
         let BatchSpec::Commands {
             session,
-            sequence_offset: ahead,
+            sequence_offset: offset,
             unacknowledged,
             commands,
         } = spec
@@ -104,7 +104,10 @@ impl Harness {
                 .sessions
                 .get(&id)
                 .map_or(0, |session| session.sequence);
-            let sequence = last.saturating_add_signed(1 + ahead).max(1);
+            // An offset of 0 gives the session's next batch, a negative one a duplicate, and a
+            // positive one a gap. The client still awaits the replies to the `unacknowledged`
+            // batches before it.
+            let sequence = last.saturating_add_signed(1 + offset).max(1);
             Batch::in_session(id, sequence, (sequence - 1).saturating_sub(*unacknowledged))
         };
         commands.iter().fold(empty_batch, add_command)
@@ -122,7 +125,7 @@ impl Harness {
                 self.registered.push(revision);
             }
             expected.push(self.model.apply_batch(&batch, revision));
-            revision += u64::from(batch.count());
+            revision += u64::from(batch.command_count());
             batches.push(batch);
         }
         let record = self.db.log.record(&batches);
@@ -135,15 +138,15 @@ impl Harness {
         let end = self.expected.len().min(self.executed + count);
         let bytes = self.db.records[self.executed..end].concat();
         let mut results = Vec::new();
-        // Does what the storage engine does: first tries the mode that must not block
-        // (`no_slowdown`), then the mode that may read the disk. If the store is still busy, an
-        // earlier write has failed and must be retried first.
-        let inline = ApplyMode {
+        // Like the storage engine, first tries a mode that must not wait for a disk read or a write
+        // stall. Then tries one that may wait. If the store is still busy, an earlier write has
+        // failed and must be retried first.
+        let non_blocking = ApplyMode {
             wants_results: true,
             no_slowdown: true,
         };
         let mut outcome = Err(StoreError::Busy);
-        for mode in [inline, stores::WITH_RESULTS] {
+        for mode in [non_blocking, stores::WITH_RESULTS] {
             if outcome == Err(StoreError::Busy) {
                 prop_assert!(results.is_empty());
                 let store = self.db.store();

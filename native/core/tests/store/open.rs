@@ -45,6 +45,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
         term: 3,
         ..LogBuilder::default()
     };
+    // Each record advances the log's clock by 1 ms, and each command takes the next revision.
     let first = log.record(&[Batch::new().put(b"a", b"1").put(b"b", b"2")]);
     let second = log.record(&[Batch::new().put(b"a", b"3")]);
     assert_eq!(

@@ -35,6 +35,7 @@ fn a_read_snapshot_does_not_see_later_writes() {
     let mut db = TestStore::new();
     db.apply_one(Batch::new().put(b"a", b"1").put(b"b", b"2"));
     let snapshot = db.store().read_snapshot(GROUP).unwrap();
+    // `read` below returns false if it would need the disk, and `ReadTier::Memory` forbids that.
     db.apply_one(Batch::new().put(b"a", b"3").delete(b"b"));
     let mut out = b"before".to_vec();
     assert!(
@@ -100,6 +101,7 @@ fn a_read_without_values_returns_only_revisions() {
         .flatten()
         .map(|entry| entry.revision)
         .collect();
+    // The values come back empty. `None` would mean that a value did not fit in the reply.
     assert_eq!(revisions, [36, 37, 38, 39, 40]);
     assert!(
         entries
@@ -383,8 +385,9 @@ fn the_bytes_fetched_for_one_read_are_bounded() {
         "revision 0 means that the key must be requested again"
     );
     assert!(read(&keys, true).iter().all(|entry| entry.revision > 0));
-    // `read_cached_within` subtracts the bytes that it examines from the caller's budget, and
-    // returns false once a read no longer fits.
+    // `read_cached_within` reads from memory within a budget of bytes, and returns false once a
+    // read no longer fits. A stored value has a small header, so only two 1 MiB values fit in 3
+    // MiB.
     let (mut budget, mut out) = (3 << 20, Vec::new());
     let one_key_batch = encode_read_batch(&[&[39]], false);
     let mut fits = || {

@@ -53,6 +53,7 @@ fn sst_bytes(shards: &ShardedStore) -> u64 {
         shards.store().collect_garbage().unwrap();
         let store = shards.store();
         let staged = store.create_staged_state();
+        // The row of the client key `k`. The prefix 3 marks client data.
         let row = (&b"\x03k"[..], &b"\x01\0\0\0\0\0\0\0\0"[..]);
         store.add_rows(&staged, &mut [row].into_iter()).unwrap();
         store.discard_staged_state(staged);
@@ -146,7 +147,8 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     let mut shards = ShardedStore::new();
     fill(&mut shards, GROUP, "a");
     fill(&mut shards, GROUP, "h");
-    // As if a Raft snapshot had created group 2 before the split was applied here.
+    // As if a Raft snapshot had created group 2, and the replica had been removed again, all before
+    // the split is applied here.
     shards.store().remove(2, 7).unwrap();
     shards.store().finish_removal(2).unwrap();
     let before = sst_bytes(&shards);
@@ -159,13 +161,15 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     shards.crash();
     assert_eq!(shards.entries(GROUP).len(), 100);
 
-    // A snapshot at any index recreates the group, and the tombstone stays.
+    // The tombstone does not stop `install_state`: a snapshot at any index recreates the group. The
+    // tombstone stays.
     let staged = shards.store().create_staged_state();
     let applied = AppliedPosition {
         index: 3,
         term: 1,
         ..AppliedPosition::default()
     };
+    // `log_base` below says where the group's Raft log must now begin. This test does not need it.
     let range = KeyRange {
         start: b"h".to_vec(),
         ..KeyRange::default()

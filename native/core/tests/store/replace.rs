@@ -126,11 +126,12 @@ fn a_staged_state_is_invisible_until_activated_and_discarded_after_a_crash() {
     db.store().flush().unwrap();
     db.reopen();
     assert_eq!(db.get(b"key-002").unwrap().1, b"later");
+    // The staged rows survived the crash. Garbage collection deletes them, so the row count drops.
     assert_eq!(db.store().applied(GROUP).index, 2);
-    let rows = db.store().status().keys_estimate;
+    let row_count_before = db.store().status().keys_estimate;
     db.store().collect_garbage().unwrap();
     db.store().flush().unwrap();
-    assert!(db.store().status().keys_estimate < rows);
+    assert!(db.store().status().keys_estimate < row_count_before);
     // A staged state that is abandoned is deleted too.
     let staged = db.store().create_staged_state();
     add_to_staged(db.store(), &staged, &new.0);
@@ -169,11 +170,11 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
     };
     assert!(export.visit_rows(&mut collect_row).unwrap());
     assert_eq!((found, export.applied()), old);
-    let rows = db.store().status().keys_estimate;
+    let row_count_before = db.store().status().keys_estimate;
     drop((snapshot, export));
     db.store().collect_garbage().unwrap();
     db.store().flush().unwrap();
-    assert!(db.store().status().keys_estimate < rows);
+    assert!(db.store().status().keys_estimate < row_count_before);
     assert_eq!(rows_of(db.store()), new);
 }
 
@@ -203,6 +204,8 @@ fn each_step_can_be_retried_after_a_failed_write() {
         [(GROUP, b"note".to_vec())]
     );
     retry(&|| db.store().delete_log_base(GROUP));
+    // A *log base* says where the Raft log must begin after an install. The store keeps these
+    // bytes, here "note", until they are deleted.
     assert_eq!(db.store().pending_log_bases().unwrap(), []);
 }
 

@@ -55,6 +55,7 @@ fn batches_apply_in_sequence_and_once() {
         (first.status, first.first_revision, first.last_sequence),
         (0, 2, 1)
     );
+    // Status 2, a gap: the batch has 2 commands, and the last applied batch is number 1.
     assert_eq!(db.apply_one(increment(3, 0)), rejected(2, 2, 1));
     let second = db.apply_one(increment(2, 0));
     assert_eq!(
@@ -76,6 +77,7 @@ fn batches_apply_in_sequence_and_once() {
         db.apply_one(increment(3, 2)).results[0],
         CommandResult::number(3)
     );
+    // Status 3: the results of both earlier batches are now discarded.
     assert_eq!(db.apply_one(increment(2, 1)), rejected(3, 2, 3));
     assert_eq!(db.apply_one(increment(1, 0)), rejected(3, 2, 3));
 }
@@ -84,6 +86,7 @@ fn batches_apply_in_sequence_and_once() {
 fn a_duplicate_of_a_plain_batch_gets_its_original_revision() {
     let mut db = TestStore::new();
     let id = register(&mut db);
+    // These commands are plain: they return no values.
     let batch = || Batch::in_session(id, 1, 0).put(b"k", b"v").delete(b"l");
     let first = db.apply_one(batch());
     db.apply_one(Batch::new().put(b"k", b"newer"));
@@ -319,7 +322,7 @@ fn results_are_stored_even_if_the_caller_does_not_request_them() {
             .unwrap();
         decode_replies(&results)
     });
-    // The leader's first record, and the first reply in it.
+    // The leader's reply to the duplicate has both results.
     assert_eq!(duplicate_replies[0][0].1[0].results.len(), 2);
     assert_eq!(duplicate_replies[0], duplicate_replies[1]);
 }

@@ -11,8 +11,8 @@ use eraft_core::store::{AppliedPosition, CachedRead, KeyRange, StoreError};
 use crate::support::batches::{Batch, GROUP, ScanRequest};
 use crate::support::shards::ShardedStore;
 
-/// The other statuses of a reply are: 0 applied, 1 unknown session, 2 gap in the sequence numbers,
-/// 4 wrong session secret.
+/// The reply status for a key of another shard. The other statuses are 0 applied, 1 unknown
+/// session, 2 gap in the sequence numbers, and 4 wrong session secret.
 const STATUS_WRONG_SHARD: u8 = 5;
 
 fn put(keys: &[&str]) -> Batch {
@@ -311,7 +311,7 @@ fn an_invalid_split_changes_nothing() {
 }
 
 /// On a lagging node, a snapshot may create the child before the parent applies the split. The
-/// parent then only drops the child's rows.
+/// split then only drops the parent's own copy of the keys that moved.
 #[test]
 fn a_late_split_does_not_change_an_existing_child() {
     let mut shards = ShardedStore::new();
@@ -336,7 +336,7 @@ fn a_late_split_does_not_change_an_existing_child() {
             &staged,
             key_range("m", ""),
             applied,
-            /* log_base */ b"note",
+            /* log_base, a placeholder */ b"note",
         )
         .unwrap();
     assert!(shards.split(GROUP, 2, b"m").is_empty());

@@ -25,14 +25,13 @@ enum Operation {
 #[derive(Clone, Debug)]
 enum Step {
     /// `session` is `None` for a batch without a session. Otherwise it selects a registered session
-    /// and an offset from its next sequence number: 0 is the next batch, -1 a duplicate, 1 a gap.
-    /// If `system` is true, the batch gets the opposite of its group's `system` flag, which
-    /// misroutes it.
+    /// and an offset from its next sequence number: 0 is the next batch, -1 a duplicate, 1 a gap. A
+    /// `misrouted` batch gets the opposite of its group's `system` flag.
     Write {
         group: usize,
         session: Option<(usize, i64)>,
         operations: Vec<Operation>,
-        system: bool,
+        misrouted: bool,
     },
     /// Registers a client session in the selected group.
     Register(usize),
@@ -186,8 +185,8 @@ impl Harness {
         let found = self.shards.entries(group).into_iter();
         let found: BTreeMap<_, _> = found.map(|(key, revision, _)| (key, revision)).collect();
         assert_eq!(found, model.entries, "group {group}");
-        let (scope, _) = self.shards.store().key_range_and_size(group).unwrap();
-        let bounds = (scope.start, scope.end, scope.system);
+        let (key_range, _) = self.shards.store().key_range_and_size(group).unwrap();
+        let bounds = (key_range.start, key_range.end, key_range.system);
         let expected = (model.start.clone(), model.end.clone(), model.system);
         assert_eq!(bounds, expected, "group {group}");
     }
@@ -202,7 +201,7 @@ impl Harness {
                 group,
                 session,
                 operations,
-                system,
+                misrouted: system,
             } => {
                 let group = self.group(*group);
                 let model = self.models.get_mut(&group).unwrap();
@@ -287,7 +286,7 @@ impl Harness {
     fn split(&mut self, group: u32, child_id: u32, key: &Key) {
         let is_taken = child_id != group && self.models.contains_key(&child_id);
         let child_id = match is_taken {
-            // Above all ids that `step` generates.
+            // Generated child ids are below 10, so this one is unused.
             true => 10 + self.used_group_ids.len() as u32,
             false => child_id,
         };
@@ -342,7 +341,7 @@ fn step() -> impl Strategy<Value = Step> {
         prop::bool::weighted(0.05),
     );
     prop_oneof![
-        20 => write.prop_map(|(group, session, operations, system)| Step::Write { group, session, operations, system }),
+        20 => write.prop_map(|(group, session, operations, system)| Step::Write { group, session, operations, misrouted }),
         2 => (0usize..6).prop_map(Step::Register),
         3 => (0usize..6, 1u32..7, bound()).prop_map(|(selector, child_id, key)| Step::Split(selector, child_id, key)),
         4 => (0usize..6).prop_map(Step::Apply),

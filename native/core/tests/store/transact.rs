@@ -11,8 +11,8 @@
 use crate::support::batches::{Batch, CommandResult, Entry};
 use crate::support::stores::TestStore;
 
-/// The result for the failed condition at index `position`. `entry` is the current revision and
-/// value of its key.
+/// Returns the result for a failed condition. In such a result, `count` holds the condition's
+/// index. `entry` is the current revision and value of its key.
 fn failed_condition(position: u16, entry: Option<Entry>) -> CommandResult {
     CommandResult {
         status: 1,
@@ -117,6 +117,8 @@ fn operations_of_a_transaction_see_each_other_and_share_a_revision() {
 #[test]
 fn a_failing_operation_undoes_the_whole_transaction() {
     let mut db = TestStore::new();
+    // Below, each append returns the value's new length, and the transaction fails at its operation
+    // 4.
     db.apply_one(Batch::new().put(b"s", b"text").append(b"t", b"12"));
     let batch = Batch::new()
         .append(b"t", b"34")

@@ -43,7 +43,8 @@ impl ShardedStore {
     }
 
     /// Raises the group's next revision to the highest of all groups, as a leader does before an
-    /// import or a resolve.
+    /// import or a resolve. Each command takes the next revision of its group, and a key's revision
+    /// must keep growing when another group writes it.
     fn raise_revision(&mut self, group: u32) {
         let highest = self
             .logs
@@ -88,8 +89,8 @@ impl ShardedStore {
     }
 
     /// Fetches chunk `chunk_index` of the write set from the coordinator, and resolves it on
-    /// `group`, to which `key` routes it. Returns the payload of the resolve step, or `None` if a
-    /// step was rejected.
+    /// `group`. `key` must be in that group's range. Returns the payload of the resolve step, or
+    /// `None` if a step was rejected.
     fn decide_and_resolve(
         &mut self,
         lock_id: &[u8],
@@ -148,8 +149,8 @@ fn a_locked_key_is_writable_only_on_the_coordinator_across_restarts_and_splits()
         assert_eq!(shards.cross_shard_command(INCREMENT, key, b"", 1), 0);
         shards.reopen();
     }
-    // The split moves the locked key "c" to group 3. Resolving on the participant then returns "b",
-    // the key at which the rest of the lock continues.
+    // One lock covers "a" and "c". The split at "b" moves "c" to group 3. The participant resolves
+    // its own part and returns "b", where the next group's range starts.
     shards.split(PARTICIPANT, 3, b"b");
     assert_eq!(
         shards
@@ -180,8 +181,8 @@ fn a_locked_key_is_writable_only_on_the_coordinator_across_restarts_and_splits()
 fn an_import_requires_the_current_term_and_a_later_revision() {
     let shards = &mut two_shards();
     let payload = &shards.prepare(b"a").unwrap();
-    // Rejected, because the coordinator's revision is not yet above that of the prepare. This
-    // command itself raises it enough for the next attempts.
+    // Rejected, because the coordinator's revision is not yet above that of the prepare. Even a
+    // rejected command takes a revision, which is enough for the next attempts.
     assert_eq!(shards.txn_step(COORDINATOR, IMPORT, b"", payload, 1), None);
     shards.logs.get_mut(&COORDINATOR).unwrap().builder.term = 2;
     assert_eq!(
@@ -240,7 +241,8 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
     shards.advance_time(PARTICIPANT, 50);
     shards.expire_due_keys(PARTICIPANT);
     shards.decide_and_resolve(lock_id, 0, PARTICIPANT, b"a");
-    // "b" was due while it was locked, which postponed its expiry by 250 ms. So it is deleted last.
+    // "b" was due while it was locked. The store retries such an expiry after 250 ms, so "b" is
+    // deleted last.
     let changes_after = |ms| {
         shards.advance_time(PARTICIPANT, ms);
         shards.expire_due_keys(PARTICIPANT);
@@ -262,6 +264,8 @@ fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
     let (store, target) = (merged.store(), merged.store().create_staged_state());
     for &(group, shards) in groups {
         let mut export = shards.store().export(group).unwrap();
+        // The rows of each group are staged so that its client keys end up in `target`. The last
+        // argument keeps the client sessions of the participant only.
         let staged = store
             .stage_shard_for_merge(&target, export.key_range(), group == PARTICIPANT)
             .unwrap();
@@ -277,6 +281,7 @@ fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
                 group,
                 &staged,
                 export.key_range().clone(),
+                // The empty last argument leaves out the point at which the Raft log must begin.
                 export.applied(),
                 &[],
             )

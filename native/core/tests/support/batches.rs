@@ -8,7 +8,7 @@ use flatbuffers::FlatBufferBuilder;
 
 pub use super::replies::*;
 
-/// The log time at index 0. Each record advances it by one millisecond.
+/// Each log record carries a timestamp, its *log time*. Record n has `START_TIME + n`, in ms.
 pub const START_TIME: u64 = 1_000;
 /// The Raft group that tests use by default.
 pub const GROUP: u32 = 1;
@@ -17,7 +17,7 @@ pub const GROUP: u32 = 1;
 pub const SECRET: u64 = 0x0807_0605_0403_0201;
 
 /// A builder for a `CommandBatch`. It does not validate, so it can build batches that the store
-/// rejects.
+/// rejects. With `system`, the batch addresses cluster metadata instead of client keys.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// The session that deduplicates retried batches, or 0 for none.
@@ -113,6 +113,7 @@ impl Batch {
     }
 
     /// Adds a command that deletes up to `limit` keys in `[first, end)`, or all if `limit` is -1.
+    /// With `from_end`, it deletes the highest keys first.
     pub fn delete_range(self, first: &[u8], end: &[u8], limit: i64, from_end: bool) -> Batch {
         let flags = if from_end { flag::FROM_END } else { 0 };
         self.command(kind::DELETE_RANGE, flags, 0, first, end, limit)
@@ -157,9 +158,9 @@ impl Batch {
         builder.finished_data().to_vec()
     }
 
-    /// Returns the number of revisions that the batch uses. Each command uses one, and a
-    /// transaction counts as one command.
-    pub fn count(&self) -> u32 {
+    /// Returns the number of commands, counting a transaction as one. Each command uses one
+    /// *revision*, the next value of the group's command counter.
+    pub fn command_count(&self) -> u32 {
         let mut remaining_parts = 0;
         let mut count = 0;
         for header in &self.headers {
@@ -202,7 +203,7 @@ impl LogBuilder {
         for batch in batches {
             push_batch(&mut payload, &batch.encode());
         }
-        let count = batches.iter().map(Batch::count).sum();
+        let count = batches.iter().map(Batch::command_count).sum();
         self.raw_record(KIND_COMMANDS, &payload, count)
     }
 
@@ -244,7 +245,8 @@ pub fn encode_read_batch(keys: &[&[u8]], omit_values: bool) -> Vec<u8> {
     builder.finished_data().to_vec()
 }
 
-/// A builder for a scan request. By default it scans all keys in ascending order.
+/// A builder for a scan request. By default it scans all client keys in ascending order. With
+/// `system`, it scans cluster metadata instead.
 #[derive(Clone, Debug)]
 pub struct ScanRequest {
     pub first: Vec<u8>,

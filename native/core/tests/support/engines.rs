@@ -26,15 +26,19 @@ pub fn options(dir: &Path, memory: Option<&str>) -> Options {
     Options {
         dir: dir.to_path_buf(),
         node_id: 1,
+        // 0 derives the data directory's id from `entropy`.
         directory_id: 0,
+        // Only nodes with the same bootstrap id can form a cluster.
         bootstrap_id: Some([7; 16]),
         entropy: [3; 32],
         stepped: true,
         memory_disk: memory.map(str::to_owned),
         must_exist: false,
+        // Do not record each start. Peers use that record to detect a rolled-back directory.
         track_incarnations: false,
         repair: false,
         segment_bytes: 64 * 1024,
+        // The WAL's cache of recent entries.
         tail_bytes: 64 * 1024,
         frame_bytes_max: 16 * 1024,
         direct_io: false,
@@ -43,10 +47,12 @@ pub fn options(dir: &Path, memory: Option<&str>) -> Options {
         memtable_bytes: 4 * MIB,
         compression: Compression::None,
         read_threads: 1,
+        // RocksDB writes up to this size run on the calling thread.
         inline_bytes_max: 4096,
         queue_bytes_max: MIB as u64,
         results_bytes_max: MIB,
         responses_bytes_max: MIB,
+        // RocksDB is flushed each time this many bytes of entries have been applied.
         flush_log_bytes: MIB as u64,
         read_snapshots_max: 8,
         read_snapshot_idle_ms: 1_000,
@@ -172,7 +178,7 @@ pub fn read(handle: &EngineHandle, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) 
     // 9 is an arbitrary tag, which the response must echo.
     let outcome = handle.read(
         GROUP,
-        &frame(9, &encode_read_batch(keys, /* no_values */ false)),
+        &frame(9, &encode_read_batch(keys, /* omit_values */ false)),
         &mut buffer,
     );
     let Ok(ReadOutcome::Written(bytes)) = outcome else {

@@ -38,6 +38,7 @@ pub fn leader(name: &str) -> (EngineHandle, LogBuilder) {
     let session = submit_and_apply(&handle, &mut log, &[Batch::register()])[0].first_revision;
     // A session's id is the revision of the command that registered it.
     assert_eq!(session, 18);
+    // The last argument of `in_session` is 0, because the client has acknowledged no reply yet.
     for sequence in 1..=2 {
         submit_and_apply(
             &handle,

@@ -1,9 +1,10 @@
 //! A simple, unoptimized implementation of the key-value state machine. The tests compare the real
 //! store with it. proto/command.fbs specifies the commands and their results.
 //!
-//! Each command gets a revision, a number that increases by one per command. The status of a
-//! command is 0 for success, 1 if a condition failed, 2 if the value is not a number, and 3 if a
-//! limit was exceeded.
+//! Each command gets a revision, a number that increases by one per command. A transaction counts
+//! as one command. The status of a command is 0 for success, 1 if a condition failed, 2 if the
+//! value is not a number, and 3 if a limit was exceeded. The status of a whole batch has its own
+//! codes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -54,7 +55,7 @@ impl Model {
         let success = Reply {
             status: 0,
             first_revision: revision,
-            count: batch.count(),
+            count: batch.command_count(),
             last_sequence: 0,
             results: vec![],
         };
@@ -140,6 +141,7 @@ impl Model {
                 _ => {
                     let previous_entry = entry(&self.entries, &command.key);
                     let mut result = execute_operation(&mut self.entries, command, revision);
+                    // `PREVIOUS` asks for the entry that the key had before the command.
                     result.entry = previous_entry.filter(|_| command.flags & flag::PREVIOUS != 0);
                     results.push(result);
                 }

@@ -20,8 +20,9 @@ pub struct Reply {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandResult {
     pub status: u8,
-    /// For a failed transaction, the number of failed conditions that follow as separate results.
-    /// For a failed condition, its index among the conditions.
+    /// Has two uses. In the result of a failed transaction, it is the number of conditions that
+    /// failed. Each of those follows as a separate result, in which this field is the condition's
+    /// index.
     pub count: u16,
     /// The numeric result, such as the new value after an increment.
     pub number: i64,

@@ -150,6 +150,7 @@ impl ShardedStore {
                 "no split recreates the groups {waiting:?}"
             );
         }
+        // Discards the children that the replay created again. They already have logs.
         self.store().take_split_children();
     }
 

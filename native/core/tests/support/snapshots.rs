@@ -127,7 +127,7 @@ pub fn fill(handle: &EngineHandle, log: &mut LogBuilder, first: u64, entries: u6
     run_until_idle(handle);
 }
 
-/// Returns the response with `tag`, or the engine failure that prevented it.
+/// Like `expect_ok`, but returns an error response or an engine failure as `Err`.
 pub fn try_await_response(handle: &EngineHandle, tag: u32) -> Result<Vec<u8>, EngineError> {
     // A task that hit resource exhaustion, such as a full disk, pauses and resumes when the engine
     // is stepped again. So run the engine until it is idle several times.

@@ -113,6 +113,8 @@ impl SplitScenario {
         // After a restart, the record may already be in the log.
         if handle.durable_log(group)?.last_index < index {
             handle.submit(record, /* hard_states */ Vec::new())?;
+            // `submit` only queues the record. This wakes the WAL thread, if the engine has
+            // threads.
             handle.start_wal_write()?;
             run_until_idle(handle);
             if let Some(failure) = handle.failure() {

@@ -1,5 +1,5 @@
-//! Helpers for tests of expiry, locks and watches. Expiry uses log time, a clock that is stored in
-//! the Raft log. In these tests, each log record advances it by one millisecond.
+//! Helpers for tests of expiry and watches. Expiry uses log time, a clock that is stored in the
+//! Raft log. In these tests, each log record advances it by one millisecond.
 
 use eraft_core::command::{kind, parse_batch};
 use eraft_core::generated::command::eraft::command as fbs;
@@ -16,8 +16,9 @@ impl Batch {
         self.command(kind::PUT, 0, 0, key, value, duration_ms)
     }
 
-    /// Adds a command that has a key and a numeric argument but no value, such as `TOUCH`, whose
-    /// argument is a TTL in ms. `EXPIRE` and `RETAIN_CHANGES` take 0.
+    /// Adds a command that has a key and a number but no value. `TOUCH` sets the key's TTL to
+    /// `number` ms. `EXPIRE` deletes the key if its TTL has run out. It takes 0, as does
+    /// `RETAIN_CHANGES`.
     pub fn key_command(self, kind: u8, key: &[u8], number: i64) -> Batch {
         self.command(kind, 0, 0, key, b"", number)
     }

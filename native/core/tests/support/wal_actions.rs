@@ -30,18 +30,19 @@ pub enum Action {
         group: u32,
         bytes: usize,
     },
-    /// Submits records, hard states and a configuration of several groups in one batch.
+    /// Submits log entries, hard states and a configuration of several groups in one batch. `bytes`
+    /// sets the payload size of the entries.
     Mixed {
         bytes: usize,
     },
     /// Compacts the log up to `back` entries before the last durable one.
-    Truncate {
+    Compact {
         group: u32,
         back: u64,
     },
-    /// Makes the log start after a new base, as a snapshot installation does. The base is at the
-    /// last index plus `offset`. If `keep` is set and an entry exists there, the base takes that
-    /// entry's term, so the later entries are kept.
+    /// Makes the log start after a snapshot's index, which is the last index plus `offset`. As in
+    /// Raft, later entries are kept only if the log has the snapshot's term at that index. `keep`
+    /// chooses a matching term, if an entry exists there.
     Rebase {
         group: u32,
         offset: i64,
@@ -51,7 +52,7 @@ pub enum Action {
     Forget {
         group: u32,
     },
-    /// Performs `count` units of the WAL's background work, such as writing and syncing one frame.
+    /// Performs `count` units of the WAL's background work, such as one write and its sync.
     Step {
         count: u8,
     },
@@ -92,7 +93,7 @@ impl Prng {
     }
 
     /// Like `action_or_rebase`, but occasionally returns a `Forget`.
-    pub fn action_or_rebase_or_forget(&mut self) -> Action {
+    pub fn action_including_removals(&mut self) -> Action {
         if self.below(12) > 0 {
             return self.action_or_rebase();
         }
@@ -135,7 +136,7 @@ impl Prng {
             10 => Action::Mixed {
                 bytes: self.below(200) as usize,
             },
-            11 => Action::Truncate {
+            11 => Action::Compact {
                 group,
                 back: self.below(15),
             },

@@ -47,7 +47,7 @@ impl RecordedWal {
             model.push(record_view);
             self.history.push(model.clone());
         }
-        model.apply_items(&batch);
+        model.apply_hard_states_and_confs(&batch);
         self.history.push(model);
         let seq = wal.submit(batch).unwrap();
         step_until_durable(wal, seq);
@@ -66,6 +66,7 @@ pub fn readable_records(corrupted: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
     let mut found = BTreeSet::new();
     for frame in frames {
         let name = frame.file.file_name().unwrap().to_str().unwrap();
+        // A frame has a header, then *items* such as hard states, then the records, and a trailer.
         let start =
             frame.bytes.start as usize + FRAME_HEADER_BYTES + frame.header.items_bytes as usize;
         let end = frame.bytes.end as usize - FRAME_TRAILER_BYTES;
@@ -75,9 +76,12 @@ pub fn readable_records(corrupted: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
     found
 }
 
-/// Returns true if the recovered group equals `model`, ignoring the vote. An empty recovered log is
-/// also accepted if it ends at or before the group's compacted index. If `model` reaches that far,
-/// this requires a rewrite, and that one of the model's later entries is not in `readable`.
+/// Returns true if the recovered group equals `model`, ignoring the vote.
+///
+/// An empty recovered log also matches if it ends at or before the group's compacted index, and one
+/// of these holds:
+/// - `model` ends before the recovered log does.
+/// - Records were rewritten, and `model` has a later entry that is not in `readable`.
 fn matches_recovered_group(
     recorded: &RecordedWal,
     readable: &BTreeSet<Vec<u8>>,
@@ -92,13 +96,13 @@ fn matches_recovered_group(
     if state.last_index == state.compacted_index && may_be_empty {
         return state.last_index <= recorded.compacted.get(&state.group).copied().unwrap_or(0);
     }
-    let last = model.position_at(state.last_index).unwrap_or_default();
+    let last = model.base_at(state.last_index).unwrap_or_default();
     let kept = model.entries.get(state.compacted_index as usize..);
     // Besides its index, the end of a log has a log time (for key expiry) and the next key-value
     // revision.
     let (from, position) = (state.compacted_index + 1, (last.time, last.next_revision));
     state.last_index == model.entries.len() as u64
-        && state.compacted_index >= model.floor
+        && state.compacted_index >= model.last_rebase_index
         && position == (state.last_time, state.next_revision)
         && state.hard_state.commit >= model.hard_state.commit
         && state.hard_state.commit <= model.hard_state.commit.max(state.compacted_index)
@@ -109,8 +113,10 @@ fn matches_recovered_group(
 }
 
 /// Checks the state recovered from a corrupted disk against the WAL's history. `readable` holds the
-/// records before the corruption. Returns `None` if nothing was lost, and otherwise whether
-/// recovery knows the extent of the loss for every group.
+/// records before the corruption.
+///
+/// Returns `None` if nothing was lost. Returns `Some(true)` if recovery knows the exact extent of
+/// the loss for every group, and `Some(false)` if it does not.
 pub fn check_recovery(
     recorded: &RecordedWal,
     readable: &BTreeSet<Vec<u8>>,
@@ -122,7 +128,7 @@ pub fn check_recovery(
             .latest()
             .matches(wal, states)
             .unwrap_or_else(|reason| panic!("{context}: {reason}"));
-        assert!(recorded.latest().has_votes(states), "{context}");
+        assert!(recorded.latest().votes_match(states), "{context}");
         return None;
     }
     let empty = ModelGroup::default();
@@ -135,7 +141,7 @@ pub fn check_recovery(
     let matching_model = matching_model.unwrap_or_else(|| {
         panic!("{context}: the recovered state matches no past state: {states:?}")
     });
-    let mut all_known = true;
+    let mut all_exact = true;
     for group_id in GROUPS {
         let state = states.iter().find(|state| state.group == group_id);
         let state = state
@@ -169,8 +175,8 @@ pub fn check_recovery(
             corruption.highest_index >= state.last_index,
             "{context}: {corruption:?}"
         );
-        // `is_exact` means that the group cannot have acknowledged or voted beyond the reported
-        // values.
+        // `damage` has the highest index, term and vote that recovery found anywhere in the files.
+        // `is_exact` means that the group cannot have acknowledged or voted beyond them.
         if corruption.is_exact {
             assert_eq!(found, term_and_vote(newest), "{context}: {corruption:?}");
             assert!(
@@ -178,9 +184,9 @@ pub fn check_recovery(
                 "{context}: {corruption:?}"
             );
         }
-        all_known &= corruption.is_exact;
+        all_exact &= corruption.is_exact;
     }
-    Some(all_known)
+    Some(all_exact)
 }
 
 /// Asserts that every segment is unchanged, either in place or renamed to a `.damaged` file.
@@ -202,7 +208,7 @@ pub fn assert_segments_preserved(
     }
 }
 
-pub fn without_corruption(states: &[GroupState]) -> Vec<GroupState> {
+pub fn with_damage_cleared(states: &[GroupState]) -> Vec<GroupState> {
     let mut states = states.to_vec();
     states.iter_mut().for_each(|state| state.damage = None);
     states
@@ -272,7 +278,7 @@ pub fn check_repair(
     );
     // Group 1 has new entries, so only the other groups are compared.
     let drop_group_1 = |states: &mut Vec<GroupState>| states.retain(|state| state.group > 1);
-    let mut states = without_corruption(&states);
+    let mut states = with_damage_cleared(&states);
     drop_group_1(&mut states);
     drop_group_1(&mut repaired);
     assert_eq!(repaired, states, "{context}");

@@ -1,12 +1,9 @@
-//! Runs actions on a WAL, crashes it, and checks the recovered state against a model.
-//!
-//! The recovered state must contain everything that was acknowledged (reported as durable), and
-//! must be a record-by-record prefix of what was submitted. A record is one encoded log entry.
-//! Votes may be newer than that prefix, because the WAL writes them before queued records.
-//!
-//! A group's *base* is the last entry that a snapshot covers, and a *rebase* makes the log start
-//! after it. The model's *floor* is the index of the latest base. To *truncate* is to compact a
-//! prefix of the log.
+//! Runs actions on a WAL, crashes it, and checks the recovered state against a model. The recovered
+//! state must contain everything that was reported as durable, or *acknowledged*. It must be a
+//! record-by-record prefix of what was submitted. A record is one encoded log entry. Votes may be
+//! newer than that prefix, because the WAL writes them before queued records. A group's *base* is
+//! the last entry that a snapshot covers, and a *rebase* makes the log start after it. The model's
+//! *floor* is the index of the latest base.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,7 +29,7 @@ pub struct WalDriver {
     /// The last position in `history` whose votes are acknowledged.
     acked_votes_position: usize,
     /// For each group, the highest index up to which compaction was requested.
-    truncated_up_to: BTreeMap<u32, u64>,
+    compacted_up_to: BTreeMap<u32, u64>,
     /// Differs for each `open`, so that the WAL can tell new data from stale bytes in a reused
     /// file.
     salt: u64,
@@ -47,7 +44,7 @@ impl WalDriver {
             pending_seqs: VecDeque::new(),
             pending_vote_seqs: VecDeque::new(),
             acked_votes_position: 0,
-            truncated_up_to: BTreeMap::new(),
+            compacted_up_to: BTreeMap::new(),
             salt: 0,
         }
     }
@@ -72,8 +69,11 @@ impl WalDriver {
     fn find_recovered_model(&self, wal: &Wal, states: &[GroupState]) -> Model {
         let mut reasons = Vec::new();
         for state in states {
-            let floors = self.history.iter().map(|model| model.floor(state.group));
-            let truncated = self.truncated_up_to.get(&state.group).copied();
+            let floors = self
+                .history
+                .iter()
+                .map(|model| model.latest_base_index(state.group));
+            let truncated = self.compacted_up_to.get(&state.group).copied();
             let truncated = truncated.max(floors.max()).unwrap_or(0);
             assert!(
                 state.compacted_index <= truncated,
@@ -90,7 +90,7 @@ impl WalDriver {
                 .iter()
                 .skip(position.max(self.acked_votes_position));
             let vote_model = later_models
-                .find(|model| model.has_votes(states))
+                .find(|model| model.votes_match(states))
                 .expect("the recovered votes are not older than the acknowledged ones");
             let mut model = model.clone();
             for (group, state) in &vote_model.groups {
@@ -174,7 +174,8 @@ impl WalDriver {
             model.push(record_view);
             models.push(model.clone());
         }
-        model.apply_items(&batch);
+        // The items of a batch are its hard states and configurations.
+        model.apply_hard_states_and_confs(&batch);
         models.push(model);
         let seq = self.wal.as_ref().expect("open").submit(batch)?;
         self.history.extend(models);
@@ -253,10 +254,10 @@ impl WalDriver {
                 })?;
             }
             Action::Mixed { bytes } => self.submit_mixed_batch(bytes)?,
-            Action::Truncate { group, back } => {
+            Action::Compact { group, back } => {
                 let index = self.durable_last(group).saturating_sub(back);
-                let truncated = self.truncated_up_to.entry(group).or_default();
-                *truncated = index.max(*truncated);
+                let compacted = self.compacted_up_to.entry(group).or_default();
+                *compacted = index.max(*compacted);
                 self.wal.as_ref().expect("open").compact(group, index);
             }
             Action::Rebase {
@@ -264,7 +265,7 @@ impl WalDriver {
                 offset,
                 keep,
             } => self.rebase(group, offset, keep)?,
-            Action::Forget { group } => self.forget(group)?,
+            Action::Forget { group } => self.remove_group(group)?,
             Action::Step { count } => {
                 (0..count).for_each(|_| _ = self.wal.as_ref().expect("open").step())
             }
@@ -309,14 +310,14 @@ impl WalDriver {
             .expect("the third recovery succeeds");
     }
 
-    /// Replaces a suffix of the log with entries of a new term. Truncated and committed entries are
+    /// Replaces a suffix of the log with entries of a new term. Compacted and committed entries are
     /// never replaced.
     fn replace(&mut self, group: u32, back: u64, count: u64) -> Result<(), WalError> {
-        let truncated = self.truncated_up_to.get(&group).copied().unwrap_or(0);
+        let compacted = self.compacted_up_to.get(&group).copied().unwrap_or(0);
         let commit = self.hard_state(group).commit;
-        let truncated = truncated.max(self.latest().floor(group));
+        let compacted = compacted.max(self.latest().latest_base_index(group));
         let first = (self.latest().last(group) + 1).saturating_sub(back);
-        let first = first.max(truncated.max(commit) + 1);
+        let first = first.max(compacted.max(commit) + 1);
         self.submit(self.next_vote_batch(group))?;
         self.submit(self.records_batch(group, first, count, 40))
     }
@@ -324,18 +325,18 @@ impl WalDriver {
     /// Performs `Action::Rebase`. The new base is `offset` entries from the end of the log. With
     /// `keep`, it matches the entry at that index, if any, so the later entries are kept.
     fn rebase(&mut self, group: u32, offset: i64, keep: bool) -> Result<(), WalError> {
-        let truncated = self.truncated_up_to.get(&group).copied().unwrap_or(0);
-        let floor = truncated.max(self.latest().floor(group)).max(1);
+        let compacted = self.compacted_up_to.get(&group).copied().unwrap_or(0);
+        let lowest_index = compacted.max(self.latest().latest_base_index(group)).max(1);
         let index = self.latest().last(group).saturating_add_signed(offset);
         let model_group = self.latest().groups.get(&group);
         let existing =
-            model_group.and_then(|model_group| model_group.position_at(index.max(floor)));
+            model_group.and_then(|model_group| model_group.base_at(index.max(lowest_index)));
         let base = match existing.filter(|_| keep) {
             Some(existing) => existing,
             None => {
                 // A term newer than that of every stored entry makes the base conflict with the
                 // log.
-                let index = index.max(floor.max(self.hard_state(group).commit) + 1);
+                let index = index.max(lowest_index.max(self.hard_state(group).commit) + 1);
                 self.submit(self.next_vote_batch(group))?;
                 let term = self.term(group);
                 // The same formulas as in `wals::header`, where each entry uses two revisions.
@@ -366,9 +367,9 @@ impl WalDriver {
         Ok(())
     }
 
-    /// Removes the group while another group keeps writing. Waits until the removal is durable,
-    /// because the WAL accepts no submissions for the group before then.
-    fn forget(&mut self, group: u32) -> Result<(), WalError> {
+    /// Performs `Action::Forget`: removes the group while another group keeps writing. Waits until
+    /// the removal is durable, because the WAL accepts no submissions for the group before then.
+    fn remove_group(&mut self, group: u32) -> Result<(), WalError> {
         let mut model = self.latest().clone();
         model.groups.remove(&group);
         let seq = self.wal.as_ref().expect("open").remove_group(group)?;
@@ -385,7 +386,7 @@ impl WalDriver {
                 return wal.failure().map_or(Ok(()), Err);
             }
         }
-        self.truncated_up_to.remove(&group);
+        self.compacted_up_to.remove(&group);
         Ok(())
     }
 

@@ -18,6 +18,7 @@ pub const SEGMENT_BYTES: u64 = 8192;
 pub fn options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: SEGMENT_BYTES,
+        // All segments have the full size, instead of starting small and growing.
         segment_bytes_first: None,
         growth_threshold_bytes: 0,
         tail_bytes: 2048,
@@ -123,8 +124,8 @@ pub struct ModelGroup {
     pub entries: Vec<Arc<[u8]>>,
     /// The base of the last rebase that discarded the whole log.
     pub base: Base,
-    /// The base index of the last rebase, whether or not it kept the later entries.
-    pub floor: u64,
+    /// The index of the latest base, whether or not its rebase kept the later entries.
+    pub last_rebase_index: u64,
     pub hard_state: HardState,
     /// The log index and the encoding of the Raft configuration.
     pub conf: Option<(u64, Vec<u8>)>,
@@ -141,7 +142,7 @@ impl Model {
         for record_view in record::records(&batch.records).map(Result::unwrap) {
             self.push(record_view);
         }
-        self.apply_items(batch);
+        self.apply_hard_states_and_confs(batch);
     }
 
     /// Appends a record, after dropping any entries at or after its index.
@@ -153,7 +154,7 @@ impl Model {
     }
 
     /// Applies everything in `batch` except its records.
-    pub fn apply_items(&mut self, batch: &Batch) {
+    pub fn apply_hard_states_and_confs(&mut self, batch: &Batch) {
         for &(group, hard_state) in &batch.hard_states {
             self.groups.entry(group).or_default().hard_state = hard_state;
         }
@@ -166,7 +167,7 @@ impl Model {
     pub fn rebase(&mut self, group: u32, base: Base, conf: Option<(u64, Vec<u8>)>) {
         let group = self.groups.entry(group).or_default();
         let keeps_suffix = group
-            .position_at(base.index)
+            .base_at(base.index)
             .is_some_and(|position| position.term == base.term);
         if !keeps_suffix {
             group.entries = vec![Arc::default(); base.index as usize];
@@ -176,12 +177,14 @@ impl Model {
         if let Some(conf) = conf.filter(|conf| !keeps_suffix || is_newer(conf)) {
             group.conf = Some(conf);
         }
-        group.floor = base.index;
+        group.last_rebase_index = base.index;
         group.hard_state.commit = group.hard_state.commit.max(base.index);
     }
 
-    pub fn floor(&self, group: u32) -> u64 {
-        self.groups.get(&group).map_or(0, |group| group.floor)
+    pub fn latest_base_index(&self, group: u32) -> u64 {
+        self.groups
+            .get(&group)
+            .map_or(0, |group| group.last_rebase_index)
     }
 
     /// Returns the group's last log index.
@@ -192,7 +195,7 @@ impl Model {
     }
 
     /// Returns true if `states` have exactly the terms and votes of this model.
-    pub fn has_votes(&self, states: &[GroupState]) -> bool {
+    pub fn votes_match(&self, states: &[GroupState]) -> bool {
         let vote = |state: HardState| (state.term, state.vote);
         let found = |group: &u32| {
             let state = states.iter().find(|state| state.group == *group);
@@ -229,7 +232,7 @@ impl Model {
 
 impl ModelGroup {
     /// Returns the entry at `index` as a `Base`, or `None` if the entry is absent.
-    pub fn position_at(&self, index: u64) -> Option<Base> {
+    pub fn base_at(&self, index: u64) -> Option<Base> {
         if index == self.base.index {
             return Some(self.base).filter(|base| base.index > 0);
         }
@@ -252,7 +255,7 @@ impl ModelGroup {
         {
             return mismatch("wrong last index");
         }
-        if state.compacted_index < self.floor {
+        if state.compacted_index < self.last_rebase_index {
             return mismatch("the log begins before its base");
         }
         let kept = &self.entries[state.compacted_index as usize..];
@@ -260,11 +263,10 @@ impl ModelGroup {
         if state.sizes != sizes || state.term_runs != term_runs(kept, state.compacted_index + 1) {
             return mismatch("wrong sizes or terms");
         }
-        let last = self.position_at(state.last_index).unwrap_or_default();
+        let last = self.base_at(state.last_index).unwrap_or_default();
         let position = (last.time, last.next_revision);
-        // After a rebase has discarded the log, only the term of the base itself is known.
         let term = self
-            .position_at(state.compacted_index)
+            .base_at(state.compacted_index)
             .map(|position| position.term);
         if position != (state.last_time, state.next_revision)
             || term.unwrap_or_default() != state.compacted_term

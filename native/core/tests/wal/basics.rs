@@ -41,6 +41,7 @@ fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
     let seq = wal.submit(batch).unwrap();
     assert_eq!(wal.durable_seq(), seq - 1);
     run_until_idle(&wal);
+    // `durable_votes_seq` covers only terms and votes, which can be written ahead of records.
     assert_eq!((wal.durable_seq(), wal.durable_votes_seq()), (seq, seq));
     wal.close().unwrap();
     assert_eq!(wal.submit(entries(1, 4..=4, 2)), Err(WalError::Closed));
@@ -283,6 +284,7 @@ fn an_invalid_batch_is_rejected_entirely() {
             ..Batch::default()
         },
         Batch {
+            // Larger than half a segment.
             records: entry(1, 6, 3, 5000),
             ..Batch::default()
         },
@@ -291,6 +293,7 @@ fn an_invalid_batch_is_rejected_entirely() {
         hard_state(1, 3, 1, 4),
         with_hard_states(entries(1, 6..=6, 3), hard_state(1, 3, 2, 7)),
         Batch {
+            // The state of all groups must fit into an eighth of a segment.
             confs: vec![(1, 1, vec![0; 1024])],
             ..Batch::default()
         },
@@ -391,6 +394,7 @@ fn an_idle_wal_writes_its_sync_mark_only_once() {
     let syncs = wal.status().sync_count;
     assert!(!wal.step() && !wal.step());
     assert_eq!(wal.status().sync_count, syncs);
+    // The histogram of sync durations counts every sync, and no sync is in progress.
     assert_eq!(wal.status().sync_buckets.iter().sum::<u64>(), syncs);
     assert_eq!(wal.status().sync_pending_micros, 0);
     assert_eq!(wal.status().queued_bytes, 0);

@@ -13,8 +13,9 @@ use eraft_core::wal::*;
 
 use crate::support::wals::*;
 
-/// Returns a WAL with three groups in several segments, some of them recycled. It was closed
-/// cleanly, so a sync mark follows its last frame.
+/// Returns a WAL with three groups in several segments, some of them recycled. A segment is a
+/// series of *frames*, each of which is one write. The WAL was closed cleanly, so a sync mark
+/// follows its last frame.
 fn small_wal() -> (MemoryFileSystem, Model) {
     let fs = MemoryFileSystem::new();
     let mut model = Model::default();
@@ -34,8 +35,10 @@ fn small_wal() -> (MemoryFileSystem, Model) {
     }
     submit(entries(2, 1..=4, 3));
     submit(entries(2, 3..=5, 4));
+    // Group, term, vote and commit index.
     submit(hard_state(2, 5, 2, 4));
     submit(Batch {
+        // Group, log index and encoded configuration.
         confs: vec![(1, 9, b"configuration".to_vec())],
         ..Batch::default()
     });
@@ -79,7 +82,7 @@ fn opens_intact(fs: &MemoryFileSystem, model: &Model, context: &str) -> bool {
             model
                 .matches(&wal, &groups)
                 .unwrap_or_else(|reason| panic!("{context}: {reason}"));
-            assert!(model.has_votes(&groups), "{context}: {groups:?}");
+            assert!(model.votes_match(&groups), "{context}: {groups:?}");
             true
         }
         Err(WalError::Corrupted { file, .. }) => {
@@ -208,6 +211,7 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
     drop(wal);
     let (path, _) = segment_files(&fs).remove(0);
     let bytes = eraft_core::sys::read_file(&fs, &path).unwrap();
+    // Group, index, term and payload size.
     let record = entry(1, 7, 4, 100);
     let record_offset = bytes
         .windows(record.len())

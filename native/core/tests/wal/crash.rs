@@ -76,12 +76,14 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
                 );
             }
             // Restart the process, cut the power, and check that the WAL still accepts writes.
+            // `clean_copy` makes all unsynced writes durable.
             driver
                 .restart(fs.clean_copy())
                 .unwrap_or_else(|error| panic!("{operation}: {error}"));
             driver
                 .perform(&Action::PowerLoss { seed: operation })
                 .unwrap();
+            // Submits records, hard states and a configuration in one batch.
             driver.perform(&Action::Mixed { bytes: 10 }).unwrap();
         }
     }
@@ -132,6 +134,7 @@ fn any_action() -> impl Strategy<Value = Action> {
     prop_oneof![
         8 => any::<u64>().prop_map(|seed| Prng(seed).action()),
         1 => any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
+        // Restarts without closing the WAL. Unsynced writes stay in the page cache.
         1 => Just(Action::Kill),
         1 => Just(Action::Reopen),
     ]

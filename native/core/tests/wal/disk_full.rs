@@ -43,6 +43,7 @@ fn writes_wait_until_space_returns() {
         160 * 200,
         "queued records are readable too"
     );
+    // `read_tail` reads only from memory. It takes (group, from, to, bytes_max, out).
     let mut out = Vec::new();
     assert!(matches!(
         wal.read_tail(1, 200, 200, 1, &mut out),
@@ -56,7 +57,8 @@ fn writes_wait_until_space_returns() {
     model.matches(&wal, &groups).unwrap();
 }
 
-/// The WAL itself fills the disk. Truncated segments must be freed without creating a new file.
+/// The WAL itself fills the disk. `compact` truncates the start of the log, and must free the old
+/// segments without creating a new file.
 #[test]
 fn truncation_frees_space_on_a_full_disk() {
     let fs = MemoryFileSystem::new();
@@ -126,8 +128,8 @@ fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
         submit(10);
         run_until_idle(&wal);
     }
-    // Releases all but the newest segment. Two are kept for reuse. The others are unlinked, but
-    // occupy space while the WAL has them open.
+    // Makes all but the newest segment obsolete. Two are kept for reuse. The others are deleted,
+    // but their space is not freed while the WAL has them open.
     wal.compact(1, wal.durable_seq());
     while fs.unlinked_bytes() < 2 * SEGMENT {
         assert!(wal.step());

@@ -37,11 +37,10 @@ impl BytesBuilder {
     }
 }
 
-/// Returns a frame of segment 1, and its commit checksum: the checksum in its trailer, which the
-/// next frame repeats as `previous_checksum`.
-///
-/// `kind` is 1 for a batch, 2 for a checkpoint and 3 for a sync mark. `items` is the encoded
-/// metadata, such as hard states. The tuple is the group and the first and last index of `records`.
+/// Returns a frame of segment 1, and the checksum in its trailer. The next frame repeats that as
+/// `previous_checksum`. `kind` is 1 for a batch, 2 for a checkpoint and 3 for a sync mark. `items`
+/// is the encoded metadata, such as hard states. The tuple is the group and the first and last
+/// index of `records`.
 fn frame(
     kind: u8,
     sequence: u64,
@@ -70,17 +69,17 @@ fn frame(
         .iter()
         .flat_map(|record| record[..4].to_vec())
         .collect();
-    let commit_checksum = crc32c::crc32c(&[&header, items, &record_checksums].concat());
+    let trailer_checksum = crc32c::crc32c(&[&header, items, &record_checksums].concat());
     let trailer = BytesBuilder::new(8)
-        .u32(0, commit_checksum)
+        .u32(0, trailer_checksum)
         .put(4, b"eEND")
         .0;
-    ([header, body, trailer].concat(), commit_checksum)
+    ([header, body, trailer].concat(), trailer_checksum)
 }
 
-/// Builds segment 1 from three frames: a checkpoint without groups; a batch with a hard state, a
-/// configuration and two records of group 6; and a sync mark, an empty frame which shows that the
-/// batch was synced.
+/// Builds segment 1 from three frames. The checkpoint lists the state of every group, and there is
+/// none yet. The batch has a hard state, a configuration and two records of group 6. The sync mark
+/// is an empty frame which shows that the batch was synced.
 fn reference_segment() -> Vec<u8> {
     // Format version 4, segment number 1, and 1 as the first frame's sequence number.
     let header = BytesBuilder::new(64)
@@ -93,7 +92,7 @@ fn reference_segment() -> Vec<u8> {
         .with_checksum();
     // Each item starts with its kind. Kind 4 names the oldest segment that is still needed.
     let oldest = BytesBuilder::new(16).put(0, [4]).u64(8, 1).0;
-    let (checkpoint, commit_checksum) = frame(2, 1, 0, &oldest, &[], (0, 0, 0));
+    let (checkpoint, trailer_checksum) = frame(2, 1, 0, &oldest, &[], (0, 0, 0));
     // Group 6, term 9, commit index 1, vote for node 3.
     let hard_state = BytesBuilder::new(32)
         .put(0, [1])
@@ -113,8 +112,8 @@ fn reference_segment() -> Vec<u8> {
     // The arguments are the group, index, term and payload size.
     let records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)];
     let items = [hard_state, conf].concat();
-    let (batch, commit_checksum) = frame(1, 2, commit_checksum, &items, &records, (6, 1, 2));
-    let (mark, _) = frame(3, 3, commit_checksum, &[], &[], (0, 0, 0));
+    let (batch, trailer_checksum) = frame(1, 2, trailer_checksum, &items, &records, (6, 1, 2));
+    let (mark, _) = frame(3, 3, trailer_checksum, &[], &[], (0, 0, 0));
     let mut bytes = [header, checkpoint, batch, mark].concat();
     bytes.resize(SEGMENT_BYTES as usize, 0);
     bytes
@@ -140,6 +139,7 @@ fn a_segment_built_from_the_specification_opens() {
         last_index: 2,
         // The first index and the term of each run of entries with the same term.
         term_runs: vec![(1, 8), (2, 9)],
+        // The size of each record in bytes.
         sizes: vec![72, 80],
         // `entry` sets the time to term * 1000 + index, and uses two revisions from index * 2.
         last_time: 9002,

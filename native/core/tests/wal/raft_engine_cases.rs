@@ -36,8 +36,8 @@ fn a_failed_read_does_not_fail_the_wal() {
     step_until_durable(&wal, seq);
 }
 
-/// Runs appends, replacements of the last `back` entries, and compactions (`Truncate`), and stops
-/// in the middle of a write.
+/// Appends entries, replaces the last 3, and compacts all but the last 30, in rounds. Then stops in
+/// the middle of a write.
 fn driver_with_torn_write() -> WalDriver {
     let mut driver = WalDriver::new(MemoryFileSystem::new());
     driver.open().unwrap();
@@ -52,8 +52,8 @@ fn driver_with_torn_write() -> WalDriver {
             back: 3,
             count: 2,
         };
-        let truncated = Action::Truncate { group: 1, back: 30 };
-        for action in [appended, replaced, truncated, Action::RunUntilIdle] {
+        let compacted = Action::Compact { group: 1, back: 30 };
+        for action in [appended, replaced, compacted, Action::RunUntilIdle] {
             driver.perform(&action).unwrap();
         }
     }
@@ -74,6 +74,7 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
     // `crash(seed)` returns the disk as a power loss would leave it.
     let fault_free = driver_with_torn_write().fs.crash(5);
     let before = fault_free.operation_count();
+    // Salts from `1 << 40` differ from the small ones that the driver uses.
     drop(open(&fault_free, 1 << 40).unwrap());
     let operations = fault_free.operation_count() - before;
     assert!(operations > 20, "{operations}");
@@ -96,6 +97,8 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
                 }
             }
             let fail_test = |error| panic!("operation {operation}, {fault:?}: {error}");
+            // The WAL recovers, survives a power loss, and accepts a batch that mixes several
+            // groups.
             driver.restart(fs.clean_copy()).unwrap_or_else(fail_test);
             driver
                 .perform(&Action::PowerLoss { seed: operation })

@@ -39,6 +39,7 @@ fn rebases_survive_a_power_loss_at_any_operation() {
     assert!(operations > 400, "{operations}");
     power_loss_at_every_operation(operations, |driver, operation| {
         driver.run(&actions);
+        // `operation` is reused as a random seed.
         driver.crash_while_recovering(operation);
         for action in random_actions(operation, 8) {
             driver.perform(&action).unwrap();
@@ -98,6 +99,8 @@ fn small_log() -> (MemoryFileSystem, Model) {
         step_until_durable(&wal, seq);
     };
     let rebase = |model: &mut Model, group: u32, index: u64, term: u64| {
+        // The log time, which decides key expiry, and the next key-value revision. The test entries
+        // have the time `term * 1000 + index` too.
         let (time, next_revision) = (term * 1000 + index, index * 2 + 2);
         let base = Base {
             index,
@@ -144,7 +147,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
             match open_with(&corrupted, options) {
                 Ok((wal, groups)) => {
                     model.matches(&wal, &groups).unwrap();
-                    assert!(model.has_votes(&groups), "{name} {position}");
+                    assert!(model.votes_match(&groups), "{name} {position}");
                     intact += 1;
                 }
                 Err(WalError::Corrupted { .. }) => rejected += 1,
@@ -203,6 +206,7 @@ fn a_rebase_keeps_its_order_among_queued_entries() {
             }
         );
         assert_eq!(group.conf, Some((9, b"conf".to_vec())));
+        // `sizes` has one element per retained entry.
         assert_eq!(state_of(&states, 2).sizes.len(), 6);
         assert_eq!(
             wal.read(1, 10, 11, 1000).unwrap(),
@@ -307,7 +311,8 @@ fn a_later_hard_state_keeps_the_commit_index_of_the_base() {
     assert_eq!(states[0].hard_state, expected);
 }
 
-/// Segments are deleted and rotated while a rebase is queued after unwritten entries.
+/// Compaction deletes old segments, and new ones are started, while a rebase waits in the write
+/// queue behind some entries.
 #[test]
 fn truncation_with_a_queued_rebase_survives_a_power_loss_at_any_operation() {
     let run = |fs: &MemoryFileSystem| -> Option<()> {

@@ -18,7 +18,7 @@ use crate::support::wals::*;
 fn random_actions(seed: u64, length: usize) -> Vec<Action> {
     let mut prng = Prng(seed);
     (0..length)
-        .map(|_| prng.action_or_rebase_or_forget())
+        .map(|_| prng.action_including_removals())
         .collect()
 }
 
@@ -110,7 +110,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
             match open_with(&corrupted, small_options(78)) {
                 Ok((wal, groups)) => {
                     model.matches(&wal, &groups).unwrap();
-                    assert!(model.has_votes(&groups), "{name} {position}");
+                    assert!(model.votes_match(&groups), "{name} {position}");
                     intact += 1;
                 }
                 Err(WalError::Corrupted { .. }) => rejected += 1,

@@ -25,6 +25,7 @@ fn wal_with_history() -> RecordedWal {
         fs: fs.clone(),
         history: vec![Model::default()],
         compacted: BTreeMap::new(),
+        // No record is copied to a later segment to free its old one.
         has_rewrites: false,
     };
     for index in 1..=30u64 {
@@ -76,8 +77,9 @@ fn a_flipped_bit_in_any_byte_is_repairable() {
     let recorded = wal_with_history();
     let counts = flip_every_byte(&recorded);
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
-    // `counts` is keyed by the result of `check_repair`. The bounds only show that harmless flips
-    // and exactly known losses are both common.
+    // The keys are the results of `check_repair`: `None` for no loss, `Some(true)` for a loss of
+    // known extent, and `Some(false)` for one of unknown extent. The bounds only show that the
+    // first two are common.
     println!("{counts:?}");
     assert!(count(None) > 100 && count(Some(true)) > 3000, "{counts:?}");
     assert!(count(Some(false)) < count(Some(true)), "{counts:?}");
@@ -173,14 +175,15 @@ fn a_repair_survives_a_power_loss_at_any_operation() {
             let (wal, states) = open_with(&fs, small_options(81, &GROUPS))
                 .unwrap_or_else(|e| panic!("{context}: {e}"));
             assert_eq!(
-                without_corruption(&states),
-                without_corruption(&expected),
+                with_damage_cleared(&states),
+                with_damage_cleared(&expected),
                 "{context}"
             );
             if states.iter().any(|state| state.damage.is_none()) {
                 continue; // A `set_repaired` call became durable.
             }
             assert_eq!(states, expected, "{context}");
+            // The part of `check_repair` that compares the recovered state with the history.
             check_recovery(
                 &recorded,
                 &readable_records(&corrupted),
@@ -241,6 +244,7 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
         first.damage.as_ref().unwrap(),
         second.damage.as_ref().unwrap(),
     );
+    // `highest_index` is the highest log index that recovery found, before or after the corruption.
     assert_eq!(after.highest_index, before.highest_index.max(last + 1));
     assert!(after.description.contains(&before.description), "{after:?}");
     // Repair keeps a corrupted segment by renaming it to `*.damaged`.

@@ -106,7 +106,7 @@ fn a_record_larger_than_a_frame_is_rewritten() {
     assert!([read(2), read(3)].concat() == records);
 }
 
-/// Segments that are mostly live, or that truncation will free anyway, are not rewritten.
+/// Segments that are mostly live, or that compaction will free anyway, are not rewritten.
 #[test]
 fn the_records_of_a_single_active_group_are_not_rewritten() {
     let fs = MemoryFileSystem::new();
@@ -121,8 +121,8 @@ fn the_records_of_a_single_active_group_are_not_rewritten() {
     assert_eq!(count_rewrite_frames(&fs), 0);
 }
 
-/// Records rewritten before the corruption are recovered, even if earlier entries were truncated in
-/// the meantime.
+/// Corrupts each batch frame that follows the last rewrite. The rewritten records are still
+/// recovered, even if earlier entries were compacted in the meantime.
 #[test]
 fn corruption_after_a_rewrite_loses_no_rewritten_record() {
     let fs = MemoryFileSystem::new();
@@ -145,7 +145,7 @@ fn corruption_after_a_rewrite_loses_no_rewritten_record() {
     assert!(batches.clone().count() > 2);
     for frame in batches {
         let corrupted = fs.clean_copy();
-        // Flip one bit just after the frame's 80-byte header.
+        // Flips one bit, with mask 4, in the frame's body. The body starts at byte 80.
         corrupted.flip_bits(&frame.file, frame.bytes.start + 90, 4);
         let (wal, states) = open_with(&corrupted, small_options(79, &[1, 2, 3])).unwrap();
         assert_eq!((states[1].group, states[1].last_index), (2, 8), "{frame:?}");
@@ -166,13 +166,13 @@ fn a_wal_with_rewrites_is_repairable_after_a_flipped_bit_in_any_byte() {
     let counts = flip_every_byte(&wal_with_idle_groups());
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
     println!("{counts:?}");
-    // `None` counts the flips that lost nothing, and `Some(true)` those after which recovery knew
-    // the exact extent of the loss.
+    // The outcome is `None` if a flip lost nothing. It is `Some(true)` if recovery knew exactly how
+    // much was lost.
     assert!(count(None) > 100 && count(Some(true)) > 3000, "{counts:?}");
 }
 
-/// Returns a random action. Group 3 is rarely written and rarely truncated, and groups 1 and 2
-/// often. `back` is a distance from the end of the log.
+/// Returns a random action. Groups 1 and 2 are written and compacted often, and group 3 rarely.
+/// `Truncate` compacts the start of a log. `back` is a distance from the end of the log.
 fn skewed_action(seed: u64) -> Action {
     let mut prng = Prng(seed);
     let group = match prng.below(24) {
@@ -190,7 +190,7 @@ fn skewed_action(seed: u64) -> Action {
             back: prng.below(4),
             count: 1 + prng.below(3),
         },
-        8..=12 => Action::Truncate {
+        8..=12 => Action::Compact {
             group: 1 + group % 2,
             back: prng.below(4),
         },
@@ -218,7 +218,8 @@ fn rewrites_survive_a_power_loss_at_any_operation() {
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
-    // A rebase moves the start of a log to its last index plus `offset`.
+    // A rebase moves the start of a log to its last index plus `offset`. With `keep`, any entries
+    // after that index are kept.
     let rebase = (1u32..4, -20i64..20, any::<bool>());
     prop_oneof![
         40 => any::<u64>().prop_map(skewed_action),

@@ -41,8 +41,8 @@ fn an_idle_group_does_not_keep_the_disk_full() {
     }
 }
 
-/// A queued write overwrites a suffix of the idle group's log, which is due for a rewrite. The
-/// queued write must therefore reach the disk before the rewrite.
+/// A queued write replaces the end of the idle group's log. The WAL cannot copy that log forward
+/// until this write is durable, so the write may use the space that is reserved for rewrites.
 #[test]
 fn a_queued_suffix_replacement_does_not_keep_the_disk_full() {
     let fs = MemoryFileSystem::new();
@@ -86,8 +86,8 @@ fn space_is_freed_even_if_no_write_is_queued() {
     assert!(wal.status().segments <= 2, "{:?}", wal.status());
 }
 
-/// The oldest segment has too many live records to be freed. The attempt must not use the space
-/// that is reserved for votes.
+/// The oldest segment has too many live records to be freed. Trying to rewrite them must not use
+/// the space that is reserved for votes.
 #[test]
 fn a_rewrite_does_not_use_the_space_reserved_for_votes() {
     let fs = MemoryFileSystem::new();
@@ -135,7 +135,7 @@ fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_operation() {
                 driver.perform(&Action::RunUntilIdle)?;
             }
             // Compacts group 1's log up to one entry before its last durable one.
-            driver.perform(&Action::Truncate { group: 1, back: 1 })?;
+            driver.perform(&Action::Compact { group: 1, back: 1 })?;
             driver.perform(&Action::RunUntilIdle)?;
             unblocked_count += usize::from(!is_blocked(driver.wal.as_ref().unwrap()));
         }

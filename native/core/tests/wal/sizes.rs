@@ -10,8 +10,8 @@ use crate::support::wals::*;
 
 const KIB: u64 = 1024;
 
-/// Returns options with segments that grow from 16 KiB to 2 MiB. `salt` distinguishes the frames of
-/// this run from stale ones in a recycled segment file.
+/// Returns options with segments that grow from 16 KiB to 2 MiB. `salt` must differ for each open,
+/// so that stale bytes in a reused segment file are not taken for new data.
 fn growing_options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: 2048 * KIB,
@@ -39,7 +39,8 @@ fn segments_grow_with_the_log() {
         step_until_durable(&wal, seq.unwrap());
         run_until_idle(&wal);
         let status = wal.status();
-        // The payloads, plus the two initial segments.
+        // The payloads, plus the two initial segments. Preallocation may add to that, but by less
+        // than a factor of 5 and less than 5,000 KiB.
         let written = 3000 * index + 32 * KIB;
         assert!(
             fs.used_bytes() < (5 * written).min(written + 5000 * KIB),
@@ -108,7 +109,8 @@ fn votes_can_be_written_on_a_full_disk() {
             break;
         }
     }
-    // The last entry is waiting for space. Votes must become durable ahead of it.
+    // The last entry is waiting for space. Votes must become durable ahead of it, which
+    // `durable_votes_seq` reports.
     assert!(wal.durable_seq() < last_entry_seq && wal.failure().is_none());
     for term in 2000..2010 {
         let seq = wal.submit(hard_state(1, term, 3, 0)).unwrap();
@@ -122,11 +124,11 @@ fn votes_can_be_written_on_a_full_disk() {
     assert_eq!(groups[0].hard_state.term, 2009);
 }
 
-// "Short log bytes" is the option `growth_threshold_bytes`.
 #[test]
 fn a_log_below_short_log_bytes_uses_small_segments() {
     let fs = MemoryFileSystem::new();
     let options = WalOptions {
+        // A log below this size counts as short, and its segments do not grow.
         growth_threshold_bytes: 256 * KIB,
         ..growing_options(1)
     };

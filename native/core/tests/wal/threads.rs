@@ -1,8 +1,7 @@
 //! The WAL as it runs in production: with background threads, and on the real file system.
-//!
 //! `entries(group, indexes, term)` builds a batch of records. Submitting it returns a sequence
-//! number, by which the WAL reports durability. A *sync mark* is an empty frame which shows that
-//! the previous frame was synced.
+//! number, by which the WAL reports durability. A *frame* is one checksummed write. A *sync mark*
+//! is an empty frame which shows that the previous frame was synced.
 
 use std::fs;
 use std::io::IoSlice;
@@ -30,6 +29,7 @@ fn start(
     let started = Instant::now();
     let options = WalOptions {
         segment_bytes: 1 << 16,
+        // All segments have the full size, instead of starting small and growing.
         segment_bytes_first: None,
         growth_threshold_bytes: 0,
         // The size of the in-memory cache of recent records.
@@ -335,6 +335,7 @@ fn queued_records_are_written_without_an_explicit_wakeup() {
         wait_until_durable(&wal, seq, &notified);
     }
     let seq = wal.enqueue(entries(1, 6..=6, 1)).unwrap();
+    // An explicit wakeup works too.
     wal.wake_writer();
     wait_until_durable(&wal, seq, &notified);
     wal.close().unwrap();

@@ -29,6 +29,7 @@ fn a_vote_overtakes_queued_records() {
     assert!(wal.durable_seq() < records_seq);
     assert_eq!(wal.durable_votes_seq(), vote_seq);
     drop(wal);
+    // The new salt, 2, lets the WAL tell its new frames from stale ones in a recycled segment.
     let (_, groups) = open(&fs.crash(3), 2).unwrap();
     assert_eq!(
         groups[0].hard_state,
