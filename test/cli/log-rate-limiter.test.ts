@@ -41,11 +41,13 @@ test('a flood of distinct warnings is limited and does not suppress an error', (
   const { limiter, lines } = createLimiter();
   for (let i = 0; i < 1_000; i++) limiter.log('warn', 'x'.repeat(i));
   limiter.log('error', 'failed');
-  // KINDS_MAX distinct warnings are logged. All further ones share a counter, which allows one more line.
+  // The limiter tracks up to KINDS_MAX distinct messages, and logs each. All further warnings share one counter, which
+  // allows one more line. The error does not use that counter.
   assert.deepEqual(lines.slice(KINDS_MAX + 1), [['failed', undefined]]);
 });
 
 test('an audit line is buffered even when the buffer for other lines is full', () => {
+  // The sink never completes a write, so the buffer never drains. `String` formats the notice about dropped lines.
   const writer = new LogWriter(() => undefined, String);
   while (writer.dropped === 0) writer.write('x'.repeat(1024));
   writer.writeAudit('audit\n');

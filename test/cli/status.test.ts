@@ -27,6 +27,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
   const status: ClusterStatus = {
     clusterId: 'c',
     leader: 1,
+    // The version of replicated behaviour that the cluster uses. `featureLevelMax` is the highest that a node supports.
     featureLevel: 1,
     nodes: [
       {
@@ -51,6 +52,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
       { id: 3, address: '', reachable: false, role: 'unreachable' },
     ],
   };
+  // The remarks are the warnings below the table.
   assertGolden('table with remarks', formatStatus(status));
 });
 

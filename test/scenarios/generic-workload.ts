@@ -97,7 +97,8 @@ export async function runOwnKeyWorkload(config: WorkloadOptions): Promise<void> 
   // finish.
   const minOperations = (config.partitions === true ? 15 : 50) * ROUNDS;
   assert.ok(operations >= minOperations, `only ${operations} operations completed`);
-  // Every store must hold exactly the applied writes, including all acknowledged ones.
+  // Each node's store must hold exactly the writes that the cluster applied. Every acknowledged write must be among
+  // them.
   harness.verify();
   config.verify?.(harness);
 }

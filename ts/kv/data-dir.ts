@@ -154,8 +154,9 @@ async function openOrJoin({ join, ...options }: DataDirOptions): Promise<OpenedD
 }
 
 /**
- * Opens a directory whose stored node id or bootstrap id differs from the options. After a membership change the stored
- * values are authoritative, so the options may list the current members, or none.
+ * Opens a directory whose stored node id or bootstrap id differs from the options. The bootstrap id is a hash that
+ * covers the configured node ids, so it changes when an operator updates the peer list. That is allowed after a
+ * membership change, and the stored identity is then used.
  *
  * @param mismatch - The error from opening with the configured identity. It is rethrown if this case does not apply.
  */
@@ -201,7 +202,8 @@ async function resumeJoin(
 ): Promise<JoinResult | undefined> {
   const { directoryId, nodeId } = storage.identity;
   const confs = storage.recoveredGroups().flatMap(({ conf }) => conf ?? []);
-  // A completed join stores a changed membership. An interrupted join has stored no configuration at all.
+  // A join is a membership change, so a stored configuration that shows one means that the join completed. Any other
+  // stored configuration means that the node never joined. An interrupted join has stored none.
   if (confs.some(hasMembershipChanged)) return undefined;
   if (confs.length > 0) {
     const reason = 'the data directory holds a store that has never joined a cluster';

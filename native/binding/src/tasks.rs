@@ -1,6 +1,6 @@
 //! Blocking operations that run on Node's thread pool and return promises: open, close, restore,
-//! recover and inspect. A task's `Option` fields are always set; they are optional only so that
-//! `compute` can move them out.
+//! recover and inspect. Some fields of a task are wrapped in `Option` so that `compute`, which runs
+//! once, can move them out. They are `Some` until then.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -132,7 +132,8 @@ impl Task for RestoreTask {
 pub struct RecoverTask {
     /// The key under which `CoreEngine::find` looks up the surviving node's open engine.
     pub token: u32,
-    /// The survivor's Raft snapshots that are newer than the end of their group's log.
+    /// Snapshots that the survivor has received from a leader but not installed yet. Recovery takes
+    /// those groups' data from them, because they are ahead of the groups' logs.
     pub snapshots: Vec<SnapshotId>,
     pub conf: Vec<u8>,
     pub options: Option<Options>,

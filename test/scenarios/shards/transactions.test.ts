@@ -4,8 +4,12 @@
 // and the coordinator then deletes its record (forget). A participant that waits too long sends a decide command
 // itself, to request an abort.
 //
-// Each character of a string such as '17' is a key. With `openDisjointShards`, keys below 5 are in the participant and
-// the others in the coordinator. `delayMessages` with an empty list of delays drops the messages.
+// Each character of a string such as '17' is a key. `openDisjointShards(seed)` puts the participant, with the keys
+// below 5, on nodes 1 to 3, and the coordinator on nodes 4 to 6. It sets the keys 1, 3 and 7 to '0'.
+//
+// `delayMessages(harness, matchers, delays, times = 1)` affects the next `times` matching messages. Each is delivered
+// once per element of `delays`, after that many ms, so empty `delays` drop it. The call replaces any earlier rule, so
+// empty `matchers` restore normal delivery. It returns a function that counts the matches.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';
@@ -27,10 +31,6 @@ import {
   waitForNoTransactions,
 } from './disjoint-shards.js';
 
-// `openDisjointShards(seed)` puts the participant on nodes 1 to 3 and the coordinator on nodes 4 to 6. It sets the keys
-// 1, 3 and 7 to '0'. `delayMessages(harness, matchers, delays, times = 1)` delays the next `times` matching messages.
-// `delays` is in ms: one element delays a message, and two duplicate it. The call replaces any earlier rule, and
-// returns a function that counts the matches.
 const incrementAll = (kv: Store, keys: string, timeoutMs?: number) =>
   kv.transact(
     [...keys].map((key) => ({ increment: key, by: 1 })),
@@ -111,8 +111,8 @@ test('a participant stays locked while the coordinator waits for another partici
   await harness.runUntilDone(harness.cluster.split('2'));
   await moveShard(harness, '3', PARTICIPANT.nodes);
   delayMessages(harness, [isTxnStep(COMMAND.prepare)], [800]);
-  // The keys 1 and 3 are now in two participants. The client picks the shard with the highest id as the coordinator. It
-  // does not know of the split, so that is still the shard of key 7.
+  // The keys 1 and 3 are now in two participants. The client picks the shard with the highest id as the coordinator.
+  // The split's child has a higher id, but the client does not know of it, and so picks the shard of key 7.
   await harness.runUntilDone(incrementAll(harness.textKv, '137'));
   assert.deepEqual(await readValues(harness, '137'), ['1', '1', '1']);
 });
@@ -218,7 +218,8 @@ test('a transaction succeeds when its read set and write set span many log entri
 
 test('a prepare step sent by a client is rejected', async () => {
   await using harness = await ShardedHarness.open({ seed: 5212, nodes: 1, splits: '5' });
-  // A prepare command's `value` lists the keys to lock, and its `number` is the coordinator's shard id.
+  // A prepare command's `value` lists the keys to lock. The callback tells whether a key's value is needed too. The
+  // command's `number` is the coordinator's shard id.
   const prepareFrame = encodeSingleCommand(FIRST_SHARD, COMMAND.prepare, '1', {
     value: encodeLockRequests(['1'], () => true),
     number: 99,

@@ -75,7 +75,10 @@ export class Counters {
   }
 }
 
-/** The traffic between this node and one peer. The counts are cumulative. One frame may hold several Raft messages. */
+/**
+ * The traffic between this node and one peer. The counts are cumulative. The frames here are those of the peer
+ * protocol, and each may hold several Raft messages.
+ */
 export interface PeerMetrics {
   /** The peer's node id. */
   readonly id: ReplicaId;
@@ -126,8 +129,7 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   /** The number of local replicas that have no known leader, or are still catching up with it. */
   readonly shardsBehind: number;
   /**
-   * The number of local shards that have no known leader. Zero while all keys are still in the meta group, before the
-   * first shard split.
+   * The number of shards whose replica on this node has no known leader. Always zero before the first shard split.
    */
   readonly shardsLeaderless: number;
   /** The size of the log on disk. */
@@ -189,7 +191,7 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly forwardsPending: number;
   /** The latency from proposal to response. */
   readonly commitSeconds: HistogramSnapshot;
-  /** The number of commands per log entry. */
+  /** The number of commands per log entry, summed over the entry's batches. */
   readonly batchCommands: HistogramSnapshot;
   /** The traffic to and from each other node. */
   readonly peers: readonly PeerMetrics[];

@@ -18,7 +18,9 @@ interface LeaderEntriesDeps {
   readonly raft: RaftNode;
   /** Applies committed entries. `applier.applied` is the last applied index. */
   readonly applier: Applier;
-  /** Allocates records, the encoded form of log entries. */
+  /**
+   * Holds the clients' pending proposals. It is used here only to allocate records, the encoded form of log entries.
+   */
   readonly proposals: Proposals<unknown>;
   readonly splits: SplitTracker;
 }

@@ -16,8 +16,8 @@ export interface ConfEntriesOptions {
   readonly changes: MembershipChanges;
   readonly isConnected: (id: ReplicaId) => boolean;
   /**
-   * Returns the highest feature level (version of replicated behaviour) that a member supports, or zero if the member
-   * is disconnected.
+   * Returns the maximum feature level that a member supports, or zero if the member is disconnected. A feature level is
+   * a version of replicated behaviour.
    */
   readonly levelMaxOf: (id: ReplicaId) => number;
   /**
@@ -138,8 +138,8 @@ export class ConfEntries {
     const leaveJoint = raft.planLeaveJoint();
     if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
     const mayBegin = (conf: GroupConf) => typeof raft.planConfChange(confStateOf(conf)) !== 'string';
-    // New member details go before requested changes, because no node can join until a configuration records the data
-    // directory ids of the cluster's initial nodes.
+    // New member details go first, because a requested join has to wait for them: the data directory ids of the initial
+    // nodes must be recorded before it. These ids reveal a node whose directory was wiped or replaced.
     const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#memberView, mayBegin);
     if (wanted === null) return null;
     const configuration = raft.planConfChange(confStateOf(wanted));

@@ -17,8 +17,8 @@ export interface MembershipPersistenceOptions {
  * Persists the cluster's membership, which is the configuration of the meta group. Every node is a member of that Raft
  * group.
  *
- * `tryWrite` serves other small durable writes, such as the record that this node was admitted. It limits how often
- * they are retried on a full disk.
+ * `tryWrite` runs small durable writes that are not part of the membership. It limits how often they are retried on a
+ * full disk.
  */
 export class MembershipPersistence {
   readonly #options: MembershipPersistenceOptions;
@@ -45,8 +45,8 @@ export class MembershipPersistence {
 
   /**
    * Called when the WAL is durable up to `walSeq`. Returns true if the random id of a member's data directory has just
-   * become durable. The caller must then announce this to its peers, because that member may be waiting for the
-   * confirmation.
+   * become durable. The caller must then tell its peers, because that member may be waiting to hear that its id is
+   * stored.
    */
   onDurable(walSeq: number): boolean {
     let hasNewDirectoryId = false;

@@ -41,8 +41,9 @@ pub struct BatchView<'a> {
     /// The number of commands, excluding sub-commands.
     pub count: u32,
     /// True if the results can be derived from the revision of the first command, and so need not
-    /// be encoded or stored. Puts and deletes return only their revision, unless they ask for the
-    /// previous value. A register command's revision is the id of the new session.
+    /// be encoded or stored. This holds for puts and deletes that do not ask for the previous
+    /// value, because they return only their revision. It also holds for the command that registers
+    /// a session, because the session's id is that command's revision.
     pub has_implied_results: bool,
     pub register: bool,
     /// True if the batch addresses system keys (cluster metadata) instead of client keys.
@@ -88,8 +89,8 @@ impl Command<'_> {
         is_condition(self.kind)
     }
 
-    /// Returns the TTL of a put, increment, touch (change of TTL) or lock command. Zero means no
-    /// TTL.
+    /// Returns the TTL of a put, an increment, a touch (change of TTL), or a client's `kind::LOCK`
+    /// command. Zero means no TTL.
     pub fn ttl_ms(&self) -> u64 {
         match self.kind {
             // `number` holds the amount, so the optional TTL is in the value.

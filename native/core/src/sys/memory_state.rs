@@ -85,8 +85,9 @@ impl Disk {
         Ok(fault)
     }
 
-    /// Starts an operation that has no effect if it fails. `Fault::Short`, a short write, affects
-    /// only writes and is ignored here.
+    /// Starts an operation that has no effect if it fails, even if the cause is a power loss.
+    /// Compare `begin_mutating_op`. `Fault::Short`, a short write, affects only writes and is
+    /// ignored here.
     pub(super) fn begin_op(&mut self) -> io::Result<()> {
         match self.next_fault()? {
             None | Some(Fault::Short) => Ok(()),

@@ -20,8 +20,8 @@ const PREEMPTIONS_MAX: u8 = 3;
 /// then has lower latency, because the scheduler favors a thread that wakes up.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 /// The bounds of the *backoff*: the number of waits without polling after a yield that took longer
-/// than `TIME_SLICE`. It doubles with each such yield, and is multiplied by `BACKOFF_DECAY` with
-/// each poll.
+/// than `TIME_SLICE`. It doubles with each such yield. It is multiplied by `BACKOFF_DECAY` once for
+/// each wait in which the thread spins.
 const BACKOFF_MIN: f32 = 8.0;
 const BACKOFF_MAX: f32 = 4_096.0;
 const BACKOFF_DECAY: f32 = 0.98;

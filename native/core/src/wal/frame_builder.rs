@@ -63,8 +63,8 @@ pub enum NextFrame {
 }
 
 /// Builds the next frame, of at most `available_bytes`, without modifying `state`. The last
-/// `reserved_bytes` of that space may hold items but no records. Records after the first are added
-/// only while the body stays within `soft_limit_bytes`.
+/// `reserved_bytes` of that space are kept for items, so that votes can still be written on a full
+/// disk. Records after the first are added only while the body stays within `soft_limit_bytes`.
 pub fn build(
     state: &State,
     available_bytes: usize,
@@ -331,8 +331,8 @@ fn publish_base(
         .groups
         .get_mut(group)
         .expect("the group of a base must exist");
-    // The group's view of its submitted log has included the base since it was queued. This updates
-    // the view of its durable log.
+    // A group tracks its submitted log and its durable log separately. Queuing the base updated the
+    // first. This updates the second.
     group_log.on_base_durable(base, *keeps_entries);
     if !keeps_entries {
         // The base discards the group's whole log, including entries above the base's index, so no

@@ -40,7 +40,8 @@ pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
         base: None,
         removed_group: Some(group_id),
         records: Vec::new(),
-        // Unused, because this submission has no log entries.
+        // Serial numbers count records, whereas `wal_seq` counts submissions. This submission has
+        // no records, so it does not use up the next serial number.
         first_serial: state.last_serial + 1,
         durable_records: 0,
         commits: Vec::new(),

@@ -18,7 +18,8 @@ type RawRows = BTreeMap<Vec<u8>, Vec<u8>>;
 /// is the SipHash-2-4 of the secret that `Batch` uses, computed independently of eraft.
 const SECRET_HASH: u64 = 0x95d2_f9f9_7315_48e1;
 
-/// Applies each element of `records` as one apply batch, flushes, and returns all RocksDB rows.
+/// Applies `records`, flushes, and returns all RocksDB rows. Each element holds one or more log
+/// records, and is applied in one RocksDB write, an *apply batch*.
 fn apply_and_dump(path: &Path, records: &[Vec<u8>]) -> RawRows {
     let store = Store::open(path, b"owner", StoreOptions::default()).unwrap();
     for record in records {
@@ -75,8 +76,8 @@ fn keys_and_values_have_their_documented_form() {
         &[1, 0, 0, 0, 0],
     ]
     .concat();
-    // Version, secret hash, last sequence, acknowledged sequence, revision of the last use, and the
-    // number of unacknowledged batches, followed by those batches.
+    // The row's encoding version, secret hash, last sequence, acknowledged sequence, revision of
+    // the last use, and the number of unacknowledged batches, followed by those batches.
     let session = [
         &[1][..],
         &u64_bytes(&[SECRET_HASH, 2, 0, 4]),
@@ -103,8 +104,8 @@ fn keys_and_values_have_their_documented_form() {
             ]
             .concat(),
         ),
-        // `h` rows hold sessions, and `r` rows their results. A data value is a version, a revision
-        // and the client's value.
+        // `h` rows hold sessions, and `r` rows their results. A data value is the row's encoding
+        // version, a revision and the client's value.
         (b"\0\0\0\x01\x02h\0\0\0\0\0\0\0\x01".to_vec(), session),
         (
             b"\0\0\0\x01\x02r\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01".to_vec(),

@@ -59,8 +59,9 @@ pub fn follower_options(name: &str) -> Options {
     }
 }
 
-/// Returns a follower whose current term is 4. It has applied `entries` entries of `term` that
-/// differ from the leader's: puts of other keys and, as the third entry, a session registration.
+/// Returns a follower whose log differs from the leader's. `entries` is the number of entries that
+/// it has applied, and `term` is the term of those entries. They are puts of other keys, except
+/// that the third registers a session. The follower's current term is always 4.
 pub fn follower(name: &str, entries: u64, term: u64) -> (EngineHandle, LogBuilder) {
     let handle = open(follower_options(name)).unwrap();
     let mut log = LogBuilder {

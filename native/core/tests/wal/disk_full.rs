@@ -2,9 +2,13 @@
 //! space is free.
 //!
 //! The WAL is driven by hand: `step` does one unit of its background work, and returns false if
-//! there is none. The helpers are `open(fs, salt)`, where the salt must differ for each open,
-//! `entry(group, index, term, payload_bytes)`, and `entries(group, indexes, term)`, whose records
-//! have 160 bytes each. `fs.crash(seed)` returns the disk as it is after a power loss.
+//! there is none. The helpers are `open(fs, salt)`, `entry(group, index, term, payload_bytes)`, and
+//! `entries(group, indexes, term)`, whose records have 160 bytes each. `fs.crash(seed)` returns the
+//! disk as it is after a power loss. The salt tells current frames from stale ones in a recycled
+//! segment.
+//!
+//! `Model` is a reference copy of what the WAL should contain. `DeferredFreeFs` is a disk on which
+//! a deleted file keeps its space while it is open.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -70,8 +74,8 @@ fn truncation_frees_space_on_a_full_disk() {
         while !wal.status().disk_full || wal.status().queued_bytes == 0 {
             index += 1;
             // A checkpoint (the state of all groups) must be written before old segments can be
-            // deleted. These records are smaller than a checkpoint, so they would use up its space
-            // if that was not reserved.
+            // deleted, so the WAL reserves space for one. Without the reserve, these small records
+            // would fill the disk until no checkpoint fits.
             let records = entry(1, index, 1, 8);
             wal.submit(Batch {
                 records,
@@ -213,6 +217,8 @@ fn closing_with_queued_writes_on_a_full_disk_returns_an_error() {
     }
 }
 
+/// Injects ENOSPC into each operation in turn. The WAL may fail only if that operation is a sync or
+/// part of startup.
 #[test]
 fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
     let actions: Vec<Action> = (0..40)

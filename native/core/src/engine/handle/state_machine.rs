@@ -4,7 +4,8 @@
 //! Entries are first *executed* in memory, which produces their *results*, and later *applied*:
 //! written to RocksDB, where reads see them. A client's write is *acknowledged* after execution, so
 //! possibly before reads see it. Reads therefore first call `expose_acknowledged_writes`, which
-//! applies such writes or queues that work.
+//! applies such writes or queues that work. If it only queues the work, `get_cached` gives up,
+//! while `read` and `scan` go ahead and may miss those writes.
 //!
 //! An asynchronous request takes a `tag`, a caller-chosen id that its *response* repeats. Results
 //! and responses wait in `self.completions` until they are taken. A *read snapshot* is a RocksDB
@@ -69,8 +70,8 @@ impl EngineHandle {
         })
     }
 
-    /// Like `apply`, but queued work waits until the apply thread is next woken, for example by
-    /// `start_deferred_apply`.
+    /// Like `apply`, but does not wake the apply thread if it queues the work. That work waits for
+    /// the next wake-up, for example by `start_deferred_apply`.
     pub fn apply_deferred(
         &self,
         group: u32,
@@ -346,8 +347,10 @@ impl EngineHandle {
         self.with_core(|core| Ok(split::has_unreported_child(core)))
     }
 
-    /// Returns each group whose replica was removed from this node, with the highest removed
-    /// replica id. A node that rejoins a group gets a higher replica id.
+    /// Returns the tombstones, which mark removed replicas and are unrelated to RocksDB's deletion
+    /// markers. Each is a group and the highest replica id that was removed from this node. A
+    /// replica id identifies a member of one group. A node that rejoins the group gets a higher
+    /// one.
     pub fn tombstones(&self) -> Result<Vec<(u32, u64)>, EngineError> {
         self.with_core(|core| Ok(core.store.removed_replicas()))
     }

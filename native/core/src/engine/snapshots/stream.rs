@@ -58,7 +58,8 @@ pub(super) fn open(
             .export_cross_shard_snapshot(cross_shard_snapshot_id, group)
             .ok_or_else(backup_aborted)?,
     };
-    // `started_count` numbers the snapshots and streams, which makes their ids unique.
+    // `started_count` counts the snapshots and streams that this worker has started. Two separate
+    // ids come from it: the snapshot's id in the header, and the stream id below.
     let header = build_header(core, group, &export, worker.started_count);
     worker.started_count += 1;
     let mut bytes = Vec::new();

@@ -207,7 +207,8 @@ impl Database {
             if memory_disk.should_fail_flush() {
                 return Err(injected_io_error());
             }
-            // If the flushed data would not fit, the disk becomes full, and later writes fail too.
+            // `update_is_full` sets and returns whether the disk is full. If the flushed data would
+            // not fit, the disk becomes full, and later writes fail too.
             if memory_disk.update_is_full(self.estimated_bytes_after_flush()) {
                 return Err(memory_disk_full_error());
             }

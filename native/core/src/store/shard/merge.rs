@@ -33,12 +33,14 @@ impl AppliedPosition {
 }
 
 impl Store {
-    /// Returns the keyspaces into which to load one shard. Its client keys go into `merged`. Its
-    /// session keyspace, which also holds user accounts, joins `merged` only if `keeps_sessions` is
-    /// set.
+    /// Returns the keyspaces into which to load one shard. Its client keys go into the data
+    /// keyspace of `merged`. With `keeps_sessions`, its sessions and user accounts go into the
+    /// session keyspace of `merged`. Otherwise they go into a new keyspace, which the merge
+    /// abandons.
     ///
-    /// Load a shard before those that were split off from it. A shard that missed a split still has
-    /// stale copies of their keys, so this first deletes any rows in `key_range`.
+    /// Load a parent shard before the children that were split off from it. If the parent's state
+    /// predates the split, it has stale copies of a child's keys. Staging the child deletes them,
+    /// along with all other rows in `key_range`.
     pub fn stage_shard_for_merge(
         &self,
         merged: &StagedState,
@@ -67,9 +69,9 @@ impl Store {
         })
     }
 
-    /// Each shard has its own replicated clock (log time). Shifts the expiry times of the group's
-    /// keys from its clock to `merged_time`, preserving the remaining TTLs. Only keys for which
-    /// `owns_key` is true are changed.
+    /// Shifts the expiry times of a shard's keys from the shard's own replicated clock to
+    /// `merged_time`, preserving the remaining TTLs. Only keys for which `owns_key` is true are
+    /// changed.
     fn rebase_expiry_times(
         &self,
         group: u32,
@@ -160,8 +162,8 @@ impl Store {
         self.install_state(
             group,
             merged,
-            // The default range covers all keys. The empty log base is a placeholder, which
-            // `override_applied_position` replaces afterwards.
+            // The default range covers all keys. The empty log base is a placeholder. The caller
+            // must replace it with `override_applied_position` before it closes the store.
             KeyRange::default(),
             applied,
             /* log_base */ &[],

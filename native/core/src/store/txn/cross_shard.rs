@@ -20,9 +20,9 @@ use crate::store::apply::executor::Executor;
 use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER, ResultBuilder};
 use crate::store::{KeyRange, StoreError};
 
-/// If a command's writes exceed this size, only the last write of each key is kept. Local keys
-/// count too. A short list of Redis commands can reach it, because each APPEND counts as a write of
-/// the whole value.
+/// If a command's writes to local and imported keys together exceed this size, only the last write
+/// of each key is kept. Even a short list of Redis commands can exceed this size, because each
+/// APPEND counts as a write of the whole value.
 const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The most bytes that a coordinator imports for one attempt at a transaction
@@ -75,8 +75,8 @@ impl TxnLocks {
     }
 
     /// Builds the results for a blocked batch. None of its commands is executed, so the client must
-    /// resend them all. A command that uses a locked key gets `RETRY_LATER`. Any other gets `DONE`,
-    /// which here only means that it need not wait.
+    /// resend them all. The results only tell which commands must wait for a lock: those get
+    /// `RETRY_LATER`. All others get `DONE` as a placeholder, even if they lack an import.
     pub(in crate::store) fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
         let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
         // Build the results for the caller, but do not store them in a client session.
@@ -108,8 +108,8 @@ impl Executor<'_> {
         revision: u64,
     ) -> Result<(), StoreError> {
         let savepoint = self.open_batch.data_and_timers_savepoint();
-        // Staging adds the imported values to the overlay as writes, from this position on (see
-        // `can_access`).
+        // Staging adds the imported read values to the overlay as if they were writes.
+        // `first_imported_write` is the position of the first one (see `can_access`).
         self.first_imported_write = self.open_batch.overlay.writes().len();
         let with_sub_commands = std::iter::once(*command)
             .chain(sub_commands.clone().take(command.sub_command_count.into()));
@@ -143,8 +143,8 @@ impl Executor<'_> {
         self.first_imported_write = usize::MAX;
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
-        // On a thread that must not block, fail with `Busy` if the work was too expensive. The
-        // entry is then retried on another thread.
+        // `no_slowdown` means that this thread must not block. Fail with `Busy` if the work was too
+        // expensive for it. The entry is then retried on another thread.
         match self.context.mode.no_slowdown {
             true => self.budget.check_nonblocking_limit(),
             false => Ok(()),
@@ -188,7 +188,8 @@ impl Executor<'_> {
         let imported = txn_locks.find_imported(command.key, self.term);
         let Some((_, lock, item)) = imported.filter(|(.., item)| item.state != ItemState::Unread)
         else {
-            // The key was locked without its value, because other commands filled the read set.
+            // The value is missing. `Unread` means that the participant locked the key but did not
+            // send its value, because other commands filled the read set.
             return Some(Outcome::rejected(RETRY_LATER));
         };
         if let Some(rejected) = self.budget.rejection() {
