@@ -341,7 +341,7 @@ fn step() -> impl Strategy<Value = Step> {
         prop::bool::weighted(0.05),
     );
     prop_oneof![
-        20 => write.prop_map(|(group, session, operations, system)| Step::Write { group, session, operations, misrouted }),
+        20 => write.prop_map(|(group, session, operations, misrouted)| Step::Write { group, session, operations, misrouted }),
         2 => (0usize..6).prop_map(Step::Register),
         3 => (0usize..6, 1u32..7, bound()).prop_map(|(selector, child_id, key)| Step::Split(selector, child_id, key)),
         4 => (0usize..6).prop_map(Step::Apply),
