@@ -52,8 +52,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
       { id: 3, address: '', reachable: false, role: 'unreachable' },
     ],
   };
-  // The remarks are the warnings below the table.
-  assertGolden('table with remarks', formatStatus(status));
+  assertGolden('table with warnings', formatStatus(status));
 });
 
 test('the node that still has the data is shown, even if most other nodes were wiped', () => {

@@ -1,6 +1,6 @@
 // Tests point reads: batching, decoding, retries and timeouts. The reads of one turn (one iteration of the event loop)
 // are sent together as a batch. `model` is an in-memory stand-in for the cluster, behind a fake transport whose
-// `actionFor` decides the fate of each request. `track(promise)` exposes a promise's state and result. `kv.as(keys,
+// `actionFor` decides the outcome of each request. `track(promise)` exposes a promise's state and result. `kv.as(keys,
 // values)` selects the encodings of keys and values.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -71,7 +71,8 @@ class RandomRun {
     await clock.runUntilIdle();
     const expiresSessions = this.random() < 0.2;
     const faultRate = this.random() < 0.3 ? 0 : this.random() * 0.4;
-    // Decides the fate of each request. Returning an error answers the request with that error, without executing it.
+    // Decides the outcome of each request. Returning an error answers the request with that error, without executing
+    // it.
     transport.actionFor = (frame) => {
       if (this.random() >= faultRate) return 'respond';
       const isCrossShard = frame[0] === FRAME.write && decodeBatchKind(frameBody(frame)) === 'crossShard';

@@ -22,7 +22,7 @@ const DISK_ADVICE = {
 
 /**
  * A node that is being drained of its shards, so that it can be removed. Draining stops when `isWanted` returns false,
- * which means that nobody is waiting for the removal any more.
+ * which means that no request is waiting for the removal any more.
  */
 interface DrainingNode {
   readonly node: number;

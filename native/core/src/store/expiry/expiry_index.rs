@@ -146,7 +146,7 @@ impl ExpiryIndex {
         // Without new spans, `first` now lies in the preceding span, which takes over the due time.
         self.lower_due_time(first, due_if_merged.min(due_added_during_scan));
         // Other spans may still be checked out. But the search holds the index's mutex until it has
-        // checked in all of them, so nobody sees this early reset.
+        // checked in all of them, so no reader sees this early reset.
         self.checked_out_due = NEVER;
     }
 
