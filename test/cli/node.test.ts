@@ -47,10 +47,10 @@ test('a single node grows to three and a lost node is replaced, without losing a
 
     // A node that has joined can restart without --join (node 2), and also with --id and --peers instead (node 4).
     await node2.stop();
-    await ServerProcess.start(join(dir, '1'), port(1), port(5));
+    const restarted2 = await ServerProcess.start(join(dir, '1'), port(1), port(5));
     await node4.stop();
     const peers = [0, 1, 3].map((i) => `${i + 1}=127.0.0.1:${port(4 + i)}`).join(',');
-    await ServerProcess.start(join(dir, '3'), port(3), port(7), '--id', '4', '--peers', peers);
+    const restarted4 = await ServerProcess.start(join(dir, '3'), port(3), port(7), '--id', '4', '--peers', peers);
 
     // The node that bootstrapped the cluster can be removed too.
     const response = await fetch(`http://${endpoints[1]}/v1/cluster/nodes?op=remove&id=1`, { method: 'POST' });
@@ -62,5 +62,6 @@ test('a single node grows to three and a lost node is replaced, without losing a
     await writer;
     assert.equal(await client.as('utf8', 'utf8').get('written'), `${written}`);
     await client.close();
+    await Promise.all([restarted2.stop('SIGKILL'), restarted4.stop('SIGKILL')]);
   }),
 );
