@@ -136,8 +136,8 @@ impl Store {
         let apply_states = ApplyStates::default();
         let mut keyspaces: FxHashMap<u32, Keyspace> = FxHashMap::default();
         for (group, state) in groups {
-            let [data_keyspace, session_keyspace] = [state.data_keyspace, state.session_keyspace]
-                .map(|keyspace_id| {
+            let [data_keyspace, group_keyspace] =
+                [state.data_keyspace, state.group_keyspace].map(|keyspace_id| {
                     let register = || published.keyspaces.register_existing(keyspace_id);
                     keyspaces
                         .entry(keyspace_id)
@@ -145,9 +145,9 @@ impl Store {
                         .clone()
                 });
             // The keys that cross-shard transactions have locked.
-            let txn_locks = TxnLocks::load(&database, state.session_keyspace)?;
+            let txn_locks = TxnLocks::load(&database, state.group_keyspace)?;
             let (descriptor, applied) = (
-                RangeDescriptor::new(data_keyspace, session_keyspace, state.key_range)
+                RangeDescriptor::new(data_keyspace, group_keyspace, state.key_range)
                     .with_txn_locks(txn_locks),
                 state.applied,
             );
@@ -233,7 +233,7 @@ impl Store {
             ApplyState::new(descriptor, AppliedPosition::default(), ChangeLog::default())
         });
         let state = &mut *group_slot.lock();
-        if state.open_batch.split.is_some() {
+        if state.apply_batch.split.is_some() {
             return Err(StoreError::Busy);
         }
         let context = ExecutionContext {
@@ -246,9 +246,9 @@ impl Store {
             has_unwritten_closed_batch: state.closed_index > self.applied(group).index,
         };
         let results_start = results.len();
-        let savepoint = state.open_batch.begin();
-        let timers_start = state.open_batch.timers.writes().len();
-        let mut executor = Executor::new(context, &mut state.open_batch);
+        let savepoint = state.apply_batch.begin();
+        let timers_start = state.apply_batch.timers.writes().len();
+        let mut executor = Executor::new(context, &mut state.apply_batch);
         let result = catch_panic(|| {
             while !executor.is_full(results.len() - results_start) {
                 let Some(record) = records.next() else { break };
@@ -256,7 +256,7 @@ impl Store {
             }
             Ok(())
         });
-        let index = state.open_batch.applied.index + 1;
+        let index = state.apply_batch.applied.index + 1;
         let result = result.unwrap_or_else(|panic| {
             Err(StoreError::invalid_entry(
                 index,
@@ -264,20 +264,20 @@ impl Store {
             ))
         });
         if let Err(error) = result {
-            state.open_batch.undo(savepoint);
+            state.apply_batch.undo(savepoint);
             results.truncate(results_start);
             self.apply_states
-                .set_open_bytes(&group_slot, state.open_batch.memory_bytes());
+                .set_open_bytes(&group_slot, state.apply_batch.memory_bytes());
             return Err(error);
         }
         self.apply_states
-            .set_open_bytes(&group_slot, state.open_batch.memory_bytes());
+            .set_open_bytes(&group_slot, state.apply_batch.memory_bytes());
         // Add this call's new timers to `expiry_index`, which is used to find expired keys.
         group_slot
             .expiry_index
             .lock()
-            .on_executed(&state.open_batch.timers.writes()[timers_start..]);
-        Ok(state.open_batch.applied)
+            .on_executed(&state.apply_batch.timers.writes()[timers_start..]);
+        Ok(state.apply_batch.applied)
     }
 
     /// Returns the approximate memory use of the group's open apply batch.
@@ -289,7 +289,7 @@ impl Store {
     /// execution continues.
     pub fn has_pending_split(&self, group: u32) -> bool {
         let slot = self.apply_states.find(group);
-        slot.is_some_and(|slot| slot.lock().open_batch.split.is_some())
+        slot.is_some_and(|slot| slot.lock().apply_batch.split.is_some())
     }
 
     /// Returns the memory use of the open apply batches of all groups except `excluded`.

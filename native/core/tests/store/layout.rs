@@ -94,7 +94,7 @@ fn keys_and_values_have_their_documented_form() {
         (
             b"\0\0\0\0\x01group\0\0\0\x01".to_vec(),
             [
-                // Version (u8), data keyspace (u32), session keyspace (u32), whether the group
+                // Version (u8), data keyspace (u32), group keyspace (u32), whether the group
                 // holds cluster metadata (u8), and the lengths of its start and end keys (u16
                 // each). Then the index, term, time and revision of the last applied entry, and the
                 // cluster id.

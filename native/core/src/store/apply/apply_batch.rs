@@ -14,7 +14,7 @@ use super::sessions::SessionTable;
 use super::staged_sessions::StagedSessions;
 use crate::command::{BatchView, Split};
 use crate::store::AppliedPosition;
-use crate::store::db::keys::session_prefix;
+use crate::store::db::keys::group_prefix;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::txn::TxnLocks;
 use crate::store::watch::change_log::{ChangeLog, ChangeLogHead};
@@ -158,24 +158,24 @@ impl ApplyBatch {
     }
 
     /// Adds the change log, users and sessions to `write_batch`, under the RocksDB key prefix
-    /// `session_keyspace`, and commits the sessions to `session_table`. The caller adds the
+    /// `group_keyspace`, and commits the sessions to `session_table`. The caller adds the
     /// remaining rows: the applied position, transaction locks, data and timers. Returns the next
     /// apply batch, and this one's writes to client keys. The next apply batch reuses the memory of
     /// `spare_overlay`, which must be empty.
     pub(in crate::store) fn close(
         mut self,
         session_table: &mut SessionTable,
-        session_keyspace: u32,
+        group_keyspace: u32,
         write_batch: &mut WriteBatchBuilder,
         spare_overlay: Overlay,
     ) -> (ApplyBatch, Overlay) {
         self.staged_sessions
-            .close(session_table, session_keyspace, write_batch);
+            .close(session_table, group_keyspace, write_batch);
         // A range stops being empty where this apply batch has put a key, so cut it off there.
         self.empty_ranges.on_apply_batch_closed(&mut self.overlay);
-        write_batch.add_overlay(&session_prefix(session_keyspace), &self.users);
+        write_batch.add_overlay(&group_prefix(group_keyspace), &self.users);
         self.change_log
-            .add_to_write_batch(session_keyspace, write_batch);
+            .add_to_write_batch(group_keyspace, write_batch);
         let next = ApplyBatch::new(
             self.applied,
             session_table,

@@ -22,10 +22,10 @@ use crate::store::{AppliedPosition, StoreError};
 /// A group's client sessions, which deduplicate retries, and its open apply batch.
 pub(in crate::store) struct ApplyState {
     /// The group's key range and the location of its rows in RocksDB. This field and `sessions` do
-    /// not include the changes of `open_batch`.
+    /// not include the changes of `apply_batch`.
     pub(in crate::store) descriptor: Arc<RangeDescriptor>,
     pub(in crate::store) sessions: SessionTable,
-    pub(in crate::store) open_batch: ApplyBatch,
+    pub(in crate::store) apply_batch: ApplyBatch,
     /// The index of the last record in a closed apply batch.
     pub(in crate::store) closed_index: u64,
 }
@@ -47,8 +47,8 @@ impl ApplyState {
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
     ) -> Result<(ApplyState, ExpiryIndex), StoreError> {
-        let sessions = SessionTable::load(database, descriptor.session_keyspace.id())?;
-        let change_log = ChangeLog::load(database, descriptor.session_keyspace.id())?;
+        let sessions = SessionTable::load(database, descriptor.group_keyspace.id())?;
+        let change_log = ChangeLog::load(database, descriptor.group_keyspace.id())?;
         // The last row range holds the timer rows, which schedule the expiry of keys with a TTL.
         let [.., (from, end)] = descriptor.row_ranges();
         let expiry_index = ExpiryIndex::new(database.has_rows(&from, &end)?);
@@ -65,7 +65,7 @@ impl ApplyState {
         sessions: SessionTable,
     ) -> ApplyState {
         ApplyState {
-            open_batch: ApplyBatch::new(
+            apply_batch: ApplyBatch::new(
                 applied,
                 &sessions,
                 // The batch starts with no buffered writes, and no ranges known to be empty.
@@ -184,7 +184,7 @@ impl ApplyStates {
         let slots: Vec<_> = self.groups.lock().values().cloned().collect();
         let counts = slots.iter().map(|slot| slot.state.try_lock());
         counts
-            .map(|state| state.map(|state| state.open_batch.session_count()))
+            .map(|state| state.map(|state| state.apply_batch.session_count()))
             .sum()
     }
 }

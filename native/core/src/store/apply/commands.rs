@@ -2,7 +2,7 @@
 //! append and increment. Each command has its own *revision*, a number that counts the shard's
 //! commands.
 //!
-//! `self.open_batch` collects the changes for the next write to RocksDB. Commands write to its
+//! `self.apply_batch` collects the changes for the next write to RocksDB. Commands write to its
 //! *overlay*, an in-memory layer over RocksDB. Commands that read are charged to the *cost budget*,
 //! a deterministic limit on the work of one record (Raft log entry; see `cost.rs`), and are
 //! rejected once it is used up.
@@ -37,7 +37,7 @@ impl Executor<'_> {
         let mut revision = first_revision;
         while let Some(command) = commands.next() {
             self.budget.begin_command();
-            let first_write_index = self.open_batch.overlay.writes().len();
+            let first_write_index = self.apply_batch.overlay.writes().len();
             // In a cross-shard batch, the keys may belong to other shards.
             match batch.cross_shard {
                 true => self.execute_cross_shard(&command, &mut commands, revision)?,
@@ -96,7 +96,7 @@ impl Executor<'_> {
         }
         let current = self.read_and_charge(command.key)?;
         self.result_builder
-            .push_entry(current.entry(&self.open_batch.overlay));
+            .push_entry(current.entry(&self.apply_batch.overlay));
         self.execute_operation(command, revision)?;
         Ok(())
     }
@@ -108,7 +108,7 @@ impl Executor<'_> {
         command: &Command<'_>,
         revision: u64,
     ) -> Result<Outcome, StoreError> {
-        let overlay = &mut self.open_batch.overlay;
+        let overlay = &mut self.apply_batch.overlay;
         match command.kind {
             kind::PUT => {
                 overlay.put(command.key, revision, command.value);
@@ -139,7 +139,7 @@ impl Executor<'_> {
         let current = self.current(command.key)?;
         // `entry` returns the key's revision and value, or `None` if it is absent.
         let length = current
-            .entry(&self.open_batch.overlay)
+            .entry(&self.apply_batch.overlay)
             .map_or(0, |(_, value)| value.len())
             + command.value.len();
         // The first append in a record copies the whole value. Later ones extend that copy in
@@ -153,7 +153,7 @@ impl Executor<'_> {
         if length > VALUE_BYTES_MAX {
             return Ok(Outcome::rejected(OVER_LIMIT));
         }
-        let overlay = &mut self.open_batch.overlay;
+        let overlay = &mut self.apply_batch.overlay;
         let expires_at = current.expires_at(overlay);
         let (key, suffix) = (command.key, command.value);
         match &current {
@@ -177,7 +177,7 @@ impl Executor<'_> {
         }
         let current = self.read_and_charge(command.key)?;
         let Some(old) = current
-            .entry(&self.open_batch.overlay)
+            .entry(&self.apply_batch.overlay)
             .map_or(Some(0), |(_, value)| parse_number(value))
         else {
             return Ok(Outcome::rejected(NOT_A_NUMBER));
@@ -185,7 +185,7 @@ impl Executor<'_> {
         match old.checked_add(command.number) {
             Some(sum) if (-NUMBER_MAX..=NUMBER_MAX).contains(&sum) => {
                 let text = sum.to_string();
-                let overlay = &mut self.open_batch.overlay;
+                let overlay = &mut self.apply_batch.overlay;
                 let expires_at = current.expires_at(overlay);
                 overlay.put(command.key, revision, text.as_bytes());
                 match expires_at {

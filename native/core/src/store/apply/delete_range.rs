@@ -52,7 +52,7 @@ impl Executor<'_> {
             return Ok(Outcome::rejected(OVER_LIMIT));
         };
         for key in &keys {
-            self.open_batch.overlay.delete(key, revision);
+            self.apply_batch.overlay.delete(key, revision);
         }
         self.record_empty_range(command, &keys);
         Ok(Outcome::number(keys.len() as i64))
@@ -60,10 +60,10 @@ impl Executor<'_> {
 
     /// Adds the range to `EmptyRanges`, the cache of ranges that are known to have no keys. If the
     /// command stopped at its limit, only the part up to the last deleted key is added.
-    /// `open_batch` holds the in-memory state that accumulates until the next RocksDB write.
+    /// `apply_batch` holds the in-memory state that accumulates until the next RocksDB write.
     fn record_empty_range(&mut self, command: &Command<'_>, keys: &[Vec<u8>]) {
         let (first, end) = (command.key, command.value);
-        let empty_ranges = &mut self.open_batch.empty_ranges;
+        let empty_ranges = &mut self.apply_batch.empty_ranges;
         match keys.last() {
             Some(last) if keys.len() as i64 == command.number => {
                 if command.flags & flag::FROM_END != 0 {
@@ -94,7 +94,7 @@ impl Executor<'_> {
             return Err(StoreError::Busy);
         }
         // `trim` also replaces an empty `end` with a bound above all keys.
-        let range_to_scan = self.open_batch.empty_ranges.trim(first, end);
+        let range_to_scan = self.apply_batch.empty_ranges.trim(first, end);
         let stored = StoredKeyIterator::new(
             self.context.database,
             self.context.descriptor.data_keyspace.id(),
@@ -110,11 +110,11 @@ impl Executor<'_> {
             },
         );
         let keys_max_without_limit = self.context.limits.delete_range_keys_max;
-        let (overlay_keys, lookup) = self.open_batch.overlay.keys_within(bounds);
+        let (overlay_keys, lookup) = self.apply_batch.overlay.keys_within(bounds);
         let mut merger = KeyMerger {
             lookup,
             stored,
-            scan_order: if from_end {
+            earlier_to_later: if from_end {
                 Ordering::Greater
             } else {
                 Ordering::Less
@@ -140,7 +140,7 @@ struct KeyMerger<'m, 'o> {
     stored: StoredKeyIterator<'m>,
     /// How an earlier key of the scan compares with a later one: `Less` for an ascending scan, and
     /// `Greater` for a descending one.
-    scan_order: Ordering,
+    earlier_to_later: Ordering,
     limit: usize,
     /// The overlay numbers its writes in order. This is the position of the first write of the
     /// current record (Raft log entry).
@@ -162,15 +162,15 @@ impl<'o> KeyMerger<'_, 'o> {
             // Compare the next key of each side. A side that has no more keys comes last.
             let ordering = match (overlay_keys.peek(), self.stored.key()) {
                 (None, None) => break,
-                (Some(_), None) => self.scan_order,
-                (None, Some(_)) => self.scan_order.reverse(),
+                (Some(_), None) => self.earlier_to_later,
+                (None, Some(_)) => self.earlier_to_later.reverse(),
                 (Some(overlay_keys), Some(stored)) => (*overlay_keys).cmp(stored),
             };
-            // `ordering` is `scan_order` if the overlay's key comes first, its reverse if the
+            // `ordering` is `earlier_to_later` if the overlay's key comes first, its reverse if the
             // stored key does, and `Equal` for the same key. Each side advances unless the other
             // comes first.
-            let advance_stored = ordering != self.scan_order;
-            let found = if ordering != self.scan_order.reverse() {
+            let advance_stored = ordering != self.earlier_to_later;
+            let found = if ordering != self.earlier_to_later.reverse() {
                 let key = overlay_keys.next().expect("peeked");
                 // A write in the overlay takes precedence over the row in RocksDB.
                 let (position, is_live) = self.lookup.last_write(key, self.time);

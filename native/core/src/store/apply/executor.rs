@@ -53,14 +53,14 @@ pub(in crate::store) struct ExecutionContext<'a> {
 /// The state of one call of `Store::execute`.
 pub(in crate::store) struct Executor<'a> {
     pub(in crate::store) context: ExecutionContext<'a>,
-    pub(in crate::store) open_batch: &'a mut ApplyBatch,
+    pub(in crate::store) apply_batch: &'a mut ApplyBatch,
     pub(in crate::store) result_builder: ResultBuilder,
     /// The deterministic limit on the work that a record, and the whole call, may cause.
     pub(in crate::store) budget: CostBudget,
-    /// The position of the current record's first write in `open_batch.overlay`, the list of writes
-    /// to client keys.
+    /// The position of the current record's first write in `apply_batch.overlay`, the list of
+    /// writes to client keys.
     pub(in crate::store) first_write_of_record: usize,
-    /// A cross-shard command temporarily adds copies of other shards' keys to `open_batch.overlay`
+    /// A cross-shard command temporarily adds copies of other shards' keys to `apply_batch.overlay`
     /// (see `txn/cross_shard.rs`). This is the position of the first copy, or `usize::MAX` outside
     /// such a command.
     pub(in crate::store) first_imported_write: usize,
@@ -76,11 +76,11 @@ pub(in crate::store) struct Executor<'a> {
 impl<'a> Executor<'a> {
     pub(in crate::store) fn new(
         context: ExecutionContext<'a>,
-        open_batch: &'a mut ApplyBatch,
+        apply_batch: &'a mut ApplyBatch,
     ) -> Executor<'a> {
         Executor {
             context,
-            open_batch,
+            apply_batch,
             result_builder: ResultBuilder::default(),
             budget: CostBudget::default(),
             first_write_of_record: 0,
@@ -95,9 +95,9 @@ impl<'a> Executor<'a> {
     /// Returns true if the apply batch should be written before another record is executed: because
     /// it is large, because this call has done too much work, or because it contains a shard split.
     pub(in crate::store) fn is_full(&self, result_bytes: usize) -> bool {
-        self.open_batch.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
+        self.apply_batch.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
             || self.budget.is_call_exhausted()
-            || self.open_batch.split.is_some()
+            || self.apply_batch.split.is_some()
     }
 
     /// Executes one record. If `mode.wants_results` is set, appends the results to `out`, starting
@@ -114,16 +114,16 @@ impl<'a> Executor<'a> {
     ) -> Result<(), StoreError> {
         let header = record.header();
         self.check_log_position(&header)?;
-        self.first_write_of_record = self.open_batch.overlay.writes().len();
+        self.first_write_of_record = self.apply_batch.overlay.writes().len();
         // Log time never goes backwards, even if `header.time` does, so expired keys cannot
         // reappear. `NUMBER_MAX` is the largest integer that JavaScript represents exactly.
         self.time = header
             .time
             .min(NUMBER_MAX as u64)
-            .max(self.open_batch.applied.time);
+            .max(self.apply_batch.applied.time);
         self.term = header.term;
         self.change_log_bytes = 0;
-        self.open_batch.change_log.discard_old(self.time);
+        self.apply_batch.change_log.discard_old(self.time);
         self.budget.begin_record();
         self.result_builder.begin_record();
         let start = out.len();
@@ -133,8 +133,8 @@ impl<'a> Executor<'a> {
             out.extend_from_slice(&header.term.to_le_bytes());
             out.extend_from_slice(&[0; 8]);
         }
-        let mut cluster_id = self.open_batch.applied.cluster_id;
-        let next_revision = self.open_batch.applied.revision + 1;
+        let mut cluster_id = self.apply_batch.applied.cluster_id;
+        let next_revision = self.apply_batch.applied.revision + 1;
         // If the header's `first_revision` goes backwards or jumps too far, use the next revision
         // instead.
         let first_revision = match header.first_revision.checked_sub(next_revision) {
@@ -169,7 +169,7 @@ impl<'a> Executor<'a> {
             out[start + 16..start + 20].copy_from_slice(&batch_count.to_le_bytes());
             out[start + 20..start + 24].copy_from_slice(&remaining_bytes.to_le_bytes());
         }
-        self.open_batch.applied = AppliedPosition {
+        self.apply_batch.applied = AppliedPosition {
             index: header.index,
             term: header.term,
             time: self.time,
@@ -181,7 +181,7 @@ impl<'a> Executor<'a> {
 
     /// Checks that the record belongs to this group and directly follows the last executed one.
     fn check_log_position(&self, header: &Header) -> Result<(), StoreError> {
-        let previous = &self.open_batch.applied;
+        let previous = &self.apply_batch.applied;
         if header.group != self.context.group
             || header.index != previous.index + 1
             || header.term < previous.term
@@ -252,7 +252,7 @@ impl<'a> Executor<'a> {
     ) -> Result<(), StoreError> {
         let (descriptor, txn_locks, term) = (
             self.context.descriptor,
-            &self.open_batch.txn_locks,
+            &self.apply_batch.txn_locks,
             self.term,
         );
         // `None` unless the batch has a key that is in another shard or is locked by a transaction.
@@ -272,7 +272,7 @@ impl<'a> Executor<'a> {
             if batch.register {
                 let sessions_max = self.context.limits.sessions_max;
                 let session_table = self.context.sessions;
-                let staged_sessions = &mut self.open_batch.staged_sessions;
+                let staged_sessions = &mut self.apply_batch.staged_sessions;
                 staged_sessions.register(session_table, sessions_max, revision, batch.secret);
             } else {
                 self.execute_commands(batch, revision, self.context.mode.wants_results)?;
@@ -280,7 +280,7 @@ impl<'a> Executor<'a> {
             self.reply(out, batch, STATUS_APPLIED, revision, NO_SEQUENCE);
             return Ok(());
         }
-        let (admission, last_sequence) = self.open_batch.staged_sessions.admit(
+        let (admission, last_sequence) = self.apply_batch.staged_sessions.admit(
             self.context.sessions,
             batch,
             revision,
@@ -300,7 +300,7 @@ impl<'a> Executor<'a> {
             Admission::Apply => {
                 // Every replica needs the results, because the session stores them for retries.
                 self.execute_commands(batch, revision, /* wants_results */ true)?;
-                self.open_batch
+                self.apply_batch
                     .record_session_results(batch, revision, &self.result_builder);
                 self.reply(out, batch, STATUS_APPLIED, revision, last_sequence);
             }

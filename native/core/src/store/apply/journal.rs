@@ -35,7 +35,7 @@ impl Executor<'_> {
         // `outcome.number` is the new count.
         if outcome.status == OK {
             let key = entry_key(outcome.number as u64);
-            self.open_batch.overlay.put(&key, revision, command.value);
+            self.apply_batch.overlay.put(&key, revision, command.value);
         }
         Ok(outcome)
     }

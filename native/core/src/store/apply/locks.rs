@@ -71,8 +71,8 @@ impl Executor<'_> {
         match (command.kind, held_by_request) {
             (kind::UNLOCK, _) => {
                 if held_by_request.is_some() {
-                    // `open_batch.overlay` collects the writes that are not in RocksDB yet.
-                    self.open_batch.overlay.delete(name, revision);
+                    // `apply_batch.overlay` collects the writes that are not in RocksDB yet.
+                    self.apply_batch.overlay.delete(name, revision);
                     (state.revision_and_expiry, state.holder) = (None, None);
                 }
                 state.waiters.retain(|(waiter, _)| *waiter != request_id);
@@ -89,8 +89,8 @@ impl Executor<'_> {
             (kind::RENEW, None) => self.result_builder.push_outcome(Outcome::number(0)),
             // A lock command acquires the free lock.
             _ if state.revision_and_expiry.is_none() && has_no_waiter_ahead => {
-                self.open_batch.overlay.put(name, revision, value);
-                self.open_batch.overlay.last_write().expires_at = expires_at;
+                self.apply_batch.overlay.put(name, revision, value);
+                self.apply_batch.overlay.last_write().expires_at = expires_at;
                 (state.revision_and_expiry, state.holder) =
                     (Some((revision, expires_at)), Some(request_id));
                 state.waiters.retain(|(waiter, _)| *waiter != request_id);
@@ -133,7 +133,7 @@ impl Executor<'_> {
         // The timer row is either in RocksDB or among the unwritten `timers`. `entry` returns its
         // due time and its bytes.
         let timer = self.timer(name)?;
-        let (_, bytes) = timer.entry(&self.open_batch.timers).unwrap_or_default();
+        let (_, bytes) = timer.entry(&self.apply_batch.timers).unwrap_or_default();
         self.budget.charge(bytes.len());
         // Each slot is a request id and a u64: the token for the holder, or the expiry time for a
         // waiter.
@@ -172,7 +172,7 @@ impl Executor<'_> {
         });
         // `timers` takes a due time where `overlay` takes a revision. A deleted timer is never due.
         if due == NEVER {
-            return self.open_batch.timers.delete(name, NEVER);
+            return self.apply_batch.timers.delete(name, NEVER);
         }
         let mut bytes = Vec::new();
         if state.holder.is_some() || first_waiter.is_some() {
@@ -186,6 +186,6 @@ impl Executor<'_> {
                 bytes.extend_from_slice(&number.to_le_bytes());
             }
         }
-        self.open_batch.timers.put(name, due, &bytes);
+        self.apply_batch.timers.put(name, due, &bytes);
     }
 }

@@ -1,5 +1,5 @@
 //! Key lookup during command execution. A key's value is its latest write in the *overlay*, or else
-//! its row in RocksDB. The overlay belongs to `open_batch`, the in-memory effects of executed
+//! its row in RocksDB. The overlay belongs to `apply_batch`, the in-memory effects of executed
 //! *records* (Raft log entries) that are not in RocksDB yet. Reads are charged to the *cost
 //! budget*, a deterministic limit on the work of one record; see `cost.rs`. A *keyspace* is the
 //! number that prefixes a Raft group's RocksDB keys.
@@ -48,7 +48,7 @@ impl<'a> Executor<'a> {
     /// charges the budget for the returned value. Fails with `Busy`, as `fetch` does.
     pub(in crate::store) fn current(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current_including_expired(key)?;
-        match current.stored(&self.open_batch.overlay) {
+        match current.stored(&self.apply_batch.overlay) {
             Some(stored) if stored.expires_at <= self.time => {
                 // The caller will not see the expired value, so charge for reading it here.
                 self.budget.charge(stored.bytes.len());
@@ -62,7 +62,7 @@ impl<'a> Executor<'a> {
         &mut self,
         key: &[u8],
     ) -> Result<CurrentValue<'a>, StoreError> {
-        let overlay_position = self.open_batch.overlay.find(key);
+        let overlay_position = self.apply_batch.overlay.find(key);
         self.fetch(
             overlay_position,
             data_prefix(self.context.descriptor.data_keyspace.id()),
@@ -71,9 +71,9 @@ impl<'a> Executor<'a> {
     }
 
     /// Returns the timer row of `key`, which schedules its expiry. Timer rows have their own
-    /// overlay, `open_batch.timers`; pass that one to the methods of the returned value.
+    /// overlay, `apply_batch.timers`; pass that one to the methods of the returned value.
     pub(in crate::store) fn timer(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
-        let overlay_position = self.open_batch.timers.find(key);
+        let overlay_position = self.apply_batch.timers.find(key);
         self.fetch(
             overlay_position,
             timer_prefix(self.context.descriptor.data_keyspace.id()),
@@ -127,7 +127,7 @@ impl<'a> Executor<'a> {
         let current = self.current(key)?;
         if !matches!(current, CurrentValue::InOverlay(position) if position >= self.first_write_of_record)
         {
-            let entry = current.entry(&self.open_batch.overlay);
+            let entry = current.entry(&self.apply_batch.overlay);
             self.budget
                 .charge(entry.map_or(0, |(_, value)| value.len()));
         }
@@ -141,7 +141,7 @@ impl<'a> Executor<'a> {
             CurrentValue::InOverlay(position) => {
                 *position >= self.first_write_of_record
                     && matches!(
-                        self.open_batch.overlay.writes()[*position].value,
+                        self.apply_batch.overlay.writes()[*position].value,
                         Value::Buffer { .. }
                     )
             }

@@ -79,7 +79,7 @@ impl Executor<'_> {
             self.result_builder.push_outcome(rejection);
             return Ok(());
         }
-        let savepoint = self.open_batch.data_and_timers_savepoint();
+        let savepoint = self.apply_batch.data_and_timers_savepoint();
         // `command.value` is an encoded list: the readable and the writable ACL scope, if any, and
         // then the Redis commands.
         let mut list = list_items(command.value);
@@ -132,7 +132,7 @@ impl Executor<'_> {
                 result
             }
             Err(reason) => {
-                self.open_batch.undo_data_and_timers(savepoint);
+                self.apply_batch.undo_data_and_timers(savepoint);
                 inaccessible_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
                     (RedisStatus::KeyInaccessible, key)
                 })
@@ -237,7 +237,7 @@ impl<'a> ExecutorKeyAccess<'_, 'a> {
 
     /// Labels the last write with `event`, for Redis keyspace notifications.
     fn label_last_write(&mut self, event: Event) {
-        self.executor.open_batch.overlay.last_write().cause = event as u8;
+        self.executor.apply_batch.overlay.last_write().cause = event as u8;
     }
 }
 
@@ -263,7 +263,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         self.require_accessible(key)?;
         let current = self.with_executor(|executor| executor.current(key))?;
         let entry = current
-            .stored(&self.executor.open_batch.overlay)
+            .stored(&self.executor.apply_batch.overlay)
             .map(|stored| Entry {
                 value: stored.bytes.to_vec(),
                 revision: stored.revision,
@@ -293,7 +293,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
             self.inaccessible_key = is_in_other_shard.then(|| prefix.to_vec());
             return Err(CROSS_SHARD_LISTING);
         }
-        if self.executor.open_batch.txn_locks.blocks_range(
+        if self.executor.apply_batch.txn_locks.blocks_range(
             prefix,
             &end,
             /* locks of any revision */ u64::MAX,
@@ -328,7 +328,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         self.require_accessible(key)?;
         self.charge(KEY_COST + key.len() + value.len())?;
         self.executor
-            .open_batch
+            .apply_batch
             .overlay
             .put(key, self.revision, value);
         self.executor
@@ -339,7 +339,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
 
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {
         self.writable.check(key)?;
-        self.executor.open_batch.overlay.delete(key, self.revision);
+        self.executor.apply_batch.overlay.delete(key, self.revision);
         self.label_last_write(event);
         Ok(())
     }

@@ -41,7 +41,7 @@ impl<'a> Executor<'a> {
             // Mark the commands that are blocked by a lock, so that the client can resend the
             // others at once.
             let blocked_commands = (status == STATUS_BLOCKED)
-                .then(|| self.open_batch.txn_locks.blocked_command_results(batch));
+                .then(|| self.apply_batch.txn_locks.blocked_command_results(batch));
             write_result_batch(
                 out,
                 ResultBatchHeader {
@@ -99,9 +99,9 @@ impl<'a> Executor<'a> {
             write_result_batch(out, header, &[], &[]);
             return Ok(());
         }
-        // The results of a recent batch are still in `open_batch`, the changes that are collected
+        // The results of a recent batch are still in `apply_batch`, the changes that are collected
         // in memory for the next RocksDB write.
-        if let Some(stored) = self.open_batch.staged_sessions.staged_results(batch) {
+        if let Some(stored) = self.apply_batch.staged_sessions.staged_results(batch) {
             let (results, data) = decode_stored_results(stored)?;
             write_result_batch(out, header, results, data);
             return Ok(());
@@ -112,7 +112,7 @@ impl<'a> Executor<'a> {
             return Err(StoreError::Busy);
         }
         let stored = self.context.database.session_result(
-            self.context.descriptor.session_keyspace.id(),
+            self.context.descriptor.group_keyspace.id(),
             batch.session,
             batch.sequence,
             self.read_options(),

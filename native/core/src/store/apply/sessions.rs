@@ -21,7 +21,7 @@ use rustc_hash::FxHashMap;
 use super::staged_sessions::StagedSession;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
-use crate::store::db::keys::{PREFIX_BYTES, SESSION_ROW_TAG, session_prefix};
+use crate::store::db::keys::{PREFIX_BYTES, SESSION_ROW_TAG, group_prefix};
 
 /// The format version and the field sizes of a stored session. See `encode_session` for the layout.
 const SESSION_VERSION: u8 = 1;
@@ -107,7 +107,7 @@ impl SessionTable {
         database: &Database,
         keyspace: u32,
     ) -> Result<SessionTable, StoreError> {
-        let prefix = session_prefix(keyspace);
+        let prefix = group_prefix(keyspace);
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound([&prefix[..], &[SESSION_ROW_TAG]].concat());
         options.set_iterate_upper_bound([&prefix[..], &[SESSION_ROW_TAG + 1]].concat());

@@ -12,7 +12,7 @@ use super::sessions::{
 use crate::command::BatchView;
 use crate::command::limits::SESSION_RESULT_BYTES_MAX;
 use crate::store::StoreError;
-use crate::store::db::keys::{session_prefix, session_result_key, session_row_key};
+use crate::store::db::keys::{group_prefix, session_result_key, session_row_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
 
 /// The new state of a session that the apply batch has used.
@@ -338,7 +338,7 @@ impl StagedSessions {
         keyspace: u32,
         write_batch: &mut WriteBatchBuilder,
     ) {
-        let prefix = session_prefix(keyspace);
+        let prefix = group_prefix(keyspace);
         self.staged.sort_unstable_by_key(|session| session.id);
         let mut encoded_session = Vec::new();
         for session in &self.staged {

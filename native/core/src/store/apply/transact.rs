@@ -19,10 +19,10 @@ impl Executor<'_> {
     ) -> Result<(), StoreError> {
         // Reserve the transaction's result, which `finish_transaction` fills in.
         let result_offset = self.result_builder.begin_transaction();
-        // Remember where to roll back to: in the writes that are not in RocksDB yet (`open_batch`),
-        // and in the buffer of values that the results return (`data`).
+        // Remember where to roll back to: in the writes that are not in RocksDB yet
+        // (`apply_batch`), and in the buffer of values that the results return (`data`).
         let (savepoint, data_length) = (
-            self.open_batch.data_and_timers_savepoint(),
+            self.apply_batch.data_and_timers_savepoint(),
             self.result_builder.data().len(),
         );
         let (mut condition_count, mut failed_condition_count, mut operation_count) = (0, 0, 0);
@@ -60,7 +60,7 @@ impl Executor<'_> {
             // Clears the operation index in `outcome.number`.
             outcome = Outcome::DONE;
         } else {
-            self.open_batch.undo_data_and_timers(savepoint);
+            self.apply_batch.undo_data_and_timers(savepoint);
         }
         self.result_builder
             .finish_transaction(result_offset, failed_condition_count, outcome);
@@ -77,7 +77,7 @@ impl Executor<'_> {
         let current = self.read_and_charge(condition.key)?;
         // (revision, value), or `None` if the key is absent. The overlay holds the unwritten
         // changes.
-        let entry = current.entry(&self.open_batch.overlay);
+        let entry = current.entry(&self.apply_batch.overlay);
         let condition_holds = match condition.kind {
             kind::REVISION_IS => {
                 entry.map_or(0, |(revision, _)| revision) == condition.number as u64

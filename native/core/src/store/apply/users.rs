@@ -4,14 +4,14 @@
 //! A cluster starts as one shard, group 1, whose ordinary keys all belong to clients. Only after
 //! its first split has moved them to a new group can it use ordinary keys for cluster metadata.
 //! User accounts are needed before that, so this row is stored under another RocksDB key prefix:
-//! that of group 1's client sessions (`session_keyspace`). A split never moves that prefix to the
+//! that of group 1's client sessions (`group_keyspace`). A split never moves that prefix to the
 //! new group, and ordinary range scans and watches do not see it.
 
 use super::executor::Executor;
 use super::results::Outcome;
 use crate::command::Command;
 use crate::store::StoreError;
-use crate::store::db::keys::{StoredValue, USERS_KEY, session_prefix};
+use crate::store::db::keys::{StoredValue, USERS_KEY, group_prefix};
 use crate::store::encode::ScanPageWriter;
 use crate::store::read::read_snapshot::ReadSnapshot;
 
@@ -28,17 +28,17 @@ impl Executor<'_> {
         if let Some(rejection) = self.budget.rejection() {
             return Ok(rejection);
         }
-        // `open_batch.users` is an overlay: the changes to this row that are not in RocksDB yet.
+        // `apply_batch.users` is an overlay: the changes to this row that are not in RocksDB yet.
         // `fetch` uses the change at `overlay_position` if there is one, and otherwise reads
         // RocksDB.
-        let overlay_position = self.open_batch.users.find(USERS_KEY);
-        let prefix = session_prefix(self.context.descriptor.session_keyspace.id());
+        let overlay_position = self.apply_batch.users.find(USERS_KEY);
+        let prefix = group_prefix(self.context.descriptor.group_keyspace.id());
         let current = self.fetch(overlay_position, prefix, USERS_KEY)?;
-        let (current_revision, value) = current.entry(&self.open_batch.users).unwrap_or_default();
+        let (current_revision, value) = current.entry(&self.apply_batch.users).unwrap_or_default();
         self.budget.charge(value.len());
         let is_expected = current_revision == command.number as u64;
         if is_expected {
-            self.open_batch
+            self.apply_batch
                 .users
                 .put(USERS_KEY, revision, command.value);
         }
@@ -53,7 +53,7 @@ pub(in crate::store) fn users_page(
 ) -> Result<ScanPageWriter, StoreError> {
     let mut page = ScanPageWriter::default();
     if let Some(row) = snapshot.get(
-        &session_prefix(snapshot.descriptor().session_keyspace.id()),
+        &group_prefix(snapshot.descriptor().group_keyspace.id()),
         USERS_KEY,
     )? {
         let stored = StoredValue::parse(&row)?;

@@ -89,46 +89,46 @@ impl Store {
             };
             let state = &mut *slot.lock();
             // No entry was executed since the previous apply batch was closed.
-            if state.open_batch.applied.index == state.closed_index {
+            if state.apply_batch.applied.index == state.closed_index {
                 return;
             }
-            let mut open_batch = std::mem::take(&mut state.open_batch);
-            let (old_descriptor, applied) = (state.descriptor.clone(), open_batch.applied);
+            let mut apply_batch = std::mem::take(&mut state.apply_batch);
+            let (old_descriptor, applied) = (state.descriptor.clone(), apply_batch.applied);
             // `txn_locks` is copy-on-write, so a different pointer means that the locks have
             // changed.
-            if !Arc::ptr_eq(&open_batch.txn_locks, &old_descriptor.txn_locks) {
+            if !Arc::ptr_eq(&apply_batch.txn_locks, &old_descriptor.txn_locks) {
                 state.descriptor = RangeDescriptor::clone(&old_descriptor)
-                    .with_txn_locks(open_batch.txn_locks.clone());
+                    .with_txn_locks(apply_batch.txn_locks.clone());
             }
-            let split_off = open_batch.split.take().map(|split| {
+            let split_off = apply_batch.split.take().map(|split| {
                 let mut published = self.published.lock();
                 let SplitResult {
                     parent: descriptor,
                     split_off,
                 } = published.plan_split(group, &state.descriptor, applied, split);
-                (open_batch.txn_locks, state.descriptor) =
+                (apply_batch.txn_locks, state.descriptor) =
                     (descriptor.txn_locks.clone(), descriptor);
                 split_off
             });
             // Adds the row that stores the group's descriptor and applied position.
             put_group_state(&mut writer.write_batch, group, &state.descriptor, applied);
             let (timers, child_change_log) = (
-                std::mem::take(&mut open_batch.timers),
-                open_batch.change_log.for_split_child(),
+                std::mem::take(&mut apply_batch.timers),
+                apply_batch.change_log.for_split_child(),
             );
             slot.expiry_index.lock().on_apply_batch_closed();
             let spare_overlay = std::mem::take(&mut writer.spare_overlay);
             // Adds the writes of client sessions to the write batch. `overlay` has the writes to
             // the group's data, which are added below.
-            let (next_batch, overlay) = open_batch.close(
+            let (next_batch, overlay) = apply_batch.close(
                 &mut state.sessions,
-                old_descriptor.session_keyspace.id(),
+                old_descriptor.group_keyspace.id(),
                 &mut writer.write_batch,
                 spare_overlay,
             );
-            state.open_batch = next_batch;
+            state.apply_batch = next_batch;
             self.apply_states
-                .set_open_bytes(&slot, state.open_batch.memory_bytes());
+                .set_open_bytes(&slot, state.apply_batch.memory_bytes());
             state.closed_index = applied.index;
             let closed = ClosedBatch {
                 group,
@@ -144,13 +144,13 @@ impl Store {
             put_split_child(&mut writer.write_batch, descriptor, child);
             closed
                 .child_change_log
-                .add_to_write_batch(descriptor.session_keyspace.id(), &mut writer.write_batch);
+                .add_to_write_batch(descriptor.group_keyspace.id(), &mut writer.write_batch);
         }
         // Stores the transaction locks that were added or changed, and deletes those that were
         // released.
         closed.descriptor.txn_locks.write_diff(
             &old_descriptor.txn_locks,
-            old_descriptor.session_keyspace.id(),
+            old_descriptor.group_keyspace.id(),
             &mut writer.write_batch,
         );
         let prefix = data_prefix(old_descriptor.data_keyspace.id());

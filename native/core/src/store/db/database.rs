@@ -12,7 +12,7 @@ use rocksdb::{
 
 use super::compaction_throttle::CompactionUrgency;
 use super::keys::{
-    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, keyspace_begin, keyspace_end, session_prefix,
+    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, group_prefix, keyspace_begin, keyspace_end,
     session_result_key, state_key,
 };
 use super::options::DELETIONS_WINDOW;
@@ -191,7 +191,7 @@ impl Database {
         options: &ReadOptions,
     ) -> Result<DBPinnableSlice<'_>, StoreError> {
         let key = [
-            &session_prefix(keyspace)[..],
+            &group_prefix(keyspace)[..],
             &session_result_key(session_id, sequence),
         ]
         .concat();

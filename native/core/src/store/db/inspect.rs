@@ -5,7 +5,7 @@ use std::path::Path;
 use rocksdb::{DB, InfoLogger, LogLevel, ReadOptions};
 
 use super::compaction_throttle::CompactionUrgency;
-use super::keys::{PREFIX_BYTES, SESSION_ROW_TAG, data_row_range, session_row_range};
+use super::keys::{PREFIX_BYTES, SESSION_ROW_TAG, data_row_range, group_row_range};
 use super::options::StoreOptions;
 use crate::store::shard::group_state::{GroupState, read_group_states};
 use crate::store::{AppliedPosition, KeyRange, StoreError};
@@ -43,9 +43,9 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
         applied: state.applied,
         ..StoredGroup::default()
     };
-    // A keyspace is a numeric prefix of RocksDB keys. The session keyspace also holds other rows.
+    // A keyspace is a numeric prefix of RocksDB keys. The group keyspace also holds other rows.
     // Each session has exactly one row with `SESSION_ROW_TAG` after the key prefix.
-    let session_rows = session_row_range(state.session_keyspace);
+    let session_rows = group_row_range(state.group_keyspace);
     let data_rows = data_row_range(state.data_keyspace, &state.key_range);
     for (is_data, (from, end)) in [(false, session_rows), (true, data_rows)] {
         let mut options = ReadOptions::default();

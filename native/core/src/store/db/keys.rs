@@ -5,7 +5,7 @@
 //! separate the states of different Raft groups, and also a group's old state from the snapshot
 //! that replaces it. *Log time* is the replicated clock that each Raft entry carries. A *timer*
 //! schedules the expiry of a key, and the *change log* serves watches. A *kind* byte follows the
-//! keyspace id. All rows that belong to a group as a whole share the kind of its client sessions.
+//! keyspace id. All rows that belong to a group as a whole, and not to a client key, have kind 2.
 //!
 //! ```text
 //! key    | keyspace id u32 BE | kind u8 | suffix …
@@ -17,7 +17,7 @@
 //! (keyspace 0) "group" group u32                 keyspaces, key range and applied position
 //!              "installed" group u32             `LogBase`: where the Raft log must now begin
 //!              "removed" group u32               `Tombstone`: marks a removed replica
-//! 2 session    "b" or "l", lock id, chunk u32    cross-shard transaction lock (txn/lock_table.rs)
+//! 2 group      "b" or "l", lock id, chunk u32    cross-shard transaction lock (txn/lock_table.rs)
 //!              "h" session u64                   a client session
 //!              "r" session u64, sequence u64     the results of one client batch, for retries
 //!              "users"                           the cluster's user accounts, as a value (above)
@@ -41,7 +41,7 @@ const VALUE_WITH_TTL: u8 = 2;
 pub(in crate::store) const NEVER: u64 = u64::MAX;
 
 const KIND_METADATA: u8 = 1;
-const KIND_SESSION: u8 = 2;
+const KIND_GROUP: u8 = 2;
 const KIND_DATA: u8 = 3;
 const KIND_TIMER: u8 = 4;
 
@@ -74,23 +74,23 @@ pub(in crate::store) const fn timer_prefix(keyspace: u32) -> Prefix {
 }
 
 /// Returns the local prefix and the suffix for a row that was received in a Raft snapshot.
-/// `exported_key` has no keyspace id. Rows of the session kind go to `session_keyspace`, and data
+/// `exported_key` has no keyspace id. Rows of the group kind go to `group_keyspace`, and data
 /// and timers to `data_keyspace`.
 pub(in crate::store) fn locate_exported_row(
     exported_key: &[u8],
     data_keyspace: u32,
-    session_keyspace: u32,
+    group_keyspace: u32,
 ) -> (Prefix, &[u8]) {
     let (kind, rest) = exported_key.split_at(PREFIX_BYTES - KEYSPACE_ID_BYTES);
     let keyspace = match kind {
-        [KIND_SESSION] => session_keyspace,
+        [KIND_GROUP] => group_keyspace,
         _ => data_keyspace,
     };
     (prefix(keyspace, kind[0]), rest)
 }
 
-pub(in crate::store) const fn session_prefix(keyspace: u32) -> Prefix {
-    prefix(keyspace, KIND_SESSION)
+pub(in crate::store) const fn group_prefix(keyspace: u32) -> Prefix {
+    prefix(keyspace, KIND_GROUP)
 }
 
 /// The prefix of the metadata rows of the store and its groups.
@@ -100,11 +100,11 @@ pub(in crate::store) const METADATA_PREFIX: Prefix = prefix(0, KIND_METADATA);
 pub(in crate::store) type RowRange = (Vec<u8>, Vec<u8>);
 
 /// Returns the range of a group's sessions, change log, transaction locks and users row.
-pub(in crate::store) fn session_row_range(session_keyspace: u32) -> RowRange {
+pub(in crate::store) fn group_row_range(group_keyspace: u32) -> RowRange {
     (
-        session_prefix(session_keyspace).to_vec(),
-        // The data kind directly follows the session kind, so its prefix is the exclusive end.
-        data_prefix(session_keyspace).to_vec(),
+        group_prefix(group_keyspace).to_vec(),
+        // The data kind directly follows the group kind, so its prefix is the exclusive end.
+        data_prefix(group_keyspace).to_vec(),
     )
 }
 
@@ -214,14 +214,14 @@ pub(in crate::store) fn parse_tombstone_key(key: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
-/// Returns the key suffix, after `session_prefix`, of a session.
+/// Returns the key suffix, after `group_prefix`, of a session.
 pub(in crate::store) fn session_row_key(id: u64) -> [u8; 9] {
     let mut key = [SESSION_ROW_TAG; 9];
     key[1..].copy_from_slice(&id.to_be_bytes());
     key
 }
 
-/// Returns the key suffix, after `session_prefix`, of a batch's stored results.
+/// Returns the key suffix, after `group_prefix`, of a batch's stored results.
 pub(in crate::store) fn session_result_key(id: u64, sequence: u64) -> [u8; 17] {
     let mut key = [SESSION_RESULT_TAG; 17];
     key[1..9].copy_from_slice(&id.to_be_bytes());
@@ -229,7 +229,7 @@ pub(in crate::store) fn session_result_key(id: u64, sequence: u64) -> [u8; 17] {
     key
 }
 
-/// Returns the key suffix, after `session_prefix`, of a change log page.
+/// Returns the key suffix, after `group_prefix`, of a change log page.
 pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
     let mut key = [CHANGE_LOG_PAGE_TAG; 9];
     key[1..].copy_from_slice(&number.to_be_bytes());
@@ -239,20 +239,20 @@ pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
 /// Returns true if this is a well-formed row of a group. `key` excludes the keyspace id.
 pub(in crate::store) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     match key {
-        [KIND_SESSION, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
+        [KIND_GROUP, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
         // A session id and a sequence number.
-        [KIND_SESSION, SESSION_RESULT_TAG, id @ ..] => id.len() == 16,
+        [KIND_GROUP, SESSION_RESULT_TAG, id @ ..] => id.len() == 16,
         [
-            KIND_SESSION,
+            KIND_GROUP,
             IMPORTED_LOCK_TAG | PREPARED_LOCK_TAG,
             suffix @ ..,
         ] => is_valid_txn_lock_row(suffix, value),
-        [KIND_SESSION, CHANGE_LOG_HEAD_TAG] => value.len() == CHANGE_LOG_HEAD_BYTES,
-        [KIND_SESSION, CHANGE_LOG_PAGE_TAG, number @ ..] => {
+        [KIND_GROUP, CHANGE_LOG_HEAD_TAG] => value.len() == CHANGE_LOG_HEAD_BYTES,
+        [KIND_GROUP, CHANGE_LOG_PAGE_TAG, number @ ..] => {
             // A page begins with a two-byte header.
             number.len() == 8 && (2..=2 + CHANGE_LOG_PAGE_BYTES).contains(&value.len())
         }
-        [KIND_SESSION, suffix @ ..] if suffix == USERS_KEY => is_valid_value(value),
+        [KIND_GROUP, suffix @ ..] if suffix == USERS_KEY => is_valid_value(value),
         [KIND_DATA | KIND_TIMER, suffix @ ..] => {
             (1..=limits::KEY_BYTES_MAX).contains(&suffix.len()) && is_valid_value(value)
         }

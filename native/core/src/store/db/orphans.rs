@@ -7,7 +7,7 @@ use rocksdb::DB;
 use rustc_hash::FxHashSet;
 
 use super::keys::{
-    KEYSPACE_ID_BYTES, RowRange, data_and_timer_row_ranges, keyspace_end, session_row_range,
+    KEYSPACE_ID_BYTES, RowRange, data_and_timer_row_ranges, group_row_range, keyspace_end,
 };
 use crate::store::StoreError;
 use crate::store::shard::group_state::GroupState;
@@ -22,14 +22,14 @@ pub(in crate::store) fn find_orphans(
     let states = groups.iter().map(|(_, state)| state);
     let used_keyspaces: FxHashSet<u32> = states
         .clone()
-        .flat_map(|state| [state.data_keyspace, state.session_keyspace])
+        .flat_map(|state| [state.data_keyspace, state.group_keyspace])
         .collect();
     // A group owns the client data and expiry timers in its key range, and its client sessions.
     let mut owned_ranges: Vec<RowRange> = states
         .flat_map(|state| {
             data_and_timer_row_ranges(state.data_keyspace, &state.key_range)
                 .into_iter()
-                .chain([session_row_range(state.session_keyspace)])
+                .chain([group_row_range(state.group_keyspace)])
         })
         .collect();
     owned_ranges.sort_unstable();

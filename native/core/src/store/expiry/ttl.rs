@@ -43,8 +43,8 @@ impl Executor<'_> {
     #[inline]
     pub(in crate::store) fn set_expiry_of_last_write(&mut self, key: &[u8], expires_at: u64) {
         if expires_at != NEVER {
-            self.open_batch.overlay.last_write().expires_at = expires_at;
-            self.open_batch.timers.put(key, expires_at, &[]);
+            self.apply_batch.overlay.last_write().expires_at = expires_at;
+            self.apply_batch.timers.put(key, expires_at, &[]);
         }
     }
 
@@ -68,18 +68,18 @@ impl Executor<'_> {
         expires_at: u64,
     ) -> Result<bool, StoreError> {
         let current = self.current(key)?;
-        let Some((revision, value)) = current.entry(&self.open_batch.overlay) else {
+        let Some((revision, value)) = current.entry(&self.apply_batch.overlay) else {
             return Ok(false);
         };
         let value = value.to_vec();
         self.budget.charge(value.len());
-        self.open_batch.overlay.put(key, revision, &value);
+        self.apply_batch.overlay.put(key, revision, &value);
         // Mark the write as changing only the TTL.
-        self.open_batch.overlay.last_write().is_ttl_only = true;
+        self.apply_batch.overlay.last_write().is_ttl_only = true;
         match expires_at {
             // Without a TTL, the key needs no timer. The deletion of a timer is recorded with the
             // due time `NEVER`.
-            NEVER => self.open_batch.timers.delete(key, NEVER),
+            NEVER => self.apply_batch.timers.delete(key, NEVER),
             _ => self.set_expiry_of_last_write(key, expires_at),
         }
         Ok(true)
@@ -98,17 +98,17 @@ impl Executor<'_> {
         if let Some(rejection) = self.budget.rejection() {
             return Ok(rejection);
         }
-        if self.open_batch.txn_locks.is_locked(key) {
+        if self.apply_batch.txn_locks.is_locked(key) {
             // A cross-shard transaction is using the key, so postpone its timer. Keep the contents
             // of the timer row, which may be the state of a client's distributed lock.
             let timer = self.timer(key)?;
             let lock_state = timer
-                .entry(&self.open_batch.timers)
+                .entry(&self.apply_batch.timers)
                 .unwrap_or_default()
                 .1
                 .to_vec();
             self.budget.charge(lock_state.len());
-            self.open_batch
+            self.apply_batch
                 .timers
                 .put(key, self.time + LOCKED_KEY_RETRY_MS, &lock_state);
             return Ok(Outcome::DONE);
@@ -129,15 +129,15 @@ impl Executor<'_> {
         revision: u64,
     ) -> Result<Option<(u64, u64)>, StoreError> {
         let current = self.current_including_expired(key)?;
-        let Some(stored) = current.stored(&self.open_batch.overlay) else {
+        let Some(stored) = current.stored(&self.apply_batch.overlay) else {
             return Ok(None);
         };
         self.budget.charge(stored.bytes.len());
         if stored.expires_at > self.time {
             return Ok(Some((stored.revision, stored.expires_at)));
         }
-        self.open_batch.overlay.delete(key, revision);
-        self.open_batch.overlay.last_write().cause = cause::EXPIRED;
+        self.apply_batch.overlay.delete(key, revision);
+        self.apply_batch.overlay.last_write().cause = cause::EXPIRED;
         Ok(None)
     }
 }

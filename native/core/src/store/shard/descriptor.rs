@@ -2,14 +2,14 @@
 //! rows (RocksDB keys and values). A *keyspace* is a numeric prefix of RocksDB keys.
 //!
 //! A group has two keyspace ids. The data keyspace may be shared with other groups, because a split
-//! leaves both halves in place and only their key ranges separate them. The session keyspace, which
+//! leaves both halves in place and only their key ranges separate them. The group keyspace, which
 //! holds client sessions and other per-group rows, belongs to this group alone.
 
 use std::sync::Arc;
 
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{BatchView, Command, kind};
-use crate::store::db::keys::{RowRange, data_and_timer_row_ranges, session_row_range};
+use crate::store::db::keys::{RowRange, data_and_timer_row_ranges, group_row_range};
 use crate::store::db::keyspace::Keyspace;
 use crate::store::txn::TxnLocks;
 
@@ -86,7 +86,7 @@ pub(in crate::store) struct RangeDescriptor {
     pub(in crate::store) data_keyspace: Keyspace,
     /// Holds all rows that belong to the group as a whole: the client sessions, the change log for
     /// watches, the transaction locks and the user accounts.
-    pub(in crate::store) session_keyspace: Keyspace,
+    pub(in crate::store) group_keyspace: Keyspace,
     pub(in crate::store) key_range: KeyRange,
     /// The locks of cross-shard transactions: those on this group's keys, and those that it holds
     /// on other groups' keys as a coordinator.
@@ -98,13 +98,13 @@ pub(in crate::store) struct RangeDescriptor {
 impl RangeDescriptor {
     pub(in crate::store) fn new(
         data_keyspace: Keyspace,
-        session_keyspace: Keyspace,
+        group_keyspace: Keyspace,
         key_range: KeyRange,
     ) -> RangeDescriptor {
         RangeDescriptor {
             has_all_keys: key_range.has_all_keys(),
             data_keyspace,
-            session_keyspace,
+            group_keyspace,
             key_range,
             txn_locks: Arc::default(),
         }
@@ -153,19 +153,15 @@ impl RangeDescriptor {
     }
 
     pub(in crate::store) fn uses_keyspace(&self, keyspace: &Keyspace) -> bool {
-        [&self.data_keyspace, &self.session_keyspace].contains(&keyspace)
+        [&self.data_keyspace, &self.group_keyspace].contains(&keyspace)
     }
 
-    /// Returns the three ranges of RocksDB keys that hold the group's rows: its session keyspace,
+    /// Returns the three ranges of RocksDB keys that hold the group's rows: its group keyspace,
     /// its key-value pairs, and the timer rows that schedule the expiry of keys.
     pub(in crate::store) fn row_ranges(&self) -> [RowRange; 3] {
         let [data_rows, timers] =
             data_and_timer_row_ranges(self.data_keyspace.id(), &self.key_range);
-        [
-            session_row_range(self.session_keyspace.id()),
-            data_rows,
-            timers,
-        ]
+        [group_row_range(self.group_keyspace.id()), data_rows, timers]
     }
 }
 

@@ -20,7 +20,7 @@ pub(in crate::store) struct GroupState {
     pub(in crate::store) data_keyspace: u32,
     /// The keyspace of all rows that belong to this group alone, such as its client sessions,
     /// change log and transaction locks.
-    pub(in crate::store) session_keyspace: u32,
+    pub(in crate::store) group_keyspace: u32,
     /// The keys that the group serves. Its `system` flag marks a range of cluster metadata instead
     /// of client keys.
     pub(in crate::store) key_range: KeyRange,
@@ -31,14 +31,15 @@ impl GroupState {
     /// Encodes the state. Numbers are little-endian.
     ///
     /// ```text
-    /// 0             1                   5                      9           10                 12               14
-    /// | version = 2 | data keyspace u32 | session keyspace u32 | system u8 | start length u16 | end length u16 | applied, 48 bytes | start … | end … |
+    /// 0             1                   5                      9           10                 12
+    /// 14 | version = 2 | data keyspace u32 | group keyspace u32 | system u8 | start length u16 |
+    /// end length u16 | applied, 48 bytes | start … | end … |
     /// ```
     pub(in crate::store) fn encode(&self) -> Vec<u8> {
         let KeyRange { start, end, system } = &self.key_range;
         let mut value = vec![FORMAT_VERSION];
         value.extend_from_slice(&self.data_keyspace.to_le_bytes());
-        value.extend_from_slice(&self.session_keyspace.to_le_bytes());
+        value.extend_from_slice(&self.group_keyspace.to_le_bytes());
         value.push(u8::from(*system));
         for key in [start, end] {
             value.extend_from_slice(&(key.len() as u16).to_le_bytes());
@@ -67,7 +68,7 @@ impl GroupState {
         }
         Ok(GroupState {
             data_keyspace: u32_at(1),
-            session_keyspace: u32_at(5),
+            group_keyspace: u32_at(5),
             key_range: KeyRange {
                 start: start.to_vec(),
                 end: end.to_vec(),

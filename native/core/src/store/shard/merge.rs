@@ -35,7 +35,7 @@ impl AppliedPosition {
 impl Store {
     /// Returns the keyspaces into which to load one shard. Its client keys go into the data
     /// keyspace of `merged`. With `keeps_sessions`, its sessions and user accounts go into the
-    /// session keyspace of `merged`. Otherwise they go into a new keyspace, which the merge
+    /// group keyspace of `merged`. Otherwise they go into a new keyspace, which the merge
     /// abandons.
     ///
     /// Load a parent shard before the children that were split off from it. If the parent's state
@@ -48,8 +48,8 @@ impl Store {
         keeps_sessions: bool,
     ) -> Result<StagedState, StoreError> {
         let _writer_lock = self.writer.lock();
-        let session_keyspace = match keeps_sessions {
-            true => merged.session_keyspace.clone(),
+        let group_keyspace = match keeps_sessions {
+            true => merged.group_keyspace.clone(),
             false => self.published.lock().keyspaces.allocate(),
         };
         let data_keyspace = match key_range.system {
@@ -65,7 +65,7 @@ impl Store {
         }
         Ok(StagedState {
             data_keyspace,
-            session_keyspace,
+            group_keyspace,
         })
     }
 

@@ -154,7 +154,7 @@ impl PublishedState {
     pub(in crate::store) fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
         let [sessions, data, timers] = descriptor.row_ranges();
         self.discard_rows(
-            &descriptor.session_keyspace,
+            &descriptor.group_keyspace,
             sessions,
             /* is_durably_orphaned */ true,
         );

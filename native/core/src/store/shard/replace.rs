@@ -32,12 +32,12 @@ use crate::store::txn::TxnLocks;
 use crate::store::{AppliedPosition, KeyRange, Store, StoreError};
 
 /// A replacement state that is still being written. `data_keyspace` holds the client keys, and
-/// `session_keyspace` holds client sessions and other per-group rows. They may be the same
+/// `group_keyspace` holds client sessions and other per-group rows. They may be the same
 /// keyspace.
 #[derive(Clone)]
 pub struct StagedState {
     pub(in crate::store) data_keyspace: Keyspace,
-    pub(in crate::store) session_keyspace: Keyspace,
+    pub(in crate::store) group_keyspace: Keyspace,
 }
 
 impl Store {
@@ -47,7 +47,7 @@ impl Store {
         let keyspace = self.published.lock().keyspaces.allocate();
         StagedState {
             data_keyspace: keyspace.clone(),
-            session_keyspace: keyspace,
+            group_keyspace: keyspace,
         }
     }
 
@@ -61,12 +61,12 @@ impl Store {
         let _writer = self.writer.lock();
         let mut batch = WriteBatchBuilder::default();
         batch.start();
-        let (data_keyspace, session_keyspace) =
-            (staged.data_keyspace.id(), staged.session_keyspace.id());
+        let (data_keyspace, group_keyspace) =
+            (staged.data_keyspace.id(), staged.group_keyspace.id());
         for (key, value) in rows {
             // A row exported into a Raft snapshot has no keyspace id. Choose the keyspace to which
             // this kind of row belongs.
-            let (prefix, suffix) = locate_exported_row(key, data_keyspace, session_keyspace);
+            let (prefix, suffix) = locate_exported_row(key, data_keyspace, group_keyspace);
             // `put` stores its last two arguments concatenated. `value` is already complete.
             batch.put(&prefix, suffix, /* value_header */ &[], value);
         }
@@ -112,11 +112,11 @@ impl Store {
         }
         let StagedState {
             data_keyspace,
-            session_keyspace,
+            group_keyspace,
         } = staged.clone();
         // The new state may contain locks of cross-shard transactions.
-        let txn_locks = TxnLocks::load(&self.database, session_keyspace.id())?;
-        let descriptor = RangeDescriptor::new(data_keyspace, session_keyspace, key_range)
+        let txn_locks = TxnLocks::load(&self.database, group_keyspace.id())?;
+        let descriptor = RangeDescriptor::new(data_keyspace, group_keyspace, key_range)
             .with_txn_locks(txn_locks);
         self.write_state(group, &descriptor, applied, log_base)?;
         let apply_state = ApplyState::load(&self.database, descriptor.clone(), applied)?;

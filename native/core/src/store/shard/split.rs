@@ -84,7 +84,7 @@ impl Executor<'_> {
                 /* value */ &[],
             );
         }
-        self.open_batch.split = split;
+        self.apply_batch.split = split;
     }
 }
 
@@ -119,7 +119,7 @@ impl PublishedState {
             SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
         } else {
             // Client sessions, locks and other per-group rows have a keyspace of their own.
-            let session_keyspace = self.keyspaces.allocate();
+            let group_keyspace = self.keyspaces.allocate();
             let child = SplitChild {
                 group: split.group,
                 parent,
@@ -127,19 +127,15 @@ impl PublishedState {
                 conf: split.conf,
             };
             SplitOff::NewGroup(
-                RangeDescriptor::new(
-                    descriptor.data_keyspace.clone(),
-                    session_keyspace,
-                    child_side,
-                )
-                .with_txn_locks(child_locks),
+                RangeDescriptor::new(descriptor.data_keyspace.clone(), group_keyspace, child_side)
+                    .with_txn_locks(child_locks),
                 child,
             )
         };
         SplitResult {
             parent: RangeDescriptor::new(
                 parent_data_keyspace,
-                descriptor.session_keyspace.clone(),
+                descriptor.group_keyspace.clone(),
                 parent_range,
             )
             .with_txn_locks(parent_locks),
@@ -157,7 +153,7 @@ pub(in crate::store) fn put_group_state(
 ) {
     let state = GroupState {
         data_keyspace: descriptor.data_keyspace.id(),
-        session_keyspace: descriptor.session_keyspace.id(),
+        group_keyspace: descriptor.group_keyspace.id(),
         key_range: KeyRange::clone(&descriptor.key_range),
         applied,
     };
@@ -177,11 +173,9 @@ pub(in crate::store) fn put_split_child(
 ) {
     put_group_state(batch, child.group, descriptor, child.applied);
     // The difference from an empty lock table is all of the child's locks.
-    descriptor.txn_locks.write_diff(
-        &TxnLocks::default(),
-        descriptor.session_keyspace.id(),
-        batch,
-    );
+    descriptor
+        .txn_locks
+        .write_diff(&TxnLocks::default(), descriptor.group_keyspace.id(), batch);
     let conf = (child.applied.index, child.conf.clone());
     let log_base = LogBase::after(&child.applied, conf).encode();
     batch.put(

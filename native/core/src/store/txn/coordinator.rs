@@ -28,11 +28,11 @@ impl Executor<'_> {
         // refer to the participant's clock, whose reading is in the payload's `number` field.
         let TxnPayload {
             lock_id,
-            number: participant_time,
+            time_or_chunk_index: participant_time,
             items,
             ..
         } = TxnPayload::decode(command.value)?;
-        let imported = &self.open_batch.txn_locks.imported;
+        let imported = &self.apply_batch.txn_locks.imported;
         let is_new =
             lock_id.coordinator() == self.context.group && !imported.contains_key(&lock_id);
         let is_current = command.number as u64 == self.term && lock_id.revision() < revision;
@@ -40,9 +40,9 @@ impl Executor<'_> {
             return None;
         }
         // Commands may use the imported keys only in the current term. The lock keeps that term in
-        // its `stage` field.
+        // its `term_or_next_chunk` field.
         let lock = TxnLock::new(participant_time, self.term, items.to_vec())?;
-        Arc::make_mut(&mut self.open_batch.txn_locks)
+        Arc::make_mut(&mut self.apply_batch.txn_locks)
             .imported
             .insert(lock_id, Arc::new(lock));
         Some(Default::default())
@@ -57,20 +57,21 @@ impl Executor<'_> {
             LockId(command.value.try_into().ok()?),
             command.number as u64,
         );
-        // `stage` holds the term of the import until the lock is decided, and zero afterwards.
+        // `term_or_next_chunk` holds the term of the import until the lock is decided, and zero
+        // afterwards.
         let undecided = self
-            .open_batch
+            .apply_batch
             .txn_locks
             .imported
             .get(&lock_id)
-            .filter(|lock| lock.stage != 0);
+            .filter(|lock| lock.term_or_next_chunk != 0);
         if let Some(decided) = undecided.map(|lock| lock.to_decided()) {
-            Arc::make_mut(&mut self.open_batch.txn_locks)
+            Arc::make_mut(&mut self.apply_batch.txn_locks)
                 .imported
                 .insert(lock_id, Arc::new(decided));
         }
         let chunks = self
-            .open_batch
+            .apply_batch
             .txn_locks
             .imported
             .get(&lock_id)
@@ -86,8 +87,8 @@ impl Executor<'_> {
             highest_revision.unwrap_or(0),
             TxnPayload {
                 lock_id,
-                number: chunk_index,
-                count: remaining_chunks,
+                time_or_chunk_index: chunk_index,
+                item_or_chunk_count: remaining_chunks,
                 items: chunk,
             }
             .encode(),
@@ -97,7 +98,7 @@ impl Executor<'_> {
     /// Deletes the coordinator's copy of a lock, after the participants have applied the write set.
     pub(super) fn forget(&mut self, command: &Command<'_>) -> StepResult {
         let lock_id = LockId(command.value.try_into().ok()?);
-        Arc::make_mut(&mut self.open_batch.txn_locks)
+        Arc::make_mut(&mut self.apply_batch.txn_locks)
             .imported
             .remove(&lock_id);
         Some(Default::default())

@@ -107,18 +107,18 @@ impl Executor<'_> {
         sub_commands: &mut Commands<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        let savepoint = self.open_batch.data_and_timers_savepoint();
+        let savepoint = self.apply_batch.data_and_timers_savepoint();
         // Staging adds the imported read values to the overlay as if they were writes.
         // `first_imported_write` is the position of the first one (see `can_access`).
-        self.first_imported_write = self.open_batch.overlay.writes().len();
+        self.first_imported_write = self.apply_batch.overlay.writes().len();
         let with_sub_commands = std::iter::once(*command)
             .chain(sub_commands.clone().take(command.sub_command_count.into()));
-        let bytes_before = self.open_batch.overlay.memory_bytes();
+        let bytes_before = self.apply_batch.overlay.memory_bytes();
         let rejection = with_sub_commands
             .filter_map(|sub_command| self.stage_imported_value(&sub_command))
             .last();
         let is_read_set_full =
-            self.open_batch.overlay.memory_bytes() - bytes_before >= READ_SET_BYTES_MAX;
+            self.apply_batch.overlay.memory_bytes() - bytes_before >= READ_SET_BYTES_MAX;
         // If this command fills the read set by itself, a retry cannot help.
         let rejection = rejection.map(|rejected| {
             if is_read_set_full {
@@ -127,7 +127,7 @@ impl Executor<'_> {
                 rejected
             }
         });
-        let command_first_write = self.open_batch.overlay.writes().len();
+        let command_first_write = self.apply_batch.overlay.writes().len();
         match rejection {
             None => self.execute_command(command, sub_commands, revision)?,
             Some(rejected) => {
@@ -138,7 +138,7 @@ impl Executor<'_> {
             }
         }
         let writes = self.encode_writes_since(command_first_write);
-        self.open_batch.undo_data_and_timers(savepoint);
+        self.apply_batch.undo_data_and_timers(savepoint);
         // Nothing is staged any more.
         self.first_imported_write = usize::MAX;
         self.budget.charge(writes.len());
@@ -155,9 +155,9 @@ impl Executor<'_> {
     /// imported and staged.
     pub(in crate::store) fn can_access(&mut self, key: &[u8]) -> bool {
         match self.context.descriptor.key_range.contains_client_key(key) {
-            true => !self.open_batch.txn_locks.is_locked(key),
+            true => !self.apply_batch.txn_locks.is_locked(key),
             false => self
-                .open_batch
+                .apply_batch
                 .overlay
                 .find(key)
                 .is_some_and(|position| position >= self.first_imported_write),
@@ -167,7 +167,7 @@ impl Executor<'_> {
     /// Converts `time` from this group's log time (its replicated clock, now `self.time`) to the
     /// log time of the participant that owns `key`. Returns it unchanged for a local key.
     pub(in crate::store) fn to_participant_time(&self, key: &[u8], time: u64) -> u64 {
-        let imported = self.open_batch.txn_locks.find_imported(key, self.term);
+        let imported = self.apply_batch.txn_locks.find_imported(key, self.term);
         imported.map_or(time, |(_, lock, _)| {
             time.saturating_sub(self.time)
                 .saturating_add(lock.participant_time)
@@ -184,7 +184,7 @@ impl Executor<'_> {
         if is_blind_write || command.key.is_empty() || self.can_access(command.key) {
             return None;
         }
-        let txn_locks = self.open_batch.txn_locks.clone();
+        let txn_locks = self.apply_batch.txn_locks.clone();
         let imported = txn_locks.find_imported(command.key, self.term);
         let Some((_, lock, item)) = imported.filter(|(.., item)| item.state != ItemState::Unread)
         else {
@@ -203,7 +203,7 @@ impl Executor<'_> {
 
     /// Encodes the overlay's writes from `first_write` on as items.
     fn encode_writes_since(&mut self, first_write: usize) -> Vec<u8> {
-        let overlay = &self.open_batch.overlay;
+        let overlay = &self.apply_batch.overlay;
         let mut writes: Vec<_> = overlay.writes()[first_write..]
             .iter()
             .map(|write| {
@@ -246,11 +246,11 @@ impl Executor<'_> {
             return self.write_item(item);
         }
         let (lock_id, ..) = self
-            .open_batch
+            .apply_batch
             .txn_locks
             .find_imported(item.key, self.term)
             .expect("blocks_batch checked that the key is imported");
-        let lock = Arc::make_mut(&mut self.open_batch.txn_locks)
+        let lock = Arc::make_mut(&mut self.apply_batch.txn_locks)
             .imported
             .get_mut(&lock_id);
         let lock = Arc::make_mut(lock.expect("just found"));

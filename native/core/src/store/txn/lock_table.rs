@@ -9,7 +9,7 @@
 //! - An *item* is one encoded key with its value (see `payload.rs`).
 //!
 //! The locks are held in memory. They are also stored in RocksDB, where they share a key prefix
-//! with the group's client sessions; `session_keyspace` is the id of that prefix. The table and
+//! with the group's client sessions; `group_keyspace` is the id of that prefix. The table and
 //! each lock in it are copy-on-write. Undoing a failed execution therefore just restores the old
 //! table, and every read snapshot has its own version. A lock that begins and ends between two
 //! RocksDB writes is never stored.
@@ -18,7 +18,7 @@
 //!
 //! ```text
 //! key             | `l` (prepared) or `b` (imported) | lock id | chunk u32 BE |
-//! chunk 0         | participant time u64 | stage u64 | items in key order |
+//! chunk 0         | participant time u64 | term or next chunk u64 | items in key order |
 //! later chunks    | items of the write set |
 //! ```
 
@@ -30,7 +30,7 @@ use rocksdb::ReadOptions;
 use super::payload::{ITEMS_BYTES_MAX, ItemState, LockId, TxnItem, are_valid_items, decode_items};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    NEVER, PREFIX_BYTES, StoredValue, data_prefix, session_prefix, split_u64, timer_prefix,
+    NEVER, PREFIX_BYTES, StoredValue, data_prefix, group_prefix, split_u64, timer_prefix,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{KeyRange, Store, StoreError};
@@ -49,7 +49,7 @@ pub(super) struct TxnLock {
     /// In a prepared lock, this is the number of write set chunks that the participant has applied.
     /// In an imported lock, it is the coordinator's Raft term at the import, or zero after the
     /// decide step. Commands may use the imported keys only in that term.
-    pub(super) stage: u64,
+    pub(super) term_or_next_chunk: u64,
     /// `chunks[0]` holds one item for each locked key. `chunks[1..]` is the write set, in order.
     /// Each of its chunks fits in one `TxnPayload`.
     chunks: Vec<Arc<Vec<u8>>>,
@@ -60,14 +60,18 @@ pub(super) struct TxnLock {
 impl TxnLock {
     /// `keys` holds the encoded items of the locked keys. Returns `None` if there are none, or if
     /// they are not in strictly ascending key order.
-    pub(super) fn new(participant_time: u64, stage: u64, keys: Vec<u8>) -> Option<TxnLock> {
+    pub(super) fn new(
+        participant_time: u64,
+        term_or_next_chunk: u64,
+        keys: Vec<u8>,
+    ) -> Option<TxnLock> {
         let latest_items: Vec<_> = items_with_offsets(&keys)
             .map(|(offset, _)| (0, offset))
             .collect();
         let is_sorted = decode_items(&keys).is_sorted_by(|a, b| a.key < b.key);
         (is_sorted && !latest_items.is_empty()).then(|| TxnLock {
             participant_time,
-            stage,
+            term_or_next_chunk,
             chunks: vec![Arc::new(keys)],
             latest_items,
         })
@@ -75,12 +79,12 @@ impl TxnLock {
 
     /// Creates a lock that holds only keys, without their values.
     pub(super) fn from_keys<'k>(
-        stage: u64,
+        term_or_next_chunk: u64,
         keys: impl Iterator<Item = &'k [u8]>,
     ) -> Option<TxnLock> {
         let mut bytes = Vec::new();
         keys.for_each(|key| TxnItem::key_only(key).encode_into(&mut bytes));
-        TxnLock::new(/* participant_time */ 0, stage, bytes)
+        TxnLock::new(/* participant_time */ 0, term_or_next_chunk, bytes)
     }
 
     fn item(&self, &(chunk, offset): &(usize, usize)) -> TxnItem<'_> {
@@ -132,8 +136,8 @@ impl TxnLock {
     pub(super) fn to_decided(&self) -> TxnLock {
         // `take` drops the duplicate bound of a lock with a single key.
         let key_bounds = self.key_bounds().into_iter().take(self.latest_items.len());
-        let mut decided =
-            TxnLock::from_keys(/* stage */ 0, key_bounds).expect("a lock has at least one key");
+        let mut decided = TxnLock::from_keys(/* term_or_next_chunk */ 0, key_bounds)
+            .expect("a lock has at least one key");
         decided.chunks.extend_from_slice(self.write_set());
         decided
     }
@@ -186,8 +190,10 @@ impl TxnLocks {
     fn locks_blocking(&self, revision: u64) -> impl Iterator<Item = &Arc<TxnLock>> {
         self.prepared
             .iter()
-            // `stage > 0` means that the write set is partly applied.
-            .filter(move |(lock_id, lock)| lock_id.revision() < revision || lock.stage > 0)
+            // `term_or_next_chunk > 0` means that the write set is partly applied.
+            .filter(move |(lock_id, lock)| {
+                lock_id.revision() < revision || lock.term_or_next_chunk > 0
+            })
             .map(|(_, lock)| lock)
     }
 
@@ -197,7 +203,10 @@ impl TxnLocks {
         key: &[u8],
         term: u64,
     ) -> Option<(LockId, &TxnLock, TxnItem<'_>)> {
-        let mut usable = self.imported.iter().filter(|(_, lock)| lock.stage == term);
+        let mut usable = self
+            .imported
+            .iter()
+            .filter(|(_, lock)| lock.term_or_next_chunk == term);
         usable.find_map(|(lock_id, lock)| Some((*lock_id, &**lock, lock.find(key)?)))
     }
 
@@ -210,7 +219,10 @@ impl TxnLocks {
                 let keys = lock
                     .keys_from(&[])
                     .filter(|key| child_range.contains(key) == is_child);
-                Some((*lock_id, Arc::new(TxnLock::from_keys(lock.stage, keys)?)))
+                Some((
+                    *lock_id,
+                    Arc::new(TxnLock::from_keys(lock.term_or_next_chunk, keys)?),
+                ))
             });
             kept_locks.collect()
         };
@@ -237,10 +249,10 @@ impl TxnLocks {
     pub(in crate::store) fn write_diff(
         &self,
         previous: &TxnLocks,
-        session_keyspace: u32,
+        group_keyspace: u32,
         batch: &mut WriteBatchBuilder,
     ) {
-        let prefix = session_prefix(session_keyspace);
+        let prefix = group_prefix(group_keyspace);
         for ((tag, current), (_, previous)) in self
             .maps_with_tags()
             .into_iter()
@@ -261,7 +273,7 @@ impl TxnLocks {
                 {
                     continue;
                 }
-                let header = [lock.participant_time, lock.stage]
+                let header = [lock.participant_time, lock.term_or_next_chunk]
                     .map(u64::to_le_bytes)
                     .concat();
                 for (chunk, bytes) in lock.chunks.iter().enumerate() {
@@ -279,15 +291,13 @@ impl TxnLocks {
 
     pub(in crate::store) fn load(
         database: &Database,
-        session_keyspace: u32,
+        group_keyspace: u32,
     ) -> Result<TxnLocks, StoreError> {
         let locks = |tag: u8| -> Result<LockMap, StoreError> {
             let mut options = ReadOptions::default();
+            options.set_iterate_lower_bound([&group_prefix(group_keyspace)[..], &[tag]].concat());
             options
-                .set_iterate_lower_bound([&session_prefix(session_keyspace)[..], &[tag]].concat());
-            options.set_iterate_upper_bound(
-                [&session_prefix(session_keyspace)[..], &[tag + 1]].concat(),
-            );
+                .set_iterate_upper_bound([&group_prefix(group_keyspace)[..], &[tag + 1]].concat());
             let (mut rows, mut locks) = (database.db.raw_iterator_opt(options), LockMap::new());
             rows.seek_to_first();
             while let Some((key, value)) = rows.item() {
@@ -311,10 +321,11 @@ fn decode_row(locks: &mut LockMap, key: &[u8], value: &[u8]) -> Option<()> {
     let (&lock_id, chunk) = key.split_first_chunk()?;
     if chunk == [0; 4] {
         let (time, rest) = split_u64(value)?;
-        let (stage, keys) = split_u64(rest).filter(|(_, keys)| are_valid_items(keys))?;
+        let (term_or_next_chunk, keys) =
+            split_u64(rest).filter(|(_, keys)| are_valid_items(keys))?;
         locks.insert(
             LockId(lock_id),
-            Arc::new(TxnLock::new(time, stage, keys.to_vec())?),
+            Arc::new(TxnLock::new(time, term_or_next_chunk, keys.to_vec())?),
         );
     } else {
         let lock = Arc::make_mut(locks.get_mut(&LockId(lock_id))?);
@@ -416,7 +427,7 @@ impl Store {
         }
         TxnLocks::default().write_diff(
             &descriptor.txn_locks,
-            descriptor.session_keyspace.id(),
+            descriptor.group_keyspace.id(),
             &mut batch,
         );
         self.database.write(batch.finish(), /* no_slowdown */ false)

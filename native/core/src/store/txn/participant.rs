@@ -3,8 +3,8 @@
 //! values (the *read set*) to the coordinator, the shard that executes the transaction. *Resolve*
 //! applies the coordinator's writes (the *write set*) to those keys, and unlocks them. Each step
 //! returns a revision and bytes as its result, or `None` if it is rejected and may be retried.
-//! Steps change `open_batch`, which collects the changes that are not yet in RocksDB; its `overlay`
-//! holds the written keys.
+//! Steps change `apply_batch`, which collects the changes that are not yet in RocksDB; its
+//! `overlay` holds the written keys.
 
 use std::sync::Arc;
 
@@ -34,14 +34,14 @@ impl Executor<'_> {
         for (key, wants_value) in
             decode_lock_requests(command.value).take_while(|(key, _)| key_range.contains(key))
         {
-            if self.open_batch.txn_locks.is_locked(key) {
+            if self.apply_batch.txn_locks.is_locked(key) {
                 return Ok(None);
             }
             // The read is charged to `budget`.
             let current = wants_value.then(|| self.read_and_charge(key)).transpose()?;
             let item = match &current {
                 Some(current) => {
-                    TxnItem::from_stored(key, current.stored(&self.open_batch.overlay))
+                    TxnItem::from_stored(key, current.stored(&self.apply_batch.overlay))
                 }
                 None => TxnItem::key_only(key),
             };
@@ -53,26 +53,25 @@ impl Executor<'_> {
             item.encode_into(&mut read_set);
             count += 1;
         }
-        // `resolve` later applies the write set in chunks. The lock's `stage` counts the applied
-        // chunks.
+        // `resolve` later applies the write set in chunks. The lock's `term_or_next_chunk` counts
+        // the applied chunks.
         let lock = TxnLock::from_keys(
-            /* stage */ 0,
+            /* term_or_next_chunk */ 0,
             decode_items(&read_set).map(|item| item.key),
         );
-        let Some(lock) = lock.filter(|_| self.open_batch.txn_locks.prepared.len() < TXN_LOCKS_MAX)
+        let Some(lock) = lock.filter(|_| self.apply_batch.txn_locks.prepared.len() < TXN_LOCKS_MAX)
         else {
             return Ok(None);
         };
-        Arc::make_mut(&mut self.open_batch.txn_locks)
+        Arc::make_mut(&mut self.apply_batch.txn_locks)
             .prepared
             .insert(lock_id, Arc::new(lock));
         Ok(Some((
             revision,
             TxnPayload {
                 lock_id,
-                // In a read set, `number` is this shard's replicated clock.
-                number: self.time,
-                count,
+                time_or_chunk_index: self.time,
+                item_or_chunk_count: count,
                 items: &read_set,
             }
             .encode(),
@@ -83,8 +82,9 @@ impl Executor<'_> {
     /// the last chunk. Returns the end of this shard's range: a split may have moved the other
     /// locked keys to the shard that begins there.
     ///
-    /// `payload.number` is the index of the chunk, `payload.count` is the number of chunks after
-    /// it, and `lock.stage` is the index of the next chunk to apply.
+    /// `payload.time_or_chunk_index` is the index of the chunk, `payload.item_or_chunk_count` is
+    /// the number of chunks after it, and `lock.term_or_next_chunk` is the index of the next chunk
+    /// to apply.
     ///
     /// SAFETY: any node may deliver a chunk, at any time and more than once.
     /// Claim:   each write is applied once and in order. It keeps the revision that the coordinator
@@ -98,15 +98,18 @@ impl Executor<'_> {
             /* no revision to report */ 0,
             self.context.descriptor.key_range.end.clone(),
         ));
-        let lock = self.open_batch.txn_locks.prepared.get(&payload.lock_id);
-        let Some(lock) = lock.filter(|lock| lock.stage <= payload.number).cloned() else {
+        let lock = self.apply_batch.txn_locks.prepared.get(&payload.lock_id);
+        let Some(lock) = lock
+            .filter(|lock| lock.term_or_next_chunk <= payload.time_or_chunk_index)
+            .cloned()
+        else {
             // A duplicate: this chunk was already applied.
             return success;
         };
         // Reject a chunk that arrives too early, or whose revisions this group has not reached. The
         // sender puts the chunk's highest revision in `command.number`, so that this group raises
         // its own revision above it.
-        if lock.stage < payload.number
+        if lock.term_or_next_chunk < payload.time_or_chunk_index
             || decode_items(payload.items).any(|item| item.stored.revision >= revision)
         {
             return None;
@@ -114,10 +117,10 @@ impl Executor<'_> {
         for item in decode_items(payload.items).filter(|item| lock.find(item.key).is_some()) {
             self.write_item(item);
         }
-        let prepared = &mut Arc::make_mut(&mut self.open_batch.txn_locks).prepared;
-        match payload.count {
+        let prepared = &mut Arc::make_mut(&mut self.apply_batch.txn_locks).prepared;
+        match payload.item_or_chunk_count {
             0 => drop(prepared.remove(&payload.lock_id)),
-            _ => Arc::make_mut(prepared.get_mut(&payload.lock_id)?).stage += 1,
+            _ => Arc::make_mut(prepared.get_mut(&payload.lock_id)?).term_or_next_chunk += 1,
         }
         success
     }
@@ -136,19 +139,21 @@ impl Executor<'_> {
     ) {
         match state {
             ItemState::Unread => return,
-            ItemState::Absent => self.open_batch.overlay.delete(key, entry.revision),
+            ItemState::Absent => self.apply_batch.overlay.delete(key, entry.revision),
             ItemState::Present | ItemState::Touched => {
-                self.open_batch
+                self.apply_batch
                     .overlay
                     .put(key, entry.revision, entry.bytes)
             }
         }
-        let write = self.open_batch.overlay.last_write();
+        let write = self.apply_batch.overlay.last_write();
         (write.cause, write.is_ttl_only) = (cause, state == ItemState::Touched);
         match (state, entry.expires_at) {
             // The key's TTL was removed. The deletion of a timer is recorded with the due time
             // `NEVER`.
-            (ItemState::Touched, NEVER) => self.open_batch.timers.delete(key, /* due */ NEVER),
+            (ItemState::Touched, NEVER) => {
+                self.apply_batch.timers.delete(key, /* due */ NEVER)
+            }
             (_, expires_at) => self.set_expiry_of_last_write(key, expires_at),
         }
     }

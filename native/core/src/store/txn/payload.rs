@@ -5,12 +5,12 @@
 //!
 //! ```text
 //! lock id  | participant u32 | coordinator u32 | revision of the prepare u64 |
-//! payload  | lock id | number u64 | count u32 | items … |
+//! payload  | lock id | time or chunk index u64 | item or chunk count u32 | items … |
 //! item     | state u8 | cause u8 | key length u16 | value length u32 | revision u64 | expiry time u64 | key | value |
 //! ```
-//! In a read set, `number` is the participant's log time (its replicated clock), `count` is the
-//! number of items, and the keys ascend. In a write set, `number` is the index of this chunk, and
-//! `count` is the number of chunks after it. Expiry times are always in the participant's log time.
+//! A read set carries the participant's log time (its replicated clock) and the number of items,
+//! and its keys ascend. A chunk of a write set carries its own index and the number of chunks after
+//! it. Expiry times are always in the participant's log time.
 
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::db::keys::{NEVER, StoredValue, split_u64};
@@ -168,21 +168,21 @@ pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
 pub(super) struct TxnPayload<'p> {
     pub(super) lock_id: LockId,
     /// In a read set, the participant's log time. In a write set, the index of this chunk.
-    pub(super) number: u64,
+    pub(super) time_or_chunk_index: u64,
     /// In a read set, the number of items. In a write set, the number of chunks after this one.
-    pub(super) count: u32,
+    pub(super) item_or_chunk_count: u32,
     pub(super) items: &'p [u8],
 }
 
 impl<'p> TxnPayload<'p> {
     pub(super) fn decode(bytes: &'p [u8]) -> Option<TxnPayload<'p>> {
         let (&lock_id, rest) = bytes.split_first_chunk()?;
-        let (number, rest) = split_u64(rest)?;
+        let (time_or_chunk_index, rest) = split_u64(rest)?;
         let (&count, items) = rest.split_first_chunk()?;
         are_valid_items(items).then_some(TxnPayload {
             lock_id: LockId(lock_id),
-            number,
-            count: u32::from_le_bytes(count),
+            time_or_chunk_index,
+            item_or_chunk_count: u32::from_le_bytes(count),
             items,
         })
     }
@@ -190,8 +190,8 @@ impl<'p> TxnPayload<'p> {
     pub(super) fn encode(&self) -> Vec<u8> {
         [
             &self.lock_id.0[..],
-            &self.number.to_le_bytes(),
-            &self.count.to_le_bytes(),
+            &self.time_or_chunk_index.to_le_bytes(),
+            &self.item_or_chunk_count.to_le_bytes(),
             self.items,
         ]
         .concat()

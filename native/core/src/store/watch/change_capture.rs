@@ -17,7 +17,7 @@ const NON_BLOCKING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl Executor<'_> {
     /// Logs the writes of a finished command, which begin at index `first_write` in
-    /// `open_batch.overlay`, the list of writes that are not yet in RocksDB. Does nothing while
+    /// `apply_batch.overlay`, the list of writes that are not yet in RocksDB. Does nothing while
     /// recording is off (a watch turns it on), or if the group holds system keys (cluster
     /// metadata).
     #[inline]
@@ -25,10 +25,10 @@ impl Executor<'_> {
         &mut self,
         first_write: usize,
     ) -> Result<(), StoreError> {
-        if !self.open_batch.change_log.is_recording() || self.context.descriptor.key_range.system {
+        if !self.apply_batch.change_log.is_recording() || self.context.descriptor.key_range.system {
             return Ok(());
         }
-        let (overlay, change_log) = (&self.open_batch.overlay, &mut self.open_batch.change_log);
+        let (overlay, change_log) = (&self.apply_batch.overlay, &mut self.apply_batch.change_log);
         for write in &overlay.writes()[first_write..] {
             let (kind, value) = match overlay.value_bytes(write.value) {
                 None => (change::DELETE, &[][..]),
@@ -72,7 +72,7 @@ impl Executor<'_> {
             key,
             value,
         };
-        self.open_batch.change_log.push(change, self.time);
+        self.apply_batch.change_log.push(change, self.time);
     }
 
     /// Starts a watch: keeps the change log recording for another `CHANGE_LOG_RETENTION_MS`, and
@@ -80,12 +80,12 @@ impl Executor<'_> {
     /// reused for the end position of the change log. Its value holds the group id, the cluster id
     /// and the end of the key range.
     pub(in crate::store) fn push_watch_start_result(&mut self) {
-        let position = self.open_batch.change_log.extend_recording(self.time);
+        let position = self.apply_batch.change_log.extend_recording(self.time);
         let (group, end) = (
             self.context.group.to_le_bytes(),
             &self.context.descriptor.key_range.end,
         );
-        let shard_info = [&group[..], &self.open_batch.applied.cluster_id, end].concat();
+        let shard_info = [&group[..], &self.apply_batch.applied.cluster_id, end].concat();
         self.result_builder
             .push_entry(Some((position, &shard_info)));
     }

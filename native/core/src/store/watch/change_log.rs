@@ -21,7 +21,7 @@ use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, change_log_page_key,
-    session_prefix,
+    group_prefix,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 
@@ -166,15 +166,15 @@ pub(in crate::store) struct ChangeLog {
 }
 
 impl ChangeLog {
-    /// Reads the head and the last page. `session_keyspace` identifies the RocksDB key prefix under
+    /// Reads the head and the last page. `group_keyspace` identifies the RocksDB key prefix under
     /// which the group stores its change log and its client sessions.
     pub(in crate::store) fn load(
         database: &Database,
-        session_keyspace: u32,
+        group_keyspace: u32,
     ) -> Result<ChangeLog, StoreError> {
         let get = |key: &[u8]| {
             database.get(
-                &[&session_prefix(session_keyspace)[..], key].concat(),
+                &[&group_prefix(group_keyspace)[..], key].concat(),
                 &database.disk_options,
             )
         };
@@ -279,20 +279,17 @@ impl ChangeLog {
 
     /// Adds the changed head and pages to `write_batch`, and deletes obsolete pages. Afterwards
     /// exactly the pages from `floor` to `end` are stored, so the rows do not depend on how a
-    /// replica batches its writes. `session_keyspace` is as for `load`.
+    /// replica batches its writes. `group_keyspace` is as for `load`.
     pub(in crate::store) fn add_to_write_batch(
         &mut self,
-        session_keyspace: u32,
+        group_keyspace: u32,
         write_batch: &mut WriteBatchBuilder,
     ) {
         let (head, old_head) = (self.head, self.last_batched_head);
         if head == old_head {
             return;
         }
-        let (prefix, first_page) = (
-            session_prefix(session_keyspace),
-            head.floor / STORED_PAGE_BYTES,
-        );
+        let (prefix, first_page) = (group_prefix(group_keyspace), head.floor / STORED_PAGE_BYTES);
         write_batch.put(
             &prefix,
             &[CHANGE_LOG_HEAD_TAG],

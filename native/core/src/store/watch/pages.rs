@@ -24,7 +24,7 @@ use crate::command::{ParsedChangeRequest, parse_changes};
 use crate::generated::command::eraft::command as fbs;
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_TAG, PREFIX_BYTES, StoredValue, change_log_page_key, data_row_range_between,
-    session_prefix,
+    group_prefix,
 };
 use crate::store::{ReadSnapshot, Store, StoreError};
 
@@ -44,7 +44,7 @@ impl Store {
         let parsed = parse_changes(request)?;
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
         // The change log is stored under the same key prefix as the group's client sessions.
-        let prefix = session_prefix(snapshot.descriptor().session_keyspace.id());
+        let prefix = group_prefix(snapshot.descriptor().group_keyspace.id());
         // The head row holds the bounds of the change log: `floor` is its oldest readable position,
         // and `end` follows its newest change.
         let head =
@@ -284,7 +284,7 @@ impl<'v> ChangeLogReader<'v> {
     /// Appends the next stored page to the buffer. Returns the position of the first change that
     /// begins in it, if any.
     fn load_next_stored_page(&mut self) -> Result<Option<u64>, StoreError> {
-        let prefix = session_prefix(self.snapshot.descriptor().session_keyspace.id());
+        let prefix = group_prefix(self.snapshot.descriptor().group_keyspace.id());
         let page_number = (self.buffer_start + self.bytes.len() as u64) / STORED_PAGE_BYTES;
         let row = self
             .snapshot
