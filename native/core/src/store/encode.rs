@@ -3,10 +3,9 @@
 //! `FlatBufferBuilder` is not used because it would copy everything twice. An *entry* is the result
 //! for one key, not a log entry.
 //!
-//! Messages are appended to `out`. The diagram above each encoder explains its numeric offsets,
-//! which are relative to the start of the message. In the diagrams, an arrow marks a field that
-//! points elsewhere, `zero` is padding, and `n` is the length of a vector. A pointer holds the
-//! target's offset minus its own offset.
+//! Messages are appended to `out`. The diagram above each encoder shows the offsets of its fields
+//! from the start of the message. An arrow marks a pointer, `zero` is padding, and `n` is the
+//! length of a vector.
 
 use crate::command::limits::REPLY_BYTES_MAX;
 
@@ -15,29 +14,43 @@ pub(super) const RESULT_BYTES: usize = 24;
 /// The encoded size of an `EntryHeader`: value length (u32), key length and flags (u32), revision
 /// (u64).
 const ENTRY_BYTES: usize = 16;
-/// This and `VALUE_OMITTED` are the flag bits of `EntryHeader.key_length_and_flags`. A value is
-/// omitted if it does not fit in the response.
+/// A flag in `EntryHeader.key_length_and_flags`: the key exists.
 const PRESENT: u32 = 1 << 31;
+/// A flag in `EntryHeader.key_length_and_flags`: the value did not fit in the response.
 const VALUE_OMITTED: u32 = 1 << 30;
 
-/// The offset of the root table in every message. Its vtable is at offset 4.
+/// The offsets of the root table and its vtable, which are the same in every message.
 const TABLE_OFFSET: usize = 20;
+const VTABLE_OFFSET: usize = 4;
+/// The offset given for a field that the message does not have.
+const FIELD_OMITTED: usize = 0;
+/// The size of the length that precedes a vector's elements.
+const LENGTH_BYTES: usize = 4;
 
-/// Appends the root offset, the vtable, and a zeroed table of `table_bytes` that points to the
-/// vtable. `field_offsets` holds the offset of each field from `TABLE_OFFSET`, in the schema's
-/// field order, or 0 for an omitted field. Returns the message's offset in `out`.
-fn begin_message(out: &mut Vec<u8>, field_offsets: &[u16], table_bytes: usize) -> usize {
+/// Appends the root offset, the vtable, and a zeroed table that ends at `table_end`.
+/// `field_offsets` is in the schema's field order. Returns the message's offset in `out`.
+fn begin_message(out: &mut Vec<u8>, field_offsets: &[usize], table_end: usize) -> usize {
     let start = out.len();
     out.extend_from_slice(&(TABLE_OFFSET as u32).to_le_bytes());
     // A vtable starts with its own size and the table's size, two bytes each.
     out.extend_from_slice(&(4 + 2 * field_offsets.len() as u16).to_le_bytes());
-    out.extend_from_slice(&(table_bytes as u16).to_le_bytes());
-    for field in field_offsets {
-        out.extend_from_slice(&field.to_le_bytes());
+    out.extend_from_slice(&((table_end - TABLE_OFFSET) as u16).to_le_bytes());
+    for &field in field_offsets {
+        let offset_in_table = match field {
+            FIELD_OMITTED => 0,
+            _ => field - TABLE_OFFSET,
+        };
+        out.extend_from_slice(&(offset_in_table as u16).to_le_bytes());
     }
-    out.resize(start + TABLE_OFFSET + table_bytes, 0);
-    put_u32(out, start + TABLE_OFFSET, TABLE_OFFSET as u32 - 4);
+    out.resize(start + table_end, 0);
+    let distance_to_vtable = (TABLE_OFFSET - VTABLE_OFFSET) as u32;
+    put_u32(out, start + TABLE_OFFSET, distance_to_vtable);
     start
+}
+
+/// Makes `field` point to `target`. Both are offsets in the message that begins at `start`.
+fn put_pointer(out: &mut [u8], start: usize, field: usize, target: usize) {
+    put_u32(out, start + field, (target - field) as u32);
 }
 
 fn put_u32(out: &mut [u8], offset: usize, value: u32) {
@@ -71,24 +84,38 @@ pub(super) fn write_result_batch(
     results: &[u8],
     data: &[u8],
 ) {
-    // The vtable lists status, first_revision, count, last_sequence, results and data. Its offsets
-    // are those of the diagram minus `TABLE_OFFSET`. The table has 36 bytes.
-    let offset_if_present = |offset: u16| if results.is_empty() { 0 } else { offset };
-    let start = begin_message(
-        out,
-        &[32, 4, 20, 12, offset_if_present(24), offset_if_present(28)],
-        36,
-    );
-    put_u64(out, start + 24, header.first_revision);
-    put_u64(out, start + 32, header.last_sequence);
-    put_u32(out, start + 40, header.count);
-    out[start + 52] = header.status;
+    const FIRST_REVISION: usize = 24;
+    const LAST_SEQUENCE: usize = 32;
+    const COUNT: usize = 40;
+    const RESULTS: usize = 44;
+    const DATA: usize = 48;
+    const STATUS: usize = 52;
+    const TABLE_END: usize = 56;
+    const FIRST_RESULT: usize = 64;
+    let (results_field, data_field) = if results.is_empty() {
+        (FIELD_OMITTED, FIELD_OMITTED)
+    } else {
+        (RESULTS, DATA)
+    };
+    let fields = [
+        STATUS,
+        FIRST_REVISION,
+        COUNT,
+        LAST_SEQUENCE,
+        results_field,
+        data_field,
+    ];
+    let start = begin_message(out, &fields, TABLE_END);
+    put_u64(out, start + FIRST_REVISION, header.first_revision);
+    put_u64(out, start + LAST_SEQUENCE, header.last_sequence);
+    put_u32(out, start + COUNT, header.count);
+    out[start + STATUS] = header.status;
     if results.is_empty() {
         return;
     }
-    put_u32(out, start + 44, 60 - 44);
-    put_u32(out, start + 48, (64 + results.len() - 48) as u32);
-    out.extend_from_slice(&[0; 4]);
+    put_pointer(out, start, RESULTS, FIRST_RESULT - LENGTH_BYTES);
+    put_pointer(out, start, DATA, FIRST_RESULT + results.len());
+    out.extend_from_slice(&[0; 4]); // padding
     out.extend_from_slice(&((results.len() / RESULT_BYTES) as u32).to_le_bytes());
     out.extend_from_slice(results);
     out.extend_from_slice(&(data.len() as u32).to_le_bytes());
@@ -121,14 +148,18 @@ pub(super) struct WrittenEntry {
 
 impl<'o> ReadResultWriter<'o> {
     pub(super) fn new(out: &'o mut Vec<u8>, revision: u64, count: usize) -> ReadResultWriter<'o> {
-        // The vtable lists revision, entries and data, relative to `TABLE_OFFSET`.
-        let start = begin_message(out, &[4, 12, 16], 20);
+        const REVISION: usize = 24;
+        const ENTRIES: usize = 32;
+        const DATA: usize = 36;
+        const TABLE_END: usize = 40;
+        const ENTRY_COUNT: usize = READ_ENTRIES_OFFSET - LENGTH_BYTES;
+        let start = begin_message(out, &[REVISION, ENTRIES, DATA], TABLE_END);
         let data_offset = start + READ_ENTRIES_OFFSET + count * ENTRY_BYTES;
-        put_u64(out, start + 24, revision);
-        put_u32(out, start + 32, (READ_ENTRIES_OFFSET - 4 - 32) as u32);
-        put_u32(out, start + 36, (data_offset - start - 36) as u32);
-        out.resize(data_offset + 4, 0);
-        put_u32(out, start + READ_ENTRIES_OFFSET - 4, count as u32);
+        put_u64(out, start + REVISION, revision);
+        put_pointer(out, start, ENTRIES, ENTRY_COUNT);
+        put_pointer(out, start, DATA, data_offset - start);
+        out.resize(data_offset + LENGTH_BYTES, 0);
+        put_u32(out, start + ENTRY_COUNT, count as u32);
         ReadResultWriter {
             out,
             start,
@@ -173,8 +204,8 @@ impl<'o> ReadResultWriter<'o> {
         });
     }
 
-    /// Adds a placeholder for a key that was not read. It is flagged as present with its value
-    /// omitted, so the client requests it again.
+    /// Adds a placeholder for a key that was skipped because the request had read too much. It is
+    /// flagged like a value that did not fit, which makes the client request the key again.
     pub(super) fn push_unread(&mut self) {
         self.write_entry_header(&WrittenEntry {
             revision: 0,
@@ -200,7 +231,7 @@ impl<'o> ReadResultWriter<'o> {
     }
 
     pub(super) fn finish(self) {
-        let bytes = self.out.len() - self.data_offset - 4;
+        let bytes = self.out.len() - self.data_offset - LENGTH_BYTES;
         put_u32(self.out, self.data_offset, bytes as u32);
     }
 }
@@ -230,7 +261,8 @@ impl ScanPageWriter {
     /// Returns the size that the page would have with one more entry, whose key and value total
     /// `bytes`.
     pub(super) fn bytes_with_entry(&self, bytes: usize) -> usize {
-        PAGE_ENTRIES_OFFSET + self.entries.len() + ENTRY_BYTES + 4 + self.data.len() + bytes
+        let entries_end = PAGE_ENTRIES_OFFSET + self.entries.len() + ENTRY_BYTES;
+        entries_end + LENGTH_BYTES + self.data.len() + bytes
     }
 
     pub(super) fn push(&mut self, key: &[u8], revision: u64, value: &[u8]) {
@@ -250,17 +282,18 @@ impl ScanPageWriter {
     /// root vtable vtable→   | revision snapshot entries→ data→ more zero n, entries … | n, data …
     /// ```
     pub(super) fn finish(&self, out: &mut Vec<u8>, header: ScanPageHeader) {
-        // The vtable lists revision, more, snapshot, entries and data, relative to `TABLE_OFFSET`.
-        let start = begin_message(out, &[4, 28, 12, 20, 24], 32);
-        put_u64(out, start + 24, header.revision);
-        put_u64(out, start + 32, header.snapshot_id);
-        put_u32(out, start + 40, (PAGE_ENTRIES_OFFSET - 4 - 40) as u32);
-        put_u32(
-            out,
-            start + 44,
-            (PAGE_ENTRIES_OFFSET + self.entries.len() - 44) as u32,
-        );
-        out[start + 48] = u8::from(header.has_more);
+        const REVISION: usize = 24;
+        const SNAPSHOT: usize = 32;
+        const ENTRIES: usize = 40;
+        const DATA: usize = 44;
+        const MORE: usize = 48;
+        const TABLE_END: usize = 52;
+        let start = begin_message(out, &[REVISION, MORE, SNAPSHOT, ENTRIES, DATA], TABLE_END);
+        put_u64(out, start + REVISION, header.revision);
+        put_u64(out, start + SNAPSHOT, header.snapshot_id);
+        put_pointer(out, start, ENTRIES, PAGE_ENTRIES_OFFSET - LENGTH_BYTES);
+        put_pointer(out, start, DATA, PAGE_ENTRIES_OFFSET + self.entries.len());
+        out[start + MORE] = u8::from(header.has_more);
         append_u32(out, self.count());
         out.extend_from_slice(&self.entries);
         append_u32(out, self.data.len());

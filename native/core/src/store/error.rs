@@ -9,8 +9,8 @@ pub enum StoreError {
     /// The operation would have to wait, and has changed nothing. There are two causes:
     /// - Log entries that were executed in memory must first be written to RocksDB. Call
     ///   `Store::write`.
-    /// - `ApplyMode::no_slowdown` is set and the operation needs the disk. Retry on a thread that
-    ///   may block.
+    /// - The operation needs the disk, but the caller asked not to block
+    ///   (`ApplyMode::no_slowdown`). Retry on a thread that may block.
     #[error("apply would block on disk I/O")]
     Busy,
     #[error("the store belongs to another cluster or node")]
@@ -31,8 +31,7 @@ pub enum StoreError {
     /// A client's request failed validation.
     #[error("{0}")]
     InvalidRequest(#[from] BatchError),
-    /// The request went to the wrong Raft group, or the group has no state on this node. A group
-    /// holds either a range of client keys, or the system keys (cluster metadata).
+    /// The request went to the wrong Raft group, or the group has no state on this node.
     #[error("the keys belong to another shard")]
     WrongShard,
     /// Some of the keys are locked by a cross-shard transaction.
@@ -56,7 +55,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Returns the numeric code of this error: the `wire` value in `ts/base/errors.ts`.
+    /// Returns the number that identifies this error in the protocol (see `ts/base/errors.ts`).
     pub fn error_code(&self) -> u16 {
         match self {
             // Clients see both as ERAFT_OVERLOADED.

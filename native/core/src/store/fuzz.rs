@@ -29,9 +29,8 @@ use crate::fuzz::{Decoder, Samples, Target};
 use crate::generated::command::eraft::command as fbs;
 use crate::record::{KIND_COMMANDS, records_without_checksum_check};
 
-/// The fuzz target for rows. A `Target` is a list of fuzz cases, whose type is `Decoder`. Each case
-/// has a name, sample inputs, and a function that checks one input. The constants after this one
-/// are single cases.
+/// Fuzzes the decoders of rows. Each `Decoder` has a name, sample inputs, and a function that
+/// checks one input.
 pub(crate) const ROWS: Target = &[
     Decoder::new("row", sample_rows, fuzz_row),
     Decoder::new(
@@ -43,6 +42,7 @@ pub(crate) const ROWS: Target = &[
                 .is_ok()
         },
     ),
+    // The row that marks a removed replica.
     Decoder::new(
         "tombstone",
         || {
@@ -63,9 +63,14 @@ pub(crate) const ROWS: Target = &[
                 .is_ok()
         },
     ),
+    // The row that says where the Raft log begins after a snapshot was installed.
     Decoder::new(
         "log-base",
-        || vec![LogBase::after(&AppliedPosition::default(), (1, "members".into())).encode()],
+        || {
+            // The log index of a Raft configuration, and its encoding.
+            let configuration = (1, b"members".to_vec());
+            vec![LogBase::after(&AppliedPosition::default(), configuration).encode()]
+        },
         |bytes| {
             LogBase::decode(bytes)
                 .map(|base| assert_eq!(base.encode(), bytes))
@@ -73,18 +78,21 @@ pub(crate) const ROWS: Target = &[
         },
     ),
 ];
+/// Executes any valid command batch, which must not fail.
 pub(crate) const EXECUTE: Decoder = Decoder::new("execute", sample_batches, |batch| {
     parse_batch(batch)
         .map(|_| with_store(|store| execute_and_undo(store, &[&*batch]).unwrap()))
         .is_ok()
 })
 .with_base_allowance(STORE_ALLOWANCE_BYTES);
+/// Sends arbitrary bytes as a get, a scan and a watch's request for changes.
 pub(crate) const READ_REQUESTS: Decoder = Decoder::new(
     "read-request",
     || vec![sample_read(), sample_scan(), sample_changes()],
     |request| with_store(|store| fuzz_read_request(store, request)),
 )
 .with_base_allowance(STORE_ALLOWANCE_BYTES);
+/// Plants a well-formed row with arbitrary contents, as a bad Raft snapshot could.
 pub(crate) const FORGED_ROWS: Decoder = Decoder::new("forged-row", sample_rows, |bytes| {
     fuzz_row(bytes) && with_store(|store| fuzz_forged_row(store, bytes))
 })
@@ -121,9 +129,10 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
             <= 1
     );
     if let Ok(stored) = StoredValue::parse(value) {
-        // `header()` re-encodes the value's header as `(buffer, length)`. Bytes 1..9 hold the
-        // revision, which must be unchanged.
-        assert!(value.ends_with(stored.bytes) && stored.header().0[1..9] == value[1..9]);
+        let (header, _length) = stored.header();
+        let revision_bytes = 1..9;
+        assert!(value.ends_with(stored.bytes));
+        assert_eq!(header[revision_bytes.clone()], value[revision_bytes]);
     }
     if let Ok(head) = ChangeLogHead::decode(Some(value)) {
         // `floor` is the oldest readable position of the change log, from which watches are served.
@@ -133,9 +142,9 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
         // The encoding starts with a 4-byte length.
         assert_eq!(4 + results.len() + data.len(), value.len());
     }
-    // Parse the value as the only page (number 0) of a change log. The log's end position is the
-    // page's size without its two-byte header.
-    if let Ok((_, page)) = parse_page(0, Some(value), value.len().saturating_sub(2) as u64) {
+    // Parse the value as the only page of a change log. A page has a two-byte header.
+    let log_end = value.len().saturating_sub(2) as u64;
+    if let Ok((_, page)) = parse_page(/* page number */ 0, Some(value), log_end) {
         assert!(value.ends_with(page));
     }
     Store::is_valid_row(&key[KEYSPACE_ID_BYTES..], value)
@@ -145,9 +154,10 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
 /// record of an unknown kind follows at index 3. Its error reverts the whole call, which leaves the
 /// store unchanged for the next input.
 fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreError> {
+    const UNKNOWN_KIND: u8 = u8::MAX;
     let records = [
         sample_record(KIND_COMMANDS, 2, &build_payload(batches)),
-        sample_record(u8::MAX, 3, b""),
+        sample_record(UNKNOWN_KIND, 3, b""),
     ]
     .concat();
     let mode = ApplyMode {
@@ -163,6 +173,7 @@ fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), S
         // Execution stopped at its memory limit before index 3, so nothing was reverted. Writing
         // the changes advances the applied index, which tells `with_store` not to reuse this store.
         Ok(_) => store.write(GROUP, /* no_slowdown */ false).map(drop),
+        // `Busy` means that execution would have had to wait, and has changed nothing either.
         Err(StoreError::InvalidEntry { index: 3, .. } | StoreError::Busy) => Ok(()),
         Err(error) => Err(error),
     }
@@ -185,7 +196,7 @@ fn fuzz_read_request(store: &Store, request: &[u8]) -> bool {
             .changes(GROUP, request, &mut changes)
             .map(|_| flatbuffers::root::<fbs::ChangePage>(&changes).is_ok()),
     ];
-    store.expire_scan_snapshots(u64::MAX);
+    store.expire_scan_snapshots(/* now_ms */ u64::MAX);
     for response in &responses {
         assert!(
             !matches!(

@@ -17,8 +17,10 @@
 //! Input: log records, and encoded `ReadBatch` and `ScanRequest` messages.
 //! Output: encoded `ResultBatch`, `ReadResult` and `ScanPage` messages; the applied index, and the
 //! flushed index (the applied index that would survive a crash).
-//! Out of scope: the log, threads, Raft and clocks. Callers pass in the time; only compaction
-//! throttling reads a clock.
+//!
+//! The Raft protocol, its log and the threads belong to other modules. Callers pass in the time;
+//! only compaction throttling reads a clock.
+//!
 //! May import: `command`, `redis`, `record`, `generated`, `panics`, `sys`.
 //!
 //! All effects of a record, including client sessions and the applied index, go into one

@@ -3,17 +3,18 @@
 //!
 //! Execute (this file) computes the results of records, and collects their effects in memory, in
 //! the group's *open apply batch*. Write (`Store::write_all`) *closes* that apply batch and writes
-//! it to RocksDB. During the write, execution continues into a new open apply batch.
+//! it to RocksDB. During the write, records that need no read from RocksDB continue to execute,
+//! into a new open apply batch. The others must wait for the write.
 //!
 //! SAFETY: results are returned before anything is written.
 //! Claim:   a returned result is the one that every replica computes for the record, including this
 //!          replica after a crash.
 //! Why:     the state consists of three layers: RocksDB, the closed apply batch and the open one. A
-//!          lookup checks the open apply batch and then RocksDB. It cannot search the closed apply
-//!          batch, so while one exists, it fails with `Busy` instead of reading RocksDB. A record
-//!          therefore sees exactly the records before it, regardless of apply batch boundaries. An
-//!          apply batch is written atomically with the applied index, so a crash loses all or none
-//!          of it, and replaying the log produces the same results.
+//!          lookup checks the open apply batch and then RocksDB. RocksDB is out of date until the
+//!          closed apply batch is written, so a lookup that needs it then fails with `Busy`. A
+//!          record therefore sees exactly the records before it, regardless of apply batch
+//!          boundaries. An apply batch is written atomically with the applied index, so a crash
+//!          loses all or none of it, and replaying the log produces the same results.
 //! Assumes: the caller (`crate::engine`) passes in only records that are committed and locally
 //!          durable (safety rule 4 in docs/design-safety.md). Results depend only on the log and
 //!          the state.
@@ -51,16 +52,16 @@ use super::{StoreError, StoreOptions};
 use crate::panics::catch_panic;
 use crate::record::RecordView;
 
-/// How far a group has applied its log. `index`, `term` and `time` are those of the last record;
-/// `time` is log time, a replicated clock in ms that the leader stores in each record. `revision`
-/// counts the group's commands, as in etcd. `cluster_id` is carried by the log's first no-op entry,
-/// and is all zeros until that entry is applied.
+/// How far a group has applied its log. `index`, `term` and `time` are those of the last record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppliedPosition {
     pub index: u64,
     pub term: u64,
+    /// Log time: a replicated clock in ms, which the leader stores in each record.
     pub time: u64,
+    /// Counts the group's commands, as in etcd.
     pub revision: u64,
+    /// All zeros until the log's first no-op entry, which carries the id, is applied.
     pub cluster_id: [u8; 16],
 }
 
@@ -85,8 +86,8 @@ pub struct Store {
     /// The RocksDB snapshots of reads that span several shards.
     pub(super) cross_shard_snapshots: Mutex<CrossShardSnapshots>,
     pub(super) writer: Mutex<Writer>,
-    /// One *slot* per group. A slot holds the group's execution state, including its open apply
-    /// batch, and its expiry index. Each of the two has its own mutex.
+    /// What each group needs in memory to execute records: its open apply batch, its client
+    /// sessions, and an index of when its keys expire.
     pub(super) apply_states: ApplyStates,
     /// Each group's key range and applied position as readers see them, updated after each write.
     pub(super) published: Mutex<PublishedState>,
@@ -172,7 +173,8 @@ impl Store {
             apply_states,
             published: Mutex::new(published),
             database,
-            // The cache only needs a seed that differs on each open, so it reuses this one.
+            // The cache gives clients tokens that show whether a key has changed. The seed is
+            // random for each open, so a token from before a restart never matches a new one.
             row_cache: RowCache::new(options.row_cache_bytes(), options.snapshot_id_seed),
             cached_digest: Mutex::default(),
             deletions_since_flush: AtomicU32::new(0),
@@ -228,11 +230,11 @@ impl Store {
         mode: ApplyMode,
         results: &mut Vec<u8>,
     ) -> Result<AppliedPosition, StoreError> {
-        let group_slot = self.apply_states.find_or_create(group, || {
+        let group_entry = self.apply_states.find_or_create(group, || {
             let descriptor = self.published.lock().create_group(group);
             ApplyState::new(descriptor, AppliedPosition::default(), ChangeLog::default())
         });
-        let state = &mut *group_slot.lock();
+        let state = &mut *group_entry.lock();
         if state.apply_batch.split.is_some() {
             return Err(StoreError::Busy);
         }
@@ -267,13 +269,14 @@ impl Store {
             state.apply_batch.undo(savepoint);
             results.truncate(results_start);
             self.apply_states
-                .set_open_bytes(&group_slot, state.apply_batch.memory_bytes());
+                .set_open_bytes(&group_entry, state.apply_batch.memory_bytes());
             return Err(error);
         }
         self.apply_states
-            .set_open_bytes(&group_slot, state.apply_batch.memory_bytes());
-        // Add this call's new timers to `expiry_index`, which is used to find expired keys.
-        group_slot
+            .set_open_bytes(&group_entry, state.apply_batch.memory_bytes());
+        // A timer records when a key expires. Add this call's timers to the index that finds
+        // expired keys.
+        group_entry
             .expiry_index
             .lock()
             .on_executed(&state.apply_batch.timers.writes()[timers_start..]);
@@ -288,8 +291,8 @@ impl Store {
     /// Returns true if the last executed record splits the shard. It must be written before
     /// execution continues.
     pub fn has_pending_split(&self, group: u32) -> bool {
-        let slot = self.apply_states.find(group);
-        slot.is_some_and(|slot| slot.lock().apply_batch.split.is_some())
+        let group_entry = self.apply_states.find(group);
+        group_entry.is_some_and(|entry| entry.lock().apply_batch.split.is_some())
     }
 
     /// Returns the memory use of the open apply batches of all groups except `excluded`.
@@ -327,8 +330,8 @@ impl Store {
         &self.scan_snapshots
     }
 
-    /// Lifts compaction throttling while the backlog makes compaction urgent, and restores it
-    /// afterwards. Call this about once per second. Takes a few microseconds.
+    /// Compactions are normally throttled. This lets them run at full speed while RocksDB has too
+    /// many level-0 files. Call this about once per second. Takes a few microseconds.
     pub fn update_compaction_throttle(&self) {
         self.database.compaction_urgency.update(&self.database);
     }

@@ -4,6 +4,8 @@
 //!
 //! An apply batch depends only on the committed log. Results may therefore be sent to clients
 //! before it is written, because replaying the log after a crash rebuilds it.
+//!
+//! As in etcd, a *revision* is a number that grows with each command of the group.
 
 use std::sync::Arc;
 
@@ -21,11 +23,11 @@ use crate::store::watch::change_log::{ChangeLog, ChangeLogHead};
 
 #[derive(Default)]
 pub(in crate::store) struct ApplyBatch {
-    /// The writes to client keys, called *data* in the methods below. An `Overlay` is an in-memory
-    /// list of writes that take precedence over RocksDB.
+    /// The *data*: writes to client keys. An `Overlay` is an in-memory list of writes that take
+    /// precedence over RocksDB.
     pub(in crate::store) overlay: Overlay,
-    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). A timer has no
-    /// revision, so the `revision` field of these writes holds the due time instead.
+    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). Each of these writes
+    /// stores its due time in its `revision` field.
     pub(in crate::store) timers: Overlay,
     /// Writes to the row that holds the cluster's user accounts.
     pub(in crate::store) users: Overlay,
@@ -107,12 +109,10 @@ impl ApplyBatch {
     ) {
         self.staged_sessions
             .record_applied(client_batch, first_revision, result_builder);
-        // `has_implied_results`: the batch has only plain puts and deletes. Their results follow
-        // from `first_revision`, the revision of its first command, and are not stored.
+        // The results of plain puts and deletes are implied by `first_revision`, and not stored.
         if !client_batch.has_implied_results {
-            self.session_result_bytes +=
-                // `data` holds the values to which the results refer.
-                result_builder.results().len() + result_builder.data().len();
+            let returned_value_bytes = result_builder.data().len();
+            self.session_result_bytes += result_builder.results().len() + returned_value_bytes;
         }
     }
 
@@ -157,11 +157,12 @@ impl ApplyBatch {
         self.session_result_bytes = savepoint.session_result_bytes;
     }
 
-    /// Adds the change log, users and sessions to `write_batch`, under the RocksDB key prefix
-    /// `group_keyspace`, and commits the sessions to `session_table`. The caller adds the
-    /// remaining rows: the applied position, transaction locks, data and timers. Returns the next
-    /// apply batch, and this one's writes to client keys. The next apply batch reuses the memory of
-    /// `spare_overlay`, which must be empty.
+    /// Closes this apply batch. Returns the next one, which reuses the memory of the empty
+    /// `spare_overlay`, and this one's writes to client keys.
+    ///
+    /// Merges the staged sessions into `session_table`. Adds them, the users and the change log to
+    /// `write_batch`, under the RocksDB key prefix `group_keyspace`. The caller adds all other
+    /// rows.
     pub(in crate::store) fn close(
         mut self,
         session_table: &mut SessionTable,

@@ -47,11 +47,13 @@ impl ApplyState {
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
     ) -> Result<(ApplyState, ExpiryIndex), StoreError> {
-        let sessions = SessionTable::load(database, descriptor.group_keyspace.id())?;
-        let change_log = ChangeLog::load(database, descriptor.group_keyspace.id())?;
+        let key_prefix_id = descriptor.group_keyspace.id();
+        let sessions = SessionTable::load(database, key_prefix_id)?;
+        let change_log = ChangeLog::load(database, key_prefix_id)?;
         // The last row range holds the timer rows, which schedule the expiry of keys with a TTL.
-        let [.., (from, end)] = descriptor.row_ranges();
-        let expiry_index = ExpiryIndex::new(database.has_rows(&from, &end)?);
+        let [.., (timers_start, timers_end)] = descriptor.row_ranges();
+        let has_timers = database.has_rows(&timers_start, &timers_end)?;
+        let expiry_index = ExpiryIndex::new(has_timers);
         Ok((
             ApplyState::with_sessions(descriptor, applied, change_log, sessions),
             expiry_index,
@@ -72,6 +74,7 @@ impl ApplyState {
                 Overlay::default(),
                 EmptyRanges::default(),
                 change_log,
+                // The keys that cross-shard transactions have locked.
                 descriptor.txn_locks.clone(),
             ),
             descriptor,
@@ -86,32 +89,32 @@ impl ApplyState {
 pub(in crate::store) struct ApplyStates {
     /// This lock is held only briefly. While holding it, acquire no other lock except
     /// `Store::published`, which guards the state that readers see.
-    groups: Mutex<FxHashMap<u32, Arc<GroupSlot>>>,
-    /// The total size of all open apply batches.
+    groups: Mutex<FxHashMap<u32, Arc<SharedGroupState>>>,
+    /// The total size of all open apply batches, by which the caller decides when to write them.
     open_bytes: AtomicUsize,
 }
 
-/// The mutexes and state of one group. A caller that replaces or removes a group must first stop
-/// the execution of its records (see `ApplyQueue::suspend`).
-pub(in crate::store) struct GroupSlot {
+/// One group's apply state and expiry index, which threads share. A caller that replaces or removes
+/// a group must first stop the execution of its records (see `ApplyQueue::suspend`).
+pub(in crate::store) struct SharedGroupState {
     state: Mutex<ApplyState>,
     /// Tracks when keys expire. This lock is held only briefly, and acquired after all other locks.
     pub(in crate::store) expiry_index: Mutex<ExpiryIndex>,
-    /// Serializes searches for expired keys, because each search temporarily removes parts of
-    /// `expiry_index`.
+    /// Serializes searches for expired keys, because a search takes the key ranges that are due out
+    /// of `expiry_index` while it scans them, and a concurrent search would miss those.
     pub(in crate::store) expiry_search_lock: Mutex<()>,
     /// The size of the group's open apply batch, as last passed to `set_open_bytes`.
     open_bytes: AtomicUsize,
 }
 
-impl GroupSlot {
+impl SharedGroupState {
     pub(in crate::store) fn lock(&self) -> MutexGuard<'_, ApplyState> {
         self.state.lock()
     }
 }
 
 impl ApplyStates {
-    pub(in crate::store) fn find(&self, group: u32) -> Option<Arc<GroupSlot>> {
+    pub(in crate::store) fn find(&self, group: u32) -> Option<Arc<SharedGroupState>> {
         self.groups.lock().get(&group).cloned()
     }
 
@@ -119,12 +122,12 @@ impl ApplyStates {
         &self,
         group: u32,
         create: impl FnOnce() -> ApplyState,
-    ) -> Arc<GroupSlot> {
+    ) -> Arc<SharedGroupState> {
         let mut groups = self.groups.lock();
-        let slot = groups
-            .entry(group)
-            .or_insert_with(|| new_slot(create(), ExpiryIndex::new(/* has_timers */ false)));
-        slot.clone()
+        let shared = groups.entry(group).or_insert_with(|| {
+            new_shared_state(create(), ExpiryIndex::new(/* has_timers */ false))
+        });
+        shared.clone()
     }
 
     pub(in crate::store) fn insert(
@@ -135,7 +138,7 @@ impl ApplyStates {
         let replaced = self
             .groups
             .lock()
-            .insert(group, new_slot(state, expiry_index));
+            .insert(group, new_shared_state(state, expiry_index));
         self.subtract_open_bytes(replaced);
     }
 
@@ -144,23 +147,23 @@ impl ApplyStates {
         self.subtract_open_bytes(removed);
     }
 
-    fn subtract_open_bytes(&self, slot: Option<Arc<GroupSlot>>) {
-        if let Some(slot) = slot {
-            self.set_open_bytes(&slot, 0);
+    fn subtract_open_bytes(&self, shared: Option<Arc<SharedGroupState>>) {
+        if let Some(shared) = shared {
+            self.set_open_bytes(&shared, 0);
         }
     }
 
     /// Records the current size of a group's open apply batch.
-    pub(in crate::store) fn set_open_bytes(&self, slot: &GroupSlot, bytes: usize) {
-        let old_bytes = slot.open_bytes.swap(bytes, Ordering::Relaxed);
+    pub(in crate::store) fn set_open_bytes(&self, shared: &SharedGroupState, bytes: usize) {
+        let old_bytes = shared.open_bytes.swap(bytes, Ordering::Relaxed);
         self.open_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.open_bytes.fetch_sub(old_bytes, Ordering::Relaxed);
     }
 
     /// Returns the size of the group's open apply batch.
     pub(in crate::store) fn open_bytes(&self, group: u32) -> usize {
-        let slot = self.find(group);
-        slot.map_or(0, |slot| slot.open_bytes.load(Ordering::Relaxed))
+        let shared = self.find(group);
+        shared.map_or(0, |shared| shared.open_bytes.load(Ordering::Relaxed))
     }
 
     /// Returns the total size of the open apply batches of all groups except `excluded`.
@@ -174,23 +177,23 @@ impl ApplyStates {
     pub(in crate::store) fn largest_group_excluding(&self, excluded: &[u32]) -> Option<u32> {
         let groups = self.groups.lock();
         let groups = groups.iter().filter(|(group, _)| !excluded.contains(group));
-        let largest = groups.max_by_key(|(_, slot)| slot.open_bytes.load(Ordering::Relaxed));
+        let largest = groups.max_by_key(|(_, shared)| shared.open_bytes.load(Ordering::Relaxed));
         largest.map(|(group, _)| *group)
     }
 
     /// Returns the number of sessions in all groups. Does not wait for a group that is locked, and
     /// returns `None` instead.
     pub(in crate::store) fn session_count(&self) -> Option<usize> {
-        let slots: Vec<_> = self.groups.lock().values().cloned().collect();
-        let counts = slots.iter().map(|slot| slot.state.try_lock());
+        let all_shared: Vec<_> = self.groups.lock().values().cloned().collect();
+        let counts = all_shared.iter().map(|shared| shared.state.try_lock());
         counts
             .map(|state| state.map(|state| state.apply_batch.session_count()))
             .sum()
     }
 }
 
-fn new_slot(state: ApplyState, expiry_index: ExpiryIndex) -> Arc<GroupSlot> {
-    Arc::new(GroupSlot {
+fn new_shared_state(state: ApplyState, expiry_index: ExpiryIndex) -> Arc<SharedGroupState> {
+    Arc::new(SharedGroupState {
         open_bytes: AtomicUsize::new(0),
         state: Mutex::new(state),
         expiry_index: Mutex::new(expiry_index),

@@ -24,14 +24,15 @@ impl Executor<'_> {
         first_revision: u64,
         wants_results: bool,
     ) -> Result<(), StoreError> {
-        // A batch of plain puts and deletes has *implied* results: each is just the command's
-        // revision, which the client computes from `first_revision`, so none are collected.
-        // `header_count` is the number of commands and sub-commands, which bounds the number of
-        // results.
+        // The result of a plain put or delete is just its revision, which the client can compute.
+        // A batch of only such commands has *implied* results, and none are collected.
+        let results_max = batch.header_count(); // one header per command and sub-command
         self.result_builder.begin_batch(
             wants_results && !batch.has_implied_results,
-            /* has_session */ batch.session != 0,
-            batch.header_count(),
+            // A session stores the results, to answer a retry of the batch.
+            /* has_session */
+            batch.session != 0,
+            results_max,
         );
         let mut commands = batch.commands();
         let mut revision = first_revision;
@@ -123,8 +124,7 @@ impl Executor<'_> {
             kind::INCREMENT => return self.increment(command, revision),
             // Replaces the cluster's user accounts.
             kind::USERS => return self.replace_users(command, revision),
-            // Increments the counter at the key. Stores the value under that key followed by the
-            // new count.
+            // Stores the value under the next of a series of numbered keys (see `journal.rs`).
             kind::JOURNAL => return self.journal(command, revision),
             kind => unreachable!("parse_batch rejects operations of kind {kind}"),
         }
@@ -136,6 +136,7 @@ impl Executor<'_> {
         if let Some(rejection) = self.budget.rejection() {
             return Ok(rejection);
         }
+        // `current` only locates the value, which may be in the overlay or in RocksDB.
         let current = self.current(command.key)?;
         // `entry` returns the key's revision and value, or `None` if it is absent.
         let length = current
@@ -159,12 +160,13 @@ impl Executor<'_> {
         match &current {
             CurrentValue::Absent => overlay.put(key, revision, suffix),
             CurrentValue::InOverlay(position) => {
-                overlay.put_appended(key, revision, *position, suffix)
+                overlay.append_to_write(key, revision, *position, suffix)
             }
             CurrentValue::InDatabase(stored) => {
-                overlay.put_concatenated(key, revision, StoredValue::parse(stored)?.bytes, suffix)
+                overlay.append_to_stored(key, revision, StoredValue::parse(stored)?.bytes, suffix)
             }
         }
+        // The key keeps its TTL.
         overlay.last_write().expires_at = expires_at;
         Ok(Outcome::number(length as i64))
     }
@@ -188,6 +190,7 @@ impl Executor<'_> {
                 let overlay = &mut self.apply_batch.overlay;
                 let expires_at = current.expires_at(overlay);
                 overlay.put(command.key, revision, text.as_bytes());
+                // A new TTL must also schedule the key's expiry. An existing one is just copied.
                 match expires_at {
                     NEVER => self
                         .set_expiry_of_last_write(command.key, self.expiry_time(command.ttl_ms())),

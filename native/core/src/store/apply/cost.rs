@@ -1,16 +1,16 @@
 //! The cost budget: a deterministic limit on the work that one record (Raft log entry) may cause.
 //!
-//! A small command can be expensive. Appending one byte copies a whole value, a condition reads a
-//! value, and a deleteRange of thirty bytes can delete 100,000 keys. Such commands are charged for
-//! the bytes that they access, and are rejected once their record has used up its budget. Plain
-//! puts and deletes cost only their own size, and are never rejected.
+//! A small command can be expensive. Appending one byte copies a whole value, a transaction's
+//! condition reads a value, and a deleteRange of thirty bytes can delete 100,000 keys. Such
+//! commands are charged for the bytes that they access, and are rejected once their record has used
+//! up its budget. Plain puts and deletes cost only their own size, and are never rejected.
 //!
 //! SAFETY: all replicas reject the same commands.
 //! Claim:   whether a command is rejected depends only on the log and the preceding state.
 //! Why:     charges are lengths of keys and values, independent of caching and timing. Reading a
-//!          value is free only if the same record wrote it, which does not depend on when a replica
-//!          writes to RocksDB. Only some replicas build results for the client, so nothing is read
-//!          just for a result: that read would be charged on those replicas alone.
+//!          value is free only if the same record wrote it. That rule does not depend on which
+//!          values a replica still has in memory. A command that returns a value reads it on every
+//!          replica, not just on the one that answers the client.
 //! Assumes: charges are never refunded, not even when a transaction is rolled back.
 //! Tested:  `tests/store/limits.rs`, the_cost_budget_does_not_depend_on_apply_batch_boundaries;
 //!          `tests/store/model.rs`.
@@ -18,23 +18,24 @@
 use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use crate::store::StoreError;
 
-/// The budget of a record. Each command also has its own budget of this size. A command that starts
-/// after the record's budget is used up is rejected with `RETRY_LATER`. A command that exceeds its
-/// own budget is rejected with `OVER_LIMIT`. The last command may start just below the record's
-/// limit, so a record can cost about twice this value. That takes about 30 ms.
+/// The budget of a record, and also of each single command.
+///
+/// A command that starts after the record's budget is used up is rejected with `RETRY_LATER`. A
+/// command that exceeds its own budget is rejected with `OVER_LIMIT`. The last command may start
+/// just below the record's limit, so a record can cost twice this value, about 30 ms of work.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The fixed cost of each key that a range scan finds, in addition to its length.
 const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
 /// cannot be charged because they differ between replicas.
 const RANGE_SCANS_MAX: usize = 64;
-/// The budget of a `Store::execute` call on a thread that must not block
-/// (`ApplyMode::no_slowdown`). More expensive work fails with `Busy`, and is retried on the
-/// background apply thread.
-const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Like `INLINE_BYTES_MAX`, for Redis requests. It is lower because the Lua instructions of scripts
-/// are charged in bytes, but take longer than copying that many bytes.
-const INLINE_REDIS_BYTES_MAX: usize = 512 * 1024;
+/// The budget of a `Store::execute` call on a thread that must not block, such as the JavaScript
+/// thread. More expensive work fails with `Busy`, and is retried on a background thread. It rejects
+/// no command, so it may differ between replicas.
+const NONBLOCKING_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Like `NONBLOCKING_BYTES_MAX`, for Redis requests. It is lower because running a Lua script takes
+/// longer than copying the number of bytes that it is charged.
+const NONBLOCKING_REDIS_BYTES_MAX: usize = 512 * 1024;
 /// A `Store::execute` call runs several records. It ends at the next record boundary once it has
 /// cost this much.
 const CALL_BYTES_MAX: usize = 4 * COST_BYTES_MAX;
@@ -104,12 +105,12 @@ impl CostBudget {
 
     /// Fails with `Busy` if the call has cost more than a thread that must not block may spend.
     pub(in crate::store) fn check_nonblocking_limit(&self) -> Result<(), StoreError> {
-        self.check_below(INLINE_BYTES_MAX)
+        self.check_below(NONBLOCKING_BYTES_MAX)
     }
 
     /// Like `check_nonblocking_limit`, with the lower limit for Redis requests.
-    pub(in crate::store) fn check_inline_redis(&self) -> Result<(), StoreError> {
-        self.check_below(INLINE_REDIS_BYTES_MAX)
+    pub(in crate::store) fn check_nonblocking_redis_limit(&self) -> Result<(), StoreError> {
+        self.check_below(NONBLOCKING_REDIS_BYTES_MAX)
     }
 
     fn check_below(&self, bytes_max: usize) -> Result<(), StoreError> {

@@ -5,7 +5,7 @@
 //!
 //! It avoids RocksDB range tombstones because many of them slow down every read
 //! (facebook/rocksdb#3959), and because the result includes the number of deleted keys anyway.
-//! `EmptyRanges` prevents scanning the same deleted keys again.
+//! The `EmptyRanges` cache remembers deleted ranges, so that later scans skip their tombstones.
 
 use std::cmp::Ordering;
 use std::iter::Peekable;
@@ -87,13 +87,13 @@ impl Executor<'_> {
         limit: Option<usize>,
         from_end: bool,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        // A *closed* batch holds writes that have left the overlay but not yet reached RocksDB, so
-        // the scan would miss them. The scan also cannot run on a thread that must not block
-        // (`no_slowdown`), because its duration is unknown. The caller retries after `Busy`.
+        // While earlier writes are on their way from the overlay to RocksDB, a scan would find them
+        // in neither place. A scan may also take too long for a thread that must not block
+        // (`no_slowdown`). In both cases, the caller retries after `Busy`.
         if self.context.has_unwritten_closed_batch || self.context.mode.no_slowdown {
             return Err(StoreError::Busy);
         }
-        // `trim` also replaces an empty `end` with a bound above all keys.
+        // Skip the known-empty parts at both ends of the range. The resulting end is never empty.
         let range_to_scan = self.apply_batch.empty_ranges.trim(first, end);
         let stored = StoredKeyIterator::new(
             self.context.database,
@@ -160,17 +160,18 @@ impl<'o> KeyMerger<'_, 'o> {
         let mut keys = Vec::new();
         while keys.len() < self.limit {
             // Compare the next key of each side. A side that has no more keys comes last.
+            let overlay_first = self.earlier_to_later;
+            let stored_first = overlay_first.reverse();
             let ordering = match (overlay_keys.peek(), self.stored.key()) {
                 (None, None) => break,
-                (Some(_), None) => self.earlier_to_later,
-                (None, Some(_)) => self.earlier_to_later.reverse(),
-                (Some(overlay_keys), Some(stored)) => (*overlay_keys).cmp(stored),
+                (Some(_), None) => overlay_first,
+                (None, Some(_)) => stored_first,
+                (Some(overlay_key), Some(stored_key)) => (*overlay_key).cmp(stored_key),
             };
-            // `ordering` is `earlier_to_later` if the overlay's key comes first, its reverse if the
-            // stored key does, and `Equal` for the same key. Each side advances unless the other
-            // comes first.
-            let advance_stored = ordering != self.earlier_to_later;
-            let found = if ordering != self.earlier_to_later.reverse() {
+            // If both sides have the same key, both advance.
+            let advance_stored = ordering != overlay_first;
+            let advance_overlay = ordering != stored_first;
+            let found = if advance_overlay {
                 let key = overlay_keys.next().expect("peeked");
                 // A write in the overlay takes precedence over the row in RocksDB.
                 let (position, is_live) = self.lookup.last_write(key, self.time);
@@ -234,6 +235,7 @@ impl<'d> StoredKeyIterator<'d> {
         Some(&key[PREFIX_BYTES..])
     }
 
+    /// Returns the current key, unless it has expired by `time`.
     fn live_key(&self, time: u64) -> Result<Option<&[u8]>, StoreError> {
         let Some(row) = self.iterator.as_ref().and_then(|rows| rows.value()) else {
             return Ok(None);

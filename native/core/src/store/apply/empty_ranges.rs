@@ -9,14 +9,13 @@
 //!
 //! SAFETY: skipping the cached ranges never hides a key from deleteRange.
 //! Claim:   it finds the same keys as it would without the cache.
-//! Why:     every RocksDB row in a cached range has expired or is shadowed by a write in the open
-//!          apply batch, which deleteRange always scans. This holds when the range is added,
-//!          because its keys were just deleted, and until the apply batch is written. When the
-//!          apply batch closes, each range is cut off before the first key that the batch has put
-//!          into it and not deleted again. So it still holds after the write.
-//! Assumes: `undo` drops the ranges of a failed `Store::execute` call, whose deletions are
-//!          reverted. deleteRange is postponed while a closed apply batch is unwritten. A group
-//!          whose state is replaced by a snapshot gets a new cache.
+//! Why:     deleteRange uses the cache only for its scan of RocksDB, and always scans the open
+//!          apply batch in full. So it is enough that RocksDB has no live key in a cached range,
+//!          other than keys that the open apply batch overwrites or deletes. This holds for a new
+//!          range, whose keys were just deleted. Only writing an apply batch adds keys to RocksDB,
+//!          and `on_apply_batch_closed` first shortens the ranges to exclude those keys.
+//! Assumes: ranges are dropped if their deletions are reverted (`undo`), or if a Raft snapshot
+//!          replaces the data. deleteRange does not run between closing and writing a batch.
 //! Tested:  tests/store/execute.rs, a_put_invalidates_the_empty_range_cache; tests/store/model.rs.
 
 use std::collections::BTreeMap;
@@ -27,7 +26,7 @@ use crate::command::limits::KEY_BYTES_MAX;
 
 /// Sorts after every valid key.
 const AFTER_ALL_KEYS: [u8; KEY_BYTES_MAX + 1] = [0xFF; KEY_BYTES_MAX + 1];
-/// The cache is cleared when it reaches this size, because more ranges make every put slower.
+/// The cache is cleared when it reaches this size, because every put is checked against it.
 const RANGES_MAX: usize = 256;
 
 #[derive(Default)]
@@ -102,7 +101,8 @@ impl EmptyRanges {
                 return;
             }
             let write = overlay.writes()[position];
-            if matches!(write.value, Value::Absent) {
+            let is_deletion = matches!(write.value, Value::Absent);
+            if is_deletion {
                 continue;
             }
             let key = overlay.key(&write);
@@ -152,6 +152,7 @@ mod tests {
             let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
             (first < end).then(|| (text(first), text(end)))
         };
+        // The cached ranges are now [b, d), [e, f) and everything from x on.
         let some = |first: &str, end: &str| Some((first.to_string(), end.to_string()));
         assert_eq!(trim("b", "d"), None);
         assert_eq!(trim("bb", "cc"), None);

@@ -24,15 +24,21 @@ use crate::store::encode::ResultBatchHeader;
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::{AppliedPosition, ApplyMode, StoreError, StoreLimits};
 
+/// The sizes of the headers that precede the results of a record and of a client batch. See
+/// `execute_record` for their layout.
+const RECORD_HEADER_BYTES: usize = 24;
+const BATCH_HEADER_BYTES: usize = 8;
+
 /// An apply batch that reaches this size ends after the current record.
 const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Each command has a revision, a number that normally grows by one. This is the largest accepted
-/// jump in revisions between records. It must allow the jump of 2^32 that a cluster makes when it
-/// is restored from a backup. ts/multiraft/log/inbound.ts has the same limit.
+/// Commands are numbered consecutively by *revision*, and each record states its first revision.
+/// This is the largest accepted gap between records. A cluster that is restored from a backup skips
+/// 2^32 revisions, so that it does not reuse any. ts/multiraft/log/inbound.ts has the same limit.
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 
-/// The `last_sequence` of a response to a batch that has no valid session.
+/// A response reports the sequence number of the session's last applied batch. This value stands in
+/// for it if there is no valid session.
 const NO_SEQUENCE: u64 = 0;
 
 /// The inputs that execution reads but does not change.
@@ -94,6 +100,7 @@ impl<'a> Executor<'a> {
 
     /// Returns true if the apply batch should be written before another record is executed: because
     /// it is large, because this call has done too much work, or because it contains a shard split.
+    /// `result_bytes` is the size of the results that this call has encoded so far.
     pub(in crate::store) fn is_full(&self, result_bytes: usize) -> bool {
         self.apply_batch.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
             || self.budget.is_call_exhausted()
@@ -135,8 +142,8 @@ impl<'a> Executor<'a> {
         }
         let mut cluster_id = self.apply_batch.applied.cluster_id;
         let next_revision = self.apply_batch.applied.revision + 1;
-        // If the header's `first_revision` goes backwards or jumps too far, use the next revision
-        // instead.
+        // Only a malformed record has a `first_revision` that goes backwards or jumps too far.
+        // Every replica corrects it in the same way, rather than failing.
         let first_revision = match header.first_revision.checked_sub(next_revision) {
             Some(0..=REVISIONS_SKIPPED_MAX) => header.first_revision,
             _ => next_revision,
@@ -165,7 +172,7 @@ impl<'a> Executor<'a> {
             }
         };
         if self.context.mode.wants_results {
-            let remaining_bytes = (out.len() - start - 24) as u32;
+            let remaining_bytes = (out.len() - start - RECORD_HEADER_BYTES) as u32;
             out[start + 16..start + 20].copy_from_slice(&batch_count.to_le_bytes());
             out[start + 20..start + 24].copy_from_slice(&remaining_bytes.to_le_bytes());
         }
@@ -228,13 +235,14 @@ impl<'a> Executor<'a> {
             };
             let start = out.len();
             if self.context.mode.wants_results {
-                out.extend_from_slice(&[0; 8]);
+                out.extend_from_slice(&[0; BATCH_HEADER_BYTES]); // filled in below
             }
             self.execute_batch(&batch, revision, out)?;
             if self.context.mode.wants_results {
-                let length = (out.len() - start - 8) as u32;
+                let length = (out.len() - start - BATCH_HEADER_BYTES) as u32;
                 out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-                out.resize(start + 8 + (length as usize).next_multiple_of(8), 0);
+                let padded_length = (length as usize).next_multiple_of(8);
+                out.resize(start + BATCH_HEADER_BYTES + padded_length, 0);
             }
             revision += u64::from(batch.count);
             batch_count += 1;
@@ -267,8 +275,8 @@ impl<'a> Executor<'a> {
                 self.reject(out, batch, status, NO_SEQUENCE);
                 return Ok(());
             }
-            // The batch creates a new session, whose id is `revision`. Its later batches must
-            // present the same `secret`. `staged_sessions` holds the apply batch's session changes.
+            // A `register` batch creates a session, whose id is `revision`. The session's batches
+            // must present the same `secret`.
             if batch.register {
                 let sessions_max = self.context.limits.sessions_max;
                 let session_table = self.context.sessions;
@@ -280,6 +288,7 @@ impl<'a> Executor<'a> {
             self.reply(out, batch, STATUS_APPLIED, revision, NO_SEQUENCE);
             return Ok(());
         }
+        // Check the batch against its session: is it the next one, a retry, or out of order?
         let (admission, last_sequence) = self.apply_batch.staged_sessions.admit(
             self.context.sessions,
             batch,

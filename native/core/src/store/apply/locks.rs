@@ -1,6 +1,7 @@
 //! The distributed locks that clients use; the locks of cross-shard transactions are in `txn`. A
-//! held lock is a key with a TTL: the holder chooses its value, and its revision is the fencing
-//! token. Times are log time, the replicated clock that each Raft entry carries.
+//! held lock is a key with a TTL, and the holder chooses its value. The key's *revision*, a version
+//! number that grows with each command, is the fencing token. Times are log time, the replicated
+//! clock that each Raft entry carries.
 //!
 //! Every key with a TTL has a *timer row* that schedules its expiry. A lock's holder and wait queue
 //! are stored in that row, so a shard split keeps them with the key:
@@ -103,10 +104,10 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Adds the request to the queue, or extends its expiry time if it is already waiting. The
-    /// command's result has the number 0 instead of a token. It also tells the client where to
-    /// start watching the change log. The client waits there for a `LOCK_AVAILABLE` event, and then
-    /// retries.
+    /// Adds the request to the queue, or extends its expiry time if it is already waiting.
+    ///
+    /// Instead of a token, the result has a position in the *change log*, the stream that serves
+    /// watches. The client watches from there for a `LOCK_AVAILABLE` event, and then retries.
     fn enqueue_waiter(&mut self, state: &mut LockState, request_id: RequestId, expires_at: u64) {
         let count = state.waiters.len();
         match state
@@ -130,25 +131,24 @@ impl Executor<'_> {
     ) -> Result<LockState, StoreError> {
         // `Some` if the key is still live.
         let revision_and_expiry = self.delete_if_expired(name, revision)?;
-        // The timer row is either in RocksDB or among the unwritten `timers`. `entry` returns its
-        // due time and its bytes.
+        // `timer` locates the row, in RocksDB or among the unwritten `timers`. `entry` reads it.
         let timer = self.timer(name)?;
-        let (_, bytes) = timer.entry(&self.apply_batch.timers).unwrap_or_default();
+        let (_due_time, bytes) = timer.entry(&self.apply_batch.timers).unwrap_or_default();
         self.budget.charge(bytes.len());
-        // Each slot is a request id and a u64: the token for the holder, or the expiry time for a
-        // waiter.
-        let mut slots = bytes.chunks(LOCK_REQUEST_ID_BYTES + 8).filter_map(|slot| {
-            let (&request_id, number) = slot.split_first_chunk()?;
-            Some((request_id, split_u64(number)?.0))
+        // Each item is a request id and a u64: the holder's token, or a waiter's expiry time.
+        let mut items = bytes.chunks(LOCK_REQUEST_ID_BYTES + 8).filter_map(|item| {
+            let (&request_id, number) = item.split_first_chunk()?;
+            let (number, _rest) = split_u64(number)?;
+            Some((request_id, number))
         });
         // The stored holder is stale if the key has since expired or been overwritten.
-        let holder = slots.next().filter(|(_, token)| {
+        let holder = items.next().filter(|(_, token)| {
             revision_and_expiry.is_some_and(|(revision, _)| revision == *token)
         });
         Ok(LockState {
             revision_and_expiry,
             holder: holder.map(|(request_id, _)| request_id),
-            waiters: slots
+            waiters: items
                 .filter(|(_, expires_at)| *expires_at > self.time)
                 .collect(),
         })
@@ -162,21 +162,22 @@ impl Executor<'_> {
             self.emit_event(
                 change::LOCK_AVAILABLE,
                 /* revision */ 0,
-                request_id,
-                &[],
+                /* key */ request_id,
+                /* value */ &[],
             );
         }
         let (token, expires_at) = state.revision_and_expiry.unwrap_or((0, NEVER));
         let due = first_waiter.map_or(expires_at, |(_, waiter_expiry)| {
             expires_at.min(*waiter_expiry)
         });
-        // `timers` takes a due time where `overlay` takes a revision. A deleted timer is never due.
+        // Nothing is left to expire, so delete the row. Every write to `timers` states the row's
+        // new due time, which is `NEVER` for a deletion.
         if due == NEVER {
             return self.apply_batch.timers.delete(name, NEVER);
         }
         let mut bytes = Vec::new();
         if state.holder.is_some() || first_waiter.is_some() {
-            // Without a holder, the first slot is all zeros.
+            // Without a holder, the first item is all zeros.
             let holder = state
                 .holder
                 .map(|request_id| (request_id, token))

@@ -1,8 +1,9 @@
 //! Key lookup during command execution. A key's value is its latest write in the *overlay*, or else
-//! its row in RocksDB. The overlay belongs to `apply_batch`, the in-memory effects of executed
-//! *records* (Raft log entries) that are not in RocksDB yet. Reads are charged to the *cost
-//! budget*, a deterministic limit on the work of one record; see `cost.rs`. A *keyspace* is the
-//! number that prefixes a Raft group's RocksDB keys.
+//! its row in RocksDB. The overlay is the in-memory list of writes that executed *records* (Raft
+//! log entries) have made, and that are not in RocksDB yet.
+//!
+//! Reads are charged to the *cost budget*, a limit on the work of one record (see `cost.rs`). All
+//! replicas must charge the same amounts, because the budget decides which commands are rejected.
 
 use rocksdb::DBPinnableSlice;
 
@@ -11,7 +12,8 @@ use super::overlay::{Overlay, Value};
 use crate::store::StoreError;
 use crate::store::db::keys::{NEVER, Prefix, StoredValue, data_prefix, timer_prefix};
 
-/// The state of a key after all preceding commands.
+/// Where a key's value is after all preceding commands. It does not borrow the overlay, so that the
+/// caller can keep writing; the methods that read the value take the overlay as an argument.
 pub(in crate::store) enum CurrentValue<'d> {
     Absent,
     /// The position of a write in the overlay.
@@ -20,8 +22,8 @@ pub(in crate::store) enum CurrentValue<'d> {
 }
 
 impl CurrentValue<'_> {
-    /// Returns the value with its revision and expiry time, whether it is in `overlay` or in
-    /// RocksDB.
+    /// Returns the value with its revision (version number) and expiry time, whether it is in
+    /// `overlay` or in RocksDB.
     pub(in crate::store) fn stored<'s>(&'s self, overlay: &'s Overlay) -> Option<StoredValue<'s>> {
         match self {
             CurrentValue::Absent => None,
@@ -82,8 +84,10 @@ impl<'a> Executor<'a> {
     }
 
     /// Returns the overlay write at `overlay_position` if there is one, and otherwise reads the row
-    /// from RocksDB. Fails with `Busy`, so that the record is retried later, if RocksDB is not up
-    /// to date, or if the read would block and `no_slowdown` mode forbids blocking.
+    /// from RocksDB. `prefix` selects the Raft group's data rows or timer rows.
+    ///
+    /// Fails with `Busy` if RocksDB is not up to date, or if the read would block a thread that
+    /// must not block (`no_slowdown`). The record is then executed again later.
     pub(in crate::store) fn fetch(
         &mut self,
         overlay_position: Option<usize>,
@@ -113,20 +117,24 @@ impl<'a> Executor<'a> {
         else {
             return Ok(CurrentValue::Absent);
         };
+        // Report a corrupt row here, so that `CurrentValue::stored` cannot fail.
         StoredValue::parse(&row)?;
         Ok(CurrentValue::InDatabase(row))
     }
 
     /// Like `current`, but charges the value's length to the cost budget, unless the current record
-    /// wrote the value. That record's writes are at overlay positions from `first_write_of_record`
-    /// on.
+    /// wrote the value. Older writes are charged even if they are still in the overlay, because
+    /// another replica may have to read them from RocksDB.
     pub(in crate::store) fn read_and_charge(
         &mut self,
         key: &[u8],
     ) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current(key)?;
-        if !matches!(current, CurrentValue::InOverlay(position) if position >= self.first_write_of_record)
-        {
+        let is_written_by_this_record = match &current {
+            CurrentValue::InOverlay(position) => *position >= self.first_write_of_record,
+            _ => false,
+        };
+        if !is_written_by_this_record {
             let entry = current.entry(&self.apply_batch.overlay);
             self.budget
                 .charge(entry.map_or(0, |(_, value)| value.len()));

@@ -20,6 +20,8 @@ use crate::store::db::keys::{NEVER, StoredValue};
 
 /// Ends a chain of writes with the same key hash.
 const NO_WRITE: u32 = u32::MAX;
+/// The default `Write::cause`.
+const ORDINARY_WRITE: u8 = 0;
 /// The size of a write without its key and value, in memory and in a `WriteBatch`.
 const WRITE_OVERHEAD_BYTES: usize = 48;
 /// Limits on the capacity that `clear` retains for the next apply batch.
@@ -53,7 +55,7 @@ pub(in crate::store) struct Write {
     pub(in crate::store) value: Value,
     /// The log time (replicated clock) at which the key expires, or `NEVER`.
     pub(in crate::store) expires_at: u64,
-    /// Why the key changed, as reported to watchers: zero for an ordinary write, or else expiry or
+    /// Why the key changed, as reported to watchers: `ORDINARY_WRITE`, or a code for expiry or for
     /// a Redis command (see `change_log::cause`).
     pub(in crate::store) cause: u8,
     /// True if only the TTL changed.
@@ -105,7 +107,7 @@ impl Overlay {
 
     /// Appends `suffix` to a value that is not in the overlay. `existing` is that value, as read
     /// from RocksDB.
-    pub(in crate::store) fn put_concatenated(
+    pub(in crate::store) fn append_to_stored(
         &mut self,
         key: &[u8],
         revision: u64,
@@ -122,7 +124,7 @@ impl Overlay {
     /// Repeated appends share one buffer, which grows in place. The value of each of these writes
     /// is the buffer's first `length` bytes. Any bytes beyond the last write's length come from an
     /// undone append, and are dropped here.
-    pub(in crate::store) fn put_appended(
+    pub(in crate::store) fn append_to_write(
         &mut self,
         key: &[u8],
         revision: u64,
@@ -175,7 +177,7 @@ impl Overlay {
             revision,
             value,
             expires_at: NEVER,
-            cause: 0,
+            cause: ORDINARY_WRITE,
             is_ttl_only: false,
             previous_with_hash: NO_WRITE,
         });
@@ -312,6 +314,7 @@ impl Overlay {
             NO_WRITE => self.index.remove(&hash),
             previous => self.index.insert(hash, previous),
         };
+        // Drop the key from `sorted_keys` if this write was its only one.
         if self.writes.len() < self.sorted_count && self.find_indexed(self.key(write)).is_none() {
             let span = write.key.start as usize..write.key.end as usize;
             self.sorted_keys.remove(&self.bytes[span]);
@@ -381,8 +384,9 @@ mod tests {
             [(false, false), (false, true), (true, false), (true, true)]
         {
             let mut overlay = Overlay::default();
+            // The numeric arguments are revisions. `contents` indexes the writes as a side effect.
             overlay.put(b"a", 1, b"1");
-            overlay.put_concatenated(b"b", 2, b"2", b"2");
+            overlay.append_to_stored(b"b", 2, b"2", b"2");
             overlay.delete(b"c", 3);
             let before = lookup_before_savepoint.then(|| contents(&mut overlay));
             let (savepoint, bytes) = (overlay.savepoint(), overlay.memory_bytes());
@@ -390,7 +394,7 @@ mod tests {
             overlay.put(b"c", 5, b"5");
             overlay.put(b"d", 6, b"6");
             let position = overlay.find(b"b").expect("written");
-            overlay.put_appended(b"b", 7, position, b"7");
+            overlay.append_to_write(b"b", 7, position, b"7");
             if lookup_before_undo {
                 assert_eq!(contents(&mut overlay).len(), 4);
             }
@@ -404,8 +408,10 @@ mod tests {
             assert_eq!(before.unwrap_or(expected.to_vec()), expected);
             assert_eq!((overlay.find(b"d"), overlay.memory_bytes()), (None, bytes));
             let position = overlay.find(b"b").expect("written");
-            overlay.put_appended(b"b", 8, position, b"8");
-            assert_eq!(contents(&mut overlay)[1].1, Some(b"228".to_vec()));
+            overlay.append_to_write(b"b", 8, position, b"8");
+            // The undone "7" must not reappear in the shared buffer.
+            let (_key, value_of_b) = contents(&mut overlay).remove(1);
+            assert_eq!(value_of_b, Some(b"228".to_vec()));
         }
     }
 }

@@ -34,6 +34,10 @@ const FORBIDDEN: RedisError = RedisError::Abort(
     "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
 );
 
+/// Aborts a request whose `ExecutorKeyAccess` has the reason, in `inaccessible_key` or
+/// `store_error`.
+const ABORT_WITH_STORED_REASON: RedisError = RedisError::Abort("");
+
 /// An encoded list of the key prefixes that a request may use. `None` allows every key.
 #[derive(Clone, Copy)]
 struct AclScope<'c>(Option<&'c [u8]>);
@@ -49,15 +53,15 @@ impl AclScope<'_> {
     }
 }
 
-/// How the request ended. A Redis result has no revision, so its revision field carries this number
-/// instead.
+/// How the request ended. A command's result has a field for a key's revision (version number).
+/// Redis requests do not need that field, and use it for this status.
 enum RedisStatus {
     Done,
     WatchedKeyChanged,
     RolledBack,
     /// Rolled back, because the request used a key that is in another shard or is locked by a
-    /// cross-shard transaction. The result's value is that key. When the sender retries, it must
-    /// declare the key in a sub-command.
+    /// cross-shard transaction. The result's value is that key. The sender retries with that key
+    /// added to the keys that the request declares in advance.
     KeyInaccessible,
 }
 
@@ -118,13 +122,12 @@ impl Executor<'_> {
             Ok(result) => {
                 let key_range = &self.context.descriptor.key_range;
                 // Pub/sub messages reach subscribers as events in the change log, the stream that
-                // serves watches. Each event needs a key in this shard's range. If `command.key` is
-                // outside it, use the range's start, or `[0]` (the lowest valid key) if the start
-                // is empty.
+                // serves watches. Each event needs some key in this shard's range.
+                const LOWEST_VALID_KEY: &[u8] = &[0];
                 let key = if key_range.contains(command.key) {
                     command.key
                 } else {
-                    key_range.start.as_slice().max(&[0])
+                    key_range.start.as_slice().max(LOWEST_VALID_KEY)
                 };
                 for message in messages {
                     self.emit_event(change::MESSAGE, revision, key, &message);
@@ -165,7 +168,8 @@ fn run_commands<'c>(
         RedisStatus::Done
     };
     let mut replies = Vec::new();
-    // Without `IF_UNCHANGED`, the commands still run, and the status only reports the change.
+    // With `IF_UNCHANGED`, a changed key cancels the commands, as in Redis's EXEC. Otherwise they
+    // still run, and the status only reports the change.
     if has_changed && command.flags & flag::IF_UNCHANGED != 0 {
         return Ok((status, replies));
     }
@@ -198,8 +202,7 @@ fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Gives `crate::redis` access to the keys, and enforces ACL scopes and the cost budget. An abort
-/// with an empty message means that the reason is in `inaccessible_key` or `store_error`.
+/// Gives `crate::redis` access to the keys, and enforces ACL scopes and the cost budget.
 struct ExecutorKeyAccess<'b, 'a> {
     executor: &'b mut Executor<'a>,
     readable: AclScope<'b>,
@@ -223,7 +226,7 @@ impl<'a> ExecutorKeyAccess<'_, 'a> {
     ) -> RedisResult<T> {
         action(self.executor).map_err(|error| {
             self.store_error = Some(error);
-            RedisError::Abort("")
+            ABORT_WITH_STORED_REASON
         })
     }
 
@@ -232,7 +235,7 @@ impl<'a> ExecutorKeyAccess<'_, 'a> {
             return Ok(());
         }
         self.inaccessible_key = Some(key.to_vec());
-        Err(RedisError::Abort(""))
+        Err(ABORT_WITH_STORED_REASON)
     }
 
     /// Labels the last write with `event`, for Redis keyspace notifications.
@@ -293,11 +296,10 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
             self.inaccessible_key = is_in_other_shard.then(|| prefix.to_vec());
             return Err(CROSS_SHARD_LISTING);
         }
-        if self.executor.apply_batch.txn_locks.blocks_range(
-            prefix,
-            &end,
-            /* locks of any revision */ u64::MAX,
-        ) {
+        // A cross-shard transaction that has locked keys in the range may still create or delete
+        // them. `u64::MAX` considers all such locks, however recent.
+        let txn_locks = &self.executor.apply_batch.txn_locks;
+        if txn_locks.blocks_range(prefix, &end, /* revision */ u64::MAX) {
             return Err(RedisError::Abort(
                 "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
             ));
@@ -367,7 +369,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         // `no_slowdown` marks a thread that must not block, such as the JavaScript thread. There,
         // expensive work fails with `StoreError::Busy`, and is retried on another thread.
         if self.executor.context.mode.no_slowdown {
-            self.with_executor(|executor| executor.budget.check_inline_redis())?;
+            self.with_executor(|executor| executor.budget.check_nonblocking_redis_limit())?;
         }
         self.executor
             .budget

@@ -25,8 +25,8 @@ pub(in crate::store) const STATUS_WRONG_SECRET: u8 = 4;
 /// Another Raft group serves some of the keys. Also used if a batch for cluster metadata reaches a
 /// group that holds client keys, or the other way round.
 pub(in crate::store) const STATUS_WRONG_SHARD: u8 = 5;
-/// Some keys are locked by a cross-shard transaction. Also used if a cross-shard batch uses keys of
-/// other shards that have not yet been locked there and copied to this shard.
+/// The batch must wait for a cross-shard transaction. Either that transaction has locked some of
+/// the keys, or the batch is part of it and still lacks the values from the other shards.
 pub(in crate::store) const STATUS_BLOCKED: u8 = 6;
 
 impl<'a> Executor<'a> {
@@ -46,12 +46,12 @@ impl<'a> Executor<'a> {
                 out,
                 ResultBatchHeader {
                     status,
-                    first_revision: 0,
+                    first_revision: 0, // no command was executed
                     count: batch.count,
                     last_sequence,
                 },
                 blocked_commands.unwrap_or_default().results(),
-                &[],
+                /* data */ &[],
             );
         }
     }
@@ -96,7 +96,7 @@ impl<'a> Executor<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         if location != ResultLocation::Stored {
-            write_result_batch(out, header, &[], &[]);
+            write_result_batch(out, header, /* results */ &[], /* data */ &[]);
             return Ok(());
         }
         // The results of a recent batch are still in `apply_batch`, the changes that are collected
@@ -106,13 +106,13 @@ impl<'a> Executor<'a> {
             write_result_batch(out, header, results, data);
             return Ok(());
         }
-        // The results may be in an earlier RocksDB write that has not finished. The caller retries
-        // after `Busy`.
+        // The previous `apply_batch` may hold the results and still be on its way to RocksDB. The
+        // caller retries after `Busy`.
         if self.context.has_unwritten_closed_batch {
             return Err(StoreError::Busy);
         }
         let stored = self.context.database.session_result(
-            self.context.descriptor.group_keyspace.id(),
+            self.context.descriptor.group_keyspace.id(), // this group's RocksDB key prefix
             batch.session,
             batch.sequence,
             self.read_options(),

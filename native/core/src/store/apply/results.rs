@@ -31,6 +31,9 @@ const VALUE_OMITTED: u8 = 4;
 /// combined count would differ between replicas.
 const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// The space that is reserved for the fixed part of a reply.
+const REPLY_HEADER_BYTES: usize = 128;
+
 /// The status and numeric result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Outcome {
@@ -74,20 +77,19 @@ impl ResultBuilder {
         self.returned_value_bytes = [0; 2];
     }
 
-    /// Starts a batch. `header_count` counts its commands, including the conditions and operations
-    /// within transactions. Each produces at most one result.
+    /// Starts a batch that produces at most `results_max` results: one for each command, and for
+    /// each condition or operation within a transaction.
     pub(in crate::store) fn begin_batch(
         &mut self,
         is_enabled: bool,
         has_session: bool,
-        header_count: usize,
+        results_max: usize,
     ) {
         self.is_enabled = is_enabled;
         self.has_session = has_session;
         self.results.clear();
         self.data.clear();
-        // 128 bytes are reserved for the fixed part of the reply, a `ResultBatch`.
-        self.data_bytes_max = REPLY_BYTES_MAX - 128 - header_count * RESULT_BYTES;
+        self.data_bytes_max = REPLY_BYTES_MAX - REPLY_HEADER_BYTES - results_max * RESULT_BYTES;
     }
 
     pub(in crate::store) fn results(&self) -> &[u8] {
@@ -134,8 +136,9 @@ impl ResultBuilder {
         self.push_entry_result(CONDITION_FAILED, IS_CONDITION, condition_index, entry);
     }
 
-    /// Removes the failed conditions of the transaction at `offset`. `data_length` is the length
-    /// that `data` had when the transaction began.
+    /// Removes the failed conditions of the transaction at `offset`. Used if the transaction hits
+    /// the limit on work before all its conditions are checked, which leaves the list incomplete.
+    /// `data_length` is the length that `data` had when the transaction began.
     pub(in crate::store) fn discard_conditions(&mut self, offset: usize, data_length: usize) {
         if self.is_enabled {
             self.results.truncate(offset + RESULT_BYTES);

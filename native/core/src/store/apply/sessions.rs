@@ -56,8 +56,8 @@ pub(in crate::store) struct Session {
     pub(in crate::store) sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
     pub(in crate::store) acknowledged: u64,
-    /// The LRU timestamp: the revision at which the session's latest batch began. Every batch in
-    /// the log takes revisions, even a duplicate, so no two sessions have the same value.
+    /// The LRU timestamp: the first revision of the session's latest batch. Even a retried batch
+    /// uses up new revisions, so no two sessions have the same value.
     pub(in crate::store) last_used: u64,
     /// The applied batches with sequence numbers from `acknowledged + 1` to `sequence`.
     pub(in crate::store) window: VecDeque<AppliedBatch>,
@@ -135,9 +135,8 @@ impl SessionTable {
         Ok(table)
     }
 
-    /// Merges the *staged* sessions into this in-memory table, just before they are written to
-    /// RocksDB. They are the sessions that log entries have changed since the previous write. This
-    /// is unrelated to a Raft commit.
+    /// Merges the *staged* sessions, those that have changed since the previous RocksDB write, into
+    /// this in-memory table. Called just before the next write.
     pub(in crate::store) fn commit(&mut self, staged_sessions: Vec<StagedSession>) {
         for staged in staged_sessions {
             if let Some(old) = self.sessions.get(&staged.id) {
@@ -191,8 +190,9 @@ pub(in crate::store) fn encode_session(
         .into_iter()
         .flat_map(|committed| &committed.window)
         .chain(&staged.added);
-    let total = committed.map_or(0, |committed| committed.window.len()) + staged.added.len();
-    for applied_batch in window.skip(total - unacknowledged) {
+    let batch_count = committed.map_or(0, |committed| committed.window.len()) + staged.added.len();
+    // Skip the oldest batches, which the client has acknowledged.
+    for applied_batch in window.skip(batch_count - unacknowledged) {
         out.extend_from_slice(&applied_batch.first_revision.to_le_bytes());
         out.extend_from_slice(&applied_batch.count.to_le_bytes());
         out.push(applied_batch.location as u8);
@@ -204,6 +204,7 @@ pub(in crate::store) fn is_valid_session(value: &[u8]) -> bool {
 }
 
 fn decode_session(value: &[u8]) -> Option<Session> {
+    // The offsets are those in the diagram at `encode_session`.
     let (header, window) = value.split_first_chunk::<SESSION_HEADER_BYTES>()?;
     let u64_at = |offset: usize| {
         u64::from_le_bytes(

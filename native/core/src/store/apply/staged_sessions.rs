@@ -1,7 +1,9 @@
 //! Changes to client sessions that are not in RocksDB yet. These *staged* changes are layered over
-//! the `SessionTable` (see `sessions.rs`). A plain *batch* is the commands that one client sent
-//! together. The *apply batch* is different: it collects the effects of a group's log entries for
-//! the next RocksDB write, including the staged changes.
+//! the `SessionTable` (see `sessions.rs`). A session numbers a client's *batches*, the commands
+//! that it sends together, so that a retried batch is applied only once.
+//!
+//! The staged changes are part of the *apply batch*, which collects the effects of a Raft group's
+//! log entries for the next RocksDB write. Each call of `Store::execute` adds some entries to it.
 
 use rustc_hash::FxHashMap;
 
@@ -154,9 +156,9 @@ impl StagedSessions {
     /// Creates a session. `id` is the revision of the command that registers it. If there are
     /// already `sessions_max` sessions, evicts the least recently used one.
     ///
-    /// All replicas evict the same session, although their apply batches begin at different log
-    /// entries. Every staged session was used later than every unstaged one, so trying the unstaged
-    /// ones first still finds the lowest `last_used`, which depends only on the log.
+    /// All replicas must evict the same session, although they write to RocksDB at different times
+    /// and so have different sessions staged. They do, because `evict` always finds the lowest
+    /// `last_used`, which depends only on the log.
     pub(in crate::store) fn register(
         &mut self,
         table: &SessionTable,
@@ -168,11 +170,13 @@ impl StagedSessions {
             self.evict(table);
         }
         self.live_count += 1;
-        let session = self.insert(id, None);
+        let session = self.insert(id, /* in_table */ None);
         session.secret_hash = hash_secret(secret);
         session.last_used = id;
     }
 
+    /// Evicts the least recently used session. Using a session stages it, so an unstaged session is
+    /// always older than a staged one.
     fn evict(&mut self, table: &SessionTable) {
         let oldest_unstaged = table
             .by_last_used
@@ -280,8 +284,8 @@ impl StagedSessions {
         } else if let Some(status) = rejection_status() {
             Admission::Rejected(status)
         } else {
-            // `parse_batch` has checked that `batch.sequence` is at most `SESSION_WINDOW` ahead of
-            // `batch.acknowledged`, which bounds the results that a session keeps.
+            // The unacknowledged batches cannot pile up: `parse_batch` has checked that
+            // `batch.sequence` is not too far ahead of `batch.acknowledged`.
             session.sequence = batch.sequence;
             session.acknowledged = session.acknowledged.max(batch.acknowledged);
             Admission::Apply
@@ -298,7 +302,7 @@ impl StagedSessions {
     ) {
         let index = self.by_id[&batch.session];
         let session = self.save_and_get_mut(index);
-        // Implied results can be derived from `first_revision`, so they need not be stored.
+        // Plain puts and deletes return only their revisions, which `first_revision` implies.
         let location = if batch.has_implied_results {
             ResultLocation::Implied
         } else if result_builder.results().len() + result_builder.data().len()
@@ -347,11 +351,11 @@ impl StagedSessions {
                 write_batch.delete(&prefix, &session_row_key(session.id));
             } else if !session.evicted {
                 encode_session(&mut encoded_session, session, in_table);
-                // `put` concatenates its last two arguments into the value. Only one is needed
-                // here.
+                // `put` takes the value in two parts. The second is not needed here.
                 write_batch.put(&prefix, &session_row_key(session.id), &encoded_session, &[]);
             }
         }
+        // Keep results only for the unacknowledged batches of sessions that still exist.
         for session in &self.staged {
             let discard_up_to = if session.evicted {
                 u64::MAX

@@ -19,12 +19,10 @@ impl Executor<'_> {
     ) -> Result<(), StoreError> {
         // Reserve the transaction's result, which `finish_transaction` fills in.
         let result_offset = self.result_builder.begin_transaction();
-        // Remember where to roll back to: in the writes that are not in RocksDB yet
-        // (`apply_batch`), and in the buffer of values that the results return (`data`).
-        let (savepoint, data_length) = (
-            self.apply_batch.data_and_timers_savepoint(),
-            self.result_builder.data().len(),
-        );
+        // A failed transaction undoes its writes to keys and to their expiry timers. They are still
+        // in memory, in `apply_batch`.
+        let savepoint = self.apply_batch.data_and_timers_savepoint();
+        let returned_value_bytes = self.result_builder.data().len();
         let (mut condition_count, mut failed_condition_count, mut operation_count) = (0, 0, 0);
         let mut outcome = Outcome::DONE;
         for sub_command in sub_commands
@@ -33,8 +31,10 @@ impl Executor<'_> {
         {
             if sub_command.is_condition() {
                 // Stop checking conditions once the cost budget, the limit on a log entry's work,
-                // is used up. `rejection` then returns an outcome with an error status.
-                outcome = self.budget.rejection().unwrap_or(outcome);
+                // is used up.
+                if let Some(rejection) = self.budget.rejection() {
+                    outcome = rejection;
+                }
                 if outcome.status == OK {
                     failed_condition_count +=
                         u16::from(!self.condition_holds(&sub_command, condition_count)?);
@@ -53,7 +53,7 @@ impl Executor<'_> {
             // The cost budget ran out before all conditions were checked, so the list of failed
             // ones is incomplete. Report only the budget's rejection.
             self.result_builder
-                .discard_conditions(result_offset, data_length);
+                .discard_conditions(result_offset, returned_value_bytes);
             failed_condition_count = 0;
         }
         if outcome.status == OK {
@@ -75,10 +75,11 @@ impl Executor<'_> {
     ) -> Result<bool, StoreError> {
         // Reads the key, and charges the size of its value to the cost budget.
         let current = self.read_and_charge(condition.key)?;
-        // (revision, value), or `None` if the key is absent. The overlay holds the unwritten
-        // changes.
+        // `current` locates the value, in RocksDB or in the overlay of unwritten changes. `entry`
+        // is its revision and bytes, or `None` if the key is absent.
         let entry = current.entry(&self.apply_batch.overlay);
         let condition_holds = match condition.kind {
+            // As in etcd, an absent key has revision 0.
             kind::REVISION_IS => {
                 entry.map_or(0, |(revision, _)| revision) == condition.number as u64
             }

@@ -1,11 +1,10 @@
 //! The RocksDB row that holds the cluster's user accounts. `ts/kv` defines its contents; the store
 //! treats it as bytes with a revision (version number).
 //!
-//! A cluster starts as one shard, group 1, whose ordinary keys all belong to clients. Only after
-//! its first split has moved them to a new group can it use ordinary keys for cluster metadata.
-//! User accounts are needed before that, so this row is stored under another RocksDB key prefix:
-//! that of group 1's client sessions (`group_keyspace`). A split never moves that prefix to the
-//! new group, and ordinary range scans and watches do not see it.
+//! Most cluster metadata is stored in ordinary keys of Raft group 1. But that is possible only
+//! after the first shard split, because until then those keys belong to clients. User accounts are
+//! needed earlier, so this row is stored with group 1's internal rows, under the RocksDB key prefix
+//! `group_keyspace`. A split never moves it, and ordinary range scans and watches do not see it.
 
 use super::executor::Executor;
 use super::results::Outcome;
@@ -16,9 +15,9 @@ use crate::store::encode::ScanPageWriter;
 use crate::store::read::read_snapshot::ReadSnapshot;
 
 impl Executor<'_> {
-    /// Replaces the row with `command.value` if its revision (0 if it is absent) equals
-    /// `command.number`. The new row gets `revision`. The result is 1 if the row was replaced, and
-    /// 0 otherwise.
+    /// A compare-and-set: replaces the row with `command.value` if the row still has the revision
+    /// that the command expects. An absent row has revision 0. The result is 1 if the row was
+    /// replaced, and 0 otherwise.
     pub(in crate::store) fn replace_users(
         &mut self,
         command: &Command<'_>,
@@ -28,15 +27,15 @@ impl Executor<'_> {
         if let Some(rejection) = self.budget.rejection() {
             return Ok(rejection);
         }
-        // `apply_batch.users` is an overlay: the changes to this row that are not in RocksDB yet.
-        // `fetch` uses the change at `overlay_position` if there is one, and otherwise reads
-        // RocksDB.
+        // Prefer the latest write in `apply_batch.users`, the in-memory overlay of writes that are
+        // not in RocksDB yet. `fetch` locates the row, and `entry` reads it.
         let overlay_position = self.apply_batch.users.find(USERS_KEY);
         let prefix = group_prefix(self.context.descriptor.group_keyspace.id());
         let current = self.fetch(overlay_position, prefix, USERS_KEY)?;
         let (current_revision, value) = current.entry(&self.apply_batch.users).unwrap_or_default();
         self.budget.charge(value.len());
-        let is_expected = current_revision == command.number as u64;
+        let expected_revision = command.number as u64;
+        let is_expected = current_revision == expected_revision;
         if is_expected {
             self.apply_batch
                 .users

@@ -37,8 +37,8 @@ pub(in crate::store) struct ClosedBatch {
     pub(in crate::store) applied: AppliedPosition,
     pub(in crate::store) descriptor: Arc<RangeDescriptor>,
     /// Set if the apply batch ends with a shard split. The keys that leave this group normally form
-    /// a new group on this node. They are deleted instead if this node has, or once had, a replica
-    /// of that group.
+    /// a new group, the *child*. If this node already has or had a replica of the child, these keys
+    /// are out of date, and are deleted instead.
     pub(in crate::store) split_off: Option<SplitOff>,
     /// The initial change log (the stream that serves watches) of the group that the split creates,
     /// if any.
@@ -83,11 +83,11 @@ impl Store {
     /// batch. Later log entries go into a new apply batch.
     fn close_apply_batch(&self, group: u32, writer: &mut Writer) {
         let (old_descriptor, mut closed, overlay) = {
-            // A slot holds one group's apply state and its expiry index, each under its own mutex.
-            let Some(slot) = self.apply_states.find(group) else {
+            // The group's apply state and its expiry index each have their own lock.
+            let Some(shared) = self.apply_states.find(group) else {
                 return;
             };
-            let state = &mut *slot.lock();
+            let state = &mut *shared.lock();
             // No entry was executed since the previous apply batch was closed.
             if state.apply_batch.applied.index == state.closed_index {
                 return;
@@ -100,6 +100,7 @@ impl Store {
                 state.descriptor = RangeDescriptor::clone(&old_descriptor)
                     .with_txn_locks(apply_batch.txn_locks.clone());
             }
+            // After a split, this group continues with the narrower descriptor of the parent.
             let split_off = apply_batch.split.take().map(|split| {
                 let mut published = self.published.lock();
                 let SplitResult {
@@ -116,7 +117,7 @@ impl Store {
                 std::mem::take(&mut apply_batch.timers),
                 apply_batch.change_log.for_split_child(),
             );
-            slot.expiry_index.lock().on_apply_batch_closed();
+            shared.expiry_index.lock().on_apply_batch_closed();
             let spare_overlay = std::mem::take(&mut writer.spare_overlay);
             // Adds the writes of client sessions to the write batch. `overlay` has the writes to
             // the group's data, which are added below.
@@ -128,7 +129,7 @@ impl Store {
             );
             state.apply_batch = next_batch;
             self.apply_states
-                .set_open_bytes(&slot, state.apply_batch.memory_bytes());
+                .set_open_bytes(&shared, state.apply_batch.memory_bytes());
             state.closed_index = applied.index;
             let closed = ClosedBatch {
                 group,
@@ -181,14 +182,13 @@ impl Store {
     /// write.
     /// Claim:   a snapshot from `read_snapshot` contains all commands up to its revision, and no
     ///          others.
-    /// Why:     every apply batch is written here, in a write batch. Each write in that batch
-    ///          consumes one RocksDB sequence number. The sequence number at which the batch
-    ///          becomes visible is therefore known in advance. A snapshot taken under the
-    ///          `published` lock either has reached that number or precedes the whole batch. If it
-    ///          has reached the number, the reader takes the new revision from the `PendingWrite`,
-    ///          which remains until the batch is published.
-    /// Assumes: RocksDB makes a batch visible atomically. The `writer` lock allows one writer at a
-    ///          time.
+    /// Why:     each write consumes one RocksDB sequence number, so `visible_from`, the number at
+    ///          which the batch becomes visible, is known in advance. `pending_write` announces it
+    ///          with the new revisions until they are published. A snapshot that has reached
+    ///          `visible_from` contains the whole batch, and takes its revision from
+    ///          `pending_write`. Any other snapshot contains none of the batch.
+    /// Assumes: RocksDB makes a batch visible atomically. All apply batches are written here, one
+    ///          write at a time. Snapshots are taken under the `published` lock.
     /// Tested:  the assertion below; `tests/store/concurrent.rs`, read snapshots during writes.
     fn write_to_rocksdb(
         &self,
@@ -214,6 +214,7 @@ impl Store {
             visible_from,
             "RocksDB was written to without holding the writer lock"
         );
+        // These counters help to decide when to flush the memtable.
         self.deletions_since_flush
             .fetch_add(batch.deletions(), Ordering::Relaxed);
         self.bytes_since_flush
@@ -225,29 +226,28 @@ impl Store {
     /// readers atomically.
     fn publish(&self, mut closed: Vec<ClosedBatch>) {
         for closed in &mut closed {
-            let slot = self.apply_states.find(closed.group);
+            let shared = self.apply_states.find(closed.group);
             // The group's next expiry time, or `NEVER` if it has no timers.
-            let earliest_due = slot.as_ref().map_or(NEVER, |slot| {
-                slot.expiry_index
+            let earliest_due = shared.as_ref().map_or(NEVER, |shared| {
+                shared
+                    .expiry_index
                     .lock()
                     .on_apply_batch_written(&closed.timers)
             });
+            let has_timers = earliest_due != NEVER;
             // After a split, the parent's expiry index must drop the timers past its new end.
-            if let Some(slot) = slot.filter(|_| closed.split_off.is_some() && earliest_due != NEVER)
-            {
-                slot.expiry_index
+            if let Some(shared) = shared.filter(|_| closed.split_off.is_some() && has_timers) {
+                shared
+                    .expiry_index
                     .lock()
                     .on_split(&closed.descriptor.key_range.end);
             }
             if let Some(SplitOff::NewGroup(descriptor, child)) = &closed.split_off {
                 let child_change_log = std::mem::take(&mut closed.child_change_log);
                 let state = ApplyState::new(descriptor.clone(), child.applied, child_change_log);
-                // The argument of `ExpiryIndex::new` is `has_timers`. The child may have timers
-                // only if the parent had some.
-                self.apply_states.insert(
-                    child.group,
-                    (state, ExpiryIndex::new(earliest_due != NEVER)),
-                );
+                // The child may have timers only if the parent had some.
+                let expiry_index = ExpiryIndex::new(has_timers);
+                self.apply_states.insert(child.group, (state, expiry_index));
             }
         }
         let mut published = self.published.lock();

@@ -28,8 +28,8 @@ const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
 /// the next regular one.
 const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
-/// On a `MemoryDisk` (tests and the simulator), a flush runs a compaction when there are this many
-/// level-0 files.
+/// Tests use an in-memory disk with background compactions disabled, to be deterministic. There,
+/// `flush` runs a compaction itself when there are this many level-0 files.
 const MEMORY_L0_FILES_MAX: usize = 4;
 
 pub(in crate::store) struct Database {
@@ -207,8 +207,7 @@ impl Database {
             if memory_disk.should_fail_flush() {
                 return Err(injected_io_error());
             }
-            // `update_is_full` sets and returns whether the disk is full. If the flushed data would
-            // not fit, the disk becomes full, and later writes fail too.
+            // If the flushed data would not fit, mark the disk as full, so that later writes fail.
             if memory_disk.update_is_full(self.estimated_bytes_after_flush()) {
                 return Err(memory_disk_full_error());
             }
@@ -239,6 +238,7 @@ impl Database {
     /// space, RocksDB rejects all writes until a whole memtable fits on the disk. Skipping such a
     /// flush lets the node continue to apply entries in memory and to serve reads.
     fn has_disk_space_for(&self, written_bytes: u64) -> bool {
+        // Both sizes overestimate the data to flush, so use the smaller one.
         let needed = written_bytes.min(self.unflushed_bytes()) + FLUSH_OVERHEAD_BYTES;
         sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
     }
@@ -286,8 +286,8 @@ impl Database {
     /// if the range was large, in which case the caller should flush to reclaim its disk space.
     ///
     /// RocksDB reclaims space only in a compaction, and a range tombstone does not trigger one. A
-    /// run of `DELETIONS_WINDOW` point deletions does, once it is flushed. For a large range, this
-    /// method therefore also deletes that many dummy keys inside the range.
+    /// run of `DELETIONS_WINDOW` point deletions does, once it is flushed (see `options.rs`). For a
+    /// large range, this method therefore also deletes that many dummy keys inside the range.
     pub(in crate::store) fn delete_rows(
         &self,
         begin: &[u8],

@@ -13,7 +13,7 @@ const DELETIONS_MAX: u32 = 32 * 1024;
 
 impl Store {
     /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
-    /// so do not call it on the JavaScript thread.
+    /// so do not call it on the Node.js event loop thread.
     pub fn reload_flushed_indexes_if_stale(&self) -> Result<(), StoreError> {
         // RocksDB's super version number changes with each flush.
         let version = self.database.super_version();
@@ -58,8 +58,8 @@ impl Store {
     /// Writes the memtables to disk and waits. Afterwards each group's flushed index is at least
     /// its applied index before the call.
     pub fn flush(&self) -> Result<(), StoreError> {
-        // Drop the cached hash of the data (`Store::digest`, for comparing replicas), so that the
-        // next one is computed from the flushed rows.
+        // Replicas are compared by a hash of their data, the digest. Drop the cached one, so that
+        // the next comparison checks the rows as they are on disk.
         *self.cached_digest.lock() = None;
         self.deletions_since_flush.store(0, Ordering::Relaxed);
         self.flush_memtables()?;
@@ -81,7 +81,8 @@ impl Store {
     /// Flushes and resets `written_bytes`, but does not update the flushed indexes.
     pub(in crate::store) fn flush_memtables(&self) -> Result<(), StoreError> {
         let written = self.bytes_since_flush.swap(0, Ordering::Relaxed);
-        // `written` is used to check for free disk space first. A failure restores the count.
+        // The flush first checks that the disk has room for `written` bytes. If it fails, these
+        // bytes are still unflushed, so count them again.
         self.database.flush(written).inspect_err(|_| {
             self.bytes_since_flush.fetch_add(written, Ordering::Relaxed);
         })

@@ -15,7 +15,8 @@ use crate::store::{AppliedPosition, KeyRange, StoreError};
 pub struct StoredGroup {
     pub group: u32,
     pub key_range: KeyRange,
-    /// The index, term, time and revision of the last applied log entry.
+    /// The last applied log entry: its Raft index and term, its timestamp, and the key-value
+    /// revision (as in etcd) that it reached.
     pub applied: AppliedPosition,
     pub keys: u64,
     /// The number of client sessions, which deduplicate retried writes.
@@ -43,11 +44,11 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
         applied: state.applied,
         ..StoredGroup::default()
     };
-    // A keyspace is a numeric prefix of RocksDB keys. The group keyspace also holds other rows.
-    // Each session has exactly one row with `SESSION_ROW_TAG` after the key prefix.
-    let session_rows = group_row_range(state.group_keyspace);
+    // A group's rows are under two key prefixes (keyspaces): one for the clients' keys, and one for
+    // bookkeeping such as sessions.
+    let bookkeeping_rows = group_row_range(state.group_keyspace);
     let data_rows = data_row_range(state.data_keyspace, &state.key_range);
-    for (is_data, (from, end)) in [(false, session_rows), (true, data_rows)] {
+    for (is_data, (from, end)) in [(false, bookkeeping_rows), (true, data_rows)] {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         options.set_iterate_lower_bound(from);
@@ -56,6 +57,7 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
         rows.seek_to_first();
         while let Some((key, value)) = rows.item() {
             summary.bytes += (key.len() + value.len()) as u64;
+            // Each session has exactly one row with this tag.
             let is_session = !is_data && key.get(PREFIX_BYTES) == Some(&SESSION_ROW_TAG);
             summary.keys += u64::from(is_data);
             summary.sessions += u64::from(is_session);

@@ -3,9 +3,11 @@
 //!
 //! A *row* is one RocksDB key with its value. Each key begins with a *keyspace* id. Keyspaces
 //! separate the states of different Raft groups, and also a group's old state from the snapshot
-//! that replaces it. *Log time* is the replicated clock that each Raft entry carries. A *timer*
-//! schedules the expiry of a key, and the *change log* serves watches. A *kind* byte follows the
-//! keyspace id. All rows that belong to a group as a whole, and not to a client key, have kind 2.
+//! that replaces it.
+//!
+//! The *kind* byte that follows says what the row holds: metadata of the store, the bookkeeping of
+//! one group, a client's data, or a *timer* that schedules the expiry of a client's key. Times are
+//! *log time*, the replicated clock that each Raft entry carries.
 //!
 //! ```text
 //! key    | keyspace id u32 BE | kind u8 | suffix …
@@ -17,15 +19,16 @@
 //! (keyspace 0) "group" group u32                 keyspaces, key range and applied position
 //!              "installed" group u32             `LogBase`: where the Raft log must now begin
 //!              "removed" group u32               `Tombstone`: marks a removed replica
-//! 2 group      "b" or "l", lock id, chunk u32    cross-shard transaction lock (txn/lock_table.rs)
+//! 2 group      "l" lock id, chunk u32            keys locked here by a cross-shard transaction
+//!              "b" lock id, chunk u32            keys that this group has locked in another shard
 //!              "h" session u64                   a client session
 //!              "r" session u64, sequence u64     the results of one client batch, for retries
 //!              "users"                           the cluster's user accounts, as a value (above)
-//!              "w"                               head of the change log, with its bounds
+//!              "w"                               bounds of the change log, which serves watches
 //!              "x" page u64                      page of the change log
 //! 3 data       the client's key                  a value (above)
-//! 4 timer      the client's key                  a version 1 value, with the due time stored in
-//!                                                its revision field
+//! 4 timer      the client's key                  a version 1 value whose revision field is reused
+//!                                                for the time at which the timer is due
 //! ```
 
 use crate::command::limits;
@@ -37,6 +40,8 @@ pub(in crate::store) const KEYSPACE_ID_BYTES: usize = 4;
 pub(in crate::store) const PREFIX_BYTES: usize = 5;
 const VALUE_WITHOUT_TTL: u8 = 1;
 const VALUE_WITH_TTL: u8 = 2;
+const HEADER_BYTES_WITHOUT_TTL: usize = 9;
+const HEADER_BYTES_WITH_TTL: usize = 17;
 /// The expiry time of a key without a TTL.
 pub(in crate::store) const NEVER: u64 = u64::MAX;
 
@@ -73,9 +78,9 @@ pub(in crate::store) const fn timer_prefix(keyspace: u32) -> Prefix {
     prefix(keyspace, KIND_TIMER)
 }
 
-/// Returns the local prefix and the suffix for a row that was received in a Raft snapshot.
-/// `exported_key` has no keyspace id. Rows of the group kind go to `group_keyspace`, and data
-/// and timers to `data_keyspace`.
+/// Returns the local prefix and the suffix for a row that was received in a Raft snapshot. Keyspace
+/// ids differ between nodes, so `exported_key` has none. A group has two keyspaces:
+/// `group_keyspace` for its bookkeeping, and `data_keyspace` for data and timers.
 pub(in crate::store) fn locate_exported_row(
     exported_key: &[u8],
     data_keyspace: u32,
@@ -216,14 +221,16 @@ pub(in crate::store) fn parse_tombstone_key(key: &[u8]) -> Option<u32> {
 
 /// Returns the key suffix, after `group_prefix`, of a session.
 pub(in crate::store) fn session_row_key(id: u64) -> [u8; 9] {
-    let mut key = [SESSION_ROW_TAG; 9];
+    let mut key = [0; 9];
+    key[0] = SESSION_ROW_TAG;
     key[1..].copy_from_slice(&id.to_be_bytes());
     key
 }
 
 /// Returns the key suffix, after `group_prefix`, of a batch's stored results.
 pub(in crate::store) fn session_result_key(id: u64, sequence: u64) -> [u8; 17] {
-    let mut key = [SESSION_RESULT_TAG; 17];
+    let mut key = [0; 17];
+    key[0] = SESSION_RESULT_TAG;
     key[1..9].copy_from_slice(&id.to_be_bytes());
     key[9..].copy_from_slice(&sequence.to_be_bytes());
     key
@@ -231,7 +238,8 @@ pub(in crate::store) fn session_result_key(id: u64, sequence: u64) -> [u8; 17] {
 
 /// Returns the key suffix, after `group_prefix`, of a change log page.
 pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
-    let mut key = [CHANGE_LOG_PAGE_TAG; 9];
+    let mut key = [0; 9];
+    key[0] = CHANGE_LOG_PAGE_TAG;
     key[1..].copy_from_slice(&number.to_be_bytes());
     key
 }
@@ -240,8 +248,9 @@ pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
 pub(in crate::store) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     match key {
         [KIND_GROUP, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
-        // A session id and a sequence number.
-        [KIND_GROUP, SESSION_RESULT_TAG, id @ ..] => id.len() == 16,
+        [KIND_GROUP, SESSION_RESULT_TAG, session_and_sequence @ ..] => {
+            session_and_sequence.len() == 16
+        }
         [
             KIND_GROUP,
             IMPORTED_LOCK_TAG | PREPARED_LOCK_TAG,
@@ -307,12 +316,13 @@ impl<'v> StoredValue<'v> {
 
     /// Returns a buffer with the encoded header, and the header's length.
     #[inline]
-    pub(in crate::store) fn header(&self) -> ([u8; 17], usize) {
+    pub(in crate::store) fn header(&self) -> ([u8; HEADER_BYTES_WITH_TTL], usize) {
         let (version, length) = match self.expires_at {
-            NEVER => (VALUE_WITHOUT_TTL, 9),
-            _ => (VALUE_WITH_TTL, 17),
+            NEVER => (VALUE_WITHOUT_TTL, HEADER_BYTES_WITHOUT_TTL),
+            _ => (VALUE_WITH_TTL, HEADER_BYTES_WITH_TTL),
         };
-        let mut header = [version; 17];
+        let mut header = [0; HEADER_BYTES_WITH_TTL];
+        header[0] = version;
         header[1..9].copy_from_slice(&self.revision.to_le_bytes());
         header[9..].copy_from_slice(&self.expires_at.to_le_bytes());
         (header, length)

@@ -58,11 +58,12 @@ impl Keyspaces {
         self.garbage.push(garbage);
     }
 
-    /// Removes and returns garbage that no reader needs. A whole keyspace must wait until it has no
-    /// readers, because it is deleted by removing its SST files. Before that, the caller flushes
-    /// unless `is_durably_orphaned` is set. A range of rows need not wait, because deleted rows
-    /// stay visible to existing RocksDB snapshots.
+    /// Removes and returns garbage that no reader needs. If it is not yet `is_durably_orphaned`,
+    /// the caller must flush before it removes any SST files.
     pub(in crate::store) fn take_deletable_garbage(&mut self) -> Option<Garbage> {
+        // A range can be deleted at any time, because existing RocksDB snapshots still see its
+        // rows. A whole keyspace is deleted by removing its SST files, so it must wait until this
+        // queue holds the only reference to it.
         let is_deletable = |garbage: &Garbage| {
             garbage.rows.is_some() || Arc::strong_count(&garbage.keyspace.0) == 1
         };

@@ -25,8 +25,8 @@ pub struct MemoryDisk {
     write_failures_left: Arc<AtomicU32>,
     flush_failures_left: Arc<AtomicU32>,
     quota: Arc<DiskQuota>,
-    /// A test setting that is passed to the store along with the disk: the limit on client sessions
-    /// per Raft group. Tests lower it so that they can reach it.
+    /// The limit on client sessions per Raft group, which tests lower in order to reach it. It is
+    /// not a property of the disk, but travels with it to every store that a test opens.
     sessions_max: Arc<AtomicUsize>,
 }
 

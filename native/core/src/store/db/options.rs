@@ -39,6 +39,7 @@ pub enum Compression {
 pub struct StoreLimits {
     /// The most client sessions per Raft group.
     pub sessions_max: usize,
+    /// The most keys that one delete-range command may delete.
     pub delete_range_keys_max: usize,
     /// The most RocksDB snapshots that scans may keep open (*pin*) between their pages.
     pub read_snapshots_max: usize,
@@ -60,10 +61,10 @@ impl Default for StoreLimits {
 #[derive(Clone)]
 pub struct StoreOptions {
     /// Three quarters go to RocksDB's block cache (blocks, indexes and filters), and one quarter to
-    /// eraft's own `RowCache`.
+    /// eraft's own cache of recently read keys and values, the `RowCache`.
     pub cache_bytes: usize,
-    /// The memtable size at which a flush starts. During the flush, writes may fill another
-    /// memtable of twice this size.
+    /// The memtable size at which eraft starts a flush. RocksDB's own limit is a fallback at twice
+    /// this size, so the next memtable may grow that large during the flush.
     pub memtable_bytes: usize,
     pub compression: Compression,
     pub max_open_files: i32,
@@ -99,11 +100,11 @@ impl StoreOptions {
         &self,
         urgency: &CompactionUrgency,
     ) -> Result<Options, StoreError> {
-        // The `rocksdb` crate has no setters for these two options. A flush at shutdown is
-        // unnecessary because the Raft log has the data. `uncache_aggressiveness` evicts the blocks
-        // of deleted files at once; they would otherwise fill the cache of a node that serves no
-        // reads. On RocksDB's scale, 230 means: continue while at least 10% of a file's blocks are
-        // found in the cache.
+        // The `rocksdb` crate has no setters for these two options:
+        // - A flush at shutdown is unnecessary, because the Raft log has the data.
+        // - `uncache_aggressiveness` evicts the cached blocks of a deleted file at once. Otherwise
+        //   they would fill the cache of a node that serves no reads. With 230, RocksDB keeps
+        //   evicting while at least 10% of the blocks that it tries are in the cache.
         let mut options = Options::default().get_options_from_string(
             "avoid_flush_during_shutdown=true;uncache_aggressiveness=230",
         )?;
@@ -185,9 +186,9 @@ impl StoreOptions {
     fn block_cache(&self) -> Cache {
         let bytes = self.cache_bytes - self.row_cache_bytes();
         match self.memory_disk {
-            // Lookups in this cache are lock-free and update no LRU list. The 0 is the estimated
-            // entry size, and lets the cache's hash table grow automatically.
-            None => Cache::new_hyper_clock_cache(bytes, 0),
+            // Lookups in this cache are lock-free. Without an estimate of the entry size, its hash
+            // table grows automatically.
+            None => Cache::new_hyper_clock_cache(bytes, /* estimated_entry_charge */ 0),
             // The clock cache evicts nondeterministically, and the simulator must be deterministic.
             Some(_) => Cache::new_lru_cache(bytes),
         }

@@ -1,7 +1,7 @@
 //! Finds rows (RocksDB entries) that no Raft group owns, when the store is opened. They remain if
 //! the node crashes before it has deleted obsolete data, such as that of a removed replica or the
 //! data that a snapshot has replaced. Rows are grouped by *keyspace*, the numeric prefix of their
-//! keys; keyspace 0 holds only metadata, and is skipped.
+//! keys.
 
 use rocksdb::DB;
 use rustc_hash::FxHashSet;
@@ -11,6 +11,9 @@ use super::keys::{
 };
 use crate::store::StoreError;
 use crate::store::shard::group_state::GroupState;
+
+/// This keyspace holds only the store's metadata, so the search skips it.
+const METADATA_KEYSPACE: u32 = 0;
 
 /// Returns a (keyspace id, range) pair for each range of orphaned rows. The range is `None` if the
 /// whole keyspace is orphaned. `groups` has the id and state of each group. Costs one seek per
@@ -24,7 +27,8 @@ pub(in crate::store) fn find_orphans(
         .clone()
         .flat_map(|state| [state.data_keyspace, state.group_keyspace])
         .collect();
-    // A group owns the client data and expiry timers in its key range, and its client sessions.
+    // Groups may share a data keyspace, in which each owns the data and expiry timers of its key
+    // range. The group keyspace holds the bookkeeping of one group, such as its client sessions.
     let mut owned_ranges: Vec<RowRange> = states
         .flat_map(|state| {
             data_and_timer_row_ranges(state.data_keyspace, &state.key_range)
@@ -35,7 +39,7 @@ pub(in crate::store) fn find_orphans(
     owned_ranges.sort_unstable();
     let mut orphans = Vec::new();
     let mut rows = db.raw_iterator();
-    rows.seek(keyspace_end(0));
+    rows.seek(keyspace_end(METADATA_KEYSPACE));
     while let Some(key) = rows.key() {
         let Some((&id_bytes, _)) = key.split_first_chunk::<KEYSPACE_ID_BYTES>() else {
             return Err(StoreError::corrupted(
@@ -43,8 +47,8 @@ pub(in crate::store) fn find_orphans(
             ));
         };
         let keyspace_id = u32::from_be_bytes(id_bytes);
-        let next_owned = owned_ranges.partition_point(|(from, _)| &from[..] <= key);
-        let preceding = next_owned.checked_sub(1).map(|index| &owned_ranges[index]);
+        let next_index = owned_ranges.partition_point(|(from, _)| &from[..] <= key);
+        let preceding = next_index.checked_sub(1).map(|index| &owned_ranges[index]);
         // The row is in an owned range, in an unused keyspace, or in a gap between owned ranges. In
         // each case, continue at the end of that range.
         let end = if let Some((_, end)) = preceding.filter(|(_, end)| key < &end[..]) {
@@ -53,11 +57,13 @@ pub(in crate::store) fn find_orphans(
             orphans.push((keyspace_id, None));
             keyspace_end(keyspace_id).to_vec()
         } else {
-            let next_owned = owned_ranges.get(next_owned).map(|(from, _)| from);
-            let end = next_owned.filter(|from| from.starts_with(&id_bytes));
-            let end = end.map_or(keyspace_end(keyspace_id).to_vec(), Clone::clone);
-            orphans.push((keyspace_id, Some((key.to_vec(), end.clone()))));
-            end
+            // The gap extends to the next owned range of this keyspace, or to the keyspace's end.
+            let gap_end = match owned_ranges.get(next_index) {
+                Some((from, _)) if from.starts_with(&id_bytes) => from.clone(),
+                _ => keyspace_end(keyspace_id).to_vec(),
+            };
+            orphans.push((keyspace_id, Some((key.to_vec(), gap_end.clone()))));
+            gap_end
         };
         rows.seek(end);
     }

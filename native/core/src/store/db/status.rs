@@ -25,7 +25,7 @@ pub struct StoreStatus {
     /// The number of RocksDB snapshots held open for paged scans and for reads across shards.
     pub read_snapshots: u64,
     /// The number of client sessions, which deduplicate retried writes. `None` if they could not be
-    /// counted because a Raft group was executing log entries.
+    /// counted without waiting for a Raft group that was executing log entries.
     pub sessions: Option<u64>,
 }
 
@@ -42,9 +42,8 @@ impl Store {
             .descriptor
             .clone();
         let key_range = descriptor.key_range.clone();
-        // In RocksDB, each of the group's keys has a numeric prefix, `data_keyspace.id()`. `from`
-        // and `end` are the bounds of the key range with that prefix.
-        let (from, end) = data_row_range(descriptor.data_keyspace.id(), &key_range);
+        let rocksdb_key_prefix = descriptor.data_keyspace.id();
+        let (from, end) = data_row_range(rocksdb_key_prefix, &key_range);
         Some((key_range, self.database.disk_bytes_in_range(&from, &end)))
     }
 }

@@ -7,8 +7,11 @@
 //! delete: | 0 | varint key length | key |
 //! range:  | 15 | varint length | start key | varint length | exclusive end key |
 //! ```
-//! Source: RocksDB `db/write_batch.cc`. The layout is stable because RocksDB stores it in its own
-//!         write-ahead log.
+//! The layout comes from RocksDB's `db/write_batch.cc`. It is stable because RocksDB stores it in
+//! its own write-ahead log.
+//!
+//! Most writes come from an `Overlay`: the list of writes that were executed in memory, but are not
+//! in RocksDB yet.
 
 use rocksdb::WriteBatch;
 
@@ -16,6 +19,7 @@ use super::keys::{PREFIX_BYTES, Prefix, StoredValue};
 use crate::store::apply::overlay::Overlay;
 use crate::store::read::row_cache::hash;
 
+const COUNT_OFFSET: usize = 8;
 const HEADER_BYTES: usize = 12;
 const TAG_DELETE: u8 = 0;
 const TAG_PUT: u8 = 1;
@@ -28,14 +32,13 @@ pub(in crate::store) struct WriteBatchBuilder {
     bytes: Vec<u8>,
     count: u32,
     deletions: u32,
-    /// A buffer that `add_overlay` reuses.
+    /// The overlay's writes in key order. It is a field so that its allocation is reused.
     sort_order: Vec<SortEntry>,
     /// The hashes of the full RocksDB keys that `add_overlay` added.
     key_hashes: Vec<u64>,
 }
 
-/// A reference to one write of an `Overlay`, for sorting by key. An overlay lists the writes that
-/// were executed in memory but are not in RocksDB yet.
+/// A reference to one write of an `Overlay`, for sorting by key.
 #[derive(Clone, Copy)]
 struct SortEntry {
     /// Eight bytes of the key as a number, which decides most comparisons. The leading bytes that
@@ -183,7 +186,7 @@ impl WriteBatchBuilder {
 
     /// Returns a `WriteBatch` with a copy of the bytes.
     pub(in crate::store) fn finish(&mut self) -> WriteBatch {
-        self.bytes[8..HEADER_BYTES].copy_from_slice(&self.count.to_le_bytes());
+        self.bytes[COUNT_OFFSET..HEADER_BYTES].copy_from_slice(&self.count.to_le_bytes());
         WriteBatch::from_data(&self.bytes)
     }
 }

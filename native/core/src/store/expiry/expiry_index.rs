@@ -6,8 +6,8 @@
 //! each span. A search for expired keys (`expiry_search.rs`) *checks out* a span that is due, scans
 //! it, and *checks it in* again with the exact due times that it found.
 //!
-//! New timers collect in memory, in the *open apply batch*, which is then *closed* and written to
-//! RocksDB.
+//! New timers reach RocksDB in batches. They collect in memory in the *open apply batch*. That
+//! batch is then *closed* and written, while later timers collect in a new one.
 //!
 //! The index only guides the search and is not replicated state, so it may differ between replicas.
 //! After a restart, all timers form one span that is due immediately.
@@ -19,6 +19,9 @@ use std::sync::Arc;
 use crate::store::apply::overlay::{Overlay, Write};
 use crate::store::db::keys::NEVER;
 
+/// A due time that is always in the past.
+const DUE_IMMEDIATELY: u64 = 0;
+
 pub(in crate::store) type Key = Arc<[u8]>;
 
 /// The keys in `[first, end)`, and a lower bound on their due times. An empty `end` is unbounded.
@@ -26,6 +29,15 @@ pub(in crate::store) struct TimerSpan {
     pub(in crate::store) first: Key,
     pub(in crate::store) end: Key,
     pub(in crate::store) due: u64,
+}
+
+/// What becomes of a checked-out span after it was scanned.
+pub(in crate::store) enum SpanUpdate {
+    /// These spans, each a first key and a due time, take its place. The first one starts where the
+    /// old span did.
+    Replace(Vec<(Key, u64)>),
+    /// It joins the preceding span, which must then be due no later than `due`.
+    MergeIntoPredecessor { due: u64 },
 }
 
 pub(in crate::store) struct ExpiryIndex {
@@ -38,9 +50,10 @@ pub(in crate::store) struct ExpiryIndex {
     closed_batch_due: u64,
     /// The earliest due time among the spans that are checked out.
     checked_out_due: u64,
-    /// The number of timers set since the last search (index 0), and between the last two searches
-    /// (index 1).
-    recent_timer_counts: [usize; 2],
+    /// The number of timers set since the last search.
+    new_timer_count: usize,
+    /// The number of timers set between the last two searches.
+    previous_timer_count: usize,
 }
 
 impl ExpiryIndex {
@@ -51,10 +64,11 @@ impl ExpiryIndex {
             open_batch_due: NEVER,
             closed_batch_due: NEVER,
             checked_out_due: NEVER,
-            recent_timer_counts: [0; 2],
+            new_timer_count: 0,
+            previous_timer_count: 0,
         };
         if has_timers {
-            index.lower_due_time(&[], 0);
+            index.lower_due_time(&[], DUE_IMMEDIATELY);
         }
         index
     }
@@ -68,12 +82,11 @@ impl ExpiryIndex {
             .min(self.checked_out_due)
     }
 
-    /// Accounts for timers that were just set in the open apply batch. Timers reuse the `Write`
-    /// type, with the due time in the `revision` field. A deleted timer has the due time `NEVER`.
+    /// Accounts for timers that were just set in the open apply batch.
     pub(in crate::store) fn on_executed(&mut self, timers: &[Write]) {
         self.open_batch_due = timers
             .iter()
-            .fold(self.open_batch_due, |due, timer| due.min(timer.revision));
+            .fold(self.open_batch_due, |due, timer| due.min(due_time(timer)));
     }
 
     pub(in crate::store) fn on_apply_batch_closed(&mut self) {
@@ -84,8 +97,8 @@ impl ExpiryIndex {
     /// `earliest_due()`.
     pub(in crate::store) fn on_apply_batch_written(&mut self, timers: &Overlay) -> u64 {
         for timer in timers.writes() {
-            self.lower_due_time(timers.key(timer), timer.revision);
-            self.recent_timer_counts[0] += usize::from(timer.revision != NEVER);
+            self.lower_due_time(timers.key(timer), due_time(timer));
+            self.new_timer_count += usize::from(due_time(timer) != NEVER);
         }
         self.closed_batch_due = NEVER;
         self.earliest_due()
@@ -96,15 +109,15 @@ impl ExpiryIndex {
     pub(in crate::store) fn on_split(&mut self, first: &[u8]) {
         let later_spans = self.spans.keys().filter(|key| &key[..] > first).cloned();
         for key in later_spans.chain([first.into()]).collect::<Vec<Key>>() {
-            self.lower_due_time(&key, 0);
+            self.lower_due_time(&key, DUE_IMMEDIATELY);
         }
     }
 
     /// Called at the start of a search. Estimates how many timers are set per interval between
     /// searches. Takes the smaller count of the last two intervals, to ignore a single burst.
     pub(in crate::store) fn take_arrival_rate(&mut self) -> usize {
-        let [last, previous] = self.recent_timer_counts;
-        self.recent_timer_counts = [0, last];
+        let last = std::mem::take(&mut self.new_timer_count);
+        let previous = std::mem::replace(&mut self.previous_timer_count, last);
         last.min(previous)
     }
 
@@ -128,23 +141,22 @@ impl ExpiryIndex {
         Some(TimerSpan { first, end, due })
     }
 
-    /// Replaces the checked-out span that starts at `first` with `new_spans`, each a first key and
-    /// a due time. Pass `NEVER` as `due_if_merged` in that case. To merge the span into its
-    /// predecessor instead, pass no new spans, and the span's due time as `due_if_merged`.
-    pub(in crate::store) fn check_in(
-        &mut self,
-        first: &Key,
-        due_if_merged: u64,
-        new_spans: Vec<(Key, u64)>,
-    ) {
+    /// Returns the checked-out span that starts at `first` to the index.
+    pub(in crate::store) fn check_in(&mut self, first: &Key, update: SpanUpdate) {
         let due_added_during_scan = self.spans.remove(first).unwrap_or(NEVER);
         self.by_due_time
             .remove(&(due_added_during_scan, first.clone()));
-        for (key, due) in new_spans {
-            self.set_span(key, due.min(due_added_during_scan));
+        match update {
+            SpanUpdate::Replace(new_spans) => {
+                for (key, due) in new_spans {
+                    self.set_span(key, due.min(due_added_during_scan));
+                }
+            }
+            // The span was removed above, so `first` now lies in the preceding span.
+            SpanUpdate::MergeIntoPredecessor { due } => {
+                self.lower_due_time(first, due.min(due_added_during_scan));
+            }
         }
-        // Without new spans, `first` now lies in the preceding span, which takes over the due time.
-        self.lower_due_time(first, due_if_merged.min(due_added_during_scan));
         // Other spans may still be checked out. But the search holds the index's mutex until it has
         // checked in all of them, so no reader sees this early reset.
         self.checked_out_due = NEVER;
@@ -170,4 +182,10 @@ impl ExpiryIndex {
         }
         self.by_due_time.insert((due, first));
     }
+}
+
+/// Timers are buffered like key-value writes, with the due time in place of the revision. A write
+/// that deletes a timer yields `NEVER`, so it makes no span due.
+fn due_time(timer: &Write) -> u64 {
+    timer.revision
 }

@@ -1,12 +1,12 @@
 //! Finds expired keys, a bounded number at a time, so that the leader can propose their deletion.
-//! Each key with a TTL has a *timer row*, whose revision field holds the time at which it is due.
+//! Each key with a TTL has a *timer row*, a RocksDB row with the time at which the key is due.
 //! `ExpiryIndex` divides the timers into *spans* of adjacent keys, and the search scans only the
 //! spans that may be due. All times are log time, the replicated clock that each Raft entry
 //! carries.
 
 use flatbuffers::FlatBufferBuilder;
 
-use super::expiry_index::{Key, TimerSpan};
+use super::expiry_index::{Key, SpanUpdate, TimerSpan};
 use crate::command::kind;
 use crate::generated::command::eraft::command as fbs;
 use crate::store::db::keys::{NEVER, PREFIX_BYTES, StoredValue, timer_row_range_between};
@@ -57,25 +57,24 @@ impl Store {
             let Some(span) = apply_state.expiry_index.lock().check_out(search.time) else {
                 break;
             };
-            // `check_out` has reserved a due span, and the index now tracks the timers that are
-            // written to that span. Taking the snapshot afterwards ensures that each timer is
-            // either in the snapshot or tracked.
+            // Until the span is checked in again, the index tracks new timers in it. Take the
+            // snapshot only now, so that each timer is either in the snapshot or tracked.
             let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard);
             let scan_result = snapshot.and_then(|snapshot| search.scan_span(&snapshot, &span));
-            let scan_result = scan_result.unwrap_or_else(|error| {
+            let update = scan_result.unwrap_or_else(|error| {
                 outcome = Err(error);
                 // The scan failed. Merge the span into its predecessor with its old due time, so
                 // that a later search scans it again.
-                (span.due, Vec::new())
+                SpanUpdate::MergeIntoPredecessor { due: span.due }
             });
-            scanned_spans.push((span.first, scan_result));
+            scanned_spans.push((span.first, update));
         }
         // Return the spans to the index by ascending key, so that none is merged into a span that
         // is still checked out.
         scanned_spans.sort_by(|(a, _), (b, _)| a.cmp(b));
         let mut index = apply_state.expiry_index.lock();
-        for (first, (due_if_merged, new_spans)) in scanned_spans {
-            index.check_in(&first, due_if_merged, new_spans);
+        for (first, update) in scanned_spans {
+            index.check_in(&first, update);
         }
         search.finish(out);
         outcome
@@ -99,29 +98,28 @@ impl ExpirySearch {
     }
 
     /// Collects the due keys of a span. A span with a collected key stays due, because the proposal
-    /// that deletes the key may be lost. Returns the arguments for `ExpiryIndex::check_in`: either
-    /// `(NEVER, new_spans)` to replace the span, or `(due_time, [])` to merge it into its
-    /// predecessor.
+    /// that deletes the key may be lost. A large span is subdivided, and a small one is merged.
     fn scan_span(
         &mut self,
         snapshot: &ReadSnapshot,
         span: &TimerSpan,
-    ) -> Result<(u64, Vec<(Key, u64)>), StoreError> {
+    ) -> Result<SpanUpdate, StoreError> {
         let key_range = &snapshot.descriptor().key_range;
         // The numeric prefix of the group's rows in RocksDB.
         let keyspace = snapshot.descriptor().data_keyspace.id();
-        let (group_rows, span_rows) = (
-            timer_row_range_between(keyspace, &key_range.start, &key_range.end),
-            timer_row_range_between(keyspace, &span.first, &span.end),
-        );
-        // Scan the intersection of the group's and the span's `(start, end)` ranges, which may be
-        // empty after a split. The last `min` keeps the start from exceeding the end in that case.
-        let end = group_rows.1.min(span_rows.1);
-        let mut timers = snapshot.iterator((group_rows.0.max(span_rows.0).min(end.clone()), end));
+        let (group_start, group_end) =
+            timer_row_range_between(keyspace, &key_range.start, &key_range.end);
+        let (span_start, span_end) = timer_row_range_between(keyspace, &span.first, &span.end);
+        // Scan the intersection of the two ranges. After a split it may be empty, so keep `start`
+        // from exceeding `end`.
+        let end = group_end.min(span_end);
+        let start = group_start.max(span_start).min(end.clone());
+        let mut timers = snapshot.iterator((start, end));
         timers.seek_to_first();
         // A seek is expensive, so it counts towards `TIMERS_SCANNED_MAX` like one full span.
         self.timers_scanned += TIMERS_PER_SPAN;
-        let (mut new_spans, mut count) = (vec![(span.first.clone(), NEVER)], 0);
+        let mut new_spans: Vec<(Key, u64)> = vec![(span.first.clone(), NEVER)];
+        let mut count = 0;
         while let Some((key, row)) = timers.item() {
             // A timer row reuses the format of a value, with the due time in place of the revision.
             let (key, due) = (&key[PREFIX_BYTES..], StoredValue::parse(row)?.revision);
@@ -151,13 +149,12 @@ impl ExpirySearch {
             timers.next();
         }
         timers.status()?;
-        // A span with few timers, none of them due, is merged into its predecessor. Such a span was
-        // not subdivided, so `new_spans[0].1` is its due time.
-        let is_small = count < TIMERS_PER_SPAN / 4 && new_spans[0].1 > self.time;
-        Ok(if is_small {
-            (new_spans[0].1, Vec::new())
+        // Merge a span with few timers, none of them due. Such a span was not subdivided above.
+        let (_, due) = new_spans[0];
+        Ok(if count < TIMERS_PER_SPAN / 4 && due > self.time {
+            SpanUpdate::MergeIntoPredecessor { due }
         } else {
-            (NEVER, new_spans)
+            SpanUpdate::Replace(new_spans)
         })
     }
 

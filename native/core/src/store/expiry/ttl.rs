@@ -1,12 +1,14 @@
 //! Keys with a time to live. All times are *log time*, the replicated clock that each record (Raft
-//! log entry) carries. Writes collect in memory: in `overlay` for values, and in `timers` for timer
-//! rows. `budget` is the limit on a record's work (see `cost.rs`).
+//! log entry) carries.
 //!
 //! A value's header holds its expiry time. A separate small *timer row* lets the leader find the
 //! key when it is due (`Store::find_expired_keys`) and propose an expire command. Plain puts and
 //! deletes read nothing, so they may leave a stale timer, which is removed when it becomes due. If
-//! the key is a client's distributed lock, its timer row also holds the lock's state (see
-//! `locks.rs`).
+//! the key is a client's distributed lock, its timer row also holds the lock's holder and waiters.
+//!
+//! Writes wait in two buffers until they go to RocksDB: `overlay` for values, and `timers` for
+//! timer rows. A lookup may find its row in the buffer, so `stored(buffer)` reads its result.
+//! The `budget` limits the work of one record, and rejects commands once it is spent.
 //!
 //! SAFETY: an expired key is invisible, however late it is deleted.
 //! Claim:   from the first record whose log time reaches the expiry time, every command and read
@@ -68,21 +70,26 @@ impl Executor<'_> {
         expires_at: u64,
     ) -> Result<bool, StoreError> {
         let current = self.current(key)?;
-        let Some((revision, value)) = current.entry(&self.apply_batch.overlay) else {
+        let Some(stored) = current.stored(&self.apply_batch.overlay) else {
             return Ok(false);
         };
-        let value = value.to_vec();
+        let (revision, value) = (stored.revision, stored.bytes.to_vec());
         self.budget.charge(value.len());
         self.apply_batch.overlay.put(key, revision, &value);
-        // Mark the write as changing only the TTL.
+        // Watches report such a write as a change of the TTL, not as a put.
         self.apply_batch.overlay.last_write().is_ttl_only = true;
         match expires_at {
-            // Without a TTL, the key needs no timer. The deletion of a timer is recorded with the
-            // due time `NEVER`.
-            NEVER => self.apply_batch.timers.delete(key, NEVER),
+            NEVER => self.delete_unneeded_timer(key),
             _ => self.set_expiry_of_last_write(key, expires_at),
         }
         Ok(true)
+    }
+
+    /// Deletes the timer of a key that no longer has a TTL.
+    fn delete_unneeded_timer(&mut self, key: &[u8]) {
+        // Every write in `timers` carries a due time, from which the leader schedules its next
+        // search for expired keys. A deletion must not cause a search.
+        self.apply_batch.timers.delete(key, /* due */ NEVER);
     }
 
     /// Deletes the key if it has expired, and reschedules or removes its timer. A command with an
@@ -99,26 +106,35 @@ impl Executor<'_> {
             return Ok(rejection);
         }
         if self.apply_batch.txn_locks.is_locked(key) {
-            // A cross-shard transaction is using the key, so postpone its timer. Keep the contents
-            // of the timer row, which may be the state of a client's distributed lock.
-            let timer = self.timer(key)?;
-            let lock_state = timer
-                .entry(&self.apply_batch.timers)
-                .unwrap_or_default()
-                .1
-                .to_vec();
-            self.budget.charge(lock_state.len());
-            self.apply_batch
-                .timers
-                .put(key, self.time + LOCKED_KEY_RETRY_MS, &lock_state);
-            return Ok(Outcome::DONE);
+            // A cross-shard transaction is using the key.
+            self.postpone_timer(key)?;
+        } else {
+            self.expire_and_reschedule(key, revision)?;
         }
-        // These two calls perform the expiry. The first deletes the key if it has expired. The
-        // second reschedules or removes its timer. They also serve distributed locks; an ordinary
-        // key has an empty lock state.
-        let lock_state = self.load_lock_state(key, revision)?;
-        self.save_lock_state(key, &lock_state);
         Ok(Outcome::DONE)
+    }
+
+    /// Makes the timer of `key` due a little later, and keeps the contents of its row.
+    fn postpone_timer(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        let timer = self.timer(key)?;
+        let contents = match timer.stored(&self.apply_batch.timers) {
+            Some(stored) => stored.bytes.to_vec(),
+            None => Vec::new(),
+        };
+        self.budget.charge(contents.len());
+        let due = self.time + LOCKED_KEY_RETRY_MS;
+        self.apply_batch.timers.put(key, due, &contents);
+        Ok(())
+    }
+
+    /// Any key may be a distributed lock, so expiry shares the code in `locks.rs`. An ordinary key
+    /// is handled as a lock without a holder or waiters.
+    fn expire_and_reschedule(&mut self, key: &[u8], revision: u64) -> Result<(), StoreError> {
+        // Loading calls `delete_if_expired`, and drops expired waiters.
+        let lock_state = self.load_lock_state(key, revision)?;
+        // Saving sets the timer to the next expiry, or deletes it if nothing is left to expire.
+        self.save_lock_state(key, &lock_state);
+        Ok(())
     }
 
     /// Deletes the key if it has expired. The deletion gets `revision`. Returns `None` if the key

@@ -1,9 +1,11 @@
 //! Point reads (gets) from one read snapshot, which is a RocksDB snapshot of one Raft group. A
 //! caller on a latency-sensitive thread can restrict a read to memory, and repeat it on another
-//! thread if it misses. A *stored key* is a client's key with its RocksDB prefix, and a *row* is
-//! the stored value with its header. A row has expired once `applied.time`, the replicated clock of
-//! the last applied log entry, reaches its expiry time. The *row cache* keeps recently read rows in
-//! front of RocksDB.
+//! thread if it misses.
+//!
+//! A *stored key* is a client's key with its RocksDB prefix, and a *row* is the stored value with
+//! its header. The *row cache* keeps recently read rows in front of RocksDB.
+//!
+//! TTLs are checked against `applied.time`, the timestamp of the last applied log entry.
 
 use std::borrow::Cow;
 
@@ -60,9 +62,8 @@ impl Store {
     ) -> Result<bool, StoreError> {
         match tier {
             ReadTier::Memory => {
-                // A temporary, unlimited budget. `clone` avoids the warning about mutably borrowing
-                // a constant.
-                self.read_cached_within(snapshot, batch, &mut usize::MAX.clone(), out)
+                let mut unlimited_budget = usize::MAX;
+                self.read_cached_within(snapshot, batch, &mut unlimited_budget, out)
             }
             ReadTier::All => {
                 let request = parse_read(batch)?;
@@ -109,8 +110,9 @@ impl Store {
         let Some(snapshot_id) = request.cross_shard_snapshot_id else {
             return Ok(Cow::Borrowed(current));
         };
-        let snapshot = self
-            .cross_shard_snapshot_for_key(snapshot_id, request.keys().next().unwrap_or_default());
+        // All keys of a request belong to one shard, so the first key selects it.
+        let first_key = request.keys().next().unwrap_or_default();
+        let snapshot = self.cross_shard_snapshot_for_key(snapshot_id, first_key);
         snapshot.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
     }
 
@@ -226,7 +228,8 @@ fn read_from_memory(
         .map(|key| hash(replace_client_key(&mut stored_key, key)))
         .collect();
     for (index, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
-        if let (Some(row_cache), 0) = (&row_cache, index % BATCH_KEYS) {
+        let is_batch_start = index % BATCH_KEYS == 0;
+        if is_batch_start && let Some(row_cache) = &row_cache {
             row_cache.prefetch(&hashes[index..hashes.len().min(index + BATCH_KEYS)]);
         }
         replace_client_key(&mut stored_key, key);
@@ -237,7 +240,8 @@ fn read_from_memory(
             response.add(key, cached)?;
             continue;
         }
-        if cached.is_some() || *budget_bytes == 0 {
+        let is_over_budget = cached.is_some() || *budget_bytes == 0;
+        if is_over_budget {
             return Ok(false);
         }
         let options = snapshot.cache_only_options();
@@ -344,8 +348,8 @@ struct ReadResponse<'o> {
     no_values: bool,
     time: u64,
     snapshot: &'o ReadSnapshot,
-    /// The cache that issues absence tokens (see `absence_token`), or `None` if the request does
-    /// not want them.
+    /// The row cache tracks writes to keys, so it issues the tokens of `absence_token`. `None` if
+    /// the request does not want them.
     token_source: Option<&'o RowCache>,
 }
 
@@ -365,10 +369,11 @@ impl<'o> ReadResponse<'o> {
         }
     }
 
-    /// Returns the absence token of `key`, or zero for no token. A client compares the tokens of
-    /// two reads to tell whether the key stayed absent in between (see `RowCache::absence_token`).
-    /// A key that a cross-shard transaction has locked gets no token, because it may not really be
-    /// absent: it can have expired here while the transaction's coordinator holds a live copy.
+    /// Returns a token for an absent key, or zero for no token. If two reads return the same token,
+    /// the client knows that the key stayed absent in between.
+    ///
+    /// A key that a cross-shard transaction has locked gets no token. It may have expired here,
+    /// while the shard that executes the transaction still works on an unexpired copy.
     fn absence_token(&self, key: &[u8]) -> u64 {
         let descriptor = self.snapshot.descriptor();
         let Some(row_cache) = self

@@ -101,21 +101,19 @@ impl ReadSnapshot {
     /// if a cross-shard transaction has locked one of them.
     pub(in crate::store) fn check_read(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
         let txn_locks = &self.descriptor().txn_locks;
-        // The read must see all writes up to `required_revision`. A transaction that locked the key
-        // before that revision may have committed a write that has not reached this shard yet. Its
-        // lock therefore blocks the read.
+        // The read must see all writes up to `required_revision`. A cross-shard transaction commits
+        // on another shard first, and updates its locked keys here later. A lock from before that
+        // revision may therefore hide a committed write, and blocks the read.
         let is_blocked = |key| txn_locks.blocks_key(key, request.required_revision);
-        // `system` is true for a read of cluster metadata instead of client keys.
-        match self
-            .descriptor()
-            .accepts_read(request.system, request.keys())
-        {
-            true if txn_locks.has_locked_keys() && request.keys().any(is_blocked) => {
-                Err(StoreError::KeyLocked)
-            }
-            true => Ok(()),
-            false => Err(StoreError::WrongShard),
+        let reads_cluster_metadata = request.system;
+        let descriptor = self.descriptor();
+        if !descriptor.accepts_read(reads_cluster_metadata, request.keys()) {
+            return Err(StoreError::WrongShard);
         }
+        if txn_locks.has_locked_keys() && request.keys().any(is_blocked) {
+            return Err(StoreError::KeyLocked);
+        }
+        Ok(())
     }
 
     /// Returns RocksDB's sequence number of the snapshot.

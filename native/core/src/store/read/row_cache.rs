@@ -2,9 +2,8 @@
 //! instead of a search through RocksDB's memtables and files. In this file, "snapshot" and
 //! "sequence number" refer to those of RocksDB.
 //!
-//! Writes do not remove cache entries. Instead, each key hashes to one element of `write_stamps`.
-//! That element is the key's *stamp*: the sequence number of the last write to any key that hashes
-//! to it.
+//! Writes do not remove cache entries. Instead, a write records its sequence number in the array
+//! `write_stamps`, at the hash of its key. A lookup checks this *stamp* to detect a stale entry.
 //!
 //! SAFETY: a cached value is the one that the reader's snapshot holds.
 //! Claim:   `find` returns a value for sequence number `n` only if a snapshot at `n` has that value
@@ -27,7 +26,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxBuildHasher;
 
 const WRITE_STAMP_COUNT: usize = 1 << 16;
-/// One bucket fills a CPU cache line.
+/// One bucket has the size of a CPU cache line.
 const SLOTS_PER_BUCKET: usize = 4;
 /// The table has one slot for this many bytes of capacity.
 const BYTES_PER_SLOT: usize = 128;
@@ -43,7 +42,7 @@ const ENTRY_HEADER_BYTES: usize = 12;
 pub(in crate::store) struct RowCache {
     write_stamps: Box<[AtomicU64]>,
     ring: Mutex<EntryRing>,
-    /// Randomizes the results of `absence_token`.
+    /// Keeps a result of `absence_token` from matching one from another node or an earlier start.
     seed: u64,
 }
 
@@ -101,10 +100,10 @@ impl RowCache {
 
     /// Returns a token for a key that is absent in the snapshot at `sequence`. A client compares
     /// two tokens to learn whether the key was written between two reads. Only the write stamps can
-    /// tell, because an absent key has no row. Tokens are below 2^53. Zero means that no token is
-    /// available.
+    /// tell, because an absent key has no row. Returns zero if the stamp is newer than the
+    /// snapshot, and so says nothing about it.
     ///
-    /// SAFETY: a key that is absent in two reads may have existed between them.
+    /// SAFETY: equal tokens rule out that the key was created and deleted between two reads.
     /// Claim:   if two snapshots yield the same token, the key was not written between them, except
     ///          with probability 2^-52.
     /// Why:     the token is a hash of the seed, the write stamp and `stored_key`, which begins
@@ -121,7 +120,7 @@ impl RowCache {
         let mut hasher = DefaultHasher::new();
         (self.seed, stored_key, last_write).hash(&mut hasher);
         // Keep 53 bits, which JavaScript represents exactly, and avoid zero.
-        hasher.finish() >> 11 | 1
+        (hasher.finish() >> (u64::BITS - 53)) | 1
     }
 
     /// Returns `None` if another thread holds the lock. The caller then bypasses the cache.
@@ -134,7 +133,7 @@ impl RowCache {
     }
 }
 
-/// Uses the top 16 bits of the hash. The tag uses the 32 bits below them.
+/// Uses the top 16 bits of the hash. `tag_of` uses the 32 bits below them.
 fn stamp_index(hash: u64) -> usize {
     (hash >> 48) as usize % WRITE_STAMP_COUNT
 }
@@ -155,6 +154,7 @@ impl RowCacheGuard<'_> {
         let bucket = |hash: u64| &ring.buckets[hash as usize % ring.buckets.len()];
         for &hash in hashes {
             // `black_box` keeps the compiler from removing these otherwise unused loads.
+            // Load both ends of the bucket, because it may straddle two cache lines.
             let [first, .., last] = bucket(hash);
             black_box((
                 first.position,
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn an_entry_is_served_only_if_no_write_separates_it_from_the_reader() {
-        let cache = RowCache::new(1 << 20, 0);
+        let cache = RowCache::new(1 << 20, /* seed */ 0);
         insert(&cache, b"key", 10, b"old");
         assert_eq!(find(&cache, b"key", 9), Some(b"old".to_vec()));
         assert_eq!(find(&cache, b"key", 30), Some(b"old".to_vec()));
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_full_cache_evicts_entries_and_never_returns_a_wrong_value() {
-        let cache = RowCache::new(64 * 1024, 0);
+        let cache = RowCache::new(64 * 1024, /* seed */ 0);
         let value = |index: u32, bytes: usize| vec![index as u8; bytes];
         let mut found = 0;
         for index in 0..20_000u32 {
@@ -313,7 +313,7 @@ mod tests {
             found += u32::from(cached.is_some());
             assert!(cached.is_none_or(|cached| cached == value(other, other as usize % 900)));
         }
-        // The key inserted half as many steps ago has nearly always been evicted.
+        // The cache holds few entries, so the old key `index / 2` has nearly always been evicted.
         assert!(found < 20_000 / 10, "{found}");
         // Larger than the capacity divided by `ENTRY_SIZE_DIVISOR`.
         insert(&cache, b"large", 1, &[0; 2048]);

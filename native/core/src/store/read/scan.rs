@@ -15,6 +15,10 @@ use crate::store::{Store, StoreError};
 const UNPINNED: u64 = 0;
 /// The value of `ScanRequest.snapshot` that pins a new read snapshot.
 const PIN: u64 = 1;
+/// The snapshot id of a scan that has no pinned snapshot.
+const NO_ID: u64 = 0;
+/// Makes `blocks_range` consider every lock, whenever it was taken.
+const ANY_REVISION: u64 = u64::MAX;
 
 impl Store {
     /// Handles a `ScanRequest` and appends a `ScanPage` to `out`. May read from disk.
@@ -33,29 +37,29 @@ impl Store {
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let scan_request = parse_scan(request)?;
-        // `id` is 0 if the snapshot is not pinned.
         let (snapshot, id) = match scan_request.snapshot {
-            UNPINNED => (self.read_snapshot(group).ok_or(StoreError::WrongShard)?, 0),
+            UNPINNED => {
+                let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+                (snapshot, NO_ID)
+            }
             PIN => {
                 let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
                 let id = self.scan_snapshots().lock().pin(snapshot.clone(), now_ms)?;
                 (snapshot, id)
             }
-            // Any other value is the id of a snapshot that is already open. It may belong to a
-            // snapshot of several shards (see `cross_shard_snapshots.rs`); then use the part that
-            // contains the start of the range. If not, the first page of this scan pinned the
-            // snapshot.
+            // Any other value is the id of an open snapshot: either a view of several shards that
+            // the client opened separately, or the snapshot that this scan's first page pinned.
             id => match self.cross_shard_snapshot_for_key(id, scan_request.first) {
                 Some(snapshot) => (snapshot, id),
                 None => (self.scan_snapshots().lock().get(id, group, now_ms)?, id),
             },
         };
         let page = read_page(&snapshot, &scan_request);
-        let has_more = matches!(page, Ok((_, true)));
+        let has_more = page.as_ref().is_ok_and(|(_, has_more)| *has_more);
         // Release the snapshot after its last page. Also release it if its first page failed,
-        // because the client never learns the id. `release` ignores the id of a snapshot that spans
-        // several shards.
-        if id != 0 && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
+        // because the client never learns the id. A view of several shards stays open, because
+        // `release` does not know its id.
+        if id != NO_ID && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
             self.scan_snapshots().lock().release(id);
         }
         let (page, has_more) = page?;
@@ -64,7 +68,7 @@ impl Store {
             ScanPageHeader {
                 revision: snapshot.revision(),
                 has_more,
-                snapshot_id: if has_more { id } else { 0 },
+                snapshot_id: if has_more { id } else { NO_ID },
             },
         );
         Ok(())
@@ -87,8 +91,8 @@ fn read_page(
     snapshot: &ReadSnapshot,
     scan_request: &ParsedScan<'_>,
 ) -> Result<(ScanPageWriter, bool), StoreError> {
-    // A `system` scan reads cluster metadata instead of client keys. All user accounts are stored
-    // under one RocksDB key, outside the key range of the other metadata.
+    // A `system` scan reads cluster metadata instead of client keys. The user accounts are a
+    // special case: they are stored in one separate row, so they always form a single page.
     if scan_request.system && scan_request.first == USERS_KEY {
         return Ok((users_page(snapshot, scan_request.keys_only)?, false));
     }
@@ -107,28 +111,23 @@ fn read_page(
     }
     // A cross-shard transaction may have committed a write that has not reached its locked key yet.
     // A scan that could miss such a write fails with `KeyLocked`.
-    let check_unlocked = |first: &[u8], end: &[u8]| match scan_request.snapshot {
-        UNPINNED
-            if descriptor
-                .txn_locks
-                // Check only this page's keys. The scan must see all writes up to
-                // `required_revision`, which follows from the request's consistency level and
-                // `min_revision`.
-                .blocks_range(first, end, scan_request.required_revision) =>
-        {
+    let txn_locks = &descriptor.txn_locks;
+    let check_unlocked = |first: &[u8], end: &[u8]| {
+        let is_blocked = match scan_request.snapshot {
+            // Check only this page's keys, and only locks that could hide a write up to the
+            // revision that the client must see.
+            UNPINNED => txn_locks.blocks_range(first, end, scan_request.required_revision),
+            // All pages must show one point in time, so any lock in the whole range blocks the
+            // first page.
+            PIN => txn_locks.blocks_range(scan_request.first, scan_request.end, ANY_REVISION),
+            // A snapshot that is already open needs no further check.
+            _ => false,
+        };
+        if is_blocked {
             Err(StoreError::KeyLocked)
+        } else {
+            Ok(())
         }
-        // All pages must show one point in time, so any lock in the whole range blocks the first
-        // page. Later pages need no check.
-        PIN if descriptor.txn_locks.blocks_range(
-            scan_request.first,
-            scan_request.end,
-            u64::MAX,
-        ) =>
-        {
-            Err(StoreError::KeyLocked)
-        }
-        _ => Ok(()),
     };
     let page_bytes = scan_request
         .page_bytes

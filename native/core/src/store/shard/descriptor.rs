@@ -52,7 +52,7 @@ impl KeyRange {
 
     fn contains_keys_of(&self, command: &Command<'_>) -> bool {
         match command.kind {
-            // a transaction header or a session registration has no key
+            // These commands begin a transaction and open a client session. They have no key.
             kind::TRANSACT | kind::REGISTER => true,
             // Without a key, this command only advances the group's replicated clock.
             kind::EXPIRE if command.key.is_empty() => true,
@@ -63,8 +63,11 @@ impl KeyRange {
     }
 
     /// Returns the ranges of the parent and the child after a split at `key`, or `None` if that
-    /// split is invalid. The cluster's first split is special, and has an empty `key`. It leaves
-    /// both ranges unbounded: the child gets all client keys, and the parent all system keys.
+    /// split is invalid. The parent is the existing group, and keeps the lower keys.
+    ///
+    /// A new cluster has one group for both client keys and system keys. Its first split, marked by
+    /// an empty `key`, separates the two: the child gets all client keys, and the parent keeps the
+    /// system keys.
     pub(in crate::store) fn split(&self, key: &[u8]) -> Option<(KeyRange, KeyRange)> {
         if key.is_empty() {
             let parent = KeyRange {
@@ -89,7 +92,7 @@ pub(in crate::store) struct RangeDescriptor {
     pub(in crate::store) group_keyspace: Keyspace,
     pub(in crate::store) key_range: KeyRange,
     /// The locks of cross-shard transactions: those on this group's keys, and those that it holds
-    /// on other groups' keys as a coordinator.
+    /// on other groups' keys for the transactions that it coordinates.
     pub(in crate::store) txn_locks: Arc<TxnLocks>,
     /// Caches `key_range.has_all_keys()`.
     has_all_keys: bool,
@@ -122,8 +125,9 @@ impl RangeDescriptor {
 
     /// Returns true if the batch was routed to the right group.
     pub(in crate::store) fn accepts_batch(&self, batch: &BatchView<'_>) -> bool {
-        // These commands address no key of this range. `USERS` updates the user accounts. The other
-        // three are a coordinator's steps in a cross-shard transaction.
+        // These commands address no key of this range. `USERS` updates the user accounts. With the
+        // other three, the coordinator of a cross-shard transaction copies in the other shards'
+        // values, decides the outcome, and deletes its record of the transaction.
         let is_range_independent = |command: Command<'_>| {
             matches!(
                 command.kind,

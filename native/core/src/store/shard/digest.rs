@@ -1,5 +1,5 @@
 //! Computes a short hash of a Raft group's whole state, for comparing replicas. It concatenates two
-//! hashes of the same bytes: a CRC-32C and a 64-bit FNV-1a.
+//! hashes of the same bytes, a CRC-32C and a 64-bit FNV-1a, to make collisions less likely.
 //!
 //! SAFETY: replicas that applied the same log entries have the same digest.
 //! Claim:   the digest depends only on the log up to the applied index, and changing any one byte
@@ -23,7 +23,8 @@ const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
 /// The last result of `Store::digest`. It is valid while RocksDB's sequence number, which every
-/// write advances, equals `sequence`. `Store::flush` also drops it.
+/// write advances, equals `sequence`. A flush also drops it, so that the next digest checks the
+/// rows as they are on disk.
 pub(in crate::store) struct CachedDigest {
     group: u32,
     sequence: u64,

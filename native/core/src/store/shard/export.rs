@@ -56,9 +56,8 @@ impl Export {
     }
 
     /// Passes rows to `visit` in key order, and pauses when `visit` returns true. Keys are passed
-    /// without their keyspace id, a prefix that is local to this node. The rows hold the clients'
-    /// keys and values, their expiry times, client sessions, and the recent changes that watches
-    /// read. They do not include the applied position.
+    /// without their keyspace id, a prefix that is local to this node. The rows hold the group's
+    /// whole state, except for what `applied` and `key_range` return.
     ///
     /// Returns true if the export is complete. Otherwise the next call continues with the next row.
     pub fn visit_rows(

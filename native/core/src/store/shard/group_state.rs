@@ -15,11 +15,11 @@ const FIXED_BYTES: usize = 62;
 /// prefix of RocksDB keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct GroupState {
-    /// The keyspace of the key-value data, and of the timers that expire keys. Other groups may
-    /// share it.
+    /// The keyspace of the key-value data, and of the timers that expire keys. A split copies no
+    /// data, so the groups that result from it share this keyspace.
     pub(in crate::store) data_keyspace: u32,
     /// The keyspace of all rows that belong to this group alone, such as its client sessions,
-    /// change log and transaction locks.
+    /// transaction locks, and the recent changes that it keeps for watchers.
     pub(in crate::store) group_keyspace: u32,
     /// The keys that the group serves. Its `system` flag marks a range of cluster metadata instead
     /// of client keys.
@@ -31,9 +31,15 @@ impl GroupState {
     /// Encodes the state. Numbers are little-endian.
     ///
     /// ```text
-    /// 0             1                   5                      9           10                 12
-    /// 14 | version = 2 | data keyspace u32 | group keyspace u32 | system u8 | start length u16 |
-    /// end length u16 | applied, 48 bytes | start … | end … |
+    /// offset  field
+    ///      0  format version, u8
+    ///      1  data keyspace, u32
+    ///      5  group keyspace, u32
+    ///      9  1 for a system range and 0 otherwise, u8
+    ///     10  length of the start key, u16
+    ///     12  length of the end key, u16
+    ///     14  applied position (see `encode_applied`)
+    ///     62  start key, then end key
     /// ```
     pub(in crate::store) fn encode(&self) -> Vec<u8> {
         let KeyRange { start, end, system } = &self.key_range;
@@ -129,8 +135,9 @@ pub(in crate::store) struct Tombstone {
 impl Tombstone {
     /// Encodes `| replica id u64 LE | 1 if the removal is in progress, u8 |`.
     pub(in crate::store) fn encode(&self) -> [u8; 9] {
-        let mut value = [u8::from(self.is_removal_in_progress); 9];
+        let mut value = [0; 9];
         value[..8].copy_from_slice(&self.replica_id.to_le_bytes());
+        value[8] = u8::from(self.is_removal_in_progress);
         value
     }
 

@@ -7,10 +7,7 @@
 //! 0             1       9      17     25              33           41
 //! | version = 1 | index | term | time | next revision | conf index | conf … |
 //! ```
-//! Numbers are little-endian. `index`, `term` and `time` (the leader's clock, in ms) are those of
-//! the last entry that the state includes. Revisions number a group's commands, and `next_revision`
-//! is that of the first command after that entry. `conf` is the group's encoded membership
-//! configuration, and `conf_index` is the log index at which it took effect.
+//! Numbers are little-endian.
 
 use crate::store::AppliedPosition;
 
@@ -20,11 +17,17 @@ const FIXED_BYTES: usize = 41;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogBase {
+    /// The index of the last entry that the state includes. The log continues after it.
     pub index: u64,
+    /// The term of that entry.
     pub term: u64,
+    /// The timestamp that the leader gave that entry, in ms.
     pub time: u64,
+    /// The revision of the first command after that entry. Revisions number a group's commands.
     pub next_revision: u64,
+    /// The log index at which `conf` took effect.
     pub conf_index: u64,
+    /// The group's membership configuration, encoded. Empty if the group has none.
     pub conf: Vec<u8>,
 }
 

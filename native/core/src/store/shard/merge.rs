@@ -34,9 +34,9 @@ impl AppliedPosition {
 
 impl Store {
     /// Returns the keyspaces into which to load one shard. Its client keys go into the data
-    /// keyspace of `merged`. With `keeps_sessions`, its sessions and user accounts go into the
-    /// group keyspace of `merged`. Otherwise they go into a new keyspace, which the merge
-    /// abandons.
+    /// keyspace of `merged`. Set `keeps_sessions` for the one shard whose sessions and user
+    /// accounts survive the merge. Those of any other shard go into a scratch keyspace, which the
+    /// merged group does not use.
     ///
     /// Load a parent shard before the children that were split off from it. If the parent's state
     /// predates the split, it has stale copies of a child's keys. Staging the child deletes them,
@@ -54,7 +54,8 @@ impl Store {
         };
         let data_keyspace = match key_range.system {
             // This group has only system keys (cluster metadata), which describe the placement of
-            // the old shards. They are loaded into a separate keyspace, which the merge abandons.
+            // the old shards. They are obsolete after the merge, so they go into a scratch
+            // keyspace.
             true => self.published.lock().keyspaces.allocate(),
             false => merged.data_keyspace.clone(),
         };
@@ -69,9 +70,10 @@ impl Store {
         })
     }
 
-    /// Shifts the expiry times of a shard's keys from the shard's own replicated clock to
-    /// `merged_time`, preserving the remaining TTLs. Only keys for which `owns_key` is true are
-    /// changed.
+    /// Each shard measures expiry by its own clock, which its log entries advance. The merged group
+    /// continues from the latest of these clocks, `merged_time`. This shifts a shard's expiry times
+    /// by the difference, so that the remaining TTLs stay the same. Only keys for which `owns_key`
+    /// is true are changed.
     fn rebase_expiry_times(
         &self,
         group: u32,
@@ -82,8 +84,8 @@ impl Store {
         let shift_ms = merged_time - snapshot.applied().time;
         let keyspace = snapshot.descriptor().data_keyspace.id();
         // Find the keys with a TTL through their timer rows, which schedule their expiry.
-        let [.., timers] = snapshot.descriptor().row_ranges();
-        let mut timers = snapshot.iterator(timers);
+        let [.., timer_rows] = snapshot.descriptor().row_ranges();
+        let mut timers = snapshot.iterator(timer_rows);
         timers.seek_to_first();
         let mut batch = WriteBatchBuilder::default();
         while shift_ms > 0 && timers.valid() {
@@ -115,17 +117,21 @@ impl Store {
         Ok(timers.status()?)
     }
 
-    /// Returns the shards ordered by start key, and then by group id. This puts each shard before
-    /// the shards that were split off from it.
+    /// Returns the shards ordered by start key, and then by group id. A split gives the upper keys
+    /// to the new shard, so this puts each shard before those that were split off from it.
     fn shards_in_order(&self) -> Vec<(u32, KeyRange)> {
-        let with_range = |group| Some((group, self.key_range_and_size(group)?.0));
+        let with_range = |group| {
+            let (key_range, _size) = self.key_range_and_size(group)?;
+            Some((group, key_range))
+        };
         let mut shards: Vec<_> = self.groups().into_iter().filter_map(with_range).collect();
         shards.sort_by_key(|(group, key_range)| (key_range.start.clone(), *group));
         shards
     }
 
     /// Makes `merged` the state of `group`, which then serves all keys, and deletes the state of
-    /// all other groups. Close the store afterwards.
+    /// all other groups. Afterwards, call `override_applied_position` to store where the new Raft
+    /// log starts, and close the store.
     pub fn merge_shards(&self, group: u32, merged: &StagedState) -> Result<(), StoreError> {
         let groups = self.groups();
         let applied = groups.iter().map(|group| self.applied(*group));
@@ -134,9 +140,9 @@ impl Store {
             .unwrap_or_default();
         let shards = self.shards_in_order();
         for (index, (shard, key_range)) in shards.iter().enumerate() {
-            // A shard that missed a split is stale. It still has locks of cross-shard transactions,
-            // and expiry timers, for keys that now belong to a *descendant*, a shard that was split
-            // off from it.
+            // The loaded state of a shard may predate one of its splits. Its range then still
+            // includes keys that belong to a *descendant*, a shard that was split off from it. Its
+            // transaction locks and expiry timers must not affect those keys.
             let descendants = shards[index + 1..].iter().map(|(_, descendant)| descendant);
             let descendants: Vec<_> = descendants
                 .filter(|descendant| key_range.contains(&descendant.start))
@@ -154,7 +160,7 @@ impl Store {
         batch.start();
         for other in groups.into_iter().filter(|other| *other != group) {
             batch.delete(&METADATA_PREFIX, &state_key(other));
-            // A log base is the position after which a group's Raft log starts.
+            // The log base is the stored position after which a group's Raft log starts.
             batch.delete(&METADATA_PREFIX, &log_base_key(other));
         }
         self.database
@@ -162,8 +168,7 @@ impl Store {
         self.install_state(
             group,
             merged,
-            // The default range covers all keys. The empty log base is a placeholder. The caller
-            // must replace it with `override_applied_position` before it closes the store.
+            // The default range covers all keys.
             KeyRange::default(),
             applied,
             /* log_base */ &[],

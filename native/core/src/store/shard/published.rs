@@ -21,10 +21,11 @@ pub(in crate::store) struct PublishedState {
     pub(in crate::store) groups: FxHashMap<u32, PublishedGroup>,
     /// Marks the groups whose replica was removed from this node.
     pub(in crate::store) tombstones: FxHashMap<u32, Tombstone>,
-    /// The groups created by splits that `Store::take_split_children` has not returned yet.
+    /// The groups that shard splits have created on this node. They wait here until the caller
+    /// collects them with `Store::take_split_children`.
     pub(in crate::store) split_children: Vec<SplitChild>,
-    /// The groups whose applied index may be ahead of their flushed index, which is the index that
-    /// would survive a crash.
+    /// The groups that may have writes which a crash would lose. RocksDB's WAL is off, so a write
+    /// is durable only after a memtable flush.
     pub(in crate::store) unflushed_groups: FxHashSet<u32>,
     /// Allocates keyspaces (numeric prefixes of RocksDB keys). Also queues the deletion of rows
     /// (RocksDB keys with their values) that no group owns any more.
@@ -32,9 +33,10 @@ pub(in crate::store) struct PublishedState {
     pub(in crate::store) pending_write: Option<PendingWrite>,
 }
 
-/// The RocksDB write in progress. It is visible to RocksDB snapshots with a sequence number of at
-/// least `visible_from`.
+/// The RocksDB write in progress. A reader may take a RocksDB snapshot that already contains this
+/// write before the write is published. Such a reader must use the group states given here.
 pub(in crate::store) struct PendingWrite {
+    /// The lowest RocksDB sequence number at which a snapshot contains the write.
     pub(in crate::store) visible_from: u64,
     /// The id of each affected group, with its state after the write.
     pub(in crate::store) groups: Vec<(u32, Arc<RangeDescriptor>, AppliedPosition)>,
@@ -56,6 +58,7 @@ pub(in crate::store) struct PublishedGroup {
     /// The group's key range, keyspaces and transaction locks.
     pub(in crate::store) descriptor: Arc<RangeDescriptor>,
     pub(in crate::store) applied: AppliedPosition,
+    /// The applied index that would survive a crash.
     pub(in crate::store) flushed_index: u64,
 }
 
@@ -64,8 +67,8 @@ impl PublishedState {
     /// new descriptor.
     pub(in crate::store) fn create_group(&mut self, group: u32) -> Arc<RangeDescriptor> {
         let keyspace = self.keyspaces.allocate();
-        // A descriptor names one keyspace for data and one for client sessions. A new group uses
-        // the same one for both.
+        // A group has one keyspace for its key-value data, and one for its own rows, such as client
+        // sessions. They differ only once a split makes groups share their data keyspace.
         let descriptor = Arc::new(RangeDescriptor::new(
             keyspace.clone(),
             keyspace,
@@ -108,8 +111,8 @@ impl PublishedState {
         self.unflushed_groups.insert(group);
         match split_off {
             None => {}
-            // The entries split the group, but this node already has or once had a replica of the
-            // new group. So the rows that were split off are not needed.
+            // The entries split the group, but this node has already received the new group by Raft
+            // snapshot, or has removed its replica. So the rows that were split off are not needed.
             Some(SplitOff::Discarded(keyspace, ranges)) => {
                 for rows in ranges {
                     self.discard_rows(&keyspace, rows, /* is_durably_orphaned */ false);
@@ -152,20 +155,20 @@ impl PublishedState {
     /// Schedules the deletion of all rows of a group that was removed, or replaced by a snapshot.
     /// The removal or replacement must already be flushed to disk.
     pub(in crate::store) fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
-        let [sessions, data, timers] = descriptor.row_ranges();
+        let [group_rows, data_rows, expiry_timer_rows] = descriptor.row_ranges();
         self.discard_rows(
             &descriptor.group_keyspace,
-            sessions,
+            group_rows,
             /* is_durably_orphaned */ true,
         );
         self.discard_rows(
             &descriptor.data_keyspace,
-            data,
+            data_rows,
             /* is_durably_orphaned */ true,
         );
         self.discard_rows(
             &descriptor.data_keyspace,
-            timers,
+            expiry_timer_rows,
             /* is_durably_orphaned */ true,
         );
     }

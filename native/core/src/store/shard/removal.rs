@@ -1,14 +1,13 @@
-//! Permanently removes a Raft group's replica from this node. Its metadata row (`GroupState`, one
-//! RocksDB key) is deleted at once, and its data in the background. A *tombstone* remains, so that
-//! the replica is not created again. `published` is the in-memory copy of the group states and
-//! tombstones that readers see.
+//! Permanently removes a Raft group's replica from this node. The RocksDB row with its key range
+//! and applied index (the *metadata row*) is deleted at once, and its data in the background. A
+//! *tombstone* remains, so that the replica is not created again.
 //!
 //! SAFETY: a removed replica does not come back.
 //! Claim:   after a crash, the group is either unchanged, or deleted and covered by a tombstone.
 //! Why:     one flushed write deletes the metadata row and stores the tombstone. The group's Raft
-//!          log is deleted only afterwards; until then the tombstone is marked as in progress. The
-//!          same flush persists every shard split that the group applied, so the groups that those
-//!          splits created can recover without the deleted log.
+//!          log is deleted only afterwards; until then the tombstone is marked as in progress.
+//!          A group that was split off from this one does not need the deleted log to be created
+//!          again after a crash, because the same flush makes its state durable too.
 //! Assumes: the group's log is not applied concurrently (`ApplyQueue::suspend`).
 //! Tested:  tests/store/removal.rs; tests/engine/remove.rs, which simulates a power failure at
 //!          every file operation.
@@ -19,9 +18,10 @@ use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{Store, StoreError};
 
 impl Store {
-    /// Deletes the group's state, and writes a tombstone for `replica_id` and all lower ids. (A
-    /// node that rejoins the group gets a higher replica id.) Both changes are durable on return.
-    /// Call `finish_removal` after deleting the log. After an error, call `remove` again.
+    /// Deletes the group's state, and writes a tombstone that bans `replica_id` and all lower ids
+    /// from this node. The node can still rejoin the group, because it then gets a higher replica
+    /// id. Both changes are durable on return. Call `finish_removal` after deleting the log. After
+    /// an error, call `remove` again.
     pub fn remove(&self, group: u32, replica_id: u64) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
         // First write the batches of changes that are already queued for RocksDB. If they were
@@ -45,12 +45,15 @@ impl Store {
         );
         self.database
             .write(batch.finish(), /* no_slowdown */ false)?;
+        // RocksDB's WAL is off, so only a flush makes the write durable.
         self.flush_memtables()?;
-        // Forget the group in memory too, and schedule the deletion of its data.
+        // Forget the group in memory too: in `apply_states`, which applying the log uses, and in
+        // `published`, which readers use. Then schedule the deletion of its data.
         self.apply_states.remove(group);
         let mut published = self.published.lock();
         published.tombstones.insert(group, tombstone);
         published.unflushed_groups.remove(&group);
+        // If a split has just created this group, it must no longer be reported as new.
         published
             .split_children
             .retain(|child| child.group != group);

@@ -1,7 +1,6 @@
 //! Replaces the whole state of a Raft group, which is how a Raft snapshot is installed. A *row* is
 //! one RocksDB key with its value, and a *keyspace* is a numeric prefix of RocksDB keys.
-//! `published` is the in-memory group state that readers see, and the `writer` lock serializes
-//! writes to RocksDB. RocksDB's own WAL is off, so a write is durable only after a memtable flush.
+//! RocksDB's own WAL is off, so a write is durable only after a memtable flush.
 //!
 //! SAFETY: a mixture of the two states is never visible.
 //! Claim:   reads, the execution of log entries and a reopened store see either the old state or
@@ -67,7 +66,6 @@ impl Store {
             // A row exported into a Raft snapshot has no keyspace id. Choose the keyspace to which
             // this kind of row belongs.
             let (prefix, suffix) = locate_exported_row(key, data_keyspace, group_keyspace);
-            // `put` stores its last two arguments concatenated. `value` is already complete.
             batch.put(&prefix, suffix, /* value_header */ &[], value);
         }
         self.bytes_since_flush
@@ -103,8 +101,9 @@ impl Store {
     ) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
         // A *closed* batch holds the effects of executed log entries, and only awaits its write to
-        // RocksDB. This group's batches can be discarded. Batches that belong to another group or
-        // contain a shard split must be written first.
+        // RocksDB. The new state supersedes this group's batches, so the queue is cleared below.
+        // Write it first if that would lose the changes of another group, or a group that a split
+        // creates.
         let must_write_first =
             |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
         if writer.closed_batches.iter().any(must_write_first) {
@@ -122,10 +121,12 @@ impl Store {
         let apply_state = ApplyState::load(&self.database, descriptor.clone(), applied)?;
         writer.closed_batches.clear();
         self.apply_states.insert(group, apply_state);
+        // Switch readers to the new state.
         let mut published = self.published.lock();
+        // `split_children` lists the groups that splits have created and that the caller has yet
+        // to start. The installed state supersedes the one from the split.
         published
             .split_children
-            // If a split has created this group, no longer report it as new.
             .retain(|child| child.group != group);
         let published_group = PublishedGroup {
             descriptor,
@@ -148,6 +149,7 @@ impl Store {
         log_base: &[u8],
     ) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
+        // The group is missing if it has no applied state on this node.
         let state = self.published.lock().group_with_state(group).cloned();
         let PublishedGroup { descriptor, .. } = state.ok_or(StoreError::WrongShard)?;
         self.write_state(group, &descriptor, applied, log_base)
@@ -216,16 +218,16 @@ impl Store {
         Ok(())
     }
 
-    /// Returns true if the deleted range was large. A flush is then needed to reclaim its disk
-    /// space.
+    /// Returns true if the deleted range was large. The caller then flushes, because compaction
+    /// reclaims the disk space only once the deletion has left the memtable.
     fn delete_garbage(&self, garbage: &Garbage) -> Result<bool, StoreError> {
         let _writer = self.writer.lock();
         if let Some((from, end)) = &garbage.rows {
             return self.database.delete_rows(from, end);
         }
-        // `delete_keyspace` deletes table files, which a crash does not undo. So the keyspace must
-        // be *durably orphaned*: the write by which its group gave it up must be flushed. Otherwise
-        // a crash could restore a group state that refers to those files.
+        // `delete_keyspace` deletes table files, which a crash does not undo. So first flush the
+        // write by which the group gave up the keyspace, unless that is known to be durable.
+        // Otherwise a crash could restore a group state that refers to those files.
         if !garbage.is_durably_orphaned {
             self.flush_memtables()?;
         }

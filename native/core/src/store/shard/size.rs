@@ -16,7 +16,8 @@ impl Store {
     /// `BYTES_MAX`. May read from disk.
     ///
     /// Appends to `out` the number of live bytes, as a little-endian u32, and then the last key
-    /// scanned. Appends nothing if there are no keys.
+    /// scanned. The caller continues after that key, or splits the shard there once it has counted
+    /// enough bytes. Appends nothing if there are no keys, or if `first` is outside the shard.
     pub fn measure_live_bytes(
         &self,
         group: u32,
@@ -43,15 +44,18 @@ impl Store {
         let mut rows = snapshot.database().db.raw_iterator_opt(options);
         rows.seek(from);
         let (mut scanned_bytes, mut live_bytes, mut last_key) = (0, 0, Vec::new());
+        // Expiry is judged by the timestamp of the last applied log entry.
+        let now = snapshot.applied().time;
         for _ in 0..ROWS_MAX {
-            let Some((key, row)) = rows.item() else { break };
+            let Some((key, raw_value)) = rows.item() else {
+                break;
+            };
             // Without its prefix, the RocksDB key is the client's key.
             key[PREFIX_BYTES..].clone_into(&mut last_key);
-            // Expiry is judged by the timestamp of the last applied log entry.
-            if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().time)? {
+            if let Some(stored) = StoredValue::parse_if_live(raw_value, now)? {
                 live_bytes += last_key.len() + stored.bytes.len();
             }
-            scanned_bytes += key.len() + row.len();
+            scanned_bytes += key.len() + raw_value.len();
             if live_bytes >= target_bytes || scanned_bytes >= BYTES_MAX {
                 break;
             }

@@ -1,7 +1,7 @@
-//! Shard splits. The parent group hands some or all of its keys to a new child group. The rows stay
-//! under the same RocksDB key prefix (keyspace), so nothing is copied. A *record* is a Raft log
-//! entry. An *apply batch* holds the effects of the records that a group has executed in memory but
-//! not yet written to RocksDB. A split passes through three steps:
+//! Shard splits. The parent group hands the keys from the split key on to a new child group. The
+//! rows stay under the same RocksDB key prefix (keyspace), so nothing is copied. A *record* is a
+//! Raft log entry. An *apply batch* holds the effects of the records that a group has executed in
+//! memory but not yet written to RocksDB. A split passes through three steps:
 //!
 //! ```text
 //! execute   the split record is validated, and becomes the last record of its apply batch
@@ -17,8 +17,8 @@
 //!          create the child's replica if it has already received that replica by snapshot, or has
 //!          removed it. The parent gives up the keys regardless.
 //! Assumes: the parent executes no further records until the split is written. Group states are
-//!          created and deleted only under `Store::writer`, the lock for RocksDB writes. Any
-//!          pending write that could create the same group finishes first.
+//!          created and deleted only under `Store::writer`, the lock for RocksDB writes. If an
+//!          earlier write could create the same child, it finishes before this split is planned.
 //! Tested:  tests/store/split.rs; tests/engine/split.rs, which simulates a power failure at every
 //!          file operation.
 
@@ -69,14 +69,17 @@ pub(in crate::store) enum SplitOff {
 }
 
 impl Executor<'_> {
-    /// Executes a split record. An invalid split is ignored, and is not an error.
+    /// Executes a split record. The split is ignored if it is malformed, if the child has this
+    /// group's id, or if the range cannot be split at its key, for example because of an earlier
+    /// split.
     pub(in crate::store) fn split(&mut self, payload: &[u8]) {
         let (group, key_range) = (self.context.group, &self.context.descriptor.key_range);
         let split = Split::decode(payload);
         let split =
             split.filter(|split| split.group != group && key_range.split(&split.key).is_some());
         if let Some(split) = &split {
-            // Notify watchers. The event's revision field carries the child's group id.
+            // Tell watchers which group serves the keys from now on. An event has no field for a
+            // group id, so the id is passed in place of the revision.
             self.emit_event(
                 change::SPLIT,
                 split.group.into(),
@@ -105,16 +108,16 @@ impl PublishedState {
             .expect("the split was validated during execution");
         let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
         let parent_data_keyspace = match parent_range.has_all_keys() {
-            // This is the cluster's first split. The child takes all client keys, with their
-            // keyspace. The parent keeps only the system keys (cluster metadata), in a new
-            // keyspace. `has_all_keys` is true because a range of system keys has no bounds.
+            // Only the cluster's first split leaves the parent with an unbounded range. The child
+            // takes all client keys, with their keyspace. The parent then serves all system keys
+            // (cluster metadata) instead, in a new keyspace.
             true => self.keyspaces.allocate(),
             false => descriptor.data_keyspace.clone(),
         };
         // A tombstone marks a replica that was removed from this node.
         let child_exists_or_existed =
             self.applied(split.group).index > 0 || self.tombstones.contains_key(&split.group);
-        let child_side = if child_exists_or_existed {
+        let split_off = if child_exists_or_existed {
             let rows = data_and_timer_row_ranges(descriptor.data_keyspace.id(), &child_side);
             SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
         } else {
@@ -139,7 +142,7 @@ impl PublishedState {
                 parent_range,
             )
             .with_txn_locks(parent_locks),
-            split_off: child_side,
+            split_off,
         }
     }
 }
@@ -160,7 +163,7 @@ pub(in crate::store) fn put_group_state(
     batch.put(
         &METADATA_PREFIX,
         &state_key(group),
-        /* header */ &[],
+        /* value_header */ &[],
         &state.encode(),
     );
 }
@@ -176,12 +179,12 @@ pub(in crate::store) fn put_split_child(
     descriptor
         .txn_locks
         .write_diff(&TxnLocks::default(), descriptor.group_keyspace.id(), batch);
-    let conf = (child.applied.index, child.conf.clone());
-    let log_base = LogBase::after(&child.applied, conf).encode();
+    let conf_index = child.applied.index;
+    let log_base = LogBase::after(&child.applied, (conf_index, child.conf.clone())).encode();
     batch.put(
         &METADATA_PREFIX,
         &log_base_key(child.group),
-        /* header */ &[],
+        /* value_header */ &[],
         &log_base,
     );
 }

@@ -1,5 +1,6 @@
 //! The coordinator's steps of a cross-shard transaction (see `mod.rs` for the protocol). The
-//! coordinator is the shard that executes the transaction in its own log.
+//! coordinator is the shard that executes the transaction in its own log. A *participant* is
+//! another shard, which has locked some of the transaction's keys for it.
 //!
 //! - *Import* copies a participant shard's lock into this group, with the locked keys and their
 //!   values (the read set).
@@ -7,8 +8,7 @@
 //!   set). There is no vote: an aborted transaction simply has no writes.
 //! - *Forget* deletes the coordinator's copy of the lock.
 //!
-//! Each step returns `Some((revision, bytes))`, or `None` if it is rejected. Only decide fills in
-//! the pair.
+//! A step returns `None` if it is rejected.
 
 use std::sync::Arc;
 
@@ -18,14 +18,16 @@ use super::payload::{LockId, TxnPayload, decode_items};
 use crate::command::Command;
 use crate::store::apply::executor::Executor;
 
+/// The result of a step that has no revision and no bytes to report.
+const EMPTY_SUCCESS: StepResult = Some((0, Vec::new()));
+
 impl Executor<'_> {
-    /// Imports a participant's read set. `command.number` is the term in which this group's leader
-    /// requested the lock, and must still be the current term. `revision` is this command's
-    /// revision. It must exceed the revision at which the participant created the lock, so that
-    /// later writes give the locked keys higher revisions than they had.
+    /// Imports a participant's read set. `revision` is this command's revision, a number that grows
+    /// with each command of the group.
     pub(super) fn import(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
         // Each shard has its own clock, which its log entries advance. The items' expiry times
-        // refer to the participant's clock, whose reading is in the payload's `number` field.
+        // refer to the participant's clock, which read `participant_time` when the keys were
+        // locked.
         let TxnPayload {
             lock_id,
             time_or_chunk_index: participant_time,
@@ -35,36 +37,37 @@ impl Executor<'_> {
         let imported = &self.apply_batch.txn_locks.imported;
         let is_new =
             lock_id.coordinator() == self.context.group && !imported.contains_key(&lock_id);
-        let is_current = command.number as u64 == self.term && lock_id.revision() < revision;
-        if !is_new || !is_current || imported.len() >= TXN_LOCKS_MAX {
+        // Reject a lock that was requested under an earlier leader, whose transaction may have been
+        // aborted since.
+        let requested_in_term = command.number as u64;
+        let is_current = requested_in_term == self.term;
+        // The transaction's writes get this group's revisions, and a key's revision must not fall.
+        let is_revision_ahead = lock_id.revision() < revision;
+        if !is_new || !is_current || !is_revision_ahead || imported.len() >= TXN_LOCKS_MAX {
             return None;
         }
-        // Commands may use the imported keys only in the current term. The lock keeps that term in
-        // its `term_or_next_chunk` field.
+        // Commands may use the imported keys only in the current term. So the lock records it.
         let lock = TxnLock::new(participant_time, self.term, items.to_vec())?;
         Arc::make_mut(&mut self.apply_batch.txn_locks)
             .imported
             .insert(lock_id, Arc::new(lock));
-        Some(Default::default())
+        EMPTY_SUCCESS
     }
 
     /// Marks the lock as decided, after which commands can no longer use its keys. The write set is
     /// fetched in chunks, one per decide command, and `command.number` is the chunk's index.
-    /// Returns the highest revision in that chunk, and the chunk. An unknown lock has an empty
-    /// write set.
+    /// Returns the chunk with its highest revision, which the participant must pass before it
+    /// applies the chunk. A lock that was never imported has an empty write set, which aborts its
+    /// transaction.
     pub(super) fn decide(&mut self, command: &Command<'_>) -> StepResult {
-        let (lock_id, chunk_index) = (
-            LockId(command.value.try_into().ok()?),
-            command.number as u64,
-        );
-        // `term_or_next_chunk` holds the term of the import until the lock is decided, and zero
-        // afterwards.
+        let lock_id = LockId(command.value.try_into().ok()?);
+        let chunk_index = command.number as u64;
         let undecided = self
             .apply_batch
             .txn_locks
             .imported
             .get(&lock_id)
-            .filter(|lock| lock.term_or_next_chunk != 0);
+            .filter(|lock| !lock.is_decided());
         if let Some(decided) = undecided.map(|lock| lock.to_decided()) {
             Arc::make_mut(&mut self.apply_batch.txn_locks)
                 .imported
@@ -101,6 +104,6 @@ impl Executor<'_> {
         Arc::make_mut(&mut self.apply_batch.txn_locks)
             .imported
             .remove(&lock_id);
-        Some(Default::default())
+        EMPTY_SUCCESS
     }
 }

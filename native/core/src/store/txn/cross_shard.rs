@@ -20,15 +20,21 @@ use crate::store::apply::executor::Executor;
 use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER, ResultBuilder};
 use crate::store::{KeyRange, StoreError};
 
-/// If a command's writes to local and imported keys together exceed this size, only the last write
-/// of each key is kept. Even a short list of Redis commands can exceed this size, because each
-/// APPEND counts as a write of the whole value.
+/// If a command's writes together exceed this size, only the last write of each key is kept. A
+/// small command can reach it, because each Redis APPEND in it counts as a write of the whole
+/// value.
 const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The most bytes that a coordinator imports for one attempt at a transaction
 /// (ts/kv/txn/lock-attempt.ts). A command that needs more fails with `OVER_LIMIT`, because a retry
 /// could not succeed.
 const READ_SET_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// A revision after every lock. `blocks_range` considers the locks taken before a given revision.
+const AFTER_ALL_LOCKS: u64 = u64::MAX;
+
+/// The value of `first_imported_write` while no imported value is in the overlay.
+const NOTHING_STAGED: usize = usize::MAX;
 
 impl TxnLocks {
     /// Returns true if the batch uses a locked key, or is cross-shard and uses a key outside this
@@ -60,28 +66,31 @@ impl TxnLocks {
         }: &Command<'_>,
     ) -> bool {
         match kind {
-            // A deleteRange's key and value are its bounds. The last argument is a revision: locks
-            // taken before it block, so `u64::MAX` means all locks.
-            kind::DELETE_RANGE => self.blocks_range(key, value, u64::MAX),
-            // A journal command increments the counter at `key`, and stores its value under `key`
-            // followed by the new big-endian count. This range covers both keys.
-            kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), u64::MAX),
-            // These are never blocked. `EXPIRE`, the internal command that deletes an expired key,
-            // leaves a locked key for later. `RETAIN_CHANGES` starts a watch and accesses no key.
-            // `PREPARE..=FORGET` are the two-phase commit steps that manage the locks.
-            kind::EXPIRE | kind::RETAIN_CHANGES | kind::PREPARE..=kind::FORGET => false,
+            // This command's key and value are the bounds of the range.
+            kind::DELETE_RANGE => self.blocks_range(key, value, AFTER_ALL_LOCKS),
+            // This command appends to a list: it writes a counter at `key`, and the new element at
+            // `key` followed by the count. The range up to `key` + 0xFF covers both.
+            kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), AFTER_ALL_LOCKS),
+            // Deletes an expired key, but leaves a locked one for later.
+            kind::EXPIRE => false,
+            // Starts a watch, and accesses no key.
+            kind::RETAIN_CHANGES => false,
+            // The steps of two-phase commit, which manage the locks.
+            kind::PREPARE..=kind::FORGET => false,
             _ => self.is_locked(key),
         }
     }
 
     /// Builds the results for a blocked batch. None of its commands is executed, so the client must
-    /// resend them all. The results only tell which commands must wait for a lock: those get
-    /// `RETRY_LATER`. All others get `DONE` as a placeholder, even if they lack an import.
+    /// resend them all. The results only tell the client which commands must wait for a lock of
+    /// this shard: those get `RETRY_LATER`. For all others, `DONE` means just that no lock is in
+    /// their way.
     pub(in crate::store) fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
         let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
         // Build the results for the caller, but do not store them in a client session.
         let (builds_results, has_session) = (true, false);
-        results.begin_batch(builds_results, has_session, batch.header_count());
+        let count_with_sub_commands = batch.header_count();
+        results.begin_batch(builds_results, has_session, count_with_sub_commands);
         while let Some(command) = commands.next() {
             let with_sub_commands = std::iter::once(command)
                 .chain(commands.by_ref().take(command.sub_command_count.into()));
@@ -100,7 +109,8 @@ impl TxnLocks {
 }
 
 impl Executor<'_> {
-    /// Executes one cross-shard command, and consumes its sub-commands from `sub_commands`.
+    /// Executes one cross-shard command, and consumes its sub-commands from `sub_commands`. These
+    /// are the parts of a compound command, such as a transaction's conditions and writes.
     pub(in crate::store) fn execute_cross_shard(
         &mut self,
         command: &Command<'_>,
@@ -131,6 +141,7 @@ impl Executor<'_> {
         match rejection {
             None => self.execute_command(command, sub_commands, revision)?,
             Some(rejected) => {
+                // Skip the sub-commands.
                 sub_commands
                     .take(command.sub_command_count.into())
                     .for_each(drop);
@@ -139,8 +150,8 @@ impl Executor<'_> {
         }
         let writes = self.encode_writes_since(command_first_write);
         self.apply_batch.undo_data_and_timers(savepoint);
-        // Nothing is staged any more.
-        self.first_imported_write = usize::MAX;
+        self.first_imported_write = NOTHING_STAGED;
+        // `budget` limits the work that one log entry may cause.
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
         // `no_slowdown` means that this thread must not block. Fail with `Busy` if the work was too
@@ -189,7 +200,7 @@ impl Executor<'_> {
         let Some((_, lock, item)) = imported.filter(|(.., item)| item.state != ItemState::Unread)
         else {
             // The value is missing. `Unread` means that the participant locked the key but did not
-            // send its value, because other commands filled the read set.
+            // send its value, because the read set had reached its size limit.
             return Some(Outcome::rejected(RETRY_LATER));
         };
         if let Some(rejected) = self.budget.rejection() {

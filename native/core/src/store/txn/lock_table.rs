@@ -8,16 +8,14 @@
 //!   final.
 //! - An *item* is one encoded key with its value (see `payload.rs`).
 //!
-//! The locks are held in memory. They are also stored in RocksDB, where they share a key prefix
-//! with the group's client sessions; `group_keyspace` is the id of that prefix. The table and
-//! each lock in it are copy-on-write. Undoing a failed execution therefore just restores the old
-//! table, and every read snapshot has its own version. A lock that begins and ends between two
-//! RocksDB writes is never stored.
+//! The locks are held in memory. They are also stored in RocksDB, under the group's own key prefix,
+//! whose id is `group_keyspace`. The table and each lock in it are copy-on-write, so that a reader
+//! keeps a consistent version, and a failed log entry is undone by restoring the old table.
 //!
-//! Each chunk of a lock is one RocksDB row:
+//! A lock's items are divided into *chunks* of limited size. Each chunk is one RocksDB row:
 //!
 //! ```text
-//! key             | `l` (prepared) or `b` (imported) | lock id | chunk u32 BE |
+//! key             | tag: prepared or imported | lock id | chunk u32 BE |
 //! chunk 0         | participant time u64 | term or next chunk u64 | items in key order |
 //! later chunks    | items of the write set |
 //! ```
@@ -35,6 +33,7 @@ use crate::store::db::keys::{
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{KeyRange, Store, StoreError};
 
+// The tag bytes in the keys of lock rows. The letters are part of the storage format.
 pub(in crate::store) const IMPORTED_LOCK_TAG: u8 = b'b';
 pub(in crate::store) const PREPARED_LOCK_TAG: u8 = b'l';
 /// The maximum number of prepared locks in one group, and separately of imported locks. It is
@@ -43,12 +42,16 @@ pub(super) const TXN_LOCKS_MAX: usize = 4_096;
 
 #[derive(Clone)]
 pub(super) struct TxnLock {
-    /// The participant's log time when it locked the keys. The coordinator computes each key's
-    /// remaining TTL as of this time. Zero in a lock that holds no values.
+    /// The time on the participant's replicated clock when it locked the keys. Each group has its
+    /// own clock. The coordinator computes each key's remaining TTL as of this time. Zero in a lock
+    /// that holds no values.
     pub(super) participant_time: u64,
-    /// In a prepared lock, this is the number of write set chunks that the participant has applied.
-    /// In an imported lock, it is the coordinator's Raft term at the import, or zero after the
-    /// decide step. Commands may use the imported keys only in that term.
+    /// The meaning depends on the kind of lock.
+    ///
+    /// Prepared: the index of the next write set chunk that the participant will apply.
+    ///
+    /// Imported: the coordinator's Raft term at the import, which is the only term in which
+    /// commands may use the keys. Zero once the lock is decided.
     pub(super) term_or_next_chunk: u64,
     /// `chunks[0]` holds one item for each locked key. `chunks[1..]` is the write set, in order.
     /// Each of its chunks fits in one `TxnPayload`.
@@ -101,6 +104,7 @@ impl TxnLock {
     }
 
     fn keys_from(&self, first: &[u8]) -> impl Iterator<Item = &[u8]> {
+        // Start at `first`, or at the next higher key if it is not in the lock.
         let (Ok(from) | Err(from)) = self.search(first);
         self.latest_items[from..]
             .iter()
@@ -131,8 +135,19 @@ impl TxnLock {
         item.encode_into(Arc::make_mut(&mut self.chunks[chunk]));
     }
 
+    /// For an imported lock, returns true once the decide step has made its write set final.
+    pub(super) fn is_decided(&self) -> bool {
+        self.term_or_next_chunk == 0
+    }
+
+    /// For a prepared lock, returns true once the participant has begun to apply the write set.
+    fn is_partly_applied(&self) -> bool {
+        self.term_or_next_chunk > 0
+    }
+
     /// Returns the reduced lock that is kept after the decide step. It has the write set, and only
-    /// the lowest and the highest key, which are enough to find the participants.
+    /// the lowest and the highest key, which are enough to find the shards that now have the locked
+    /// keys, even after a split.
     pub(super) fn to_decided(&self) -> TxnLock {
         // `take` drops the duplicate bound of a lock with a single key.
         let key_bounds = self.key_bounds().into_iter().take(self.latest_items.len());
@@ -145,10 +160,9 @@ impl TxnLock {
 
 fn items_with_offsets(bytes: &[u8]) -> impl Iterator<Item = (usize, TxnItem<'_>)> {
     decode_items(bytes).scan(0, |offset, item| {
-        Some((
-            std::mem::replace(offset, *offset + item.encoded_len()),
-            item,
-        ))
+        let item_offset = *offset;
+        *offset += item.encoded_len();
+        Some((item_offset, item))
     })
 }
 
@@ -167,13 +181,15 @@ impl TxnLocks {
     }
 
     pub(in crate::store) fn is_locked(&self, key: &[u8]) -> bool {
-        self.blocks_key(key, u64::MAX)
+        self.blocks_key(key, /* revision: above every lock */ u64::MAX)
     }
 
-    /// Returns true if a lock blocks a read of `key` that must see all writes up to `revision`. A
-    /// transaction's writes have higher revisions than its lock. A lock taken at or after
-    /// `revision` therefore withholds no write that the read needs. Every earlier lock blocks, and
-    /// so does a lock whose write set is partly applied. With `u64::MAX`, every lock blocks.
+    /// Returns true if a read of `key` must wait for a lock. The read needs all writes up to
+    /// `revision`, a number that grows with each command of the group.
+    ///
+    /// A transaction's writes have higher revisions than its lock, so only a lock taken before
+    /// `revision` can hold back such a write. A lock whose write set is partly applied blocks too,
+    /// so that the read does not see half a transaction.
     pub(in crate::store) fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
         self.locks_blocking(revision)
             .any(|lock| lock.search(key).is_ok())
@@ -190,9 +206,8 @@ impl TxnLocks {
     fn locks_blocking(&self, revision: u64) -> impl Iterator<Item = &Arc<TxnLock>> {
         self.prepared
             .iter()
-            // `term_or_next_chunk > 0` means that the write set is partly applied.
             .filter(move |(lock_id, lock)| {
-                lock_id.revision() < revision || lock.term_or_next_chunk > 0
+                lock_id.revision() < revision || lock.is_partly_applied()
             })
             .map(|(_, lock)| lock)
     }
@@ -228,11 +243,11 @@ impl TxnLocks {
         };
         (
             TxnLocks {
-                prepared: locks_for(false),
+                prepared: locks_for(/* is_child */ false),
                 imported: self.imported.clone(),
             },
             TxnLocks {
-                prepared: locks_for(true),
+                prepared: locks_for(/* is_child */ true),
                 imported: LockMap::new(),
             },
         )
@@ -334,7 +349,7 @@ fn decode_row(locks: &mut LockMap, key: &[u8], value: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Validates a lock row. `key` is the part after the tag `l` or `b`.
+/// Validates a lock row. `key` is the part after the tag.
 pub(in crate::store) fn is_valid_txn_lock_row(key: &[u8], value: &[u8]) -> bool {
     match key.get(size_of::<LockId>()..) {
         Some([0, 0, 0, 0]) => decode_row(&mut LockMap::new(), key, value).is_some(),
@@ -414,8 +429,9 @@ impl Store {
                     _ => batch.put_value(&data_prefix(keyspace), key, entry),
                 }
                 if entry.expires_at != NEVER {
-                    // A timer row schedules the key's expiry. It reuses the `revision` field for
-                    // the expiry time.
+                    // A timer row schedules the key's expiry. It has the format of a value row,
+                    // with its due time in place of the revision. The timer row itself never
+                    // expires.
                     let timer = StoredValue {
                         revision: entry.expires_at,
                         expires_at: NEVER,

@@ -12,7 +12,8 @@
 //! resolve   applies one chunk of the write set; the last chunk unlocks the keys
 //! forget    deletes the coordinator's copy of the lock
 //! ```
-//! There is no vote on commit or abort: an aborted transaction has an empty write set.
+//! A *cross-shard batch* is a batch of client commands that may use the imported keys. Participants
+//! do not vote on the outcome: an aborted transaction just has an empty write set.
 //!
 //! `participant` and `coordinator` implement the five steps, `cross_shard` executes the batches of
 //! client commands, `lock_table` holds a group's locks, and `payload` encodes read sets and write
@@ -25,9 +26,9 @@
 //!          The coordinator uses the key from import until decide, and reveals the write set only
 //!          after that. A cross-shard batch therefore takes effect at its position in the
 //!          coordinator's log, like any other batch.
-//! Assumes: once decide has run for a lock, even for one that is not imported yet, no import of
-//!          that lock follows. A lock is forgotten only after all its keys are resolved
-//!          (ts/kv/txn/lock-attempt.ts, ts/kv/txn/resolve.ts).
+//! Assumes: a lock is never imported after its decide. (Deciding a lock that was not imported
+//!          aborts the transaction and releases the keys.) A lock is forgotten only after all its
+//!          keys are resolved. See ts/kv/txn/lock-attempt.ts and ts/kv/txn/resolve.ts.
 //! Tested:  tests/store/txn.rs; test/scenarios/shards/transactions.test.ts
 
 mod coordinator;
@@ -58,23 +59,25 @@ impl Executor<'_> {
         command: &Command<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        // `no_slowdown` is set on a thread that must not block. If the commands so far have done
-        // too much work there, fail with `Busy`, so that another thread retries them.
+        // `budget` counts the work done so far. On a thread that must not block (`no_slowdown`),
+        // too much work fails the log entry with `Busy`, and another thread executes it again.
         if self.context.mode.no_slowdown {
             self.budget.check_nonblocking_limit()?;
         }
+        let is_budget_used_up = self.budget.rejection().is_some();
         let result = match command.kind {
-            // `budget` also limits the work of one log entry, and `rejection` is set once that
-            // limit is reached. Then take no new locks. The other steps still run, because they
-            // lead to the release of existing locks.
-            _ if self.budget.rejection().is_some() && command.kind == kind::PREPARE => None,
+            // Take no new locks once the log entry has used up its budget. The other steps still
+            // run, because they lead to the release of existing locks.
+            kind::PREPARE if is_budget_used_up => None,
             kind::PREPARE => self.prepare(command, revision)?,
             kind::IMPORT => self.import(command, revision),
             kind::DECIDE => self.decide(command),
             kind::RESOLVE => self.resolve(command, revision),
+            // `kind::FORGET` is the only remaining step.
             _ => self.forget(command),
         };
         match result {
+            // A success is reported in the format of a key-value entry: a revision and a value.
             Some((result_revision, bytes)) => self
                 .result_builder
                 .push_entry(Some((result_revision, &bytes))),

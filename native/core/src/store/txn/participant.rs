@@ -1,10 +1,11 @@
 //! The steps of a cross-shard transaction on a participant, a shard that has some of the
 //! transaction's keys (see `mod.rs` for the protocol). *Prepare* locks keys and returns their
 //! values (the *read set*) to the coordinator, the shard that executes the transaction. *Resolve*
-//! applies the coordinator's writes (the *write set*) to those keys, and unlocks them. Each step
-//! returns a revision and bytes as its result, or `None` if it is rejected and may be retried.
-//! Steps change `apply_batch`, which collects the changes that are not yet in RocksDB; its
-//! `overlay` holds the written keys.
+//! applies the coordinator's writes (the *write set*) to those keys, and unlocks them. A step
+//! returns `None` if it is rejected and may be retried.
+//!
+//! A *revision* is a number that grows with each command of a group. Steps write to `apply_batch`,
+//! which collects the changes that are not yet in RocksDB.
 
 use std::sync::Arc;
 
@@ -29,15 +30,16 @@ impl Executor<'_> {
         revision: u64,
     ) -> Result<StepResult, StoreError> {
         let lock_id = LockId::new(self.context.group, command.number as u32, revision);
-        let (key_range, mut read_set, mut count) =
-            (&self.context.descriptor.key_range, Vec::new(), 0);
+        let key_range = &self.context.descriptor.key_range;
+        let (mut read_set, mut count) = (Vec::new(), 0);
         for (key, wants_value) in
             decode_lock_requests(command.value).take_while(|(key, _)| key_range.contains(key))
         {
             if self.apply_batch.txn_locks.is_locked(key) {
                 return Ok(None);
             }
-            // The read is charged to `budget`.
+            // The read counts towards `budget`. If the key was written recently, `current` only
+            // points into `overlay`, the unwritten values, and `stored` fetches it from there.
             let current = wants_value.then(|| self.read_and_charge(key)).transpose()?;
             let item = match &current {
                 Some(current) => {
@@ -53,8 +55,8 @@ impl Executor<'_> {
             item.encode_into(&mut read_set);
             count += 1;
         }
-        // `resolve` later applies the write set in chunks. The lock's `term_or_next_chunk` counts
-        // the applied chunks.
+        // The coordinator keeps the values, so this lock needs only the keys. `resolve` later
+        // applies the write set in chunks, starting with chunk 0.
         let lock = TxnLock::from_keys(
             /* term_or_next_chunk */ 0,
             decode_items(&read_set).map(|item| item.key),
@@ -82,10 +84,6 @@ impl Executor<'_> {
     /// the last chunk. Returns the end of this shard's range: a split may have moved the other
     /// locked keys to the shard that begins there.
     ///
-    /// `payload.time_or_chunk_index` is the index of the chunk, `payload.item_or_chunk_count` is
-    /// the number of chunks after it, and `lock.term_or_next_chunk` is the index of the next chunk
-    /// to apply.
-    ///
     /// SAFETY: any node may deliver a chunk, at any time and more than once.
     /// Claim:   each write is applied once and in order. It keeps the revision that the coordinator
     ///          gave it, and later writes in this group have higher revisions.
@@ -94,22 +92,22 @@ impl Executor<'_> {
     /// Tested:  tests/store/txn.rs
     pub(super) fn resolve(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
         let payload = TxnPayload::decode(command.value)?;
+        let chunk_index = payload.time_or_chunk_index;
+        let remaining_chunks = payload.item_or_chunk_count;
+        let next_chunk = |lock: &TxnLock| lock.term_or_next_chunk;
         let success = Some((
             /* no revision to report */ 0,
             self.context.descriptor.key_range.end.clone(),
         ));
         let lock = self.apply_batch.txn_locks.prepared.get(&payload.lock_id);
-        let Some(lock) = lock
-            .filter(|lock| lock.term_or_next_chunk <= payload.time_or_chunk_index)
-            .cloned()
-        else {
+        let Some(lock) = lock.filter(|lock| next_chunk(lock) <= chunk_index).cloned() else {
             // A duplicate: this chunk was already applied.
             return success;
         };
-        // Reject a chunk that arrives too early, or whose revisions this group has not reached. The
-        // sender puts the chunk's highest revision in `command.number`, so that this group raises
-        // its own revision above it.
-        if lock.term_or_next_chunk < payload.time_or_chunk_index
+        // Reject a chunk that arrives too early, or whose revisions this group has not reached. To
+        // avoid the latter, the sender announces the chunk's highest revision in the command, and
+        // this group then advances its own revision past it.
+        if next_chunk(&lock) < chunk_index
             || decode_items(payload.items).any(|item| item.stored.revision >= revision)
         {
             return None;
@@ -118,7 +116,7 @@ impl Executor<'_> {
             self.write_item(item);
         }
         let prepared = &mut Arc::make_mut(&mut self.apply_batch.txn_locks).prepared;
-        match payload.item_or_chunk_count {
+        match remaining_chunks {
             0 => drop(prepared.remove(&payload.lock_id)),
             _ => Arc::make_mut(prepared.get_mut(&payload.lock_id)?).term_or_next_chunk += 1,
         }
@@ -146,13 +144,16 @@ impl Executor<'_> {
                     .put(key, entry.revision, entry.bytes)
             }
         }
+        // Record what watchers are told: why the key changed, and whether only its TTL did.
         let write = self.apply_batch.overlay.last_write();
-        (write.cause, write.is_ttl_only) = (cause, state == ItemState::Touched);
+        write.cause = cause;
+        write.is_ttl_only = state == ItemState::Touched;
         match (state, entry.expires_at) {
-            // The key's TTL was removed. The deletion of a timer is recorded with the due time
-            // `NEVER`.
+            // The key's TTL was removed, so delete its timer.
             (ItemState::Touched, NEVER) => {
-                self.apply_batch.timers.delete(key, /* due */ NEVER)
+                self.apply_batch
+                    .timers
+                    .delete(key, /* new due time */ NEVER)
             }
             (_, expires_at) => self.set_expiry_of_last_write(key, expires_at),
         }

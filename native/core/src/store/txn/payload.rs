@@ -6,11 +6,12 @@
 //! ```text
 //! lock id  | participant u32 | coordinator u32 | revision of the prepare u64 |
 //! payload  | lock id | time or chunk index u64 | item or chunk count u32 | items … |
-//! item     | state u8 | cause u8 | key length u16 | value length u32 | revision u64 | expiry time u64 | key | value |
+//! item     | state u8 | cause u8 | key length u16 | value length u32 | revision u64 |
+//!          | expiry time u64 | key | value |
 //! ```
-//! A read set carries the participant's log time (its replicated clock) and the number of items,
-//! and its keys ascend. A chunk of a write set carries its own index and the number of chunks after
-//! it. Expiry times are always in the participant's log time.
+//! A *payload* is a read set or one chunk of a write set, and an *item* is one key in it. Each
+//! shard has its own replicated clock, its *log time*. Expiry times are always in the participant's
+//! log time.
 
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::db::keys::{NEVER, StoredValue, split_u64};
@@ -36,8 +37,8 @@ impl LockId {
     }
 
     /// Returns the revision of the prepare command. A revision is a number that grows with each
-    /// command of a group. This one is above all earlier revisions of the locked keys, and below
-    /// the revisions of the transaction's writes.
+    /// command of a group. The locked keys have lower revisions than the prepare, and the
+    /// transaction's writes get higher ones.
     pub(super) fn revision(self) -> u64 {
         (u128::from_le_bytes(self.0) >> 64) as u64
     }
@@ -56,8 +57,8 @@ pub(super) enum ItemState {
 #[derive(Clone, Copy)]
 pub(super) struct TxnItem<'p> {
     pub(super) state: ItemState,
-    /// Why the key changed, as reported to watchers. Zero is an ordinary write. Other values
-    /// identify an expiry or a Redis command (see `change_log::cause`).
+    /// Why the key changed, as reported to watchers. Zero is an ordinary write. Other values mean
+    /// that the key expired, or name the Redis command that wrote it (see `change_log::cause`).
     pub(super) cause: u8,
     pub(super) key: &'p [u8],
     pub(super) stored: StoredValue<'p>,
@@ -125,19 +126,21 @@ impl<'p> TxnItem<'p> {
         let (header, rest) = split_u64(bytes)?;
         let (revision, rest) = split_u64(rest)?;
         let (expires_at, rest) = split_u64(rest)?;
-        let (key, rest) = rest.split_at_checked(usize::from((header >> 16) as u16))?;
-        let bytes = rest.get(..(header >> 32) as usize)?;
+        let (state_number, cause) = (header as u8, (header >> 8) as u8);
+        let (key_length, value_length) = ((header >> 16) as u16, (header >> 32) as usize);
+        let (key, rest) = rest.split_at_checked(usize::from(key_length))?;
+        let bytes = rest.get(..value_length)?;
         let states = [
             ItemState::Unread,
             ItemState::Absent,
             ItemState::Present,
             ItemState::Touched,
         ];
-        let state = *states.get(usize::from(header as u8))?;
+        let state = *states.get(usize::from(state_number))?;
         let is_valid = (1..=KEY_BYTES_MAX).contains(&key.len()) && bytes.len() <= VALUE_BYTES_MAX;
         is_valid.then_some(TxnItem {
             state,
-            cause: (header >> 8) as u8,
+            cause,
             key,
             stored: StoredValue {
                 revision,
@@ -163,8 +166,8 @@ pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
             == bytes.len()
 }
 
-/// A read set, or one chunk of a write set. `IMPORT` commands carry the former, and `RESOLVE`
-/// commands the latter.
+/// A read set, whose keys ascend, or one chunk of a write set. Both have the same layout, but use
+/// its two numbers differently.
 pub(super) struct TxnPayload<'p> {
     pub(super) lock_id: LockId,
     /// In a read set, the participant's log time. In a write set, the index of this chunk.

@@ -7,8 +7,8 @@ use crate::store::StoreError;
 use crate::store::apply::executor::Executor;
 
 /// If the changes of one record (Raft log entry) exceed this size, the change log stops recording,
-/// which invalidates the positions of all watches. Even a small record can reach this size, because
-/// a command that appends to a value logs the whole new value.
+/// so that every current watch fails instead of silently missing changes. Even a small record can
+/// reach this size, because a command that appends to a value logs the whole new value.
 const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
 /// The most bytes per record that are copied into the change log while executing on a thread that
 /// must not block (`ApplyMode::no_slowdown`). Beyond that, execution fails with `Busy` and is
@@ -16,10 +16,11 @@ const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
 const NON_BLOCKING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl Executor<'_> {
-    /// Logs the writes of a finished command, which begin at index `first_write` in
-    /// `apply_batch.overlay`, the list of writes that are not yet in RocksDB. Does nothing while
-    /// recording is off (a watch turns it on), or if the group holds system keys (cluster
-    /// metadata).
+    /// Logs the writes of a finished command. `overlay` lists the writes that are not yet in
+    /// RocksDB, and the command's own begin at index `first_write`.
+    ///
+    /// Does nothing unless a watch has turned recording on. A `system` range holds cluster
+    /// metadata, whose writes are never logged.
     #[inline]
     pub(in crate::store) fn capture_writes(
         &mut self,
@@ -56,8 +57,8 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Logs an event that is not a write, such as a shard split. Rolling back a command does not
-    /// remove the event, so call this only once the command is certain to succeed.
+    /// Logs an event that is not a write, such as a shard split. When a command fails, its writes
+    /// are undone but its events are not, so call this only once the command is certain to succeed.
     pub(in crate::store) fn emit_event(
         &mut self,
         kind: u8,
@@ -75,17 +76,17 @@ impl Executor<'_> {
         self.apply_batch.change_log.push(change, self.time);
     }
 
-    /// Starts a watch: keeps the change log recording for another `CHANGE_LOG_RETENTION_MS`, and
-    /// adds a command result that tells the client where to start. The result's revision field is
-    /// reused for the end position of the change log. Its value holds the group id, the cluster id
-    /// and the end of the key range.
+    /// Executes the command that starts a watch. It keeps the change log recording for another
+    /// `CHANGE_LOG_RETENTION_MS`, and tells the client the position (byte offset) in the change log
+    /// from which to read.
     pub(in crate::store) fn push_watch_start_result(&mut self) {
         let position = self.apply_batch.change_log.extend_recording(self.time);
-        let (group, end) = (
-            self.context.group.to_le_bytes(),
-            &self.context.descriptor.key_range.end,
-        );
-        let shard_info = [&group[..], &self.apply_batch.applied.cluster_id, end].concat();
+        let group = self.context.group.to_le_bytes();
+        // The client needs the end of the range to find the next shard to watch.
+        let range_end = &self.context.descriptor.key_range.end;
+        let shard_info = [&group[..], &self.apply_batch.applied.cluster_id, range_end].concat();
+        // The reply has the format of a key-value entry, with the position in place of the revision
+        // and `shard_info` as the value.
         self.result_builder
             .push_entry(Some((position, &shard_info)));
     }

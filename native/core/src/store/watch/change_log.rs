@@ -25,8 +25,12 @@ use crate::store::db::keys::{
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 
+/// The page size as a `u64`, for arithmetic on positions.
 pub(in crate::store) const STORED_PAGE_BYTES: u64 = CHANGE_LOG_PAGE_BYTES as u64;
 pub(in crate::store) const CHANGE_HEADER_BYTES: usize = size_of::<ChangeHeader>();
+
+/// Stored as the offset of a page's first change if no change begins in that page.
+const NO_CHANGE_BEGINS: u16 = u16::MAX;
 
 /// The values of `ChangeHeader.kind`.
 pub(in crate::store) mod change {
@@ -64,10 +68,17 @@ impl Change<'_> {
     }
 
     pub(in crate::store) fn encode(&self, position: u64, out: &mut Vec<u8>) {
-        // The header holds the lengths of the key and the value.
-        let (key, value) = (self.key.len() as u16, self.value.len() as u32);
-        let header = ChangeHeader::new(self.kind, self.cause, key, value, self.revision, position);
-        out.extend_from_slice(&header.0);
+        let (key_length, value_length) = (self.key.len() as u16, self.value.len() as u32);
+        let header = ChangeHeader::new(
+            self.kind,
+            self.cause,
+            key_length,
+            value_length,
+            self.revision,
+            position,
+        );
+        let header_bytes = &header.0;
+        out.extend_from_slice(header_bytes);
         out.extend_from_slice(self.key);
         out.extend_from_slice(self.value);
     }
@@ -124,7 +135,7 @@ impl ChangeLogHead {
 }
 
 /// Parses a stored page. The row begins with a little-endian u16: the offset of the first change
-/// that begins in this page, or 65535 if none does. The page's part of the stream follows. `end` is
+/// that begins in this page, or `NO_CHANGE_BEGINS`. The page's part of the stream follows. `end` is
 /// the end position of the log.
 ///
 /// Returns the position of that first change, and the page's bytes.
@@ -167,7 +178,7 @@ pub(in crate::store) struct ChangeLog {
 
 impl ChangeLog {
     /// Reads the head and the last page. `group_keyspace` identifies the RocksDB key prefix under
-    /// which the group stores its change log and its client sessions.
+    /// which the group stores its change log.
     pub(in crate::store) fn load(
         database: &Database,
         group_keyspace: u32,
@@ -194,7 +205,7 @@ impl ChangeLog {
     }
 
     /// Returns an empty change log for the new group that a shard split creates. It inherits this
-    /// log's recording deadline.
+    /// log's recording deadline, so that no change is lost while watchers move to the new group.
     pub(in crate::store) fn for_split_child(&self) -> ChangeLog {
         let mut child = ChangeLog::default();
         child.head.record_until = self.head.record_until;
@@ -222,8 +233,9 @@ impl ChangeLog {
         self.head.end
     }
 
-    /// Advances `floor` past old changes. A change is retained for between one and two retention
-    /// periods.
+    /// Advances `floor` past old changes. Changes carry no timestamps, so this notes `end` once per
+    /// retention period, and discards up to the previous note. A change is thus retained for
+    /// between one and two periods.
     pub(in crate::store) fn discard_old(&mut self, time: u64) {
         let head = &mut self.head;
         if head.floor < head.end
@@ -250,6 +262,7 @@ impl ChangeLog {
         }
         change.encode(head.end, &mut self.tail);
         head.end += change.encoded_len() as u64;
+        // Drop the oldest bytes if the log exceeds its size limit.
         head.floor = head
             .floor
             .max(head.end.saturating_sub(CHANGE_LOG_BYTES_MAX as u64));
@@ -259,7 +272,8 @@ impl ChangeLog {
     /// issued so far.
     pub(in crate::store) fn stop_recording(&mut self) {
         if self.is_recording() {
-            // Skip to the next page boundary, so that `floor` is above every issued position.
+            // Pad the stream to the next page boundary and move `floor` there. At least one byte is
+            // skipped, because a watcher may hold the current `end` as its position.
             let end = (self.head.end + 1).next_multiple_of(STORED_PAGE_BYTES);
             self.tail
                 .resize(self.tail.len() + (end - self.head.end) as usize, 0);
@@ -293,27 +307,28 @@ impl ChangeLog {
         write_batch.put(
             &prefix,
             &[CHANGE_LOG_HEAD_TAG],
-            /* header */ &[],
+            /* value_header */ &[],
             head.encode().as_flattened(),
         );
-        for page_number in old_head.floor / STORED_PAGE_BYTES
-            ..first_page.min(old_head.end.div_ceil(STORED_PAGE_BYTES))
-        {
+        // Delete the stored pages that are now below `floor`.
+        let old_first_page = old_head.floor / STORED_PAGE_BYTES;
+        let old_end_page = old_head.end.div_ceil(STORED_PAGE_BYTES);
+        for page_number in old_first_page..first_page.min(old_end_page) {
             write_batch.delete(&prefix, &change_log_page_key(page_number));
         }
         let pages =
             (old_head.end / STORED_PAGE_BYTES..).zip(self.tail.chunks(CHANGE_LOG_PAGE_BYTES));
         for (page_number, page) in pages.filter(|(page_number, _)| *page_number >= first_page) {
-            let start = self
+            let found = self
                 .first_change_positions
                 .binary_search_by_key(&page_number, |start| start / STORED_PAGE_BYTES);
-            let start = start.map_or(u16::MAX, |index| {
+            let first_change_offset = found.map_or(NO_CHANGE_BEGINS, |index| {
                 (self.first_change_positions[index] % STORED_PAGE_BYTES) as u16
             });
             write_batch.put(
                 &prefix,
                 &change_log_page_key(page_number),
-                &start.to_le_bytes(),
+                /* value_header */ &first_change_offset.to_le_bytes(),
                 page,
             );
         }

@@ -6,12 +6,12 @@
 //!
 //! SAFETY: there is no gap between the initial keys and the stream of changes.
 //! Claim:   a watcher that applies all pages in order knows the value, as of the last page's
-//!          position, of every key below `next_unsent_key`. An empty one means all watched keys.
+//!          position, of every watched key except the initial keys that are still unsent.
 //! Why:     a page includes changes only for keys below `next_unsent_key`. More initial keys are
 //!          added only to a page that reached the end of the change log, and the keys and the
 //!          changes are read from the same RocksDB snapshot.
-//! Assumes: a page ends at a shard split. A page that reaches the end of the log thus contains no
-//!          split, and the group still serves the watched range.
+//! Assumes: the group still serves the keys that it adds. A shard split is logged as a change, and
+//!          a page stops there, so the watcher learns of it before it gets more initial keys.
 //! Tested:  tests/store/change_log.rs
 
 use flatbuffers::FlatBufferBuilder;
@@ -43,7 +43,7 @@ impl Store {
     pub fn changes(&self, group: u32, request: &[u8], out: &mut Vec<u8>) -> Result<(), StoreError> {
         let parsed = parse_changes(request)?;
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-        // The change log is stored under the same key prefix as the group's client sessions.
+        // The RocksDB key prefix of the group's own rows, which include its change log.
         let prefix = group_prefix(snapshot.descriptor().group_keyspace.id());
         // The head row holds the bounds of the change log: `floor` is its oldest readable position,
         // and `end` follows its newest change.
@@ -86,8 +86,9 @@ impl ChangePageBuilder<'_> {
             let next_change = reader.change_at(self.position)?;
             let scanned_bytes = (self.position - self.request.position) as usize;
             let is_over_limit = scanned_bytes >= SCAN_BYTES_MAX || self.is_full();
-            // All changes of a command have the same revision. A page with values grows past its
-            // limit to keep them together. A keys-only page does not.
+            // All changes of a command have the same revision. A page may exceed its limit to keep
+            // them together, so that the watcher sees the command as a whole. A request for keys
+            // without values does not get this guarantee.
             let is_same_command =
                 last_added_revision == Some(next_change.revision) && !self.request.keys_only;
             if (is_over_limit && !is_same_command)
@@ -117,6 +118,7 @@ impl ChangePageBuilder<'_> {
             ..
         } = self.request;
         let is_below = |bound: &[u8]| bound.is_empty() || next_change.key < bound;
+        // Every watcher must learn of a split, to follow the keys that moved.
         if next_change.kind == change::SPLIT {
             return true;
         }
@@ -126,15 +128,14 @@ impl ChangePageBuilder<'_> {
     }
 
     fn add_initial_keys(&mut self, snapshot: &ReadSnapshot) -> Result<(), StoreError> {
-        let (
-            descriptor,
-            ParsedChangeRequest {
-                next_unsent_key,
-                end,
-                ..
-            },
-        ) = (snapshot.descriptor(), self.request);
-        // Fail if the group no longer serves these keys. A `system` range has no client keys.
+        let descriptor = snapshot.descriptor();
+        let ParsedChangeRequest {
+            next_unsent_key,
+            end,
+            ..
+        } = self.request;
+        // Fail if the group no longer serves these keys. A `system` range holds only cluster
+        // metadata. The watcher must then start over, as after lost history.
         if descriptor.key_range.system || !descriptor.key_range.covers(next_unsent_key, end) {
             return Err(StoreError::HistoryLost);
         }
@@ -189,9 +190,9 @@ impl ChangePageBuilder<'_> {
     }
 
     fn finish(&self, log_end: u64, out: &mut Vec<u8>) {
-        let mut builder =
-            // 128 bytes cover the fixed fields.
-            FlatBufferBuilder::with_capacity(self.changes.len() + self.next_unsent_key.len() + 128);
+        const FIXED_FIELDS_BYTES: usize = 128;
+        let capacity = self.changes.len() + self.next_unsent_key.len() + FIXED_FIELDS_BYTES;
+        let mut builder = FlatBufferBuilder::with_capacity(capacity);
         let fields = fbs::ChangePageArgs {
             position: self.position,
             // The position just after the newest change.
@@ -251,12 +252,12 @@ impl<'v> ChangeLogReader<'v> {
                 .try_into()
                 .expect("read() returns the requested length"),
         );
-        let key = usize::from(header.key_length());
-        let length = CHANGE_HEADER_BYTES + key + header.value_length() as usize;
+        let key_length = usize::from(header.key_length());
+        let length = CHANGE_HEADER_BYTES + key_length + header.value_length() as usize;
         if header.position() != position || length > CHANGES_BYTES_MAX {
             return Err(StoreError::HistoryLost);
         }
-        let (key, value) = self.read(position, length)?[CHANGE_HEADER_BYTES..].split_at(key);
+        let (key, value) = self.read(position, length)?[CHANGE_HEADER_BYTES..].split_at(key_length);
         Ok(Change {
             kind: header.kind(),
             cause: header.cause(),
@@ -270,6 +271,7 @@ impl<'v> ChangeLogReader<'v> {
         if position + length as u64 > self.end {
             return Err(StoreError::HistoryLost);
         }
+        // Drop the buffered pages before the one that contains `position`.
         let offset = (position % STORED_PAGE_BYTES) as usize;
         let consumed_bytes = position - offset as u64 - self.buffer_start;
         self.bytes
