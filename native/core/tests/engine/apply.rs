@@ -1,9 +1,8 @@
-//! Records are applied once and in log order, inline (on the calling thread) or on the apply
+//! Log entries are applied once and in log order, inline (on the calling thread) or on the apply
 //! thread, and their results keep that order.
 //!
-//! `handle.apply(group, index, want_results)` returns true if the entries up to `index` are applied
-//! when it returns, and false if the work was queued. `submit` returns a WAL sequence number
-//! (`seq`) and a log index.
+//! `apply` returns true if it has applied the entries inline, and false if it has queued them. With
+//! `memory_options`, the engine has no threads and works only in `step` or `run_until_idle`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,46 +17,48 @@ use crate::support::waiting::{HANG_TIMEOUT, wait_until};
 fn an_entry_is_not_applied_before_it_is_locally_durable() {
     let handle = open(memory_options(&disk_name("apply"))).unwrap();
     let mut log = LogBuilder::default();
+    // `seq` numbers the submissions to the WAL, which reports the last durable one.
     let (seq, index) = submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     assert!(handle.poll().durable_seq < seq);
     assert_eq!(
-        error_code(handle.apply(GROUP, index, true)),
+        error_code(handle.apply(GROUP, index, /* want_results */ true)),
         ErrorCode::BadRequest
     );
     run_until_idle(&handle);
     assert!(handle.poll().durable_seq >= seq);
     assert_eq!(
-        error_code(handle.apply(GROUP, index + 1, true)),
+        error_code(handle.apply(GROUP, index + 1, /* want_results */ true)),
         ErrorCode::BadRequest
     );
-    assert!(handle.apply(GROUP, index, true).unwrap());
+    assert!(handle.apply(GROUP, index, /* want_results */ true).unwrap());
     assert!(
-        handle.apply(GROUP, index, true).unwrap(),
+        handle.apply(GROUP, index, /* want_results */ true).unwrap(),
         "applying again does nothing"
     );
     assert_eq!(take_results(&handle).len(), 1);
-    assert_eq!(
-        (
-            handle.applied(GROUP).unwrap(),
-            handle.revision(GROUP).unwrap()
-        ),
-        (1, 1)
-    );
+    assert_eq!(handle.applied(GROUP).unwrap(), 1);
+    // The revision counts the applied commands.
+    assert_eq!(handle.revision(GROUP).unwrap(), 1);
 }
 
 #[test]
 fn small_apply_batches_run_inline_and_large_ones_on_the_apply_thread() {
     let handle = open(memory_options(&disk_name("inline"))).unwrap();
     let mut log = LogBuilder::default();
-    submit(&handle, &mut log, &[put(1, 1), put(2, 2)]).unwrap();
+    submit(
+        &handle,
+        &mut log,
+        &[put(/* key */ 1, /* value */ 1), put(2, 2)],
+    )
+    .unwrap();
     // The test options allow at most 4,096 bytes inline.
     let (_, large) = submit(&handle, &mut log, &[Batch::new().put(b"large", &[1; 8000])]).unwrap();
     let (_, last) = submit(&handle, &mut log, &[put(1, 3)]).unwrap();
     run_until_idle(&handle);
-    assert!(handle.apply(GROUP, 1, true).unwrap());
-    assert!(!handle.apply(GROUP, large, true).unwrap());
+    assert!(handle.apply(GROUP, 1, /* want_results */ true).unwrap());
+    assert!(!handle.apply(GROUP, large, /* want_results */ true).unwrap());
     assert!(
-        !handle.apply(GROUP, last, true).unwrap(),
+        !handle.apply(GROUP, last, /* want_results */ true).unwrap(),
         "a small entry queued after a large one is not applied inline"
     );
     assert_eq!(handle.applied(GROUP).unwrap(), 1);
@@ -69,7 +70,9 @@ fn small_apply_batches_run_inline_and_large_ones_on_the_apply_thread() {
         .map(|(index, group, replies)| (*index, *group, replies.len()))
         .collect();
     assert_eq!(order, [(1, GROUP, 2), (2, GROUP, 1), (3, GROUP, 1)]);
-    assert_eq!(results[2].2[0].first_revision, 4);
+    // The first two entries have three commands, so the last entry starts at revision 4.
+    let (_, _, last_replies) = &results[2];
+    assert_eq!(last_replies[0].first_revision, 4);
     assert_eq!(value(&handle, 1), Some(b"value-3".to_vec()));
 }
 
@@ -81,12 +84,12 @@ fn results_are_queued_only_when_requested() {
         submit(&handle, &mut log, &[put(n, n)]).unwrap();
     }
     run_until_idle(&handle);
-    handle.apply(GROUP, 2, false).unwrap();
-    handle.apply(GROUP, 3, true).unwrap();
+    handle.apply(GROUP, 2, /* want_results */ false).unwrap();
+    handle.apply(GROUP, 3, /* want_results */ true).unwrap();
     assert_eq!(
         take_results(&handle)
             .iter()
-            .map(|r| r.0)
+            .map(|(index, ..)| *index)
             .collect::<Vec<_>>(),
         [3]
     );
@@ -94,18 +97,19 @@ fn results_are_queued_only_when_requested() {
 
 #[test]
 fn results_are_returned_in_whole_records() {
-    let handle = open(memory_options(&disk_name("room"))).unwrap();
+    let handle = open(memory_options(&disk_name("whole-results"))).unwrap();
     let mut log = LogBuilder::default();
     for n in 0..4 {
         submit(&handle, &mut log, &[put(n, n)]).unwrap();
     }
     run_until_idle(&handle);
-    handle.apply(GROUP, 4, true).unwrap();
-    // Each of the four results grows by 8 bytes when it is taken, because the group id is added.
+    handle.apply(GROUP, 4, /* want_results */ true).unwrap();
+    // Taking a result adds an 8-byte field with the group id, which `results_bytes` does not count.
     let total_bytes = handle.poll().results_bytes as usize + 4 * 8;
     // If the buffer is too small, the return value is minus the size of the first result.
     let needed = handle.take_results(&mut []);
     assert!(needed < 0 && -needed as usize <= total_bytes / 4);
+    // Room for one result and a fraction of the next.
     let mut buffer = vec![0; (-needed) as usize + 3];
     let mut total = 0;
     for remaining in (0..4).rev() {
@@ -134,9 +138,9 @@ fn apply_pauses_while_the_result_queue_is_full() {
         submit(&handle, &mut log, &[put(n, n)]).unwrap();
     }
     run_until_idle(&handle);
-    handle.apply(GROUP, 2, true).unwrap(); // Exceeds the limit, but is still accepted.
+    handle.apply(GROUP, 2, /* want_results */ true).unwrap(); // Exceeds the limit, but is still accepted.
     assert!(
-        !handle.apply(GROUP, 3, true).unwrap(),
+        !handle.apply(GROUP, 3, /* want_results */ true).unwrap(),
         "the result queue is full"
     );
     run_until_idle(&handle);
@@ -144,11 +148,14 @@ fn apply_pauses_while_the_result_queue_is_full() {
     assert_eq!(take_results(&handle).len(), 2);
     // Entry 4 is small and the queue has space, but it is not applied inline: it must wait for
     // entry 3.
-    assert!(!handle.apply(GROUP, 4, false).unwrap());
+    assert!(!handle.apply(GROUP, 4, /* want_results */ false).unwrap());
     run_until_idle(&handle);
     assert_eq!(handle.applied(GROUP).unwrap(), 4);
     let results = take_results(&handle);
-    assert_eq!(results.iter().map(|r| r.0).collect::<Vec<_>>(), [3]);
+    assert_eq!(
+        results.iter().map(|(index, ..)| *index).collect::<Vec<_>>(),
+        [3]
+    );
 }
 
 #[test]
@@ -163,9 +170,11 @@ fn the_apply_thread_resumes_when_results_are_taken() {
     let mut log = LogBuilder::default();
     let (mut seq, mut applied) = (0, 0);
     for n in 0..50 {
-        seq = submit(&handle, &mut log, &[put(n, n)]).unwrap().0;
+        (seq, _) = submit(&handle, &mut log, &[put(n, n)]).unwrap();
         wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-        handle.apply(GROUP, log.index, true).unwrap();
+        handle
+            .apply(GROUP, log.index, /* want_results */ true)
+            .unwrap();
     }
     assert!(seq > 0);
     while applied < 50 {
@@ -194,12 +203,18 @@ fn mixed_inline_and_threaded_applies_keep_log_order() {
         let (seq, index) = submit(&handle, &mut log, &[batch]).unwrap();
         if n % 7 == 0 {
             wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-            inline_count += usize::from(handle.apply(GROUP, index, true).unwrap());
+            inline_count +=
+                usize::from(handle.apply(GROUP, index, /* want_results */ true).unwrap());
         }
     }
-    let seq = handle.submit(&[], hard_state(1, 1, 300)).unwrap();
+    let seq = handle
+        .submit(
+            &[],
+            hard_state(/* term */ 1, /* vote */ 1, /* commit */ 300),
+        )
+        .unwrap();
     wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-    handle.apply(GROUP, 300, true).unwrap();
+    handle.apply(GROUP, 300, /* want_results */ true).unwrap();
     wait_notified(&handle, &notifications, || {
         handle.applied(GROUP).unwrap() == 300
     });
@@ -220,10 +235,11 @@ fn mixed_inline_and_threaded_applies_keep_log_order() {
 #[test]
 fn notifications_are_coalesced_until_the_next_poll() {
     let notifications = Arc::new(AtomicUsize::new(0));
-    let (counter, (inner, receiver)) = (notifications.clone(), notify_channel());
+    let counter = notifications.clone();
+    let (send_notification, receiver) = notify_channel();
     let notify = Box::new(move || {
         counter.fetch_add(1, Ordering::SeqCst);
-        inner();
+        send_notification();
     });
     let handle = EngineHandle::new(
         Engine::open(threaded_options(&disk_name("calls"))).unwrap(),
@@ -233,7 +249,7 @@ fn notifications_are_coalesced_until_the_next_poll() {
     let mut log = LogBuilder::default();
     let mut seq = 0;
     for n in 0..100 {
-        seq = submit(&handle, &mut log, &[put(n, n)]).unwrap().0;
+        (seq, _) = submit(&handle, &mut log, &[put(n, n)]).unwrap();
     }
     receiver.recv_timeout(HANG_TIMEOUT).unwrap();
     // Until `handle.poll` re-arms the notification, further durable writes do not trigger it. A
@@ -242,7 +258,7 @@ fn notifications_are_coalesced_until_the_next_poll() {
     wait_until(|| second.poll().durable_seq >= seq);
     assert_eq!(notifications.load(Ordering::SeqCst), 1);
     handle.poll();
-    let seq = submit(&handle, &mut log, &[put(1, 1)]).unwrap().0;
+    let (seq, _) = submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     wait_notified(&handle, &receiver, || handle.poll().durable_seq >= seq);
     assert!(notifications.load(Ordering::SeqCst) >= 2);
     drop(second);

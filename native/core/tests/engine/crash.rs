@@ -1,8 +1,8 @@
 //! Cuts the power at every file operation of a scripted run. Everything acknowledged must be
 //! recovered, and the recovered store must equal the result of some prefix of the log.
 //!
-//! A record is one log entry, and a submission is one write to the WAL. `hard_state` takes the
-//! term, the vote and the commit index.
+//! A record is one log entry, and a submission is one write to the WAL. The store is the key-value
+//! state machine on RocksDB. The engine has no threads here: `step` runs one unit of its work.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,15 @@ use eraft_core::sys::Fault;
 use crate::support::batches::{self, Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 
+/// An arbitrary request id, which the response repeats.
+const READ_TAG: u32 = 1;
+/// The status of a successful response.
+const SUCCESS: u32 = 0;
+
 /// The submissions that the script made, and the progress that the engine reported.
 #[derive(Default)]
 struct Observed {
+    /// The random id that the data directory received when it was created.
     directory_id: Option<u64>,
     /// True once `mark_initialized` has returned. That call durably records that the node may have
     /// voted or acknowledged entries.
@@ -29,8 +35,15 @@ struct Observed {
     submitted: u64,
     /// The last log index applied.
     applied: u64,
-    /// The WAL sequence number, term and last log index of each submission.
-    submissions: Vec<(u64, u64, u64)>,
+    submissions: Vec<Submission>,
+}
+
+struct Submission {
+    /// The WAL numbers its submissions, and reports the last durable one.
+    seq: u64,
+    term: u64,
+    /// The last log index, or 0 for a submission without entries.
+    index: u64,
 }
 
 /// Returns the command batches of record `n`. They write a unique key, overwrite two keys and
@@ -82,7 +95,7 @@ fn submit_next(handle: &EngineHandle, log: &mut LogBuilder) -> Result<(u64, u64)
 
 fn observe(handle: &EngineHandle, observed: &mut Observed) {
     let durable = handle.poll().durable_seq;
-    for &(seq, term, index) in &observed.submissions {
+    for &Submission { seq, term, index } in &observed.submissions {
         if seq <= durable {
             observed.term = observed.term.max(term);
             observed.durable = observed.durable.max(index);
@@ -114,13 +127,17 @@ fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
     handle.mark_initialized()?;
     observed.is_initialized = true;
     for term in 1..=4 {
-        let seq = handle.submit(&[], hard_state(term, 1, log.index))?;
-        observed.submissions.push((seq, term, 0));
+        let seq = handle.submit(&[], hard_state(term, /* vote */ 1, /* commit */ log.index))?;
+        observed.submissions.push(Submission {
+            seq,
+            term,
+            index: 0,
+        });
         log.term = term;
         for _ in 0..10 {
             let (seq, index) = submit_next(&handle, &mut log)?;
             observed.submitted = index;
-            observed.submissions.push((seq, term, index));
+            observed.submissions.push(Submission { seq, term, index });
             if index % 3 == 0 {
                 step_until_idle(&handle, observed)?;
                 handle.apply(
@@ -178,7 +195,7 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
     let last = group.log.last_index;
     assert!(
         (observed.durable..=observed.submitted).contains(&last),
-        "{last}, told {}, seed {seed}",
+        "last index {last}, reported as durable {}, seed {seed}",
         observed.durable
     );
     // `flushed` is the last index whose effects RocksDB has on disk. The log must have all entries
@@ -224,9 +241,8 @@ fn assert_state_at(handle: &EngineHandle, index: u64, seed: u64) {
     if index == 0 {
         return;
     }
-    // One read request, with tag (request id) 1.
     let frames = frame(
-        1,
+        READ_TAG,
         &batches::encode_read_batch(
             &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(),
             /* no_values */ false,
@@ -236,8 +252,7 @@ fn assert_state_at(handle: &EngineHandle, index: u64, seed: u64) {
     handle.read(GROUP, &frames, &mut buffer).unwrap();
     run_until_idle(handle); // A read that needs the disk completes through the response queue.
     let (_, entries) = match take_responses(handle).pop() {
-        // Tag 1, status 0 (success).
-        Some((1, 0, bytes)) => batches::decode_read_result(&bytes),
+        Some((READ_TAG, SUCCESS, bytes)) => batches::decode_read_result(&bytes),
         Some(other) => panic!("seed {seed}: {other:?}"),
         None => {
             // The read was served from memory. `buffer` has the length, the tag and then the
@@ -268,8 +283,10 @@ fn the_script_completes_without_faults() {
     );
     let handle = open(small_options(&name)).unwrap();
     let group = &handle.recovered()[0];
-    // The script must have compacted the log.
-    assert!(group.log.compacted_index > 0, "the script must truncate");
+    assert!(
+        group.log.compacted_index > 0,
+        "the script must compact the log"
+    );
     assert_eq!((group.applied.index, group.flushed), (40, 40));
 }
 
@@ -288,9 +305,10 @@ fn a_power_loss_at_any_file_operation_loses_nothing_acknowledged() {
         let mut observed = Observed::default();
         // The script may succeed if the power fails during one of its last operations.
         let _ = run_script(&name, &mut observed);
-        // Here and in the check, `operation` only serves as a random seed.
-        crash_memory_disk(&name, operation).unwrap();
-        check_recovery(&name, &observed, operation);
+        // The seed decides which unsynced writes are lost.
+        let seed = operation;
+        crash_memory_disk(&name, seed).unwrap();
+        check_recovery(&name, &observed, seed);
         delete_memory_disk(&name);
     }
 }
@@ -305,12 +323,22 @@ fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
             ..Observed::default()
         };
         let mut log = LogBuilder::default();
-        let seq = handle.submit(&[], hard_state(1, 1, 0)).unwrap();
-        observed.submissions.push((seq, 1, 0));
+        let seq = handle
+            .submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))
+            .unwrap();
+        observed.submissions.push(Submission {
+            seq,
+            term: 1,
+            index: 0,
+        });
         for n in 0..steps_before_crash {
             let (seq, index) = submit_next(&handle, &mut log).unwrap();
             observed.submitted = index;
-            observed.submissions.push((seq, 1, index));
+            observed.submissions.push(Submission {
+                seq,
+                term: 1,
+                index,
+            });
             handle.step().unwrap();
             observe(&handle, &mut observed);
             if n % 4 == 3 {
@@ -322,13 +350,13 @@ fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
                 handle.flush().unwrap();
             }
         }
-        // Here and in the check, the step count only serves as a random seed.
-        handle.engine().crash(steps_before_crash).unwrap();
+        let seed = steps_before_crash;
+        handle.engine().crash(seed).unwrap();
         assert_eq!(
             handle.poll().failure_code,
             eraft_core::engine::ErrorCode::Closed.wire_code()
         );
-        check_recovery(&name, &observed, steps_before_crash);
+        check_recovery(&name, &observed, seed);
         delete_memory_disk(&name);
     }
 }
@@ -343,7 +371,8 @@ fn submissions_accepted_on_a_full_disk_become_durable_once_space_is_free() {
     let mut submissions = Vec::new();
     while !handle.poll().disk_full {
         assert!(log.index < 500, "the disk never became full");
-        submissions.push(submit_next(&handle, &mut log).unwrap().0);
+        let (seq, _) = submit_next(&handle, &mut log).unwrap();
+        submissions.push(seq);
         run_until_idle(&handle);
     }
     assert_eq!(

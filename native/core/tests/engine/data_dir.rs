@@ -1,6 +1,5 @@
 //! The data directory as a whole: missing, foreign or removed directories, opening on a full disk,
-//! and incarnations. An incarnation is a random id for one start of the node. The directory lists
-//! its past ones, so a restored older copy is recognized by lacking the later ones.
+//! and detecting that the directory was replaced by an older copy.
 
 use std::path::Path;
 
@@ -31,14 +30,14 @@ fn a_directory_with_unrelated_files_is_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     // These files belong to someone else, but have names that the engine uses: `log` for its WAL,
     // and `reserve` for a file that sets disk space aside.
-    for (name, text) in [("reserve", "the wine list"), ("log/today", "")] {
+    for (name, text) in [("reserve", "unrelated data"), ("log/today", "")] {
         std::fs::create_dir_all(dir.path().join("log")).unwrap();
         std::fs::write(dir.path().join(name), text).unwrap();
     }
-    let code = error_code(open(options(dir.path(), None)));
+    let code = error_code(open(options(dir.path(), /* memory_disk */ None)));
     assert_eq!(code, ErrorCode::DataDamaged);
     let kept = std::fs::read_to_string(dir.path().join("reserve")).unwrap();
-    assert_eq!(kept, "the wine list");
+    assert_eq!(kept, "unrelated data");
 }
 
 #[test]
@@ -46,7 +45,7 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
     for replaced in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data");
-        let handle = open(options(&path, None)).unwrap();
+        let handle = open(options(&path, /* memory_disk */ None)).unwrap();
         submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
         handle.flush().unwrap();
         run_until_idle(&handle);
@@ -57,6 +56,7 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
             // As if another node had created and locked a directory at the same path.
             std::fs::write(path.join("LOCK"), "another").unwrap();
         }
+        // The engine notices the change when it next flushes.
         handle.flush().unwrap();
         run_until_idle(&handle);
         let error = handle.failure().expect("the engine detects the removal");
@@ -65,7 +65,7 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
 }
 
 /// After each restart the node must be able to persist a vote and one entry. A new leader needs
-/// both before it can serve reads.
+/// both before it can serve reads. The engine keeps disk space in reserve for this.
 #[test]
 fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     let name = disk_name("reserve");
@@ -89,9 +89,9 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
         .unwrap();
         run_until_idle(&handle);
     }
-    let before = handle.durable_log(GROUP).unwrap().last_index;
+    let durable_index = handle.durable_log(GROUP).unwrap().last_index;
     close(handle);
-    for (term, last_index) in (1..20).zip(before..) {
+    for (term, last_index) in (1..20).zip(durable_index..) {
         let handle = open(large_segments()).unwrap();
         assert_eq!(handle.recovered()[0].log.last_index, last_index);
         let mut log = LogBuilder {
@@ -108,6 +108,8 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     }
 }
 
+/// An *incarnation* is a random id for one start of the node. The directory lists its past ones and
+/// peers remember them, so a restored older copy is recognized by lacking the later ones.
 #[test]
 fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     let name = disk_name("incarnations");
@@ -125,14 +127,14 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     let first = handle.incarnation().unwrap();
     // The membership record is what this node knows about its peers, as opaque bytes. It is stored
     // in the incarnations file.
-    handle.set_membership_record(b"of others").unwrap();
+    handle.set_membership_record(b"peer list").unwrap();
     run_until_idle(&handle);
     close(handle);
     let old_disk = memory_files(&name).unwrap().clean_copy();
     let handle = start_with_entropy(2);
     let second = handle.incarnation().unwrap();
     assert!(first != second && handle.has_incarnation(first).unwrap());
-    assert_eq!(handle.membership_record().unwrap(), b"of others");
+    assert_eq!(handle.membership_record().unwrap(), b"peer list");
     close(handle);
     // Restores an older copy of the incarnations file, as from a backup.
     let files = memory_files(&name).unwrap();
@@ -170,11 +172,11 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
 fn concurrent_updates_of_peer_data_and_repair_state_succeed() {
     let dir = tempfile::tempdir().unwrap();
     let handle = open(Options {
-        // Use real background threads.
+        // Use background threads, instead of running the engine step by step from the test.
         stepped: false,
         track_incarnations: true,
         repair: true,
-        ..options(dir.path(), None)
+        ..options(dir.path(), /* memory_disk */ None)
     })
     .unwrap();
     for round in 0..50 {

@@ -6,17 +6,19 @@
 //! queued it for the apply thread. With `memory_options`, the threads' work runs only in `step` or
 //! `run_until_idle`.
 //!
-//! A record is an encoded log entry. `put(k, v)` builds a write of "value-v" to key number k, and
-//! `take_results` returns (index, group, replies) for each executed entry.
+//! A record is an encoded log entry. `put(k, v)` builds a write of "value-v" to key number k.
 
 use eraft_core::engine::{Cause, Engine, EngineHandle, ErrorCode, Options, memory_store};
 
 use crate::support::batches::{Batch, CommandResult, GROUP, LogBuilder, Reply};
 use crate::support::engines::*;
 
+/// The status of `get_cached` if it cannot answer from memory.
+const CACHE_MISS: i64 = -2;
+
 /// Submits a record, waits until it is durable, and returns its index.
 fn submit_durably(handle: &EngineHandle, log: &mut LogBuilder, batches: &[Batch]) -> u64 {
-    let index = submit(handle, log, batches).unwrap().1;
+    let (_, index) = submit(handle, log, batches).unwrap();
     run_until_idle(handle);
     index
 }
@@ -30,15 +32,16 @@ fn execute(handle: &EngineHandle, log: &mut LogBuilder, batches: &[Batch]) -> Ve
     );
     let mut results = take_results(handle);
     assert_eq!(results.len(), 1);
-    assert_eq!(results[0].0, index);
-    results.remove(0).2
+    let (result_index, _, replies) = results.remove(0);
+    assert_eq!(result_index, index);
+    replies
 }
 
 fn applied(handle: &EngineHandle) -> u64 {
     handle.applied(GROUP).unwrap()
 }
 
-/// Reads from memory only. Fails with -1 if the key does not exist, and with -2 on a miss.
+/// Reads from memory only. The error is a negative status, such as `CACHE_MISS`.
 fn get_cached(handle: &EngineHandle, key: &[u8]) -> Result<Vec<u8>, i64> {
     let mut buffer = vec![0; MIB];
     let length = handle.get_cached(GROUP, key, &mut buffer).unwrap();
@@ -64,7 +67,9 @@ fn execute_returns_results_without_advancing_the_applied_index() {
         handle.execute(GROUP, index).unwrap(),
         "executing again does nothing"
     );
-    assert_eq!(take_results(&handle)[0].2[0].first_revision, 1);
+    // Each command gets the next revision, starting at 1.
+    let (_, _, replies) = take_results(&handle).remove(0);
+    assert_eq!(replies[0].first_revision, 1);
     run_until_idle(&handle);
     assert_eq!((applied(&handle), handle.revision(GROUP).unwrap()), (0, 0));
     assert!(handle.apply(GROUP, index, /* want_results */ true).unwrap());
@@ -118,13 +123,13 @@ fn a_read_never_misses_a_write_whose_result_was_returned() {
     );
     assert_eq!(
         get_cached(&handle, b"large"),
-        Err(-2),
+        Err(CACHE_MISS),
         "a cached read misses while the write is pending"
     );
     run_until_idle(&handle);
     assert_eq!(get_cached(&handle, b"large"), Ok(LARGE_VALUE.to_vec()));
-    // A cached read does not miss because of a pending write (to "l") whose result was not
-    // returned.
+    // A pending write causes no miss if its result was not returned. Here that is the write to "l",
+    // which is applied without `execute`.
     submit_durably(
         &handle,
         &mut log,
@@ -165,14 +170,14 @@ fn a_failed_store_write_is_retried_without_losing_data() {
             &mut log,
             &[Batch::new().append(b"all", &[n as u8])],
         );
-        // While the failed write is still pending, the append cannot run inline. The call after
-        // this check executes or queues it in either case.
+        // If a retry has succeeded by now, the append may run inline. Otherwise it must be queued.
         if applied(&handle) == before {
             assert!(!handle.execute(GROUP, index).unwrap());
         }
         handle.execute(GROUP, index).unwrap();
         run_until_idle(&handle);
-        assert_eq!(take_results(&handle).last().unwrap().0, index);
+        let (last_result_index, ..) = take_results(&handle).pop().unwrap();
+        assert_eq!(last_result_index, index);
         handle
             .apply(GROUP, index, /* want_results */ false)
             .unwrap();
@@ -199,14 +204,14 @@ fn a_failed_store_write_is_retried_before_the_entries_that_depend_on_it() {
     memory_store(&name).unwrap().fail_next_writes(2);
     assert!(!handle.apply(GROUP, 1, /* want_results */ false).unwrap());
     assert!(!handle.step().unwrap());
-    // The append must read the store, so it waits for the failed write. The retry must succeed
-    // within a few steps, because the real apply thread backs off for up to a second after each
-    // failure.
+    // The append must read the store, so it waits for the failed write.
     assert!(
         !handle
             .apply(GROUP, index, /* want_results */ false)
             .unwrap()
     );
+    // Allow only a few steps: on the real apply thread, each step that makes no progress costs a
+    // backoff of up to a second.
     for _ in 0..5 {
         handle.step().unwrap();
     }
@@ -299,11 +304,12 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
         let name = disk_name("crash");
         let mut handle = open(memory_options(&name)).unwrap();
         let mut log = LogBuilder::default();
+        // A session's id is the revision of the command that registered it.
         let session_id = execute(&handle, &mut log, &[Batch::register()])[0].first_revision;
-        // `n` stays below 30, so the last argument is always 0. The client acknowledges no reply,
-        // and the session keeps all of them.
+        // The client acknowledges no reply, so the session keeps all of them.
         let batch =
-            |n: u64| Batch::in_session(session_id, n, n.saturating_sub(30)).increment(b"n", 1);
+            |n: u64| Batch::in_session(session_id, n, /* acknowledged */ 0).increment(b"n", 1);
+        // `put_previous` returns the key's old value, so its reply would differ if it ran twice.
         let mut original_replies = Vec::new();
         for n in 1..=24u64 {
             original_replies.push(execute(
@@ -342,7 +348,7 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
                 let repeated = take_results(&handle);
                 assert_eq!(repeated.is_empty(), n % 2 == 1);
                 // Entry 1 registered the session, so the first batch has index 2.
-                for (index, _, replies) in repeated.into_iter().filter(|result| result.0 > 1) {
+                for (index, _, replies) in repeated.into_iter().filter(|(index, ..)| *index > 1) {
                     assert_eq!(
                         replies,
                         original_replies[index as usize - 2],
@@ -386,7 +392,7 @@ fn execution_concurrent_with_store_writes_keeps_log_order() {
         // Every fifth record is larger than this, and so goes to the apply thread.
         inline_bytes_max: 512,
         results_bytes_max: 8 * MIB,
-        ..threaded_options(&disk_name("beside"))
+        ..threaded_options(&disk_name("concurrent"))
     };
     let handle = EngineHandle::new(Engine::open(options).unwrap(), Some(notify)).unwrap();
     let mut log = LogBuilder::default();

@@ -13,6 +13,8 @@ use eraft_core::record::KIND_NOOP;
 use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 
+const UNKNOWN_KIND: u8 = 99;
+
 #[test]
 fn an_unknown_record_kind_stops_apply_before_that_record() {
     let name = disk_name("kind");
@@ -20,7 +22,10 @@ fn an_unknown_record_kind_stops_apply_before_that_record() {
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     handle
-        .submit(&log.raw_record(/* unknown kind */ 99, b"", 0), Vec::new())
+        .submit(
+            &log.raw_record(UNKNOWN_KIND, b"", /* commands */ 0),
+            /* hard_states */ Vec::new(),
+        )
         .unwrap();
     submit(&handle, &mut log, &[put(1, 2)]).unwrap();
     run_until_idle(&handle);
@@ -67,7 +72,7 @@ fn a_failed_wal_write_fails_the_engine() {
     // Fail the next file operation, which is the WAL write.
     handle.engine().fail_operation(1, Fault::Error).unwrap();
     while handle.step().unwrap() {}
-    assert_eq!(handle.poll().durable_seq, 0);
+    assert_eq!(handle.poll().durable_seq, 0, "nothing became durable");
     assert_eq!(handle.poll().failure_code, ErrorCode::Failed.wire_code());
     let failure = handle.failure().unwrap();
     assert_error(&failure, ErrorCode::Failed, Cause::LogWriteFailed);
@@ -111,10 +116,14 @@ fn a_panic_in_a_thread_fails_the_engine_but_not_the_process() {
             wait_notified(&handle, &notifications, || {
                 handle.applied(GROUP).unwrap() == index
             });
+            // The engine notifies only once per poll, so poll to get the next notification.
             handle.poll();
             // Give the read thread some work: fetch entry 1 from disk.
             handle
-                .fetch_records(GROUP, 1, 1, /* bytes_max */ 1000, /* tag */ 5)
+                .fetch_records(
+                    GROUP, /* from */ 1, /* to */ 1, /* bytes_max */ 1000,
+                    /* tag */ 5,
+                )
                 .unwrap();
         }
         wait_notified(&handle, &notifications, || handle.poll().failure_code != 0);
@@ -138,6 +147,7 @@ fn a_full_wal_queue_rejects_records_but_accepts_votes() {
     };
     let handle = open(options).unwrap();
     let mut log = LogBuilder::default();
+    // This record is accepted although it exceeds the limit, and fills the queue.
     submit(&handle, &mut log, &[Batch::new().put(b"k", &[0; 2000])]).unwrap();
     // A rejected submission still advances the builder's index, so save a copy to go back to.
     let log_before_rejection = log;
@@ -168,7 +178,7 @@ fn invalid_records_are_rejected_and_not_queued() {
         index: 5,
         ..LogBuilder::default()
     };
-    let record = log_with_gap.raw_record(KIND_NOOP, b"", 0);
+    let record = log_with_gap.raw_record(KIND_NOOP, b"", /* commands */ 0);
     assert_eq!(
         error_code(handle.submit(&record, Vec::new())),
         ErrorCode::BadRequest

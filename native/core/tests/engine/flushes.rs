@@ -18,8 +18,9 @@ fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
     configure(&mut options);
     let handle = open(options).unwrap();
     let mut log = LogBuilder::default();
-    // Persist term 1 and a vote for node 1, without entries.
-    handle.submit(&[], hard_state(1, 1, 0)).unwrap();
+    handle
+        .submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))
+        .unwrap();
     let before = handle.poll().flush_count;
     while handle.poll().flush_count == before {
         let put = Batch::new().put(&log.index.to_be_bytes(), &[7; 24 * 1024]);
@@ -36,11 +37,12 @@ fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
 
 #[test]
 fn flushes_triggered_by_log_size_are_staggered_across_nodes() {
-    let indexes = (1..=3).map(|entropy| first_flush_index(entropy, |_| ()));
+    let indexes = (1..=3).map(|entropy| first_flush_index(entropy, /* configure */ |_| ()));
     let indexes: BTreeSet<u64> = indexes.collect();
     assert!(indexes.len() > 1, "{indexes:?}");
+    // The test options flush after 1 MiB of applied entries (`flush_log_bytes`), so the threshold
+    // is 0.5 to 1 MiB. That is 21 to 43 entries of 24 KiB.
     assert!(
-        // At 24 KiB per entry, this is 0.5 to 1 MiB. `flush_log_bytes` is 1 MiB.
         indexes.iter().all(|index| (21..=43).contains(index)),
         "{indexes:?}"
     );

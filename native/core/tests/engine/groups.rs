@@ -1,9 +1,8 @@
 //! Several Raft groups in one engine: a group that is blocked must not block the others.
 //!
-//! The last argument of a snapshot request is a *tag*, which its response repeats. A *step* is one
-//! unit of the engine's background work. `execute` computes entries' results in memory, and `apply`
-//! also writes them to RocksDB. Both return true if they finished, and false if they queued the
-//! work.
+//! The engine has no threads here: `step` runs one unit of its work. `execute` computes entries'
+//! results in memory, and `apply` also writes them to RocksDB. Both return true if they finished,
+//! and false if they queued the work.
 
 use eraft_core::engine::{EngineHandle, Options, ReadOutcome, SnapshotInfo, memory_store};
 use eraft_core::record::{self, Header};
@@ -12,9 +11,11 @@ use eraft_core::snapshot::Announcement;
 use crate::support::batches::{Batch, LogBuilder, decode_read_result, encode_read_batch};
 use crate::support::engines::*;
 
+const MAIN_GROUP: u32 = 1;
 const OTHER_GROUP: u32 = 7;
 
-/// Builds the next record of `log`, with its group id changed to `group`.
+/// Builds the next encoded entry of `log`, for `group`. It writes a value that differs between
+/// groups to key number `key`.
 fn record_of(group: u32, log: &mut LogBuilder, key: u64) -> Vec<u8> {
     let original = log.record(&[put(key, u64::from(group) * 100 + key)]);
     let parsed = record::parse(&original).unwrap();
@@ -53,32 +54,38 @@ fn value_in(handle: &EngineHandle, group: u32, key: u64) -> Option<Vec<u8>> {
     entries.remove(0).and_then(|entry| entry.value)
 }
 
-/// Runs the engine until it is idle, and returns the bytes of the response with `tag`. Panics if
-/// that response is an error.
+/// Runs the engine until it is idle, and returns the bytes of the response with `tag`, the
+/// arbitrary id that the request was given. Panics if that response is an error.
 fn expect_ok(handle: &EngineHandle, tag: u32) -> Vec<u8> {
     run_until_idle(handle);
     let responses = take_responses(handle);
-    let response = responses.into_iter().find(|response| response.0 == tag);
+    let response = responses
+        .into_iter()
+        .find(|(response_tag, ..)| *response_tag == tag);
     let (_, status, bytes) = response.expect("a response");
     assert_eq!(status, 0, "{}", String::from_utf8_lossy(&bytes));
     bytes
 }
 
 fn create_and_read_snapshot(handle: &EngineHandle, group: u32) -> (SnapshotInfo, Vec<Vec<u8>>) {
-    handle.create_snapshot(group, 1).unwrap();
+    handle.create_snapshot(group, /* tag */ 1).unwrap();
     expect_ok(handle, 1);
     let info = handle
         .latest_snapshot(group)
         .unwrap()
         .expect("a snapshot was created");
     let part = |number| {
-        handle.read_snapshot_part(&info.id, number, 2).unwrap();
+        handle
+            .read_snapshot_part(&info.id, number, /* tag */ 2)
+            .unwrap();
         expect_ok(handle, 2)
     };
     let parts = (0..info.part_count).map(part).collect();
     (info, parts)
 }
 
+/// Returns the description that a sender gives the receiver before the parts (chunks) of a
+/// snapshot.
 fn announcement(info: &SnapshotInfo) -> Announcement {
     Announcement {
         index: info.index,
@@ -100,14 +107,12 @@ fn follower_options(name: &str) -> Options {
 fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
     let (from, to) = (disk_name("groups-from"), disk_name("groups-to"));
     let leader = open(memory_options(&from)).unwrap();
-    for group in [1, OTHER_GROUP] {
+    for group in [MAIN_GROUP, OTHER_GROUP] {
         write(&leader, group, &mut LogBuilder::default(), 0..5);
     }
-    let sent = [1, OTHER_GROUP].map(|group| create_and_read_snapshot(&leader, group));
-    assert_eq!(
-        (sent[0].0.index, sent[0].0.term),
-        (sent[1].0.index, sent[1].0.term)
-    );
+    let sent = [MAIN_GROUP, OTHER_GROUP].map(|group| create_and_read_snapshot(&leader, group));
+    let [(first, _), (second, _)] = &sent;
+    assert_eq!((first.index, first.term), (second.index, second.term));
     let handle = open(follower_options(&to)).unwrap();
     // Both transfers run at once. The receiver restarts after the first part of each, and both
     // resume from there.
@@ -115,42 +120,49 @@ fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
         |handle: &EngineHandle, tag| u32::from_le_bytes(expect_ok(handle, tag).try_into().unwrap());
     for (info, parts) in &sent {
         handle
-            .receive_snapshot(info.group, announcement(info), 3)
+            .receive_snapshot(info.group, announcement(info), /* tag */ 3)
             .unwrap();
         assert_eq!(next_part(&handle, 3), 0);
-        handle.receive_part(info.group, 0, &parts[0], 4).unwrap();
+        handle
+            .receive_part(info.group, 0, &parts[0], /* tag */ 4)
+            .unwrap();
         assert_eq!(next_part(&handle, 4), 1);
     }
     close(handle);
     let handle = open(follower_options(&to)).unwrap();
     for (info, parts) in &sent {
         handle
-            .receive_snapshot(info.group, announcement(info), 5)
+            .receive_snapshot(info.group, announcement(info), /* tag */ 5)
             .unwrap();
         let mut requested = next_part(&handle, 5);
         assert_eq!(requested, 1);
         while requested < info.part_count {
             let part = &parts[requested as usize];
-            handle.receive_part(info.group, requested, part, 6).unwrap();
+            handle
+                .receive_part(info.group, requested, part, /* tag */ 6)
+                .unwrap();
             requested = next_part(&handle, 6);
         }
     }
-    // `None` keeps the Raft configuration that the snapshot contains.
+    // Without a `conf`, each group keeps the Raft configuration that its snapshot contains.
     for (info, _) in &sent {
         handle
-            .install_snapshot(info.group, info.index, info.term, None, 7)
+            .install_snapshot(
+                info.group, info.index, info.term, /* conf */ None, /* tag */ 7,
+            )
             .unwrap();
     }
     run_until_idle(&handle);
     assert_eq!(take_responses(&handle).len(), 2);
-    for group in [1, OTHER_GROUP] {
+    for group in [MAIN_GROUP, OTHER_GROUP] {
         assert_eq!(handle.digest(group).unwrap(), leader.digest(group).unwrap());
         let value = format!("value-{}", u64::from(group) * 100 + 4);
         assert_eq!(value_in(&handle, group, 4), Some(value.into_bytes()));
     }
 }
 
-/// Group 1 writes and executes an entry between any two steps of the installation in `OTHER_GROUP`.
+/// `MAIN_GROUP` writes and executes an entry between any two steps of the installation in
+/// `OTHER_GROUP`.
 #[test]
 fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
     let (from, to) = (disk_name("groups-from"), disk_name("groups-to"));
@@ -159,38 +171,47 @@ fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
     let (info, parts) = create_and_read_snapshot(&leader, OTHER_GROUP);
     let handle = open(follower_options(&to)).unwrap();
     handle
-        .receive_snapshot(OTHER_GROUP, announcement(&info), 3)
+        .receive_snapshot(OTHER_GROUP, announcement(&info), /* tag */ 3)
         .unwrap();
     expect_ok(&handle, 3);
     for (number, part) in parts.iter().enumerate() {
         handle
-            .receive_part(OTHER_GROUP, number as u32, part, 4)
+            .receive_part(OTHER_GROUP, number as u32, part, /* tag */ 4)
             .unwrap();
         expect_ok(&handle, 4);
     }
     handle
-        .install_snapshot(OTHER_GROUP, info.index, info.term, None, 5)
+        .install_snapshot(
+            OTHER_GROUP,
+            info.index,
+            info.term,
+            /* conf */ None,
+            /* tag */ 5,
+        )
         .unwrap();
     let mut log = LogBuilder::default();
     let mut steps = 0;
     while handle.step().unwrap() {
         steps += 1;
-        let record = record_of(1, &mut log, steps);
+        let record = record_of(MAIN_GROUP, &mut log, steps);
         let seq = handle.submit(&record, Vec::new()).unwrap();
         while handle.poll().durable_seq < seq && handle.step().unwrap() {}
-        // Group 1 is still executed at once.
-        assert!(handle.execute(1, log.index).unwrap(), "at step {steps}");
+        // `MAIN_GROUP` is still executed at once.
+        assert!(
+            handle.execute(MAIN_GROUP, log.index).unwrap(),
+            "at step {steps}"
+        );
         if steps == 30 {
             break;
         }
     }
     run_until_idle(&handle);
     handle
-        .apply(1, log.index, /* want_results */ false)
+        .apply(MAIN_GROUP, log.index, /* want_results */ false)
         .unwrap();
     run_until_idle(&handle);
     assert!(steps > 3);
-    assert_eq!(handle.applied(1).unwrap(), steps);
+    assert_eq!(handle.applied(MAIN_GROUP).unwrap(), steps);
     assert_eq!(
         handle.digest(OTHER_GROUP).unwrap(),
         leader.digest(OTHER_GROUP).unwrap()
@@ -213,7 +234,7 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
     let handle = open(options).unwrap();
     let mut log = LogBuilder::default();
     handle
-        .submit(&record_of(1, &mut log, 1), Vec::new())
+        .submit(&record_of(MAIN_GROUP, &mut log, 1), Vec::new())
         .unwrap();
     let mut large_log = LogBuilder::default();
     // Exceeds the engine's limit of 16 MiB of executed but unwritten entries.
@@ -233,24 +254,30 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
         take_results(&handle);
     }
     handle
-        .receive_snapshot(OTHER_GROUP, announcement(&info), 3)
+        .receive_snapshot(OTHER_GROUP, announcement(&info), /* tag */ 3)
         .unwrap();
     expect_ok(&handle, 3);
     for (number, part) in parts.iter().enumerate() {
         handle
-            .receive_part(OTHER_GROUP, number as u32, part, 4)
+            .receive_part(OTHER_GROUP, number as u32, part, /* tag */ 4)
             .unwrap();
         expect_ok(&handle, 4);
     }
     handle
-        .install_snapshot(OTHER_GROUP, info.index, info.term, None, 5)
+        .install_snapshot(
+            OTHER_GROUP,
+            info.index,
+            info.term,
+            /* conf */ None,
+            /* tag */ 5,
+        )
         .unwrap();
     // Runs the first few steps of the installation.
     for _ in 0..5 {
         assert!(handle.step().unwrap());
     }
-    // Entry 1 of group 1 must be executed, and the engine must then become idle.
-    handle.execute(1, 1).unwrap();
+    // Entry 1 of `MAIN_GROUP` must be executed, and the engine must then become idle.
+    handle.execute(MAIN_GROUP, 1).unwrap();
     let steps = (0..1000).take_while(|_| handle.step().unwrap()).count();
     assert!(steps < 1000, "the engine never becomes idle");
     assert_eq!(take_results(&handle).len(), 1);
@@ -265,8 +292,8 @@ fn executed_entries_of_several_groups_are_written_and_retried_together() {
     let name = disk_name("groups-at-once");
     let handle = open(memory_options(&name)).unwrap();
     let store = memory_store(&name).unwrap();
-    let groups = [1, OTHER_GROUP, 8];
-    let applied = |index| groups.map(|group| handle.applied(group).unwrap()) == [index; 3];
+    let groups = [MAIN_GROUP, OTHER_GROUP, 8];
+    let all_applied = |index| groups.map(|group| handle.applied(group).unwrap()) == [index; 3];
     let mut logs = groups.map(|_| LogBuilder::default());
     for index in 1..=2 {
         for (group, log) in groups.into_iter().zip(&mut logs) {
@@ -279,9 +306,9 @@ fn executed_entries_of_several_groups_are_written_and_retried_together() {
             assert!(handle.execute(group, index).unwrap());
         }
         // No write fails for index 1. For index 2, one write fails and is retried.
-        // `apply_deferred` is like `apply`, but queued work waits until the apply thread is next
-        // woken.
         store.fail_next_writes(index as u32 - 1);
+        // `apply_deferred` queues the work without waking the apply thread, so the groups share
+        // one write.
         for group in groups {
             assert!(
                 !handle
@@ -290,9 +317,9 @@ fn executed_entries_of_several_groups_are_written_and_retried_together() {
             );
         }
         for _ in 1..index {
-            assert!(!handle.step().unwrap() && applied(index - 1));
+            assert!(!handle.step().unwrap() && all_applied(index - 1));
         }
-        assert!(handle.step().unwrap() && applied(index));
+        assert!(handle.step().unwrap() && all_applied(index));
         for group in groups {
             let value = format!("value-{}", u64::from(group) * 100 + index);
             assert_eq!(value_in(&handle, group, index), Some(value.into_bytes()));

@@ -1,12 +1,11 @@
 //! Installing a received snapshot on a running replica: the resulting state, and reads during the
 //! installation.
 //!
-//! `leader` has 20 applied entries of term 3: puts of keys 0 to 16, the registration of session 18,
-//! and that session's two increments of `counter`. Its configuration, `members`, has index 5.
-//! `follower(disk, 6, 2)` is in term 4, and has six other entries of term 2, with keys from 100.
-//! Key 16 is named `key-0016`.
+//! `leader` has applied 20 entries of term 3, which write keys 0 to 16 and use a client session.
+//! `follower` is in term 4, and has applied other entries, which write keys from 100.
 //!
-//! Asynchronous calls take an arbitrary tag (such as 8, 30 or 41), which identifies their response.
+//! An asynchronous call takes an arbitrary *tag*, which identifies its response. Unless a test
+//! starts threads, the engine works only when `step` is called, directly or by a helper.
 
 use eraft_core::engine::{EngineHandle, ErrorCode, Options, inject_bit_rot};
 
@@ -15,11 +14,16 @@ use crate::support::engines::*;
 use crate::support::install_fixtures::*;
 use crate::support::snapshots::*;
 
+/// The status of a successful response.
+const SUCCESS: u32 = 0;
+/// As a scan's `snapshot`, asks the engine to pin the current state for later pages.
+const NEW_READ_SNAPSHOT: u64 = 1;
+
 #[test]
 fn an_install_replaces_keys_sessions_and_log() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, log) = leader(&leader_disk);
-    let (handle, _) = follower(&follower_disk, 6, 2);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
     // Reading the key first puts it into the row cache, which the installation must invalidate.
     assert_eq!(value(&handle, 101), Some(b"value-1".to_vec()));
     let info = transfer_snapshot(&leader, &handle);
@@ -46,11 +50,13 @@ fn an_install_replaces_keys_sessions_and_log() {
         "the installed snapshot can be sent to other replicas"
     );
 
-    // The log continues after the snapshot, and the session is known: a duplicate has no effect,
-    // and the next batch is applied. `in_session` takes the session id, the sequence number and the
-    // last acknowledged sequence number.
-    let duplicate = Batch::in_session(18, 2, 0).increment(b"counter", 1);
-    let next = Batch::in_session(18, 3, 2).increment(b"counter", 1);
+    // The log continues after the snapshot. The leader's session has incremented `counter` twice,
+    // and the follower now knows that: a duplicate has no effect, and the next batch is applied.
+    let session = 18;
+    let duplicate =
+        Batch::in_session(session, /* sequence */ 2, /* acknowledged */ 0).increment(b"counter", 1);
+    let next =
+        Batch::in_session(session, /* sequence */ 3, /* acknowledged */ 2).increment(b"counter", 1);
     for handle in [&leader, &handle] {
         let mut log = log;
         let replies = submit_and_apply(handle, &mut log, &[duplicate.clone(), next.clone()]);
@@ -77,14 +83,14 @@ fn an_install_replaces_keys_sessions_and_log() {
         (4, 20),
         "the term is unchanged"
     );
+    // The leader's Raft configuration, as its log index and opaque bytes.
     assert_eq!(group.log.conf, Some((5, b"members".to_vec())));
     assert_eq!(digest(&reopened), digest(&leader));
 }
 
-/// Corruption destroys the entries after the snapshot, and the leader will send them again. The
-/// log's next revision and its time must therefore return to the snapshot's values. The time is the
-/// replicated clock that decides expiry. The values must also survive a restart after the damage is
-/// marked as repaired.
+/// Each log entry carries a revision, which counts commands, and a time, which decides expiry. If
+/// corruption destroys the entries after the snapshot, the leader sends them again, so both must
+/// return to the snapshot's values. They must stay so after the repair and a restart.
 #[test]
 fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
     let mut empty_log_cases = 0;
@@ -151,8 +157,8 @@ fn an_install_on_an_empty_replica_copies_the_whole_state() {
             GROUP,
             info.index,
             info.term,
-            Some((7, b"merged".to_vec())),
-            8,
+            Some((/* index */ 7, b"merged".to_vec())),
+            /* tag */ 8,
         )
         .unwrap();
     expect_ok(&handle, 8);
@@ -186,7 +192,11 @@ fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
         .unwrap();
     // The follower has the leader's log plus three more entries, and has applied the first four.
     let mut bytes = vec![0; MIB];
-    let read = leader.read_tail(GROUP, 1, 20, MIB, &mut bytes).unwrap();
+    let read = leader
+        .read_tail(
+            GROUP, /* from */ 1, /* to */ 20, /* bytes_max */ MIB, &mut bytes,
+        )
+        .unwrap();
     handle.submit(&bytes[..read as usize], Vec::new()).unwrap();
     for n in 0..3 {
         submit(&handle, &mut log, &[put(50 + n, n)]).unwrap();
@@ -206,7 +216,7 @@ fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
 fn reads_during_an_install_see_the_old_or_the_new_state() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, _) = follower(&follower_disk, 6, 2);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
     let info = transfer_snapshot(&leader, &handle);
     let scan = |snapshot: u64| {
         ScanRequest {
@@ -216,13 +226,17 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
         }
         .encode()
     };
-    // A *read snapshot* is a fixed view for a scan, unrelated to Raft snapshots. The reserved id 1
-    // requests a new one, and the page returns its real id.
-    handle.scan(GROUP, 30, &scan(1)).unwrap();
+    // A *read snapshot* is a fixed view for a scan, unrelated to Raft snapshots. The first page
+    // returns its id.
+    handle
+        .scan(GROUP, /* tag */ 30, &scan(NEW_READ_SNAPSHOT))
+        .unwrap();
     let page = batches::decode_scan_page(&expect_ok(&handle, 30));
     assert_eq!(page.entries[0].key, b"key-0100");
     handle
-        .install_snapshot(GROUP, info.index, info.term, None, 31)
+        .install_snapshot(
+            GROUP, info.index, info.term, /* conf */ None, /* tag */ 31,
+        )
         .unwrap();
     let (mut old, mut new) = (0, 0);
     while handle.poll().responses_bytes == 0 {
@@ -230,8 +244,9 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
         let mut buffer = vec![0; 4096];
         let keys =
             batches::encode_read_batch(&[b"key-0100", b"key-0016"], /* no_values */ false);
-        // `frame` adds the request header, with the arbitrary tag 9.
-        handle.read(GROUP, &frame(9, &keys), &mut buffer).unwrap();
+        handle
+            .read(GROUP, &frame(/* tag */ 9, &keys), &mut buffer)
+            .unwrap();
         // The response follows an 8-byte header that starts with its length.
         let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
         let (_, entries) = batches::decode_read_result(&buffer[8..8 + length]);
@@ -244,7 +259,9 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
     // The reads have covered several steps before the switch, and at least one after it.
     assert!(old > 2 && new > 0, "old {old}, new {new}");
     expect_ok(&handle, 31);
-    handle.scan(GROUP, 32, &scan(page.snapshot)).unwrap();
+    handle
+        .scan(GROUP, /* tag */ 32, &scan(page.snapshot))
+        .unwrap();
     let second = batches::decode_scan_page(&expect_ok(&handle, 32));
     assert_eq!(
         second.entries[0].key, b"key-0100",
@@ -257,16 +274,20 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
 fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, _) = follower(&follower_disk, 6, 2);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
     let info = transfer_snapshot(&leader, &handle);
-    handle.create_snapshot(GROUP, 40).unwrap();
+    handle.create_snapshot(GROUP, /* tag */ 40).unwrap();
     handle.step().unwrap();
     handle
-        .install_snapshot(GROUP, info.index, info.term, None, 41)
+        .install_snapshot(
+            GROUP, info.index, info.term, /* conf */ None, /* tag */ 41,
+        )
         .unwrap();
-    handle.create_snapshot(GROUP, 42).unwrap();
+    handle.create_snapshot(GROUP, /* tag */ 42).unwrap();
     handle
-        .install_snapshot(GROUP, info.index, info.term, None, 43)
+        .install_snapshot(
+            GROUP, info.index, info.term, /* conf */ None, /* tag */ 43,
+        )
         .unwrap();
     // Run the installation far enough that it supersedes the entries which the `apply` below asks
     // for.
@@ -279,8 +300,7 @@ fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
         .into_iter()
         .map(|(tag, status, _)| (tag, status))
         .collect();
-    // Only the first installation (tag 41) succeeds, with status 0. It also cancels the earlier
-    // request 40.
+    // Only the first installation (tag 41) succeeds. It also cancels the earlier request 40.
     let overloaded = u32::from(ErrorCode::Overloaded.wire_code());
     assert_eq!(
         responses,
@@ -288,7 +308,7 @@ fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
             (40, overloaded),
             (42, overloaded),
             (43, overloaded),
-            (41, 0)
+            (41, SUCCESS)
         ]
     );
     assert_eq!(digest(&handle), digest(&leader));
@@ -314,25 +334,27 @@ fn an_install_works_with_background_threads() {
         let (response_tag, status, bytes) = take_responses(&handle).pop().unwrap();
         assert_eq!(
             (response_tag, status),
-            (tag, 0),
+            (tag, SUCCESS),
             "{}",
             String::from_utf8_lossy(&bytes)
         );
         bytes
     };
     handle
-        .receive_snapshot(GROUP, announcement(&info), 1)
+        .receive_snapshot(GROUP, announcement(&info), /* tag */ 1)
         .unwrap();
     // Each response is the number of the next part (chunk) to send.
     assert_eq!(decode_u32(&await_ok(1)), 0);
     for (part_number, part) in parts.iter().enumerate() {
         handle
-            .receive_part(GROUP, part_number as u32, part, 2)
+            .receive_part(GROUP, part_number as u32, part, /* tag */ 2)
             .unwrap();
         assert_eq!(decode_u32(&await_ok(2)), part_number as u32 + 1);
     }
     handle
-        .install_snapshot(GROUP, info.index, info.term, None, 3)
+        .install_snapshot(
+            GROUP, info.index, info.term, /* conf */ None, /* tag */ 3,
+        )
         .unwrap();
     await_ok(3);
     assert_eq!(digest(&handle), digest(&leader));

@@ -1,10 +1,9 @@
 //! Snapshot transfers and installations that are rejected, are delayed, or put the storage engine
 //! into its failed state. None of them may lose data.
 //!
-//! `leader` has applied 20 entries of term 3, so its snapshot is at index 20 and term 3.
-//! `follower(disk, n, term)` has applied `n` other entries of `term`. The last argument of an
-//! asynchronous call is a tag, by which `expect_ok` and `expect_error` await its response. `digest`
-//! returns the applied index and a hash of the state.
+//! `leader` has applied 20 entries of term 3, and `follower` has applied other entries, which write
+//! keys from 100. An asynchronous call takes an arbitrary *tag*. `expect_ok` and `expect_error` run
+//! the engine until it is idle, and return the response with that tag.
 
 use std::path::Path;
 
@@ -19,21 +18,22 @@ use crate::support::snapshots::*;
 
 #[test]
 fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, _) = leader(&from);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, _) = leader(&leader_disk);
     let info = create_snapshot(&leader);
     for entries in [20, 21] {
-        let (handle, _) = follower(&to, entries, 3);
+        let (handle, _) = follower(&follower_disk, entries, /* term */ 3);
+        // The digest is the applied index and a hash of the state.
         let before = digest(&handle);
         handle
-            .receive_snapshot(GROUP, announcement(&info), 1)
+            .receive_snapshot(GROUP, announcement(&info), /* tag */ 1)
             .unwrap();
         assert_eq!(expect_error(&handle, 1), ErrorCode::BadRequest);
         drop(handle);
-        eraft_core::engine::delete_memory_disk(&to);
+        eraft_core::engine::delete_memory_disk(&follower_disk);
         // The snapshot is newer than the state when it is received, but no longer when it is
         // installed.
-        let (handle, mut log) = follower(&to, 6, 3);
+        let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* term */ 3);
         send_snapshot(&read_parts(&leader, &info), &info, &handle);
         // Brings this follower to the same state as the deleted one, whose digest is `before`.
         for n in 6..entries {
@@ -48,22 +48,24 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
         assert_eq!(digest(&handle), before);
         submit_and_apply(&handle, &mut log, &[put(1, 1)]);
         drop(handle);
-        eraft_core::engine::delete_memory_disk(&to);
+        eraft_core::engine::delete_memory_disk(&follower_disk);
     }
 }
 
 #[test]
 fn a_snapshot_overtaken_by_apply_during_verification_is_rejected() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, _) = leader(&from);
-    let (handle, mut log) = follower(&to, 6, 3);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, _) = leader(&leader_disk);
+    let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* term */ 3);
     let info = transfer_snapshot(&leader, &handle);
     for n in 6..20 {
         submit(&handle, &mut log, &[put(100 + n, n)]).unwrap();
     }
     run_until_idle(&handle);
     handle
-        .install_snapshot(GROUP, info.index, info.term, None, 2)
+        .install_snapshot(
+            GROUP, info.index, info.term, /* conf */ None, /* tag */ 2,
+        )
         .unwrap();
     // Runs one unit of work, so that the install has started but not finished.
     handle.step().unwrap();
@@ -77,21 +79,26 @@ fn a_snapshot_overtaken_by_apply_during_verification_is_rejected() {
 
 #[test]
 fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, _) = leader(&from);
-    let (handle, _) = follower(&to, 6, 2);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, _) = leader(&leader_disk);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
     let before = digest(&handle);
-    handle.install_snapshot(GROUP, 20, 3, None, 1).unwrap();
+    handle
+        .install_snapshot(
+            GROUP, /* index */ 20, /* term */ 3, /* conf */ None, /* tag */ 1,
+        )
+        .unwrap();
     assert_eq!(
         expect_error(&handle, 1),
         ErrorCode::Io,
         "no snapshot was received"
     );
     let info = transfer_snapshot(&leader, &handle);
-    let fs = memory_files(&to).unwrap();
+    let fs = memory_files(&follower_disk).unwrap();
     // The name is `<group>-<index>-<term>`, in hex.
     let path = Path::new("/data/snapshots/00000001-0000000000000014-0000000000000003.snap");
     let good_bytes = sys::read_file(&*fs, path).unwrap();
+    // Offsets near the start and near the end of the file.
     for offset in [30, 200, good_bytes.len() - 60, good_bytes.len() - 1] {
         if handle.latest_snapshot(GROUP).unwrap().is_none() {
             // The corrupted file was deleted, so send it again.
@@ -101,7 +108,12 @@ fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
         bad[offset] ^= 4;
         let file = fs.open(path, sys::OpenMode::Write).unwrap();
         sys::write_all_at(&*file, 0, &mut [std::io::IoSlice::new(&bad)]).unwrap();
-        handle.install_snapshot(GROUP, 20, 3, None, 2).unwrap();
+        handle
+            .install_snapshot(
+                GROUP, /* index */ 20, /* term */ 3, /* conf */ None,
+                /* tag */ 2,
+            )
+            .unwrap();
         assert_eq!(
             expect_error(&handle, 2),
             ErrorCode::DataDamaged,
@@ -111,16 +123,18 @@ fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
     }
     assert!(handle.failure().is_none());
     drop(handle);
-    eraft_core::engine::delete_memory_disk(&to);
+    eraft_core::engine::delete_memory_disk(&follower_disk);
     // A node of another cluster: its bootstrap id differs from the leader's.
     let foreign_node = open(Options {
         bootstrap_id: Some([9; 16]),
-        ..follower_options(&to)
+        ..follower_options(&follower_disk)
     })
     .unwrap();
     send_snapshot(&read_parts(&leader, &info), &info, &foreign_node);
     foreign_node
-        .install_snapshot(GROUP, 20, 3, None, 3)
+        .install_snapshot(
+            GROUP, /* index */ 20, /* term */ 3, /* conf */ None, /* tag */ 3,
+        )
         .unwrap();
     assert_eq!(expect_error(&foreign_node, 3), ErrorCode::DataMismatch);
     assert_eq!(foreign_node.applied(GROUP).unwrap(), 0);
@@ -128,32 +142,38 @@ fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
 
 #[test]
 fn an_out_of_order_or_unannounced_part_is_rejected() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, _) = leader(&from);
-    let (handle, _) = follower(&to, 6, 2);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, _) = leader(&leader_disk);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
     let info = create_snapshot(&leader);
     let parts = read_parts(&leader, &info);
     // `receive_snapshot` announces a snapshot, and `receive_part` delivers one numbered part of its
     // file. Both respond with the number of the next part to send.
-    handle.receive_part(GROUP, 0, &parts[0], 1).unwrap();
+    handle
+        .receive_part(GROUP, 0, &parts[0], /* tag */ 1)
+        .unwrap();
     assert_eq!(
         expect_error(&handle, 1),
         ErrorCode::BadRequest,
         "nothing was announced"
     );
     handle
-        .receive_snapshot(GROUP, announcement(&info), 2)
+        .receive_snapshot(GROUP, announcement(&info), /* tag */ 2)
         .unwrap();
     assert_eq!(decode_u32(&expect_ok(&handle, 2)), 0);
-    handle.receive_part(GROUP, 1, &parts[1], 3).unwrap();
+    handle
+        .receive_part(GROUP, 1, &parts[1], /* tag */ 3)
+        .unwrap();
     assert_eq!(expect_error(&handle, 3), ErrorCode::BadRequest);
-    handle.receive_part(GROUP, 0, &parts[0], 4).unwrap();
+    handle
+        .receive_part(GROUP, 0, &parts[0], /* tag */ 4)
+        .unwrap();
     assert_eq!(decode_u32(&expect_ok(&handle, 4)), 1);
     // After a restart, the receiver resumes at the same part.
     close(handle);
-    let handle = open(follower_options(&to)).unwrap();
+    let handle = open(follower_options(&follower_disk)).unwrap();
     handle
-        .receive_snapshot(GROUP, announcement(&info), 5)
+        .receive_snapshot(GROUP, announcement(&info), /* tag */ 5)
         .unwrap();
     assert_eq!(decode_u32(&expect_ok(&handle, 5)), 1);
     // Announcing another snapshot discards the partial file.
@@ -162,9 +182,9 @@ fn an_out_of_order_or_unannounced_part_is_rejected() {
         index: 21,
         ..announcement(&info)
     };
-    handle.receive_snapshot(GROUP, other, 6).unwrap();
+    handle.receive_snapshot(GROUP, other, /* tag */ 6).unwrap();
     assert_eq!(decode_u32(&expect_ok(&handle, 6)), 0);
-    let names = memory_files(&to)
+    let names = memory_files(&follower_disk)
         .unwrap()
         .list(Path::new("/data/snapshots"))
         .unwrap();
@@ -174,7 +194,7 @@ fn an_out_of_order_or_unannounced_part_is_rejected() {
     );
     send_snapshot(&parts, &info, &handle);
     handle
-        .receive_snapshot(GROUP, announcement(&info), 7)
+        .receive_snapshot(GROUP, announcement(&info), /* tag */ 7)
         .unwrap();
     assert_eq!(
         decode_u32(&expect_ok(&handle, 7)),
@@ -185,15 +205,18 @@ fn an_out_of_order_or_unannounced_part_is_rejected() {
 
 #[test]
 fn an_install_on_a_full_disk_waits_and_the_old_state_stays_readable() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, _) = leader(&from);
-    let (handle, _) = follower(&to, 6, 2);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, _) = leader(&leader_disk);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
     let info = transfer_snapshot(&leader, &handle);
     let before = digest(&handle);
-    let store = eraft_core::engine::memory_store(&to).unwrap();
+    // RocksDB has its own in-memory disk, separate from that of the WAL and the snapshots.
+    let store = eraft_core::engine::memory_store(&follower_disk).unwrap();
     store.set_capacity(Some(1));
     handle
-        .install_snapshot(GROUP, info.index, info.term, None, 2)
+        .install_snapshot(
+            GROUP, info.index, info.term, /* conf */ None, /* tag */ 2,
+        )
         .unwrap();
     run_until_idle(&handle);
     assert!(take_responses(&handle).is_empty() && handle.failure().is_none());
@@ -208,24 +231,26 @@ fn an_install_on_a_full_disk_waits_and_the_old_state_stays_readable() {
 
 #[test]
 fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, _) = leader(&from);
-    let (handle, mut log) = follower(&to, 6, 2);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, _) = leader(&leader_disk);
+    let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
     let info = transfer_snapshot(&leader, &handle);
     let before = digest(&handle);
-    let store = eraft_core::engine::memory_store(&to).unwrap();
+    let store = eraft_core::engine::memory_store(&follower_disk).unwrap();
     store.fail_next_writes(1);
     handle
-        .install_snapshot(GROUP, info.index, info.term, None, 1)
+        .install_snapshot(
+            GROUP, info.index, info.term, /* conf */ None, /* tag */ 1,
+        )
         .unwrap();
-    // `store` is RocksDB's in-memory disk, which is separate from that of the WAL and the
-    // snapshots.
     assert_eq!(expect_error(&handle, 1), ErrorCode::Io);
     assert_eq!((digest(&handle), handle.failure()), (before.clone(), None));
     submit_and_apply(&handle, &mut log, &[put(7, 7)]);
 
     handle
-        .install_snapshot(GROUP, info.index, info.term, None, 2)
+        .install_snapshot(
+            GROUP, info.index, info.term, /* conf */ None, /* tag */ 2,
+        )
         .unwrap();
     store.fail_next_flushes(1);
     while handle.failure().is_none() {
@@ -235,19 +260,20 @@ fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
     assert_error(&failure, ErrorCode::Failed, Cause::SnapshotInstallFailed);
     assert_eq!(handle.poll().failure_code, ErrorCode::Failed.wire_code());
     handle.engine().close(/* flush */ true);
-    let reopened = open(follower_options(&to)).unwrap();
+    let reopened = open(follower_options(&follower_disk)).unwrap();
     // The state is either the snapshot or the old one, which had at most 7 entries.
     assert!(digest(&reopened) == digest(&leader) || reopened.applied(GROUP).unwrap() <= 7);
 }
 
 #[test]
 fn an_install_waits_for_an_apply_that_is_blocked_by_a_full_disk() {
-    let (from, to) = (disk_name("from"), disk_name("to"));
-    let (leader, _) = leader(&from);
-    let (handle, mut log) = follower(&to, 6, 2);
+    let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
+    let (leader, _) = leader(&leader_disk);
+    let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
     let info = transfer_snapshot(&leader, &handle);
-    let store = eraft_core::engine::memory_store(&to).unwrap();
+    let store = eraft_core::engine::memory_store(&follower_disk).unwrap();
     store.set_capacity(Some(1));
+    // After a flush has hit the full disk, RocksDB rejects writes.
     handle.flush().unwrap();
     let (_, index) = submit(&handle, &mut log, &[put(7, 7)]).unwrap();
     run_until_idle(&handle);
@@ -261,7 +287,9 @@ fn an_install_waits_for_an_apply_that_is_blocked_by_a_full_disk() {
         "the full disk blocks apply"
     );
     handle
-        .install_snapshot(GROUP, info.index, info.term, None, 1)
+        .install_snapshot(
+            GROUP, info.index, info.term, /* conf */ None, /* tag */ 1,
+        )
         .unwrap();
     run_until_idle(&handle);
     assert!(take_responses(&handle).is_empty());

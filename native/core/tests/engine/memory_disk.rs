@@ -61,16 +61,19 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
     assert!(distinct.len() > 50, "{distinct:?}");
 }
 
-// `inject_bit_rot` fails while an engine has the disk open.
 #[test]
 fn bit_rot_is_rejected_on_an_open_disk_and_does_nothing_on_an_empty_one() {
     let name = disk_name("rot-open");
-    assert_eq!(inject_bit_rot(&name, 1).unwrap(), "");
+    // The result describes the damage, and is empty if there was nothing to damage.
+    assert_eq!(inject_bit_rot(&name, /* seed */ 1).unwrap(), "");
     let handle = open(memory_options(&name)).unwrap();
-    assert_eq!(error_code(inject_bit_rot(&name, 1)), ErrorCode::DataLocked);
+    assert_eq!(
+        error_code(inject_bit_rot(&name, /* seed */ 1)),
+        ErrorCode::DataLocked
+    );
     drop(handle);
     write_20_entries(&name);
-    assert_ne!(inject_bit_rot(&name, 1).unwrap(), "");
+    assert_ne!(inject_bit_rot(&name, /* seed */ 1).unwrap(), "");
 }
 
 #[test]
@@ -81,8 +84,9 @@ fn a_copied_disk_has_the_same_contents_and_is_independent() {
         ErrorCode::DataMissing
     );
     let mut log = LogBuilder::default();
-    let write = |disk: &str, log: &mut LogBuilder, n: u64| {
+    let write_key = |disk: &str, log: &mut LogBuilder, n: u64| {
         let handle = open(memory_options(disk)).unwrap();
+        // A disk cannot be copied while it is open.
         assert_eq!(
             error_code(copy_memory_disk(disk, &copy)),
             ErrorCode::DataLocked
@@ -97,14 +101,15 @@ fn a_copied_disk_has_the_same_contents_and_is_independent() {
         assert_eq!(handle.flushed(GROUP).unwrap(), index);
         close(handle);
     };
-    write(&name, &mut log, 1);
+    write_key(&name, &mut log, 1);
     copy_memory_disk(&name, &copy).unwrap();
     // `LogBuilder` is `Copy`, so both disks continue from the same log position.
     let mut diverged_log = log;
-    write(&name, &mut diverged_log, 2);
-    write(&copy, &mut log, 3);
-    copy_memory_disk(&copy, &name).unwrap();
-    write(&name, &mut log, 4);
+    write_key(&name, &mut diverged_log, 2);
+    write_key(&copy, &mut log, 3);
+    // Overwrites the original, which loses key 2.
+    copy_memory_disk(/* from */ &copy, /* to */ &name).unwrap();
+    write_key(&name, &mut log, 4);
     let keys_present = |disk: &str| {
         let handle = open(memory_options(disk)).unwrap();
         [1, 2, 3, 4].map(|key| value(&handle, key).is_some())
@@ -125,7 +130,7 @@ fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
     let big = vec![7; 20_000];
     for _ in 0..10 {
         let batch = batches::Batch::new().put(b"key", &big);
-        wal_sequence = submit(&handle, &mut log, &[batch]).unwrap().0;
+        (wal_sequence, _) = submit(&handle, &mut log, &[batch]).unwrap();
         run_until_idle(&handle);
     }
     let full = handle.poll();
@@ -175,6 +180,7 @@ fn a_full_store_detects_free_space_without_a_new_write() {
     handle.flush().unwrap();
     run_until_idle(&handle);
     assert!(handle.poll().disk_full);
+    // Advances the engine's simulated clock, in ms.
     handle.set_now(1_000).unwrap();
     run_until_idle(&handle);
     assert!(handle.poll().disk_full, "the disk is still full");
@@ -200,18 +206,20 @@ fn a_crash_preserves_everything_reported_as_durable() {
         let mut log = LogBuilder::default();
         let initial = handle.durable_log(GROUP).unwrap();
         assert_eq!((initial.first_index, initial.last_index), (1, 0));
-        for n in 0..seed {
-            // The hard state is (term, vote, commit). Every fourth entry starts a new term.
+        let entry_count = seed;
+        for n in 0..entry_count {
+            // Every fourth entry starts a new term, with a vote for another node.
+            let (term, vote, commit) = (1 + n / 4, 1 + n / 4 % 3, n);
             let record = log.record(&[put(n, n)]);
             handle
-                .submit(&record, hard_state(1 + n / 4, 1 + n / 4 % 3, n))
+                .submit(&record, hard_state(term, vote, commit))
                 .unwrap();
             if n % 3 == 0 {
                 handle.step().unwrap();
             }
         }
         let durable = handle.durable_log(GROUP).unwrap();
-        assert!(seed < 4 || durable.last_index > 0);
+        assert!(entry_count < 4 || durable.last_index > 0);
         handle.engine().crash(seed).unwrap();
         let reopened = open(memory_options(&name)).unwrap();
         let Some(recovered) = reopened.recovered().first() else {

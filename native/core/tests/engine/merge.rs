@@ -1,4 +1,6 @@
-//! Merging several shards into one, when a backup is restored and in unsafe recovery.
+//! Merging several shards into one, when a backup is restored and in *unsafe recovery*, which makes
+//! a new cluster from one node's data after a quorum was lost. A shard is a key range that one Raft
+//! group serves.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -34,7 +36,7 @@ fn split(handle: &EngineHandle, log: &mut LogBuilder, group: u32, key: &str) -> 
         key: key.into(),
         conf: b"members".to_vec(),
     };
-    let record = log.raw_record(KIND_SPLIT, &payload.encode(), 0);
+    let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* commands */ 0);
     handle.submit(&record, Vec::new()).unwrap();
     run_until_idle(handle);
     LogBuilder { group, ..*log }
@@ -67,7 +69,7 @@ fn read_contents(
             [3, name @ ..] => drop(values.insert(text(name), text(&value[9..]))),
             _ => others += 1,
         }
-        true
+        true // The row is valid.
     };
     reader.verify_all(&mut collect_row).unwrap();
     (values, others)
@@ -90,9 +92,9 @@ fn backup() -> Vec<Vec<u8>> {
         &mut first,
         &[put_text("a", "1"), put_text("h", "2"), put_text("p", "3")],
     );
-    let mut second = split(&handle, &mut first, 2, "h");
+    let mut second = split(&handle, &mut first, /* group */ 2, "h");
     apply(&handle, &first);
-    let mut third = split(&handle, &mut second, 3, "p");
+    let mut third = split(&handle, &mut second, /* group */ 3, "p");
     apply(&handle, &second);
     for (log, key) in [(&mut first, "b"), (&mut third, "q")] {
         write(&handle, log, &[Batch::register(), put_text(key, "4")]);
@@ -140,9 +142,11 @@ fn a_backup_of_several_shards_is_restored_as_one_shard() {
         "only the session of group 1 is kept"
     );
     // `recovered` lists the groups found at startup. The third shard has the longest log, of 5
-    // entries. A restore skips 2^32 revisions, so that none of the old cluster's are reused.
+    // entries.
     let group = &handle.recovered()[0];
     assert_eq!((group.log.group, group.log.last_index), (GROUP, 5));
+    // Each command takes one revision, and the third shard has reached 7. A restore skips 2^32
+    // more, because the old cluster may have used further revisions after the backup.
     assert_eq!(
         group.log.next_revision,
         (1 << 32) + 8,
@@ -197,12 +201,12 @@ fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String
     // Different random bytes, so that the new cluster gets new ids.
     let new_options = Options {
         entropy: [9; 32],
-        ..options(dir, None)
+        ..options(dir, /* memory_disk */ None)
     };
     // The empty list says that no snapshot is ahead of its group's log.
     recover_data_dir(handle.engine(), &[], b"alone".to_vec(), new_options).unwrap();
     close(handle);
-    let handle = open(options(dir, None)).unwrap();
+    let handle = open(options(dir, /* memory_disk */ None)).unwrap();
     let (found, _) = read_contents(&handle, &RealFileSystem, dir);
     close(handle);
     found
@@ -211,9 +215,9 @@ fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String
 #[test]
 fn recovery_merges_all_shards_including_unapplied_entries() {
     for apply_split in [false, true] {
-        let parent = tempfile::tempdir().unwrap();
-        let dir = parent.path().join("data");
-        let handle = open(options(&dir, None)).unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
+        let dir = temp_dir.path().join("data");
+        let handle = open(options(&dir, /* memory_disk */ None)).unwrap();
         // A node does this before it first votes or acknowledges an entry.
         handle.mark_initialized().unwrap();
         let mut first = LogBuilder::default();
@@ -223,7 +227,8 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
             &[put_text("a", "1"), put_text("m", "2")],
         );
         apply(&handle, &first);
-        let mut second = split(&handle, &mut first, 2, "m");
+        let mut second = split(&handle, &mut first, /* group */ 2, "m");
+        // The write of "n" will be rejected, because that key has moved to the child.
         write(
             &handle,
             &mut first,
@@ -241,8 +246,6 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
             // "m" is gone, and "o" is new.
             all[3] = ("o", "5");
         }
-        // The entry with "b" and "n" comes after the split. Only the batch with "n" is rejected,
-        // because that key has moved to the child.
         assert_eq!(
             recover_and_read(handle, &dir),
             to_map(&all),
@@ -253,10 +256,10 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
 
 #[test]
 fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
-    let parent = tempfile::tempdir().unwrap();
-    let dir = parent.path().join("data");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("data");
     let ahead = open(memory_options(&disk_name("ahead"))).unwrap();
-    let behind = open(options(&dir, None)).unwrap();
+    let behind = open(options(&dir, /* memory_disk */ None)).unwrap();
     behind.mark_initialized().unwrap();
     let mut log = LogBuilder::default();
     let initial_log = log;
@@ -271,7 +274,7 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
         &[put_text("a", "1"), put_text("m", "2"), put_text("n", "3")],
     );
     apply(&behind, &log);
-    let mut second = split(&ahead, &mut log, 2, "m");
+    let mut second = split(&ahead, &mut log, /* group */ 2, "m");
     apply(&ahead, &log);
     write(
         &ahead,
@@ -279,6 +282,7 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
         &[Batch::new().delete(b"m"), put_text("n", "4")],
     );
     apply(&ahead, &second);
+    // `behind` gets the child from a snapshot, while its parent shard still has "m" and "n".
     let info = create_snapshot_of(&ahead, 2);
     send_snapshot(&read_parts(&ahead, &info), &info, &behind);
     install_snapshot(&behind, &info);
@@ -292,10 +296,18 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
 fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
     let handle = open(memory_options(&disk_name("timed"))).unwrap();
     let mut first = LogBuilder::default();
-    let expiring = Batch::new().command(kind::PUT, 0, 0, b"a", b"", /* TTL in ms */ 10);
+    let expiring = Batch::new().command(
+        kind::PUT,
+        /* flags */ 0,
+        /* parts */ 0,
+        b"a",
+        b"",
+        /* TTL in ms */ 10,
+    );
     write(&handle, &mut first, &[expiring]);
-    let mut second = split(&handle, &mut first, 2, "h");
+    let mut second = split(&handle, &mut first, /* group */ 2, "h");
     apply(&handle, &first);
+    // `LogBuilder` advances the log time, the shard's clock for expiry, by 1 ms per entry.
     for _ in 0..50 {
         write(
             &handle,
@@ -314,11 +326,12 @@ fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
     .unwrap();
     let handle = open(memory_options(&name)).unwrap();
     let (found, _) = read_contents(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
+    // The split entry took 1 ms of the TTL. The rest now counts from the later of the two clocks.
+    let remaining_ttl_ms = 9;
+    let merged_log_time = START_TIME + second.index;
+    // The value is empty, so `read_contents` returns only the expiry time that is stored with it.
     assert_eq!(
-        // The value is empty, so `read_contents` returns only the expiry time that is stored with
-        // it. The split entry took 1 ms of the TTL. The other 9 ms now count from the second
-        // shard's log time, which is `START_TIME + second.index`.
         found["a"].as_bytes(),
-        (START_TIME + second.index + 9).to_le_bytes()
+        (merged_log_time + remaining_ttl_ms).to_le_bytes()
     );
 }

@@ -1,7 +1,6 @@
 //! The checks made when a data directory is opened: its identity, and whether its WAL (`log/`) and
 //! its RocksDB store (`store/`) belong together. The identity file has the node id, a random
-//! directory id, and the bootstrap id, which identifies the cluster. It also has the flag
-//! `uninitialized`, which a node clears before it first votes or acknowledges an entry.
+//! directory id, and the bootstrap id, which identifies the cluster.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -16,12 +15,13 @@ use crate::support::engines::*;
 
 /// Options for a directory on the real file system, with node id 1 and bootstrap id `[7; 16]`.
 fn disk_options(dir: &Path) -> Options {
-    options(dir, None)
+    options(dir, /* memory_disk */ None)
 }
 
 /// Writes, applies and flushes ten entries.
 fn write_ten_entries(handle: &EngineHandle) {
     let mut log = LogBuilder::default();
+    // A node clears its `uninitialized` flag before it first votes or acknowledges an entry.
     handle.mark_initialized().unwrap();
     handle
         .submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))
@@ -53,8 +53,8 @@ fn a_directory_is_initialized_once_and_keeps_its_identity() {
     assert!(!handle.identity().unwrap().uninitialized);
     close(handle);
 
-    // `entropy` would seed a new directory id. An existing directory keeps its own id, and supplies
-    // the bootstrap id.
+    // An existing directory keeps its id, even with new `entropy`. Without a bootstrap id in the
+    // options, the engine uses the stored one.
     let reopened = open(Options {
         entropy: [9; 32],
         bootstrap_id: None,
@@ -187,6 +187,7 @@ fn a_wal_older_than_the_store_is_rejected() {
         fs::copy(file.path(), copy.join(file.file_name())).unwrap();
     }
     let handle = open(disk_options(dir.path())).unwrap();
+    // Continues after the ten entries. Each had one command, and so took one revision.
     let mut log = LogBuilder {
         index: 10,
         next_revision: 11,
@@ -230,7 +231,7 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
         ..LogBuilder::default()
     };
     while handle.compacted_index(GROUP).unwrap() == 0 {
-        assert!(log.index < 1000, "the log is never truncated");
+        assert!(log.index < 1000, "the log is never compacted");
         let big = batches::Batch::new().put(b"big", &[1; 8192]);
         submit(&handle, &mut log, &[big]).unwrap();
         run_until_idle(&handle);
@@ -262,6 +263,7 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
 fn a_store_from_another_directory_is_rejected() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     close(open(disk_options(one.path())).unwrap());
+    // Different entropy gives the second directory a different id.
     let second = Options {
         entropy: [5; 32],
         ..disk_options(two.path())
@@ -308,12 +310,11 @@ fn node_id_zero_opens_only_an_existing_directory() {
 #[test]
 fn invalid_options_are_rejected() {
     let name = disk_name("options");
-    let threadless = Options {
-        stepped: false,
+    let without_read_threads = Options {
         read_threads: 0,
-        ..memory_options(&name)
+        ..threaded_options(&name)
     };
-    assert_eq!(error_code(open(threadless)), ErrorCode::Config);
+    assert_eq!(error_code(open(without_read_threads)), ErrorCode::Config);
     assert_eq!(
         error_code(open(Options {
             // Not a multiple of 4096.

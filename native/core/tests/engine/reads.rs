@@ -1,8 +1,9 @@
 //! Reads, scans, log fetches and their limits. A key in memory is read synchronously. Other keys
-//! are read later from the same read snapshot, and returned through the response queue. Each
-//! request has a `tag`, an id that the caller chooses. A *frame* is one read request with its tag.
-//! `take_responses` returns `(tag, status, bytes)` tuples, where status 0 means success. `put(k,
-//! v)` writes `key-000k` = `value-v`.
+//! are read later from the same RocksDB snapshot, and returned through the response queue.
+//!
+//! Each request has a *tag*, an id that the caller chooses and that the response repeats. A *frame*
+//! is one read request with its tag. With `memory_options`, the engine has no threads and works
+//! only in `step` or `run_until_idle`.
 
 use eraft_core::engine::{Engine, EngineHandle, ErrorCode, Options, ReadOutcome};
 use eraft_core::record;
@@ -12,8 +13,29 @@ use crate::support::batches::{
 };
 use crate::support::engines::*;
 
+/// The status of a successful response.
+const SUCCESS: u32 = 0;
+
+// Special values of a scan's `snapshot`. Any other value is the id of a pinned snapshot.
+const CURRENT_STATE: u64 = 0;
+const NEW_SNAPSHOT: u64 = 1;
+
+struct Response {
+    tag: u32,
+    status: u32,
+    bytes: Vec<u8>,
+}
+
+fn drain_responses(handle: &EngineHandle) -> Vec<Response> {
+    take_responses(handle)
+        .into_iter()
+        .map(|(tag, status, bytes)| Response { tag, status, bytes })
+        .collect()
+}
+
 /// Applies and flushes records 1 to `count`, and reopens the engine so that its cache is empty.
-/// Each record has two commands, so the next revision is `2 * count + 1`.
+/// Record n sets `key-000n` to `value-n`. Each record has two commands, and each command takes one
+/// revision, so the next revision is `2 * count + 1`.
 fn open_with_cold_cache(name: &str, count: u64) -> EngineHandle {
     let handle = open(memory_options(name)).unwrap();
     let mut log = LogBuilder::default();
@@ -53,7 +75,8 @@ fn an_uncached_read_completes_later_from_the_same_read_snapshot() {
         matches!(outcome, ReadOutcome::Written(bytes) if bytes > 0),
         "{outcome:?}"
     );
-    // Each result in the buffer starts with its length and its tag. Length 0 means deferred.
+    // `Written` counts the bytes in `buffer`. Each result there starts with its length and its tag.
+    // Length 0 means that the result comes later, through the response queue.
     let u32_at = |at: usize| u32::from_le_bytes(buffer[at..at + 4].try_into().unwrap());
     assert_eq!(
         (u32_at(0), u32_at(4)),
@@ -70,9 +93,10 @@ fn an_uncached_read_completes_later_from_the_same_read_snapshot() {
     step_wal_only(&handle);
     handle.apply(GROUP, 22, /* want_results */ false).unwrap();
     run_until_idle(&handle);
-    let responses = take_responses(&handle);
-    assert_eq!((responses.len(), responses[0].0, responses[0].1), (1, 1, 0));
-    let (revision, entries) = decode_read_result(&responses[0].2);
+    let responses = drain_responses(&handle);
+    assert_eq!(responses.len(), 1);
+    assert_eq!((responses[0].tag, responses[0].status), (1, SUCCESS));
+    let (revision, entries) = decode_read_result(&responses[0].bytes);
     assert_eq!(revision, 41);
     assert_eq!(
         entries[0].as_ref().unwrap().value,
@@ -109,21 +133,21 @@ fn a_read_serves_only_the_frames_that_fit_the_buffer() {
         ReadOutcome::Written(bytes),
         "only the first frame fits"
     );
-    assert!(take_responses(&handle).is_empty());
+    assert!(drain_responses(&handle).is_empty());
     // The invalid second frame adds only an 8-byte header. Its error goes to the response queue.
     buffer.resize(MIB, 0);
     assert_eq!(
         handle.read(GROUP, &frames, &mut buffer).unwrap(),
         ReadOutcome::Written(bytes + 8)
     );
-    let responses = take_responses(&handle);
+    let responses = drain_responses(&handle);
     assert_eq!(responses.len(), 1);
     assert_eq!(
-        (responses[0].0, responses[0].1),
+        (responses[0].tag, responses[0].status),
         (2, u32::from(ErrorCode::BadRequest.wire_code()))
     );
     assert!(
-        !responses[0].2.is_empty(),
+        !responses[0].bytes.is_empty(),
         "an error response has a message"
     );
     // Cuts the input inside the header of the second frame, and then of the first.
@@ -177,13 +201,12 @@ fn a_scan_reads_from_its_pinned_snapshot_until_it_is_closed() {
             )
             .unwrap();
         run_until_idle(&handle);
-        take_responses(&handle).pop().expect("a response")
+        drain_responses(&handle).pop().expect("a response")
     };
-    // `snapshot` is 0 to read the current state, 1 to pin a new snapshot, or a pinned one's id.
-    let (tag, status, bytes) = scan(1, 1);
-    assert_eq!((tag, status), (1, 0));
+    let Response { tag, status, bytes } = scan(/* tag */ 1, NEW_SNAPSHOT);
+    assert_eq!((tag, status), (1, SUCCESS));
     let page = decode_scan_page(&bytes);
-    assert!(page.more && page.snapshot > 1 && page.keys().len() == 4);
+    assert!(page.more && page.snapshot > NEW_SNAPSHOT && page.keys().len() == 4);
     let mut log = LogBuilder {
         index: 10,
         next_revision: 21,
@@ -194,19 +217,22 @@ fn a_scan_reads_from_its_pinned_snapshot_until_it_is_closed() {
     handle.apply(GROUP, 11, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     assert_eq!(
-        decode_scan_page(&scan(2, page.snapshot).2).keys()[0],
+        decode_scan_page(&scan(2, page.snapshot).bytes).keys()[0],
         b"filler-1"
     );
-    assert_eq!(decode_scan_page(&scan(3, 0).2).keys()[0], b"filler-10");
+    assert_eq!(
+        decode_scan_page(&scan(3, CURRENT_STATE).bytes).keys()[0],
+        b"filler-10"
+    );
     handle.close_scan_snapshot(page.snapshot).unwrap();
     assert_eq!(
-        scan(4, page.snapshot).1,
+        scan(4, page.snapshot).status,
         u32::from(ErrorCode::SnapshotLost.wire_code())
     );
-    handle.scan(GROUP, 5, b"garbage").unwrap();
+    handle.scan(GROUP, /* tag */ 5, b"garbage").unwrap();
     run_until_idle(&handle);
     assert_eq!(
-        take_responses(&handle)[0].1,
+        drain_responses(&handle)[0].status,
         u32::from(ErrorCode::BadRequest.wire_code())
     );
 }
@@ -218,23 +244,23 @@ fn an_idle_scan_snapshot_expires() {
     handle
         .scan(
             GROUP,
-            1,
+            /* tag */ 1,
             &ScanRequest {
                 limit: 1,
-                snapshot: 1,
+                snapshot: NEW_SNAPSHOT,
                 ..ScanRequest::default()
             }
             .encode(),
         )
         .unwrap();
     run_until_idle(&handle);
-    let snapshot_id = decode_scan_page(&take_responses(&handle)[0].2).snapshot;
+    let snapshot_id = decode_scan_page(&drain_responses(&handle)[0].bytes).snapshot;
     // The idle timeout in these tests is 1,000 ms.
     handle.set_now(11_500).unwrap();
     handle
         .scan(
             GROUP,
-            2,
+            /* tag */ 2,
             &ScanRequest {
                 snapshot: snapshot_id,
                 ..ScanRequest::default()
@@ -244,41 +270,59 @@ fn an_idle_scan_snapshot_expires() {
         .unwrap();
     run_until_idle(&handle);
     assert_eq!(
-        take_responses(&handle)[0].1,
+        drain_responses(&handle)[0].status,
         u32::from(ErrorCode::SnapshotLost.wire_code())
     );
 }
 
 #[test]
 fn log_records_are_read_from_memory_or_fetched_from_disk() {
-    // `read_tail(group, first, last, byte limit, buffer)` reads only the records that are in
-    // memory.
+    // `read_tail` reads only the records that are in memory. `fetch_records` reads from disk.
     let name = disk_name("records");
     let handle = open_with_cold_cache(&name, 30);
     let mut buffer = vec![0; MIB];
     assert_eq!(
-        handle.read_tail(GROUP, 1, 30, MIB, &mut buffer).unwrap(),
+        handle
+            .read_tail(
+                GROUP,
+                /* from */ 1,
+                /* to */ 30,
+                /* bytes_max */ MIB,
+                &mut buffer
+            )
+            .unwrap(),
         0,
         "no records are in memory after a restart"
     );
-    // The arguments are: group, first index, last index, byte limit, tag.
-    handle.fetch_records(GROUP, 5, 9, 100_000, 7).unwrap();
-    handle.fetch_records(GROUP, 5, 30, 1, 8).unwrap();
-    handle.fetch_records(GROUP, 31, 40, 100_000, 9).unwrap();
+    handle
+        .fetch_records(
+            GROUP, /* from */ 5, /* to */ 9, /* bytes_max */ 100_000,
+            /* tag */ 7,
+        )
+        .unwrap();
+    handle
+        .fetch_records(GROUP, 5, 30, /* bytes_max */ 1, /* tag */ 8)
+        .unwrap();
+    handle
+        .fetch_records(GROUP, 31, 40, 100_000, /* tag */ 9)
+        .unwrap();
     run_until_idle(&handle);
-    let responses = take_responses(&handle);
+    let responses = drain_responses(&handle);
     let indexes = |bytes: &[u8]| -> Vec<u64> {
         record::records(bytes)
             .map(|r| r.unwrap().header().index)
             .collect()
     };
     assert_eq!(
-        (responses[0].0, indexes(&responses[0].2)),
+        (responses[0].tag, indexes(&responses[0].bytes)),
         (7, vec![5, 6, 7, 8, 9])
     );
-    assert_eq!((responses[1].0, indexes(&responses[1].2)), (8, vec![5]));
     assert_eq!(
-        (responses[2].0, responses[2].1),
+        (responses[1].tag, indexes(&responses[1].bytes)),
+        (8, vec![5])
+    );
+    assert_eq!(
+        (responses[2].tag, responses[2].status),
         (9, u32::from(ErrorCode::BadRequest.wire_code()))
     );
     let mut log = LogBuilder {
@@ -310,20 +354,30 @@ fn a_full_response_queue_rejects_new_requests() {
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[Batch::new().put(b"k", &[1; 2000])]).unwrap();
     run_until_idle(&handle);
-    handle.fetch_records(GROUP, 1, 1, MIB, 1).unwrap();
+    handle.fetch_records(GROUP, 1, 1, MIB, /* tag */ 1).unwrap();
     run_until_idle(&handle);
-    handle.fetch_records(GROUP, 1, 1, MIB, 2).unwrap();
+    handle.fetch_records(GROUP, 1, 1, MIB, /* tag */ 2).unwrap();
     // The buffer is too small, so the method returns -n, where n is the size that it needs.
     let needed = handle.take_responses(&mut [0; 20]);
     assert!(needed < -2000, "{needed}");
-    let responses = take_responses(&handle);
+    let responses = drain_responses(&handle);
     assert_eq!(
-        responses.iter().map(|a| (a.0, a.1)).collect::<Vec<_>>(),
-        [(1, 0), (2, u32::from(ErrorCode::Overloaded.wire_code()))]
+        responses
+            .iter()
+            .map(|response| (response.tag, response.status))
+            .collect::<Vec<_>>(),
+        [
+            (1, SUCCESS),
+            (2, u32::from(ErrorCode::Overloaded.wire_code()))
+        ]
     );
-    handle.fetch_records(GROUP, 1, 1, MIB, 3).unwrap();
+    handle.fetch_records(GROUP, 1, 1, MIB, /* tag */ 3).unwrap();
     run_until_idle(&handle);
-    assert_eq!(take_responses(&handle)[0].1, 0, "the queue has space again");
+    assert_eq!(
+        drain_responses(&handle)[0].status,
+        SUCCESS,
+        "the queue has space again"
+    );
 }
 
 #[test]
@@ -339,34 +393,38 @@ fn pending_requests_count_towards_the_response_limit() {
     handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     run_until_idle(&handle);
     // The pending fetch reserves its byte limit of 2,000, which exceeds `responses_bytes_max`.
-    handle.fetch_records(GROUP, 1, 1, 2000, 1).unwrap();
     handle
-        .scan(GROUP, 2, &ScanRequest::default().encode())
+        .fetch_records(GROUP, 1, 1, 2000, /* tag */ 1)
         .unwrap();
-    let responses = take_responses(&handle);
+    handle
+        .scan(GROUP, /* tag */ 2, &ScanRequest::default().encode())
+        .unwrap();
+    let responses = drain_responses(&handle);
     assert_eq!(responses.len(), 1);
     assert_eq!(
-        (responses[0].0, responses[0].1),
+        (responses[0].tag, responses[0].status),
         (2, u32::from(ErrorCode::Overloaded.wire_code()))
     );
     run_until_idle(&handle);
-    assert_eq!(take_responses(&handle)[0].0, 1);
+    assert_eq!(drain_responses(&handle)[0].tag, 1);
     handle
-        .scan(GROUP, 3, &ScanRequest::default().encode())
+        .scan(GROUP, /* tag */ 3, &ScanRequest::default().encode())
         .unwrap();
     run_until_idle(&handle);
-    assert_eq!(take_responses(&handle)[0].1, 0);
+    assert_eq!(drain_responses(&handle)[0].status, SUCCESS);
 }
 
 #[test]
 fn a_cached_read_never_reads_the_disk() {
     let handle = open_with_cold_cache(&disk_name("peek"), 3);
-    // `get_cached` returns the value's length, -1 if the key does not exist, -2 if the read would
-    // need the disk, or -3 - n if the buffer needs n bytes.
+    // `get_cached` returns the value's length or one of these negative statuses.
+    const NOT_FOUND: i64 = -1;
+    const NEEDS_DISK: i64 = -2;
+    let needs_buffer_of = |bytes: i64| -3 - bytes;
     let mut buffer = [0; 64];
     assert_eq!(
         handle.get_cached(GROUP, b"key-0001", &mut buffer).unwrap(),
-        -2
+        NEEDS_DISK
     );
     let mut log = LogBuilder {
         index: 3,
@@ -390,11 +448,11 @@ fn a_cached_read_never_reads_the_disk() {
         handle
             .get_cached(GROUP, b"key-0001", &mut buffer[..3])
             .unwrap(),
-        -3 - 7
+        needs_buffer_of(7)
     );
     assert_eq!(
         handle.get_cached(GROUP, b"key-0002", &mut buffer).unwrap(),
-        -1
+        NOT_FOUND
     );
 }
 
@@ -413,24 +471,27 @@ fn each_handle_gets_only_its_own_responses_and_results() {
     run_until_idle(&one);
     one.apply(GROUP, 1, /* want_results */ true).unwrap();
     two.apply(GROUP, 2, /* want_results */ true).unwrap();
-    one.fetch_records(GROUP, 1, 1, MIB, 1).unwrap();
-    two.fetch_records(GROUP, 2, 2, MIB, 1).unwrap();
+    one.fetch_records(GROUP, 1, 1, MIB, /* tag */ 1).unwrap();
+    two.fetch_records(GROUP, 2, 2, MIB, /* tag */ 1).unwrap();
     run_until_idle(&one);
     for (handle, index) in [(&one, 1), (&two, 2)] {
         assert_eq!(
-            take_results(handle).iter().map(|r| r.0).collect::<Vec<_>>(),
+            take_results(handle)
+                .iter()
+                .map(|(index, ..)| *index)
+                .collect::<Vec<_>>(),
             [index]
         );
-        let responses = take_responses(handle);
+        let responses = drain_responses(handle);
         assert_eq!(responses.len(), 1);
         assert_eq!(
-            record::parse(&responses[0].2).unwrap().header().index,
+            record::parse(&responses[0].bytes).unwrap().header().index,
             index
         );
     }
     one.engine().close(/* flush */ true);
     assert_eq!(
-        error_code(two.submit(&[], hard_state(1, 1, 0))),
+        error_code(two.submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))),
         ErrorCode::Closed
     );
     assert_eq!(two.poll().failure_code, ErrorCode::Closed.wire_code());

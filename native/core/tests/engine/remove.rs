@@ -2,9 +2,8 @@
 //! *tombstone* (a durable mark of the removal) remains. Other groups in the same keyspace (RocksDB
 //! key prefix) keep their data.
 //!
-//! In `SplitScenario`, group 2 splits off from group 1, and group 3 from group 2. The last argument
-//! of a request is a *tag*, which its response repeats. The argument of `crash` is a seed that
-//! decides which unsynced writes are lost.
+//! In `SplitScenario`, group 2 splits off from group 1, and group 3 from group 2. `LAST_INDEXES`
+//! has the index at which each of their logs ends.
 
 use std::collections::BTreeMap;
 
@@ -17,23 +16,31 @@ use crate::support::engines::*;
 use crate::support::snapshots::*;
 use crate::support::split_scenario::{LAST_INDEXES, SplitScenario, small_options};
 
-/// The low 32 bits of a replica id are the node id, here 1. The high bits are arbitrary in these
-/// tests.
+/// Identifies the removed replica. The low 32 bits are the node id, here 1. The high bits are
+/// arbitrary in these tests.
 const REPLICA_ID: u64 = 7 << 32 | 1;
+/// An arbitrary request id, which the response repeats.
+const REMOVE_TAG: u32 = 9;
+/// The status of a successful response.
+const SUCCESS: u32 = 0;
 
-/// Returns an engine with three groups in one keyspace. Group 2 also has a snapshot. `scenario.run`
-/// continues from the engine's current state. Its map receives each group's last durable index,
-/// which these tests ignore.
+/// Submits and applies the entries of `scenario` that the engine has not applied yet.
+fn run_to_end(scenario: &mut SplitScenario, handle: &EngineHandle) -> Result<(), EngineError> {
+    let mut durable_indexes = BTreeMap::new();
+    scenario.run(handle, &mut durable_indexes)
+}
+
+/// Returns an engine with three groups in one keyspace. Group 2 also has a snapshot.
 fn open_with_three_groups(name: &str, scenario: &mut SplitScenario) -> EngineHandle {
     let handle = open(small_options(name)).unwrap();
-    scenario.run(&handle, &mut BTreeMap::new()).unwrap();
+    run_to_end(scenario, &handle).unwrap();
     create_snapshot_of(&handle, 2);
     handle
 }
 
 fn remove(handle: &EngineHandle, group: u32) -> Result<(), EngineError> {
-    handle.remove_group(group, REPLICA_ID, 9)?;
-    try_await_response(handle, 9).map(drop)
+    handle.remove_group(group, REPLICA_ID, REMOVE_TAG)?;
+    try_await_response(handle, REMOVE_TAG).map(drop)
 }
 
 /// Returns true if only the group's tombstone remains.
@@ -57,11 +64,16 @@ fn a_removed_replica_can_be_recreated_from_a_snapshot() {
         vote,
         commit: 0,
     };
-    handle.submit(&[], vec![(2, vote(9, 4))]).unwrap();
+    handle
+        .submit(&[], vec![(2, vote(/* term */ 9, /* for node */ 4))])
+        .unwrap();
     remove(&handle, 2).unwrap();
-    for _ in 0..2 {
-        assert!(is_removed(&handle, 2));
-    }
+    assert!(is_removed(&handle, 2));
+    assert!(
+        is_removed(&handle, 2),
+        "reading the state does not change it"
+    );
+    // The other groups still have the same state hash as before the removal.
     for group in [GROUP, 3] {
         scenario.check_digest(&handle, group).unwrap();
     }
@@ -69,7 +81,7 @@ fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     handle.submit(&[], vec![(2, vote(3, 8))]).unwrap();
     run_until_idle(&handle);
     assert_eq!(handle.durable_log(2).unwrap().hard_state, vote(3, 8));
-    handle.engine().crash(1).unwrap();
+    handle.engine().crash(/* seed */ 1).unwrap();
     let handle = open(small_options(&name)).unwrap();
     assert_eq!(
         handle.durable_log(2).unwrap().hard_state,
@@ -97,7 +109,7 @@ fn a_tombstone_prevents_a_later_split_from_creating_the_group() {
     let handle = open(small_options(&name)).unwrap();
     remove(&handle, 2).unwrap();
     let mut scenario = SplitScenario::new(/* flushes */ false);
-    scenario.run(&handle, &mut BTreeMap::new()).unwrap();
+    run_to_end(&mut scenario, &handle).unwrap();
     assert_eq!(handle.applied(GROUP).unwrap(), LAST_INDEXES[0]);
     assert!(is_removed(&handle, 2) && handle.take_split_children().unwrap().is_empty());
 }
@@ -109,10 +121,10 @@ fn removing_a_parent_keeps_its_split_children() {
     let mut scenario = SplitScenario::new(/* flushes */ false);
     let handle = open_with_three_groups(&name, &mut scenario);
     remove(&handle, 2).unwrap();
-    handle.engine().crash(3).unwrap();
+    handle.engine().crash(/* seed */ 3).unwrap();
     let handle = open(small_options(&name)).unwrap();
     assert!(is_removed(&handle, 2));
-    scenario.run(&handle, &mut BTreeMap::new()).unwrap();
+    run_to_end(&mut scenario, &handle).unwrap();
     for (group, last) in [(1, LAST_INDEXES[0]), (3, LAST_INDEXES[2])] {
         assert_eq!(handle.applied(group).unwrap(), last);
     }
@@ -138,9 +150,7 @@ fn check_recovery(name: &str, scenario: &mut SplitScenario, acknowledged: bool, 
         remaining_groups,
         "{context}"
     );
-    scenario
-        .run(&handle, &mut BTreeMap::new())
-        .unwrap_or_else(|e| panic!("{context}: {e}"));
+    run_to_end(scenario, &handle).unwrap_or_else(|e| panic!("{context}: {e}"));
     for group in remaining_groups {
         let last = LAST_INDEXES[group as usize - 1];
         assert_eq!(
@@ -174,7 +184,7 @@ fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
             operations = files.operation_count() - before + 1;
             assert!(operations > 5, "{operations}");
         }
-        handle.engine().crash(operation).unwrap();
+        handle.engine().crash(/* seed */ operation).unwrap();
         let context = format!("{fault:?} at operation {operation} ({outcome:?})");
         check_recovery(&name, &mut scenario, outcome.is_ok(), &context);
         delete_memory_disk(&name);
@@ -200,13 +210,13 @@ fn removal_is_atomic_under_a_crash_between_any_two_steps() {
     loop {
         let name = disk_name("steps");
         let handle = open_with_three_groups(&name, &mut scenario);
-        handle.remove_group(2, REPLICA_ID, 9).unwrap();
+        handle.remove_group(2, REPLICA_ID, REMOVE_TAG).unwrap();
         let has_more_steps = (0..steps).all(|_| handle.step().unwrap());
         let acknowledged = take_responses(&handle)
             .iter()
-            .any(|response| response.0 == 9);
+            .any(|(tag, ..)| *tag == REMOVE_TAG);
         match steps % 2 {
-            0 => handle.engine().crash(steps).unwrap(),
+            0 => handle.engine().crash(/* seed */ steps).unwrap(),
             _ => handle.engine().close(/* flush */ true),
         }
         check_recovery(
@@ -230,12 +240,12 @@ fn a_removal_resumed_at_startup_survives_another_power_loss() {
     let mut crash_during_removal = || {
         let name = disk_name("again");
         let handle = open_with_three_groups(&name, &mut scenario);
-        handle.remove_group(2, REPLICA_ID, 9).unwrap();
+        handle.remove_group(2, REPLICA_ID, REMOVE_TAG).unwrap();
         // Runs until the group is gone from the store, which is before the removal has finished.
         while handle.key_range_and_size(2).unwrap().is_some() {
             handle.step().unwrap();
         }
-        handle.engine().crash(1).unwrap();
+        handle.engine().crash(/* seed */ 1).unwrap();
         name
     };
     let name = crash_during_removal();
@@ -248,7 +258,7 @@ fn a_removal_resumed_at_startup_survives_another_power_loss() {
         let files = memory_files(&name).unwrap();
         files.fail_at(files.operation_count() + operation, Fault::PowerLoss);
         if let Ok(handle) = open(small_options(&name)) {
-            let _ = handle.engine().crash(operation);
+            let _ = handle.engine().crash(/* seed */ operation);
         } else {
             eraft_core::engine::crash_memory_disk(&name, operation).unwrap();
         }
@@ -265,21 +275,20 @@ fn requests_for_a_group_that_is_being_removed_are_rejected() {
     let name = disk_name("busy");
     let mut scenario = SplitScenario::new(/* flushes */ false);
     let handle = open_with_three_groups(&name, &mut scenario);
-    handle.remove_group(2, REPLICA_ID, 9).unwrap();
-    handle.remove_group(2, REPLICA_ID, 10).unwrap();
-    handle.create_snapshot(2, 11).unwrap();
+    handle.remove_group(2, REPLICA_ID, REMOVE_TAG).unwrap();
+    handle.remove_group(2, REPLICA_ID, /* tag */ 10).unwrap();
+    handle.create_snapshot(2, /* tag */ 11).unwrap();
     run_until_idle(&handle);
     let responses = take_responses(&handle);
-    let status = |tag| {
-        responses
+    let status = |tag: u32| {
+        let (_, status, _) = responses
             .iter()
-            .find(|response| response.0 == tag)
-            .unwrap()
-            .1
+            .find(|(response_tag, ..)| *response_tag == tag)
+            .unwrap();
+        *status
     };
     let busy = u32::from(ErrorCode::Overloaded.wire_code());
-    // Status 0 is success.
-    assert_eq!([9, 10, 11].map(status), [0, busy, busy]);
+    assert_eq!([REMOVE_TAG, 10, 11].map(status), [SUCCESS, busy, busy]);
     assert_eq!(handle.failure(), None);
     assert!(is_removed(&handle, 2));
 }

@@ -2,8 +2,8 @@
 //! state machine on RocksDB), and stays marked as corrupted, in `log.damage`, until `set_repaired`
 //! is called.
 //!
-//! The tests use named in-memory disks. `crash(seed)` simulates a power loss, and `hard_state`
-//! takes a term, a vote and a commit index.
+//! The tests use named in-memory disks, on which `crash` simulates a power loss. Each `put` is one
+//! log entry and takes the next revision, as in etcd.
 
 use eraft_core::engine::{
     EngineHandle, ErrorCode, Options, ReadOutcome, delete_memory_disk, inject_bit_rot,
@@ -24,6 +24,7 @@ const ENTRIES: u64 = 40;
 /// cleanly or crashes.
 fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
     let handle = open(memory_options(name)).unwrap();
+    // A real node calls this before it first votes or acknowledges an entry.
     handle.mark_initialized().unwrap();
     let mut log = LogBuilder::default();
     for n in 1..=ENTRIES {
@@ -31,7 +32,10 @@ fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
         log.term = 1 + n / 9;
         let record = log.record(&[put(n, n)]);
         handle
-            .submit(&record, hard_state(log.term, 2, n - 1))
+            .submit(
+                &record,
+                hard_state(log.term, /* vote */ 2, /* commit */ n - 1),
+            )
             .unwrap();
         run_until_idle(&handle);
         if n == flushed {
@@ -43,14 +47,14 @@ fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
     }
     match shut_down_cleanly {
         true => close(handle),
-        false => handle.engine().crash(1).unwrap(),
+        false => handle.engine().crash(/* seed */ 1).unwrap(),
     }
 }
 
 fn repair_options(name: &str) -> Options {
     Options {
-        // As on a node with peers: record each start, so that they can detect a rolled-back
-        // directory.
+        // Records each start of the node. A repair needs peers, and a node with peers always has
+        // this option set.
         track_incarnations: true,
         repair: true,
         ..memory_options(name)
@@ -61,25 +65,26 @@ fn repair_options(name: &str) -> Options {
 fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
     let key = format!("key-{key:04}");
     let mut buffer = vec![0; 4096];
-    // 9 is an arbitrary request id. Requests and responses start with an 8-byte header of length
-    // and id.
-    let frame = frame(
-        9,
+    let request = frame(
+        /* request id */ 9,
         &encode_read_batch(&[key.as_bytes()], /* omit_values */ false),
     );
-    let bytes = match handle.read(GROUP, &frame, &mut buffer).unwrap() {
-        // Without an immediate response, wait for a queued one, which is (id, status, bytes).
+    let bytes = match handle.read(GROUP, &request, &mut buffer).unwrap() {
+        // No bytes were written to `buffer`: the key must be read from disk, so the response
+        // arrives later.
         ReadOutcome::Written(0) => {
             run_until_idle(handle);
-            take_responses(handle).remove(0).2
+            let (_request_id, _status, bytes) = take_responses(handle).remove(0);
+            bytes
         }
         outcome => {
             assert!(matches!(outcome, ReadOutcome::Written(_)));
+            // The response follows an 8-byte header that starts with its length.
             let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
             buffer[8..8 + length].to_vec()
         }
     };
-    let (_, mut entries) = decode_read_result(&bytes);
+    let (_revision, mut entries) = decode_read_result(&bytes);
     entries.remove(0).and_then(|entry| entry.value)
 }
 
@@ -122,7 +127,7 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
     for seed in 0..120 {
         let name = disk_name("repair");
         let flushed = [0, 12, 25, ENTRIES][seed as usize % 4];
-        write_entries(&name, flushed, seed % 3 > 0);
+        write_entries(&name, flushed, /* shut_down_cleanly */ seed % 3 > 0);
         let corrupted_at = inject_bit_rot(&name, seed).unwrap();
         let context = format!("seed {seed}: {corrupted_at}");
         assert_eq!(
@@ -136,9 +141,9 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         let corruption = first.log.damage.clone().expect("damaged");
         assert_eq!(first.applied.index, flushed, "{context}");
         assert!(corruption.highest_index <= ENTRIES, "{context}");
-        // `corruption` has the highest index and term found in the WAL, and the vote in that term.
-        // They are exact if intact data follows the corruption. Otherwise the log may have gone
-        // further.
+        // `highest_index` and `highest_term` are the highest that could still be read. In general
+        // they are lower bounds, because the damage may have hidden later entries. `is_exact` says
+        // that intact WAL data after the damage confirms them.
         if corruption.is_exact {
             assert_eq!(corruption.highest_index, ENTRIES, "{context}");
             assert_eq!(
@@ -178,7 +183,14 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
             ..LogBuilder::default()
         };
         handle
-            .submit(&[], hard_state(9, 0, second.log.hard_state.commit))
+            .submit(
+                &[],
+                hard_state(
+                    /* term */ 9,
+                    /* vote */ 0,
+                    second.log.hard_state.commit,
+                ),
+            )
             .unwrap();
         while log.index < ENTRIES + 2 {
             let key = log.index + 1;
@@ -206,14 +218,15 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
     assert!(store_ahead_cases > 20, "{store_ahead_cases}");
 }
 
-/// The replica must be able to create a snapshot without applying a new entry first: as leader, it
-/// may be unable to commit until a follower has that snapshot.
+/// With an empty log, a leader can catch up a follower only by sending a snapshot, and it may need
+/// that follower to commit. So the replica must be able to create a snapshot without applying a new
+/// entry first.
 #[test]
 fn a_completely_lost_log_restarts_at_the_last_applied_entry() {
     let mut empty_log_cases = 0;
     for seed in 0..60 {
         let name = disk_name("repair-empty");
-        write_entries(&name, ENTRIES, seed % 3 > 0);
+        write_entries(&name, ENTRIES, /* shut_down_cleanly */ seed % 3 > 0);
         let corrupted_at = inject_bit_rot(&name, seed).unwrap();
         let handle =
             open(repair_options(&name)).unwrap_or_else(|error| panic!("{corrupted_at}: {error}"));
@@ -264,7 +277,9 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
             };
             while log.index < to {
                 let record = log.record(&[put(log.index, term)]);
-                handle.submit(&record, hard_state(term, 2, 0)).unwrap();
+                handle
+                    .submit(&record, hard_state(term, /* vote */ 2, /* commit */ 0))
+                    .unwrap();
                 run_until_idle(&handle);
             }
         }
@@ -272,7 +287,7 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
         run_until_idle(&handle);
         handle.flush().unwrap();
         run_until_idle(&handle);
-        handle.engine().crash(1).unwrap();
+        handle.engine().crash(/* seed */ 1).unwrap();
         let corrupted_at = inject_bit_rot(&name, seed).unwrap();
         let handle =
             open(repair_options(&name)).unwrap_or_else(|error| panic!("{corrupted_at}: {error}"));
@@ -299,9 +314,10 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
 #[test]
 fn a_repair_works_with_background_threads() {
     let name = disk_name("repair-threads");
-    write_entries(&name, ENTRIES, true);
-    inject_bit_rot(&name, 3).unwrap();
+    write_entries(&name, ENTRIES, /* shut_down_cleanly */ true);
+    inject_bit_rot(&name, /* seed */ 3).unwrap();
     let options = Options {
+        // Runs background threads. In the other tests, `run_until_idle` does their work.
         stepped: false,
         ..repair_options(&name)
     };
@@ -322,7 +338,9 @@ fn a_repair_works_with_background_threads() {
 #[test]
 fn repair_mode_does_not_change_an_intact_directory() {
     let name = disk_name("repair-sound");
-    write_entries(&name, 12, true);
+    write_entries(
+        &name, /* flushed */ 12, /* shut_down_cleanly */ true,
+    );
     let handle = open(repair_options(&name)).unwrap();
     let group = verified_group_state(&handle);
     assert_eq!((group.log.last_index, &group.log.damage), (ENTRIES, &None));

@@ -1,9 +1,8 @@
 //! Restoring a backup into the data directory of a new cluster, and inspecting files without
 //! changing them.
 //!
-//! `name` is always the name of an in-memory disk. The second argument of `restore_data_dir` is the
-//! new Raft configuration, which the engine treats as opaque bytes. The bootstrap id is a hash of a
-//! cluster's name and initial members, and a digest is a checksum of a group's state.
+//! `name` is always the name of an in-memory disk. A *digest* is a checksum of a Raft group's
+//! state.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -20,6 +19,9 @@ use eraft_core::sys::{self, Fault, FileSystem, OpenMode};
 use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
+
+/// The Raft configuration of a restored cluster. The engine treats it as opaque bytes.
+const NEW_CONF: &[u8] = b"m";
 
 /// Applies ten entries in term 3: nine puts, and the registration of a client session.
 fn write_entries(handle: &EngineHandle) -> LogBuilder {
@@ -40,8 +42,7 @@ fn write_entries(handle: &EngineHandle) -> LogBuilder {
     log
 }
 
-/// Returns the bytes of a backup of `write_entries`. A backup is a snapshot file, which is read in
-/// parts.
+/// Returns a backup of the state that `write_entries` creates. A backup is a Raft snapshot file.
 fn backup() -> Vec<u8> {
     let name = disk_name("backup");
     let handle = open(memory_options(&name)).unwrap();
@@ -61,8 +62,9 @@ fn snapshot_rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut reader = Reader::open_single(&*memory_files(&name).unwrap(), &file).unwrap();
     let mut snapshot_rows = Vec::new();
     loop {
-        // The closure is a row validator that accepts every row.
-        let is_last_part = reader.verify_next(&mut |_| true).unwrap();
+        let is_last_part = reader
+            .verify_next(/* is_valid_row */ &mut |_| true)
+            .unwrap();
         let part = reader.rows().flatten();
         snapshot_rows.extend(part.map(|(key, value)| (key.to_vec(), value.to_vec())));
         if is_last_part {
@@ -74,6 +76,7 @@ fn snapshot_rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 fn restored_options(name: &str) -> Options {
     Options {
+        // Nodes form a cluster only if they have the same bootstrap id.
         bootstrap_id: Some([8; 16]),
         node_id: 3,
         ..memory_options(name)
@@ -98,7 +101,8 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     let bytes = backup();
     let name = disk_name("restored");
     let file = write_backup_file(&name, &bytes);
-    restore_data_dir(&file, b"new members".to_vec(), restored_options(&name)).unwrap();
+    let new_conf = b"new members".to_vec();
+    restore_data_dir(&file, new_conf, restored_options(&name)).unwrap();
     let handle = open(Options {
         // `entropy` seeds generated ids, and is new at each start.
         entropy: [5; 32],
@@ -108,8 +112,8 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     let identity = handle.identity().unwrap();
     // `uninitialized` means that the node has never voted or acknowledged an entry.
     assert_eq!((identity.node_id, identity.uninitialized), (3, true));
-    // A restore mixes the backup's id into the configured bootstrap id. Opening the directory
-    // undoes that before it compares the id with the options.
+    // The stored bootstrap id is derived from both the configured one and the backup, so that a
+    // restored node cannot form a cluster with nodes that started empty.
     assert_ne!(
         identity.bootstrap_id, [8; 16],
         "the bootstrap id differs from that of an empty cluster with the same options"
@@ -176,7 +180,8 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
         let mut bad = bytes.clone();
         bad[offset] ^= 0x20;
         let file = write_backup_file(&name, &bad);
-        let error = restore_data_dir(&file, Vec::new(), restored_options(&name)).unwrap_err();
+        let error =
+            restore_data_dir(&file, /* conf */ Vec::new(), restored_options(&name)).unwrap_err();
         assert_eq!(error.code, ErrorCode::DataDamaged, "byte {offset}");
         assert!(
             matches!(&error.cause, Some(Cause::SnapshotDamaged { file: damaged_file, .. }) if *damaged_file == file),
@@ -193,7 +198,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
         ..restored_options(&name)
     };
     assert_eq!(
-        restore_data_dir(&file, Vec::new(), without_bootstrap_id)
+        restore_data_dir(&file, /* conf */ Vec::new(), without_bootstrap_id)
             .unwrap_err()
             .code,
         ErrorCode::Config
@@ -203,12 +208,20 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
     // used.
     let code = |outcome: Result<(), eraft_core::engine::EngineError>| outcome.unwrap_err().code;
     assert_eq!(
-        code(restore_data_dir(&file, Vec::new(), restored_options(&name))),
+        code(restore_data_dir(
+            &file,
+            /* conf */ Vec::new(),
+            restored_options(&name)
+        )),
         ErrorCode::DataLocked
     );
     close(handle);
     assert_eq!(
-        code(restore_data_dir(&file, Vec::new(), restored_options(&name))),
+        code(restore_data_dir(
+            &file,
+            /* conf */ Vec::new(),
+            restored_options(&name)
+        )),
         ErrorCode::Config
     );
     assert_eq!(
@@ -226,7 +239,7 @@ fn restore_without_faults(bytes: &[u8]) -> (RangeInclusive<u64>, (u64, String)) 
     let name = disk_name("count");
     let file = write_backup_file(&name, bytes);
     let start = memory_files(&name).unwrap().operation_count();
-    restore_data_dir(&file, b"m".to_vec(), restored_options(&name)).unwrap();
+    restore_data_dir(&file, NEW_CONF.to_vec(), restored_options(&name)).unwrap();
     let end = memory_files(&name).unwrap().operation_count();
     let handle = open(restored_options(&name)).unwrap();
     let state = digest(&handle);
@@ -246,16 +259,16 @@ fn a_failed_restore_can_be_retried_without_cleanup() {
         let file = write_backup_file(&name, &bytes);
         let disk = memory_files(&name).unwrap();
         disk.fail_at(operation, Fault::Full);
-        let restore = || restore_data_dir(&file, b"m".to_vec(), restored_options(&name));
+        let restore = || restore_data_dir(&file, NEW_CONF.to_vec(), restored_options(&name));
         if let Err(error) = restore() {
             failed += 1;
             let retry = restore();
-            // The retry may fail only if the first attempt had already restored everything. In that
-            // case the marker file "restoring" is gone, and the identity file exists. `disk.id`
-            // serves as an existence check.
-            let complete = disk.id(Path::new("/data/restoring")).is_err();
+            // The retry may fail only if the first attempt had already restored everything. Then
+            // the marker file "restoring" is gone, and the identity file exists.
+            let exists = |path: &str| disk.id(Path::new(path)).is_ok();
+            let complete = !exists("/data/restoring") && exists("/data/identity");
             assert!(
-                retry.is_ok() || (complete && disk.id(Path::new("/data/identity")).is_ok()),
+                retry.is_ok() || complete,
                 "operation {operation} ({error}): {retry:?}"
             );
         }
@@ -278,9 +291,9 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
         memory_files(&name)
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);
-        let outcome = restore_data_dir(&file, b"m".to_vec(), restored_options(&name));
-        // Loses some unsynced writes. `operation` is reused as the seed that selects them.
-        crash_memory_disk(&name, operation).unwrap();
+        let outcome = restore_data_dir(&file, NEW_CONF.to_vec(), restored_options(&name));
+        // Loses a random subset of the unsynced writes.
+        crash_memory_disk(&name, /* seed */ operation).unwrap();
         let context = format!("operation {operation} ({outcome:?})");
         match open(restored_options(&name)) {
             Err(error) => {
@@ -302,7 +315,7 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
                 assert_eq!(digest(&handle), state, "{context}");
                 assert_eq!(
                     handle.recovered()[0].log.conf,
-                    Some((10, b"m".to_vec())),
+                    Some((10, NEW_CONF.to_vec())),
                     "{context}"
                 );
                 complete += 1;
@@ -335,7 +348,7 @@ fn read_all_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn inspect_reports_the_contents_without_changing_any_file() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    let handle = open(options(&data, None)).unwrap();
+    let handle = open(options(&data, /* memory disk */ None)).unwrap();
     let mut log = write_entries(&handle);
     handle.save_conf(GROUP, /* index */ 4, b"AB").unwrap();
     run_until_idle(&handle);
@@ -346,14 +359,15 @@ fn inspect_reports_the_contents_without_changing_any_file() {
     run_until_idle(&handle);
     handle.engine().close(/* flush */ false);
     let before = read_all_files(dir.path());
-    // The name has the group, index and term in hexadecimal. In the report, "4142" is the
-    // configuration "AB", and "chunks" are the parts that hold rows.
+    // The file name has the group, index and term in hexadecimal.
     let snapshot = data.join("snapshots/00000001-000000000000000a-0000000000000003.snap");
     let report = inspect_files(&snapshot).unwrap();
     for expected in [
         r#"{"kind":"snapshot","version":4,"#,
         r#""bootstrapId":"07070707070707070707070707070707","cluster":"","group":1,"index":10,"term":3,"time":1010,"revision":10,"nextRevision":11,"#,
+        // "4142" is "AB" in hexadecimal.
         r#""confIndex":4,"conf":"4142","#,
+        // Ten RocksDB rows in one block: nine keys and one session.
         r#""chunks":1,"rows":10,"#,
         r#""keys":9,"sessions":1,"#,
     ] {

@@ -1,10 +1,9 @@
 //! Snapshots are created in the background. Each holds the complete state at one log index, and the
 //! engine offers the newest one.
 //!
-//! A background request takes a *tag* as its last argument: an arbitrary number that identifies its
-//! response, for example in `expect_ok(&handle, tag)`. Status 0 means success. Snapshots are read
-//! in numbered *parts*. `snapshot_name` takes (group, index, term). `name` selects an in-memory
-//! disk. Unless `stepped` is false, the engine works only in `step` and `run_until_idle`.
+//! `name` selects an in-memory disk. Except in the last test, the engine has no threads and works
+//! only in `step` and `run_until_idle`. A background request carries a *tag*, an arbitrary number
+//! that identifies its response.
 
 use std::path::Path;
 
@@ -16,7 +15,13 @@ use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
 
+/// The multiplier of a linear congruential generator, whose output does not compress.
+const LCG_MULTIPLIER: u64 = 6_364_136_223_846_793_005;
+
 const SNAPSHOT_DIR: &str = "/data/snapshots";
+const STATUS_OK: u32 = 0;
+/// The id that `memory_options` gives the cluster.
+const BOOTSTRAP_ID: [u8; 16] = [7; 16];
 
 /// Returns options with WAL segments and frames that are big enough for large values.
 fn large_segment_options(name: &str) -> Options {
@@ -34,9 +39,7 @@ fn write_entry(handle: &EngineHandle, log: &mut LogBuilder, bytes: usize) {
     let mut state = n;
     let noise: Vec<u8> = (0..bytes)
         .map(|_| {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
+            state = state.wrapping_mul(LCG_MULTIPLIER).wrapping_add(1);
             (state >> 56) as u8
         })
         .collect();
@@ -63,11 +66,13 @@ fn verify_single_snapshot(fs: &MemoryFileSystem) -> (Header, Vec<u8>) {
         key,
         value,
     )| {
+        // Collects each RocksDB row, and accepts it as valid.
         rows.extend_from_slice(key);
         rows.extend_from_slice(value);
         true
     });
-    (found.unwrap().0, rows)
+    let (header, _summary) = found.unwrap();
+    (header, rows)
 }
 
 #[test]
@@ -84,12 +89,18 @@ fn a_snapshot_records_its_position_and_configuration() {
     let info = create_snapshot(&handle);
     assert_eq!((info.index, info.term, info.next_revision), (3, 1, 7));
     assert_eq!((info.conf_index, &info.conf[..]), (2, &b"two members"[..]));
-    assert_eq!(snapshot_files(&name), [snapshot_name((GROUP, 3, 1))]);
+    assert_eq!(
+        snapshot_files(&name),
+        [snapshot_name((
+            GROUP, /* index */ 3, /* term */ 1
+        ))]
+    );
     let (header, _) = verify_single_snapshot(&memory_files(&name).unwrap());
     assert_eq!(
         (header.bootstrap_id, header.group, header.revision),
-        ([7; 16], GROUP, 6)
+        (BOOTSTRAP_ID, GROUP, 6)
     );
+    // A snapshot file is read in *parts*: its header, its chunks of rows, and its trailer.
     assert_eq!(read_parts(&handle, &info).concat().len() as u64, info.bytes);
     // The snapshot is up to date, so no new one is created.
     assert_eq!(create_snapshot(&handle), info);
@@ -105,8 +116,9 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
         write_entry(&handle, &mut log, 100_000);
         write_entry(&other, &mut other_log, 100_000);
     }
-    handle.create_snapshot(GROUP, 5).unwrap();
+    handle.create_snapshot(GROUP, /* tag */ 5).unwrap();
     let mut concurrent_writes = 0;
+    // Runs until the response to `create_snapshot` is queued.
     while handle.poll().responses_bytes == 0 {
         concurrent_writes += 1;
         assert!(concurrent_writes < 500, "the snapshot never completed");
@@ -131,7 +143,7 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
     );
     run_until_idle(&handle);
     assert!(handle.applied(GROUP).unwrap() > 60);
-    assert!(expect_ok(&handle, 5).is_empty());
+    assert!(expect_ok(&handle, /* tag */ 5).is_empty());
     create_snapshot(&other);
     let (header, rows) = verify_single_snapshot(&memory_files(&name).unwrap());
     let (other_header, other_rows) = verify_single_snapshot(&memory_files(&idle_name).unwrap());
@@ -161,13 +173,17 @@ fn time_and_term_are_those_of_the_last_applied_record() {
     let info = create_snapshot(&handle);
     assert_eq!((info.index, info.term), (2, 5));
     close(handle);
-    // No entry is applied after the restart, so the term and time come from persisted state. The
-    // time is that of the replicated clock that decides expiry.
+    // Deletes the snapshot, so that it is created again after the restart. No entry is applied in
+    // between, so its term and time (the replicated clock that decides expiry) must come from
+    // persisted state.
     memory_files(&name)
         .unwrap()
-        .remove(&Path::new(SNAPSHOT_DIR).join(snapshot_name((GROUP, 2, 5))))
+        .remove(&Path::new(SNAPSHOT_DIR).join(snapshot_name((
+            GROUP, /* index */ 2, /* term */ 5,
+        ))))
         .unwrap();
     let reopened = open(Options {
+        // New random bytes, so that the next snapshot gets a different id.
         entropy: [4; 32],
         ..large_segment_options(&name)
     })
@@ -190,27 +206,41 @@ fn a_new_snapshot_replaces_the_old_one_unless_that_is_held() {
     write_entry(&handle, &mut log, 10);
     let second = create_snapshot(&handle);
     assert_eq!(snapshot_files(&name).len(), 2);
-    read_part(&handle, &first, 1);
+    read_part(&handle, &first, /* part */ 1);
     handle.release_snapshot(&first.id).unwrap();
     run_until_idle(&handle);
-    assert_eq!(snapshot_files(&name), [snapshot_name((GROUP, 2, 1))]);
-    handle.read_snapshot_part(&first.id, 1, 9).unwrap();
-    assert_eq!(expect_error(&handle, 9), ErrorCode::SnapshotLost);
+    assert_eq!(
+        snapshot_files(&name),
+        [snapshot_name((
+            GROUP, /* index */ 2, /* term */ 1
+        ))]
+    );
+    handle
+        .read_snapshot_part(&first.id, /* part */ 1, /* tag */ 9)
+        .unwrap();
+    assert_eq!(expect_error(&handle, /* tag */ 9), ErrorCode::SnapshotLost);
     assert!(!handle.hold_snapshot(&first.id).unwrap());
     write_entry(&handle, &mut log, 10);
     create_snapshot(&handle);
-    assert_eq!(snapshot_files(&name), [snapshot_name((GROUP, 3, 1))]);
-    handle.read_snapshot_part(&second.id, 1, 9).unwrap();
-    assert_eq!(expect_error(&handle, 9), ErrorCode::SnapshotLost);
+    assert_eq!(
+        snapshot_files(&name),
+        [snapshot_name((
+            GROUP, /* index */ 3, /* term */ 1
+        ))]
+    );
+    handle
+        .read_snapshot_part(&second.id, /* part */ 1, /* tag */ 9)
+        .unwrap();
+    assert_eq!(expect_error(&handle, /* tag */ 9), ErrorCode::SnapshotLost);
 }
 
 #[test]
 fn a_rejected_or_failed_creation_leaves_no_file() {
     let name = disk_name("refused");
     let handle = open(large_segment_options(&name)).unwrap();
-    handle.create_snapshot(GROUP, 1).unwrap();
+    handle.create_snapshot(GROUP, /* tag */ 1).unwrap();
     assert_eq!(
-        expect_error(&handle, 1),
+        expect_error(&handle, /* tag */ 1),
         ErrorCode::BadRequest,
         "nothing has been applied"
     );
@@ -218,10 +248,11 @@ fn a_rejected_or_failed_creation_leaves_no_file() {
     for _ in 0..20 {
         write_entry(&handle, &mut log, 100_000);
     }
-    handle.create_snapshot(GROUP, 2).unwrap();
+    handle.create_snapshot(GROUP, /* tag */ 2).unwrap();
     handle.step().unwrap();
-    handle.create_snapshot(GROUP, 3).unwrap();
+    handle.create_snapshot(GROUP, /* tag */ 3).unwrap();
     handle.step().unwrap();
+    // The second request is rejected, because the first is still running.
     let (tag, status, _) = take_responses(&handle)
         .pop()
         .expect("an immediate rejection");
@@ -230,22 +261,24 @@ fn a_rejected_or_failed_creation_leaves_no_file() {
         (3, u32::from(ErrorCode::Overloaded.wire_code()))
     );
     run_until_idle(&handle);
-    assert!(expect_ok(&handle, 2).is_empty());
+    assert!(expect_ok(&handle, /* tag */ 2).is_empty());
 
     write_entry(&handle, &mut log, 10);
     let fs = memory_files(&name).unwrap();
     fs.set_capacity(Some(fs.used_bytes() + 100_000));
-    handle.create_snapshot(GROUP, 4).unwrap();
-    assert_eq!(expect_error(&handle, 4), ErrorCode::DiskFull);
+    handle.create_snapshot(GROUP, /* tag */ 4).unwrap();
+    assert_eq!(expect_error(&handle, /* tag */ 4), ErrorCode::DiskFull);
     fs.set_capacity(None);
     assert_eq!(
         snapshot_files(&name),
-        [snapshot_name((GROUP, 20, 1))],
+        [snapshot_name((
+            GROUP, /* index */ 20, /* term */ 1
+        ))],
         "only the older snapshot remains"
     );
     // Fail each disk operation of the creation in turn, until it succeeds.
     for operation in 1..12 {
-        handle.create_snapshot(GROUP, 5).unwrap();
+        handle.create_snapshot(GROUP, /* tag */ 5).unwrap();
         fs.fail_at(fs.operation_count() + operation, Fault::Error);
         run_until_idle(&handle);
         let (_, status, _) = take_responses(&handle).pop().unwrap();
@@ -253,13 +286,15 @@ fn a_rejected_or_failed_creation_leaves_no_file() {
             handle.failure().is_none(),
             "a failed snapshot creation must not fail the engine"
         );
-        if status == 0 {
+        if status == STATUS_OK {
             assert!(operation > 5, "{operation}");
             break;
         }
         assert_eq!(
             snapshot_files(&name),
-            [snapshot_name((GROUP, 20, 1))],
+            [snapshot_name((
+                GROUP, /* index */ 20, /* term */ 1
+            ))],
             "{operation}"
         );
     }
@@ -280,16 +315,24 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
     // A `.tmp` file was being created, and is deleted. A `.part` file was being received, and is
     // kept so that the transfer can resume.
     for leftover in [
-        format!("{}.tmp", snapshot_name((GROUP, 9, 1))),
-        format!("{}.part", snapshot_name((GROUP, 8, 1))),
-        "mine.txt".to_owned(),
+        format!(
+            "{}.tmp",
+            snapshot_name((GROUP, /* index */ 9, /* term */ 1))
+        ),
+        format!(
+            "{}.part",
+            snapshot_name((GROUP, /* index */ 8, /* term */ 1))
+        ),
+        "mine.txt".to_owned(), // Not a file of the engine, so it is left alone.
     ] {
         fs.open(&Path::new(SNAPSHOT_DIR).join(leftover), OpenMode::Create)
             .unwrap();
     }
     // An empty file with the name of a complete snapshot is deleted too.
     fs.open(
-        &Path::new(SNAPSHOT_DIR).join(snapshot_name((GROUP, 7, 1))),
+        &Path::new(SNAPSHOT_DIR).join(snapshot_name((
+            GROUP, /* index */ 7, /* term */ 1,
+        ))),
         OpenMode::Create,
     )
     .unwrap();
@@ -301,8 +344,11 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
     assert_eq!(
         snapshot_files(&name),
         [
-            snapshot_name((GROUP, 2, 1)),
-            format!("{}.part", snapshot_name((GROUP, 8, 1))),
+            snapshot_name((GROUP, /* index */ 2, /* term */ 1)),
+            format!(
+                "{}.part",
+                snapshot_name((GROUP, /* index */ 8, /* term */ 1))
+            ),
             "mine.txt".to_owned()
         ]
     );
@@ -360,8 +406,10 @@ fn a_corrupted_snapshot_is_detected_on_read_and_discarded() {
     bytes[500] ^= 1;
     let file = fs.open(&path, OpenMode::Write).unwrap();
     sys::write_all_at(&*file, 0, &mut [std::io::IoSlice::new(&bytes)]).unwrap();
-    handle.read_snapshot_part(&info.id, 1, 7).unwrap();
-    let (status, message) = await_response(&handle, 7);
+    handle
+        .read_snapshot_part(&info.id, /* part */ 1, /* tag */ 7)
+        .unwrap();
+    let (status, message) = await_response(&handle, /* tag */ 7);
     assert_eq!(status, u32::from(ErrorCode::DataDamaged.wire_code()));
     let message = String::from_utf8(message).unwrap();
     assert!(message.contains(path.to_str().unwrap()), "{message}");
@@ -387,10 +435,12 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     .unwrap();
     let handle = EngineHandle::new(engine, Some(notify)).unwrap();
     let mut log = LogBuilder::default();
-    let mut seq = 0;
-    let persist_and_apply = |handle: &EngineHandle, seq: u64, index: u64| {
+    let mut wal_seq = 0;
+    let persist_and_apply = |handle: &EngineHandle, wal_seq: u64, index: u64| {
         handle.start_wal_write().unwrap();
-        wait_notified(handle, &notifications, || handle.poll().durable_seq >= seq);
+        wait_notified(handle, &notifications, || {
+            handle.poll().durable_seq >= wal_seq
+        });
         handle
             .apply(GROUP, index, /* want_results */ false)
             .unwrap();
@@ -399,32 +449,31 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
         });
     };
     for n in 0..300u64 {
-        seq = submit(
+        (wal_seq, _) = submit(
             &handle,
             &mut log,
             &[put(n, n).put(format!("large-{n}").as_bytes(), &[n as u8; 20_000])],
         )
-        .unwrap()
-        .0;
+        .unwrap();
         if n % 10 == 9 {
-            persist_and_apply(&handle, seq, log.index);
+            persist_and_apply(&handle, wal_seq, log.index);
         }
     }
-    persist_and_apply(&handle, seq, log.index);
-    handle.create_snapshot(GROUP, 3).unwrap();
+    persist_and_apply(&handle, wal_seq, log.index);
+    handle.create_snapshot(GROUP, /* tag */ 3).unwrap();
     while handle.poll().responses_bytes == 0 {
         let n = log.index;
-        seq = submit(&handle, &mut log, &[put(1, n)]).unwrap().0;
-        persist_and_apply(&handle, seq, log.index);
+        (wal_seq, _) = submit(&handle, &mut log, &[put(1, n)]).unwrap();
+        persist_and_apply(&handle, wal_seq, log.index);
     }
     let (tag, status, _) = take_responses(&handle).pop().unwrap();
-    assert_eq!((tag, status), (3, 0));
+    assert_eq!((tag, status), (3, STATUS_OK));
     let info = handle.latest_snapshot(GROUP).unwrap().unwrap();
     assert!(info.index >= 300 && info.part_count > 5);
     verify(
         &*memory_files(&name).unwrap(),
         &Path::new(SNAPSHOT_DIR).join(&snapshot_files(&name)[0]),
-        &mut |_| true,
+        /* is_valid_row */ &mut |_| true,
     )
     .unwrap();
     handle.engine().close(/* flush */ true);

@@ -1,7 +1,9 @@
-//! Shard splits in the storage engine: children (the groups that splits create) are reported, their
-//! logs are initialized, and no group is lost in a power failure. In `SplitScenario`, group 1
-//! (`GROUP`) splits off group 2 at key `h` and log index 7, and group 2 splits off group 3 at key
-//! `p` and log index 11. A child's log continues from that index.
+//! Shard splits in the storage engine. A split moves a Raft group's upper keys to a new group, the
+//! *child*, whose log continues from the index of the split entry. Children must be reported, their
+//! logs initialized, and no group lost in a power failure.
+//!
+//! `SplitScenario` is a fixed series of entries. Group 1 (`GROUP`) splits off group 2 at key `h`
+//! and index 7. Group 2 then splits off group 3 at key `p` and index 11.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,8 +22,9 @@ use crate::support::engines::*;
 use crate::support::snapshots::*;
 use crate::support::split_scenario::{LAST_INDEXES, SplitScenario, small_options};
 
-/// A vote that a replica of group 2 cast before it had any state. `vote` is a replica id, whose
-/// lower 32 bits are the node id.
+/// A vote in group 2, cast before this node has applied the split that creates the group. That
+/// happens when other nodes apply the split first and hold an election. `vote` is the candidate's
+/// replica id; its value is arbitrary.
 const VOTE: HardState = HardState {
     term: 9,
     vote: 5 << 32 | 1,
@@ -32,13 +35,17 @@ const VOTE: HardState = HardState {
 fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
     let name = disk_name("birth");
     let handle = open(small_options(&name)).unwrap();
-    handle.submit(&[], vec![(2, VOTE)]).unwrap();
+    handle
+        .submit(/* records */ &[], vec![(/* group */ 2, VOTE)])
+        .unwrap();
     assert!(
         handle.key_range_and_size(GROUP).unwrap().is_none()
             && handle.take_split_children().unwrap().is_empty()
     );
     let mut scenario = SplitScenario::new(/* flushes */ false);
+    // The last index of each group that the WAL has reported as durable.
     let mut acknowledged_indexes = BTreeMap::new();
+    // Each `advance` submits and applies one entry. The seventh is the split.
     for _ in 0..7 {
         assert_eq!(handle.poll().split_count, 0);
         assert!(
@@ -80,7 +87,7 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
         (VOTE.term, VOTE.vote),
         "the earlier vote is kept"
     );
-    let (range, _) = handle.key_range_and_size(2).unwrap().unwrap();
+    let (range, _size) = handle.key_range_and_size(2).unwrap().unwrap();
     assert_eq!((&range.start[..], &range.end[..]), (&b"h"[..], &b""[..]));
 
     scenario.run(&handle, &mut acknowledged_indexes).unwrap();
@@ -146,6 +153,7 @@ fn check_recovery(
         assert!(has_state, "{context}: {log:?}");
         voted |= log.group == 2 && log.hard_state.vote == VOTE.vote;
         if group.applied.index > 0 {
+            // The checksum of the state must equal the one seen earlier at the same index.
             scenario.check_digest(&handle, log.group).unwrap();
         }
     }
@@ -171,7 +179,9 @@ fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
     let run = |scenario: &mut SplitScenario, operation: Option<u64>| {
         let name = disk_name("split");
         let handle = open(small_options(&name)).unwrap();
-        handle.submit(&[], vec![(2, VOTE)]).unwrap();
+        handle
+            .submit(/* records */ &[], vec![(/* group */ 2, VOTE)])
+            .unwrap();
         handle.start_wal_write().unwrap();
         run_until_idle(&handle);
         let files = memory_files(&name).unwrap();
@@ -226,6 +236,7 @@ fn a_child_log_without_a_matching_split_is_rejected() {
     }
     close(handle);
     let fs = memory_files(&name).unwrap();
+    // Opens the WAL directly, without the engine. The option values do not matter here.
     let options = WalOptions {
         segment_bytes: 8 * 1024,
         segment_bytes_first: None,
@@ -241,9 +252,10 @@ fn a_child_log_without_a_matching_split_is_rejected() {
     };
     let dir = Path::new("/data/log");
     let (wal, _) = Wal::open(fs, dir, options, Arc::new(|| ())).unwrap();
-    // Gives group 2 a log that starts after index 5, although the split has not happened. The
-    // arguments are the group, index, term, time, next revision and configuration.
-    wal.rebase(2, 5, 1, 0, 1, None).unwrap();
+    // Gives group 2 a log that starts after index 5, although the split has not happened.
+    let (group, index, term, time, next_revision, conf) = (2, 5, 1, 0, 1, None);
+    wal.rebase(group, index, term, time, next_revision, conf)
+        .unwrap();
     wal.close().unwrap();
     drop(wal);
     assert_eq!(
@@ -264,10 +276,9 @@ fn snapshots_of_split_children_can_be_installed_on_another_node() {
         send_snapshot(&read_parts(&handle, &info), &info, &target);
         install_snapshot(&target, &info);
         assert_eq!(target.digest(group).unwrap(), handle.digest(group).unwrap());
-        assert_eq!(
-            target.key_range_and_size(group).unwrap().unwrap().0,
-            handle.key_range_and_size(group).unwrap().unwrap().0
-        );
+        let (target_range, _size) = target.key_range_and_size(group).unwrap().unwrap();
+        let (source_range, _size) = handle.key_range_and_size(group).unwrap().unwrap();
+        assert_eq!(target_range, source_range);
     }
     assert!(target.key_range_and_size(GROUP).unwrap().is_none());
     close(target);
@@ -299,14 +310,17 @@ fn a_split_is_written_as_soon_as_it_is_executed() {
         key: b"m".to_vec(),
         conf: Vec::new(),
     };
-    let second = log.raw_record(KIND_SPLIT, &split.encode(), /* count */ 0);
+    let second = log.raw_record(KIND_SPLIT, &split.encode(), /* command count */ 0);
     let third = log.record(&[put(2, 2)]);
     let seq = handle
-        .submit(&[first, second, third].concat(), Vec::new())
+        .submit(
+            &[first, second, third].concat(),
+            /* hard_states */ Vec::new(),
+        )
         .unwrap();
     handle.start_wal_write().unwrap();
     wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-    handle.execute(GROUP, 3).unwrap();
+    handle.execute(GROUP, /* up to index */ 3).unwrap();
     wait_notified(&handle, &notifications, || {
         handle.executed(GROUP).unwrap() == 3 && handle.poll().split_count == 1
     });
@@ -333,9 +347,11 @@ fn a_thousand_groups_are_recovered_on_open() {
             key: key.into(),
             conf: vec![1; 100],
         };
-        records.extend(log.raw_record(KIND_SPLIT, &split.encode(), /* count */ 0));
+        records.extend(log.raw_record(KIND_SPLIT, &split.encode(), /* command count */ 0));
     }
-    handle.submit(&records, Vec::new()).unwrap();
+    handle
+        .submit(&records, /* hard_states */ Vec::new())
+        .unwrap();
     run_until_idle(&handle);
     handle
         .apply(GROUP, log.index, /* want_results */ false)
@@ -349,6 +365,7 @@ fn a_thousand_groups_are_recovered_on_open() {
         handle.engine().close(flush);
         let handle = open(large()).unwrap();
         assert_eq!(handle.recovered().len(), GROUPS as usize);
+        // The highest group was split off first, by entry 2.
         assert_eq!(handle.applied(GROUPS).unwrap(), 2);
         handle.engine().close(/* flush */ true);
     }

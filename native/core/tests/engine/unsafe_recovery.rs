@@ -17,15 +17,17 @@ use crate::support::engines::*;
 use crate::support::install_fixtures;
 use crate::support::snapshots::{self, digest};
 
+/// Tells `options` not to use an in-memory disk.
+const REAL_DISK: Option<&str> = None;
+
 /// Recovery advances the revision by this much, so that it does not reuse revisions that the old
 /// cluster may have issued.
 const SKIPPED_REVISIONS: u64 = 1 << 32;
 
 /// Returns a node with one applied and flushed entry, followed by two entries that are not known to
-/// be committed. `put(1, 2)` sets `key-0001` to `value-2`, and the last entry is a compare-and-swap
-/// of key 2.
+/// be committed. The last entry is a compare-and-swap. `put(n, n)` sets `key-000n` to `value-n`.
 fn surviving_node(dir: &Path) -> EngineHandle {
-    let handle = open(options(dir, None)).unwrap();
+    let handle = open(options(dir, REAL_DISK)).unwrap();
     let mut log = LogBuilder {
         term: 3,
         ..LogBuilder::default()
@@ -44,8 +46,8 @@ fn surviving_node(dir: &Path) -> EngineHandle {
     run_until_idle(&handle);
     let key = b"key-0002";
     let swap = Batch::new()
-        .transact(2)
-        .revision_is(key, 2)
+        .transact(/* commands */ 2)
+        .revision_is(key, /* revision */ 2)
         .put(key, b"swapped");
     submit(&handle, &mut log, &[put(2, 2)]).unwrap();
     submit(&handle, &mut log, &[swap]).unwrap();
@@ -59,30 +61,31 @@ fn recover(handle: &EngineHandle, dir: &Path, snapshots: &[SnapshotId]) -> PathB
     let options = Options {
         // Other random bytes than the old directory had, so that the new one gets different ids.
         entropy: [9; 32],
-        ..options(dir, None)
+        ..options(dir, REAL_DISK)
     };
     recover_data_dir(handle.engine(), snapshots, b"alone".to_vec(), options).unwrap()
 }
 
-/// Reads a value. If it is in memory, `buffer` receives it after an 8-byte header that starts with
-/// the length. Otherwise the length is 0, and the response arrives later under the request's
-/// arbitrary tag, 9.
+/// Reads a value from memory or from disk.
 fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
+    const REQUEST_ID: u32 = 9;
     let mut buffer = vec![0; MIB];
     let batch = encode_read_batch(
         &[format!("key-{key:04}").as_bytes()],
         /* omit_values */ false,
     );
-    handle.read(GROUP, &frame(9, &batch), &mut buffer).unwrap();
+    handle
+        .read(GROUP, &frame(REQUEST_ID, &batch), &mut buffer)
+        .unwrap();
+    // An immediate response follows an 8-byte header that starts with its length.
     let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
     let response = match length {
-        0 => snapshots::expect_ok(handle, 9),
+        // The key must be read from disk, so the response arrives later.
+        0 => snapshots::expect_ok(handle, REQUEST_ID),
         _ => buffer[8..8 + length].to_vec(),
     };
-    decode_read_result(&response)
-        .1
-        .remove(0)
-        .and_then(|entry| entry.value)
+    let (_revision, mut entries) = decode_read_result(&response);
+    entries.remove(0).and_then(|entry| entry.value)
 }
 
 #[test]
@@ -90,11 +93,12 @@ fn recovery_applies_the_whole_log_and_preserves_the_old_data() {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("data");
     let handle = surviving_node(&dir);
-    let old = (digest(&handle), handle.identity().unwrap());
+    let old_digest = digest(&handle); // A checksum of the applied state.
+    let old_identity = handle.identity().unwrap();
     let old_data_dir = recover(&handle, &dir, &[]);
     close(handle);
 
-    let handle = open(options(&dir, None)).unwrap();
+    let handle = open(options(&dir, REAL_DISK)).unwrap();
     assert_eq!(read_value(&handle, 1), Some(b"value-1".to_vec()));
     assert_eq!(
         read_value(&handle, 2),
@@ -105,23 +109,24 @@ fn recovery_applies_the_whole_log_and_preserves_the_old_data() {
     // cluster with the old nodes. Its new directory id tells peers that this is another directory.
     let identity = handle.identity().unwrap();
     assert_eq!((identity.node_id, identity.uninitialized), (1, true));
-    assert_ne!(identity.bootstrap_id, old.1.bootstrap_id);
-    assert_ne!(identity.directory_id, old.1.directory_id);
+    assert_ne!(identity.bootstrap_id, old_identity.bootstrap_id);
+    assert_ne!(identity.directory_id, old_identity.directory_id);
     let group = handle.recovered()[0].clone();
     assert_eq!((group.log.compacted_index, group.log.last_index), (3, 3));
     assert_eq!(group.log.conf, Some((3, b"alone".to_vec())));
-    // The old cluster's random id is cleared.
+    // The old cluster's id is cleared, because the recovered node starts a new cluster.
     assert_eq!(group.applied.cluster_id, [0; 16]);
     assert_eq!(
         (group.applied.revision, group.log.next_revision),
         (SKIPPED_REVISIONS + 3, SKIPPED_REVISIONS + 4)
     );
-    // A second recovery does nothing while the recovered node is still uninitialized.
+    // Until the recovered node takes part in its new cluster, a repeated recovery does nothing.
     assert_eq!(recover(&handle, &dir, &[]), old_data_dir);
     close(handle);
 
-    let handle = open(options(&old_data_dir, None)).unwrap();
-    assert_eq!((digest(&handle), handle.identity().unwrap()), old);
+    let handle = open(options(&old_data_dir, REAL_DISK)).unwrap();
+    assert_eq!(digest(&handle), old_digest);
+    assert_eq!(handle.identity().unwrap(), old_identity);
     assert_eq!(handle.recovered()[0].log.last_index, 3);
 }
 
@@ -135,7 +140,8 @@ fn recovery_uses_a_received_snapshot() {
     let info = install_fixtures::transfer_snapshot(&leader, &handle);
     recover(&handle, &dir, &[info.id]);
     close(handle);
-    let handle = open(options(&dir, None)).unwrap();
+    let handle = open(options(&dir, REAL_DISK)).unwrap();
+    // Key 16 exists only in the leader's snapshot.
     assert_eq!(read_value(&handle, 16), Some(b"value-16".to_vec()));
     let log = &handle.recovered()[0].log;
     assert_eq!(
@@ -206,7 +212,7 @@ fn opening_completes_an_interrupted_directory_swap() {
         }
         let must_exist = Options {
             must_exist: true,
-            ..options(&dir, None)
+            ..options(&dir, REAL_DISK)
         };
         let handle = open(must_exist).unwrap();
         assert_eq!(
@@ -216,7 +222,7 @@ fn opening_completes_an_interrupted_directory_swap() {
         );
         assert!(handle.identity().unwrap().uninitialized);
         close(handle);
-        let old = open(options(&old_data_dir, None)).unwrap();
+        let old = open(options(&old_data_dir, REAL_DISK)).unwrap();
         assert_eq!(
             old.recovered()[0].log.last_index,
             3,
@@ -237,9 +243,9 @@ fn a_failed_recovery_leaves_no_files() {
     let invalid = Options {
         read_threads: 0,
         stepped: false,
-        ..options(&dir, None)
+        ..options(&dir, REAL_DISK)
     };
-    let outcome = recover_data_dir(handle.engine(), &[], Vec::new(), invalid);
+    let outcome = recover_data_dir(handle.engine(), &[], /* conf */ Vec::new(), invalid);
     assert_eq!(error_code(outcome), ErrorCode::Config);
     assert_eq!(std::fs::read_dir(&dir).unwrap().count(), before);
 }
@@ -251,6 +257,11 @@ fn recovery_does_not_overwrite_data_kept_by_an_earlier_recovery() {
     let handle = surviving_node(&dir);
     // The directory in which a recovery keeps the old data.
     std::fs::create_dir(dir.join("before-recovery")).unwrap();
-    let outcome = recover_data_dir(handle.engine(), &[], Vec::new(), options(&dir, None));
+    let outcome = recover_data_dir(
+        handle.engine(),
+        &[],
+        /* conf */ Vec::new(),
+        options(&dir, REAL_DISK),
+    );
     assert_eq!(error_code(outcome), ErrorCode::Config);
 }

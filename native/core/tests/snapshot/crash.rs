@@ -1,9 +1,8 @@
 //! Receives and installs a snapshot, with a fault at every file operation and with a crash between
 //! any two steps. The reopened engine must have either the whole old state or the whole new state.
 //!
-//! A *step* is one unit of the engine's background work. The last argument of a request is a *tag*,
-//! which its response repeats. The argument of `crash` is a seed that decides which unsynced writes
-//! are lost.
+//! The engine has no threads here. Each *step* performs one unit of its background work. States are
+//! compared by their *digest*: the applied index and a hash of the state.
 
 use eraft_core::engine::{
     EngineError, EngineHandle, Options, SnapshotInfo, crash_memory_disk, delete_memory_disk,
@@ -14,6 +13,11 @@ use eraft_core::sys::Fault;
 use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
+
+// A request carries an arbitrary tag, which its response repeats.
+const ANNOUNCE_TAG: u32 = 1;
+const PART_TAG: u32 = 2;
+const INSTALL_TAG: u32 = 3;
 
 /// A snapshot, in the parts in which it is transferred, and the sender's applied index and state
 /// hash.
@@ -36,14 +40,19 @@ fn build_snapshot(entries: u64, bytes: usize) -> SentSnapshot {
         term: 3,
         ..LogBuilder::default()
     };
+    // Opens a session and writes in it. `put_previous` returns the old value, so the session also
+    // has a stored reply.
     submit(&handle, &mut log, &[Batch::register()]).unwrap();
     submit(
         &handle,
         &mut log,
-        &[Batch::in_session(1, 1, 0).put_previous(b"of a session", b"x")],
+        &[
+            Batch::in_session(/* id */ 1, /* sequence */ 1, /* acked */ 0)
+                .put_previous(b"of a session", b"x"),
+        ],
     )
     .unwrap();
-    fill(&handle, &mut log, 500, entries, bytes);
+    fill(&handle, &mut log, /* first key */ 500, entries, bytes);
     let info = create_snapshot(&handle);
     let sent = SentSnapshot {
         parts: read_parts(&handle, &info),
@@ -71,12 +80,13 @@ fn small_options(name: &str) -> Options {
 /// own. The first registers a client session, and the first two are flushed.
 fn open_receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
     let handle = open(small_options(name))?;
+    // A real node calls this before it first votes or acknowledges an entry.
     handle.mark_initialized()?;
     let mut log = LogBuilder {
         term: 2,
         ..LogBuilder::default()
     };
-    handle.submit(&[], hard_state(3, 0, 0))?;
+    handle.submit(&[], hard_state(/* term */ 3, /* vote */ 0, /* commit */ 0))?;
     submit(&handle, &mut log, &[Batch::register()])?;
     submit(&handle, &mut log, &[put(2, 2)])?;
     run_until_idle(&handle);
@@ -95,30 +105,36 @@ fn open_receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineErro
 }
 
 fn receive(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
-    handle.receive_snapshot(GROUP, announcement(&sent.info), 1)?;
+    // The announcement describes the snapshot before its parts are sent.
+    handle.receive_snapshot(GROUP, announcement(&sent.info), ANNOUNCE_TAG)?;
     // Each response is the number of the next part to send.
-    let mut next = decode_u32(&try_await_response(handle, 1)?);
+    let mut next = decode_u32(&try_await_response(handle, ANNOUNCE_TAG)?);
     while next < sent.info.part_count {
-        handle.receive_part(GROUP, next, &sent.parts[next as usize], 2)?;
-        next = decode_u32(&try_await_response(handle, 2)?);
+        handle.receive_part(GROUP, next, &sent.parts[next as usize], PART_TAG)?;
+        next = decode_u32(&try_await_response(handle, PART_TAG)?);
     }
     Ok(())
 }
 
 fn install_sent(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
-    // The last two arguments are the Raft configuration and the tag.
-    handle.install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)?;
-    try_await_response(handle, 3).map(drop)
+    handle.install_snapshot(
+        GROUP,
+        sent.info.index,
+        sent.info.term,
+        /* conf */ None,
+        INSTALL_TAG,
+    )?;
+    try_await_response(handle, INSTALL_TAG).map(drop)
 }
 
 /// Reopens the engine after a crash and checks that it has the old state (`before`) or the new one.
-/// If it has the old one, repeats the installation. `acknowledged` says that the installation had
-/// reported success, so the state must be new.
+/// If it has the old one, repeats the installation. `must_be_installed` rules out the old state,
+/// for example because the installation had reported success.
 fn check_recovery(
     name: &str,
     sent: &SentSnapshot,
     before: &(u64, String),
-    acknowledged: bool,
+    must_be_installed: bool,
     context: &str,
 ) {
     let handle = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
@@ -129,7 +145,7 @@ fn check_recovery(
         .unwrap_or_default();
     let installed = handle.applied(GROUP).unwrap() >= sent.info.index;
     assert!(
-        installed || !acknowledged,
+        installed || !must_be_installed,
         "{context}: an acknowledged installation was undone"
     );
     if installed {
@@ -194,7 +210,7 @@ fn inject_fault_at_every_operation(sent: &SentSnapshot, fault: Fault) {
         memory_files(&name).unwrap().fail_at(operation, fault);
         let outcome = receive(&handle, sent).and_then(|()| install_sent(&handle, sent));
         // The process dies too, so unflushed state is lost.
-        handle.engine().crash(operation).unwrap();
+        handle.engine().crash(/* seed */ operation).unwrap();
         check_recovery(
             &name,
             sent,
@@ -208,44 +224,62 @@ fn inject_fault_at_every_operation(sent: &SentSnapshot, fault: Fault) {
 
 #[test]
 fn an_install_is_atomic_under_a_power_loss_at_any_operation() {
-    inject_fault_at_every_operation(&build_snapshot(12, 200), Fault::PowerLoss);
+    inject_fault_at_every_operation(
+        &build_snapshot(/* entries */ 12, /* bytes */ 200),
+        Fault::PowerLoss,
+    );
 }
 
 #[test]
 fn an_install_is_atomic_under_a_power_loss_after_a_partial_flush() {
     // The snapshot is larger than a memtable, so RocksDB flushes part of it during the install.
-    inject_fault_at_every_operation(&build_snapshot(10, 40_000), Fault::PowerLoss);
+    inject_fault_at_every_operation(
+        &build_snapshot(/* entries */ 10, /* bytes */ 40_000),
+        Fault::PowerLoss,
+    );
 }
 
 #[test]
 fn an_install_is_atomic_under_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(&build_snapshot(12, 200), Fault::Error);
+    inject_fault_at_every_operation(
+        &build_snapshot(/* entries */ 12, /* bytes */ 200),
+        Fault::Error,
+    );
 }
 
 #[test]
 fn an_install_is_atomic_under_a_full_disk_at_any_operation() {
-    inject_fault_at_every_operation(&build_snapshot(12, 200), Fault::Full);
+    inject_fault_at_every_operation(
+        &build_snapshot(/* entries */ 12, /* bytes */ 200),
+        Fault::Full,
+    );
 }
 
 #[test]
 fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
-    let sent = build_snapshot(30, 40_000);
+    let sent = build_snapshot(/* entries */ 30, /* bytes */ 40_000);
     let mut steps = 0;
     loop {
         let name = disk_name("steps");
         let (handle, before) = open_receiver(&name).unwrap();
         receive(&handle, &sent).unwrap();
         handle
-            .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
+            .install_snapshot(
+                GROUP,
+                sent.info.index,
+                sent.info.term,
+                /* conf */ None,
+                INSTALL_TAG,
+            )
             .unwrap();
         let has_more_steps = (0..steps).all(|_| handle.step().unwrap());
         let acknowledged = take_responses(&handle)
             .iter()
-            .any(|response| response.0 == 3);
+            .any(|(tag, _status, _bytes)| *tag == INSTALL_TAG);
         if steps % 2 == 0 {
-            handle.engine().crash(steps).unwrap();
+            handle.engine().crash(/* seed */ steps).unwrap();
         } else {
-            handle.engine().close(true); // Flushes the partly installed state.
+            handle.engine().close(/* flush */ true); // Flushes the partly installed state.
         }
         check_recovery(
             &name,
@@ -265,7 +299,7 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
 
 #[test]
 fn an_install_is_not_acknowledged_until_the_log_is_durable() {
-    let sent = build_snapshot(80, 50);
+    let sent = build_snapshot(/* entries */ 80, /* bytes */ 50);
     let name = disk_name("waits");
     let (handle, before) = open_receiver(&name).unwrap();
     receive(&handle, &sent).unwrap();
@@ -288,12 +322,18 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
         assert!(index < 60, "the disk never became full");
     }
     handle
-        .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
+        .install_snapshot(
+            GROUP,
+            sent.info.index,
+            sent.info.term,
+            /* conf */ None,
+            INSTALL_TAG,
+        )
         .unwrap();
     run_until_idle(&handle);
     assert_eq!(handle.failure(), None);
     assert_eq!(take_responses(&handle), []);
-    handle.engine().crash(7).unwrap();
+    handle.engine().crash(/* seed */ 7).unwrap();
     memory_files(&name).unwrap().set_capacity(None);
     let context = "the WAL is waiting for space";
     assert_eq!(
@@ -301,26 +341,34 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
         sent.digest,
         "{context}"
     );
-    // The install was not acknowledged, but startup has completed it. `true` requires the new
-    // state.
-    check_recovery(&name, &sent, &before, true, context);
+    // The install was not acknowledged, but startup has completed it, so the state must be new.
+    check_recovery(
+        &name, &sent, &before, /* must_be_installed */ true, context,
+    );
 }
 
 #[test]
 fn an_install_resumed_at_startup_survives_another_power_loss() {
-    let sent = build_snapshot(12, 200);
+    let sent = build_snapshot(/* entries */ 12, /* bytes */ 200);
     let crash_during_install = || {
         let name = disk_name("again");
         let (handle, before) = open_receiver(&name).unwrap();
         receive(&handle, &sent).unwrap();
         handle
-            .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
+            .install_snapshot(
+                GROUP,
+                sent.info.index,
+                sent.info.term,
+                /* conf */ None,
+                INSTALL_TAG,
+            )
             .unwrap();
-        // Runs until the new state is activated, which is before the installation has finished.
+        // Runs until the store has switched to the snapshot's state. The installation is then
+        // *activated*, but not yet finished.
         while digest(&handle) == before {
             handle.step().unwrap();
         }
-        handle.engine().crash(1).unwrap();
+        handle.engine().crash(/* seed */ 1).unwrap();
         (name, before)
     };
     let (name, _) = crash_during_install();
@@ -335,7 +383,7 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
         let opened = open(small_options(&name));
         if let Ok(handle) = opened {
             // The open succeeded, so the power failed during one of its last operations.
-            let _ = handle.engine().crash(operation);
+            let _ = handle.engine().crash(/* seed */ operation);
         } else {
             crash_memory_disk(&name, operation).unwrap();
         }
@@ -351,7 +399,7 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
             &name,
             &sent,
             &before,
-            true,
+            /* must_be_installed */ true,
             &format!("operation {operation}"),
         );
         delete_memory_disk(&name);

@@ -13,16 +13,19 @@ use crate::support::snapshots::*;
 
 #[test]
 fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
-    // Returns an engine with entries 1 to 9, and its snapshot at index 8. Each entry has a 200-byte
-    // value.
+    // Returns an engine with entries 1 to 9, and its snapshot at index 8.
     let open_with_snapshot = |name: &str| {
         let handle = open(memory_options(name)).unwrap();
         let mut log = LogBuilder::default();
-        fill(&handle, &mut log, 1, 8, 200);
+        fill(
+            &handle, &mut log, /* first key */ 1, /* entries */ 8, /* bytes */ 200,
+        );
         handle.flush().unwrap();
         run_until_idle(&handle);
         let first_snapshot = create_snapshot(&handle);
-        fill(&handle, &mut log, 9, 1, 200);
+        fill(
+            &handle, &mut log, /* first key */ 9, /* entries */ 1, /* bytes */ 200,
+        );
         (handle, first_snapshot)
     };
     // A run without faults finds the numbers of the file operations that create the second

@@ -7,7 +7,24 @@ use std::path::Path;
 use eraft_core::snapshot::{Header, Reader, SnapshotError, Summary, Writer, verify};
 use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
 
+/// The multiplier of a linear congruential generator, whose output does not compress.
+const LCG_MULTIPLIER: u64 = 6_364_136_223_846_793_005;
+
 const FILE: &str = "/s/a.snap";
+/// The row kind for data (3), and two zero bytes with which the keys of these tests start.
+const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
+
+// Byte offsets in a file that starts with `header(_)`.
+const VERSION_OFFSET: usize = 8;
+const HEADER_SIZE_OFFSET: usize = 12;
+const CONF_SIZE_OFFSET: usize = 120;
+const HEADER_CRC_OFFSET: usize = 136;
+const FIRST_CHUNK_OFFSET: usize = 144;
+
+const CHUNK_HEADER_BYTES: usize = 32;
+// Byte offsets in a chunk header.
+const UNCOMPRESSED_SIZE_OFFSET: usize = 16;
+const COMPRESSED_SIZE_OFFSET: usize = 20;
 
 fn disk() -> MemoryFileSystem {
     let fs = MemoryFileSystem::new();
@@ -15,11 +32,10 @@ fn disk() -> MemoryFileSystem {
     fs
 }
 
-/// Returns a header with arbitrary values. `conf` is the encoded Raft configuration, `start` and
-/// `end` are the key range, and `system` says that the rows are cluster metadata, not client data.
+/// Returns a header with arbitrary values.
 fn header(id: u8) -> Header {
     Header {
-        // A hash of the cluster's name and initial members. `cluster_id` is random.
+        // A cluster has two ids: one derived from its initial configuration, and a random one.
         bootstrap_id: [7; 16],
         cluster_id: [8; 16],
         group: 1,
@@ -30,26 +46,25 @@ fn header(id: u8) -> Header {
         // The last revision used. Revisions may have gaps, so the next one is stored too.
         revision: 500,
         next_revision: 501,
+        // The encoded Raft configuration, and the log index that it comes from.
         conf_index: 80,
         conf: b"members".to_vec(),
+        // The group's key range. An empty end is unbounded.
         start: b"b".to_vec(),
         end: Vec::new(),
+        // The rows are cluster metadata, not client data.
         system: true,
     }
 }
 
-/// Returns row `i`, with `filler` extra value bytes. The key starts with the row kind (3 is data),
-/// followed by the client's key, which here starts with two zero bytes. The value starts with a
-/// format version (1) and a u64 revision.
+/// Returns row `i`, with `filler` extra value bytes. The value starts with a format version (1) and
+/// a u64 revision.
 fn row(i: u64, filler: usize) -> (Vec<u8>, Vec<u8>) {
-    let key = [&[3, 0, 0][..], format!("key-{i:04}").as_bytes()].concat();
+    let key = [&DATA_KEY_PREFIX[..], format!("key-{i:04}").as_bytes()].concat();
     let mut value = vec![1, i as u8, 0, 0, 0, 0, 0, 0, 0];
-    // Pseudo-random bytes do not compress.
     let mut state = i + 1;
     value.extend((0..filler).map(|_| {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
+        state = state.wrapping_mul(LCG_MULTIPLIER).wrapping_add(1);
         (state >> 56) as u8
     }));
     (key, value)
@@ -96,7 +111,13 @@ fn assert_corrupted<T: std::fmt::Debug>(outcome: Result<T, SnapshotError>, conte
 #[test]
 fn a_written_snapshot_reads_back_unchanged() {
     let fs = disk();
-    write(&fs, &header(1), 0..25, 10, 100);
+    write(
+        &fs,
+        &header(1),
+        0..25,
+        /* rows_per_chunk */ 10,
+        /* filler */ 100,
+    );
     let mut rows = Vec::new();
     let (found, summary) = verify(&fs, Path::new(FILE), &mut |(key, value)| {
         rows.push((key.to_vec(), value.to_vec()));
@@ -135,16 +156,23 @@ fn a_snapshot_without_rows_is_valid() {
             ..header(1)
         },
         0..0,
-        1,
-        0,
+        /* rows_per_chunk */ 1,
+        /* filler */ 0,
     );
-    assert_eq!(check(&fs).unwrap().1, Summary::default());
+    let (_header, summary) = check(&fs).unwrap();
+    assert_eq!(summary, Summary::default());
 }
 
 #[test]
 fn the_bytes_match_the_format_specification() {
     let fs = disk();
-    let written = write(&fs, &header(9), 0..2, 10, 0);
+    let written = write(
+        &fs,
+        &header(9),
+        0..2,
+        /* rows_per_chunk */ 10,
+        /* filler */ 0,
+    );
     let u32s = |numbers: &[u32]| {
         numbers
             .iter()
@@ -167,7 +195,8 @@ fn the_bytes_match_the_format_specification() {
     header_bytes.extend(u64s(&[90, 4, 1234, 500, 501, 80]));
     // The length of `conf`. Then the length of `start` in the low bits, with `system` in bit 31.
     header_bytes.extend(u32s(&[7, 1 | 1 << 31]));
-    header_bytes.extend(b"membersb");
+    header_bytes.extend(b"members"); // `conf`
+    header_bytes.extend(b"b"); // `start`
     let header_crc = crc32c::crc32c(&header_bytes);
     header_bytes.extend(u32s(&[header_crc, 0]));
 
@@ -175,16 +204,19 @@ fn the_bytes_match_the_format_specification() {
     for i in 0..2u8 {
         // Key length, value length.
         uncompressed.extend(u32s(&[11, 9]));
-        uncompressed.extend([3, 0, 0]);
+        uncompressed.extend(DATA_KEY_PREFIX);
         uncompressed.extend(format!("key-{i:04}").as_bytes());
         uncompressed.extend([1, i, 0, 0, 0, 0, 0, 0, 0]);
     }
     assert_eq!(uncompressed.len(), 56);
-    // The compressed bytes depend on LZ4, so they and their length (at byte 20 of the 32-byte chunk
-    // header) are taken from the file. They are checked only by reading them back.
-    let compressed_len =
-        u32::from_le_bytes(written[header_bytes.len() + 20..][..4].try_into().unwrap()) as usize;
-    let chunk_end = header_bytes.len() + 32 + compressed_len.next_multiple_of(8);
+    // The compressed bytes depend on LZ4, so they and their length are taken from the file. They
+    // are checked only by reading them back.
+    let compressed_len = u32::from_le_bytes(
+        written[header_bytes.len() + COMPRESSED_SIZE_OFFSET..][..4]
+            .try_into()
+            .unwrap(),
+    ) as usize;
+    let chunk_end = header_bytes.len() + CHUNK_HEADER_BYTES + compressed_len.next_multiple_of(8);
     // Magic, chunk number, compression (1 is LZ4), rows, uncompressed length, compressed length,
     // zero.
     let mut chunk = [
@@ -192,7 +224,7 @@ fn the_bytes_match_the_format_specification() {
         u32s(&[0, 1, 2, 56, compressed_len as u32, 0]),
     ]
     .concat();
-    let body = &written[header_bytes.len() + 32..chunk_end];
+    let body = &written[header_bytes.len() + CHUNK_HEADER_BYTES..chunk_end];
     let chunk_crc = crc32c::crc32c(&[&chunk[..], body].concat());
     chunk.extend(u32s(&[chunk_crc]));
     chunk.extend(body);
@@ -200,6 +232,7 @@ fn the_bytes_match_the_format_specification() {
 
     // Magic, chunks, zero, rows, uncompressed bytes.
     let mut trailer = [b"eSNPTAIL".to_vec(), u32s(&[1, 0]), u64s(&[2, 56])].concat();
+    // A checksum of the other parts' checksums, and then the trailer's own.
     trailer.extend(u32s(&[crc32c::crc32c(&u32s(&[header_crc, chunk_crc]))]));
     trailer.extend(u32s(&[crc32c::crc32c(&trailer)]));
     assert_eq!(written, [header_bytes, chunk, trailer].concat());
@@ -215,7 +248,13 @@ fn the_bytes_match_the_format_specification() {
 #[test]
 fn a_flipped_bit_in_any_byte_is_detected() {
     let fs = disk();
-    let good = write(&fs, &header(1), 0..9, 3, 10);
+    let good = write(
+        &fs,
+        &header(1),
+        0..9,
+        /* rows_per_chunk */ 3,
+        /* filler */ 10,
+    );
     for i in 0..good.len() {
         for bit in [0x01, 0x80] {
             let mut bad = good.clone();
@@ -231,7 +270,13 @@ fn a_flipped_bit_in_any_byte_is_detected() {
 #[test]
 fn truncation_and_trailing_bytes_are_detected() {
     let fs = disk();
-    let good = write(&fs, &header(1), 0..9, 3, 10);
+    let good = write(
+        &fs,
+        &header(1),
+        0..9,
+        /* rows_per_chunk */ 3,
+        /* filler */ 10,
+    );
     for length in 0..good.len() {
         replace_file(&fs, &good[..length]);
         assert_corrupted(check(&fs), &format!("truncated to {length} bytes"));
@@ -256,8 +301,20 @@ fn missing_reordered_or_foreign_parts_are_detected() {
             })
             .collect::<Vec<_>>()
     };
-    let one = split_into_parts(&write(&fs, &header(1), 0..9, 3, 10));
-    let other = split_into_parts(&write(&fs, &header(2), 0..9, 3, 11));
+    let one = split_into_parts(&write(
+        &fs,
+        &header(1),
+        0..9,
+        /* rows_per_chunk */ 3,
+        /* filler */ 10,
+    ));
+    let other = split_into_parts(&write(
+        &fs,
+        &header(2),
+        0..9,
+        /* rows_per_chunk */ 3,
+        /* filler */ 11,
+    ));
     // Part 0 is the header, 1 to 3 are the chunks, and 4 is the trailer.
     let mut wrong = vec![
         vec![&one[0], &one[1], &one[3], &one[4]],
@@ -283,11 +340,16 @@ fn missing_reordered_or_foreign_parts_are_detected() {
 #[test]
 fn a_newer_version_is_not_reported_as_corruption() {
     let fs = disk();
-    let mut bytes = write(&fs, &header(1), 0..1, 1, 0);
-    // The format version is at byte 8, and this header's checksum at byte 136.
-    bytes[8] = 5;
-    let checksum = crc32c::crc32c(&bytes[..136]);
-    bytes[136..140].copy_from_slice(&checksum.to_le_bytes());
+    let mut bytes = write(
+        &fs,
+        &header(1),
+        0..1,
+        /* rows_per_chunk */ 1,
+        /* filler */ 0,
+    );
+    bytes[VERSION_OFFSET] = 5;
+    let checksum = crc32c::crc32c(&bytes[..HEADER_CRC_OFFSET]);
+    bytes[HEADER_CRC_OFFSET..HEADER_CRC_OFFSET + 4].copy_from_slice(&checksum.to_le_bytes());
     replace_file(&fs, &bytes);
     let found = check(&fs);
     assert!(
@@ -306,15 +368,24 @@ fn a_newer_version_is_not_reported_as_corruption() {
 #[test]
 fn an_out_of_range_length_is_rejected() {
     let fs = disk();
-    let good = write(&fs, &header(1), 0..3, 3, 10);
-    // Sets each length field to a huge value, and recomputes the header checksum at byte 136. The
-    // fields are the sizes of the header and of the configuration, and the uncompressed and
-    // compressed sizes of the first chunk, which starts at byte 144.
-    for i in [12, 120, 144 + 16, 144 + 20] {
+    let good = write(
+        &fs,
+        &header(1),
+        0..3,
+        /* rows_per_chunk */ 3,
+        /* filler */ 10,
+    );
+    // Sets each length field to a huge value, and recomputes the header checksum.
+    for i in [
+        HEADER_SIZE_OFFSET,
+        CONF_SIZE_OFFSET,
+        FIRST_CHUNK_OFFSET + UNCOMPRESSED_SIZE_OFFSET,
+        FIRST_CHUNK_OFFSET + COMPRESSED_SIZE_OFFSET,
+    ] {
         let mut bad = good.clone();
         bad[i..i + 4].copy_from_slice(&0xFFFF_FFF8u32.to_le_bytes());
-        let header_crc = crc32c::crc32c(&bad[..136]);
-        bad[136..140].copy_from_slice(&header_crc.to_le_bytes());
+        let header_crc = crc32c::crc32c(&bad[..HEADER_CRC_OFFSET]);
+        bad[HEADER_CRC_OFFSET..HEADER_CRC_OFFSET + 4].copy_from_slice(&header_crc.to_le_bytes());
         replace_file(&fs, &bad);
         assert_corrupted(check(&fs), &format!("length at {i}"));
     }
@@ -332,7 +403,13 @@ fn a_duplicate_key_or_an_invalid_row_is_rejected() {
     }
     writer.finish(&fs).unwrap();
     assert_corrupted(check(&fs), "a duplicate key");
-    write(&fs, &header(1), 0..3, 3, 10);
+    write(
+        &fs,
+        &header(1),
+        0..3,
+        /* rows_per_chunk */ 3,
+        /* filler */ 10,
+    );
     let outcome = verify(&fs, Path::new(FILE), &mut |(key, _)| key != row(1, 0).0);
     assert_corrupted(outcome, "a row that the callback rejects");
 }

@@ -1,8 +1,7 @@
 //! Receiving a Raft snapshot. The sender first sends an *announcement* (the snapshot's id, log
 //! position and size), and then the file in *parts*: the header, the chunks of rows, and the
 //! trailer. Each part is verified before it is written, an interrupted transfer resumes, and the
-//! file gets its final name only when it is complete. The closure `|_| true` in these tests is a
-//! row validator that accepts every row.
+//! file gets its final name only when it is complete.
 
 use std::path::Path;
 
@@ -11,6 +10,8 @@ use eraft_core::sys::{self, Fault, FileSystem, MemoryFileSystem};
 
 const FILE: &str = "/s/b.snap";
 const PARTIAL_FILE: &str = "/s/b.snap.part";
+/// Disk operations are numbered. Number 1 creates the directory, in `disk`.
+const FIRST_TRANSFER_OPERATION: u64 = 2;
 
 fn disk() -> MemoryFileSystem {
     let fs = MemoryFileSystem::new();
@@ -32,7 +33,7 @@ fn sample_snapshot(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
     let path = Path::new("/s/a.snap");
     let mut writer = Writer::begin(&fs, path, Path::new("/s/a.tmp"), &header).unwrap();
     for i in 0..rows {
-        // The key starts with the row kind; 3 is user data.
+        // A row is a RocksDB key-value pair. Its first byte is its kind, and 3 is user data.
         writer.add_row(&[&[3, 0, 0][..], &i.to_be_bytes()].concat(), &[id; 700]);
         writer.end_chunk().unwrap();
     }
@@ -59,7 +60,7 @@ fn begin(fs: &MemoryFileSystem, announcement: Announcement) -> Result<Receiver, 
         Path::new(FILE),
         Path::new(PARTIAL_FILE),
         announcement,
-        &mut |_| true,
+        /* is_valid_row */ &mut |_| true,
     )
 }
 
@@ -72,7 +73,12 @@ fn send(
 ) -> Result<(), SnapshotError> {
     while receiver.next_part() < until {
         let next = receiver.next_part();
-        receiver.receive_part(fs, next, &parts[next as usize], &mut |_| true)?;
+        receiver.receive_part(
+            fs,
+            next,
+            &parts[next as usize],
+            /* is_valid_row */ &mut |_| true,
+        )?;
     }
     Ok(())
 }
@@ -80,11 +86,11 @@ fn send(
 #[test]
 fn parts_received_in_order_form_the_file() {
     let fs = disk();
-    let (parts, announcement) = sample_snapshot(1, 5);
+    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
     let mut receiver = begin(&fs, announcement).unwrap();
-    send(&fs, &mut receiver, &parts, 6).unwrap();
+    send(&fs, &mut receiver, &parts, /* until */ 6).unwrap();
     assert!(!receiver.is_done() && fs.list(Path::new("/s")).unwrap() == ["b.snap.part"]);
-    send(&fs, &mut receiver, &parts, 7).unwrap();
+    send(&fs, &mut receiver, &parts, /* until */ 7).unwrap();
     assert!(receiver.is_done());
     assert_eq!(fs.list(Path::new("/s")).unwrap(), ["b.snap"]);
     assert_eq!(
@@ -96,15 +102,16 @@ fn parts_received_in_order_form_the_file() {
 #[test]
 fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
     let fs = disk();
-    let (parts, announcement) = sample_snapshot(1, 5);
-    let (other_parts, _) = sample_snapshot(2, 5);
+    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
+    let (other_parts, _) = sample_snapshot(/* id */ 2, /* rows */ 5);
     let mut receiver = begin(&fs, announcement).unwrap();
     let assert_rejected = |receiver: &mut Receiver, number: u32, part: &[u8]| {
         let before = (
             receiver.next_part(),
             sys::read_file(&fs, Path::new(PARTIAL_FILE)).unwrap(),
         );
-        let outcome = receiver.receive_part(&fs, number, part, &mut |_| true);
+        let outcome =
+            receiver.receive_part(&fs, number, part, /* is_valid_row */ &mut |_| true);
         assert!(
             matches!(
                 outcome,
@@ -144,7 +151,8 @@ fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
     }
     send(&fs, &mut receiver, &parts, parts.len() as u32).unwrap();
     assert!(receiver.is_done());
-    let after_done = receiver.receive_part(&fs, 7, &parts[6], &mut |_| true);
+    let after_done =
+        receiver.receive_part(&fs, 7, &parts[6], /* is_valid_row */ &mut |_| true);
     assert!(
         matches!(after_done, Err(SnapshotError::Rejected { .. })),
         "{after_done:?}"
@@ -154,10 +162,10 @@ fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
 #[test]
 fn a_part_with_an_invalid_row_is_rejected() {
     let fs = disk();
-    let (parts, announcement) = sample_snapshot(1, 1);
+    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 1);
     let mut receiver = begin(&fs, announcement).unwrap();
-    send(&fs, &mut receiver, &parts, 1).unwrap();
-    let outcome = receiver.receive_part(&fs, 1, &parts[1], &mut |_| false);
+    send(&fs, &mut receiver, &parts, /* until */ 1).unwrap();
+    let outcome = receiver.receive_part(&fs, 1, &parts[1], /* is_valid_row */ &mut |_| false);
     assert!(
         matches!(outcome, Err(SnapshotError::Damaged { .. })),
         "{outcome:?}"
@@ -166,7 +174,7 @@ fn a_part_with_an_invalid_row_is_rejected() {
 
 #[test]
 fn an_invalid_or_mismatching_announcement_is_rejected() {
-    let (parts, good) = sample_snapshot(1, 3);
+    let (parts, good) = sample_snapshot(/* id */ 1, /* rows */ 3);
     for bad in [
         Announcement {
             part_count: 1,
@@ -217,7 +225,7 @@ fn an_invalid_or_mismatching_announcement_is_rejected() {
 
 #[test]
 fn a_transfer_resumes_after_the_parts_already_stored() {
-    let (parts, announcement) = sample_snapshot(1, 5);
+    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
     for kept in 0..parts.len() as u32 {
         let fs = disk();
         let mut receiver = begin(&fs, announcement).unwrap();
@@ -226,17 +234,17 @@ fn a_transfer_resumes_after_the_parts_already_stored() {
         let mut resumed = begin(&fs, announcement).unwrap();
         assert_eq!(resumed.next_part(), kept);
         send(&fs, &mut resumed, &parts, announcement.part_count).unwrap();
-        verify(&fs, Path::new(FILE), &mut |_| true).unwrap();
+        verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true).unwrap();
     }
 }
 
 #[test]
 fn a_partial_file_of_another_snapshot_is_discarded() {
     let fs = disk();
-    let (parts, announcement) = sample_snapshot(1, 5);
-    let (other_parts, other) = sample_snapshot(2, 5);
+    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
+    let (other_parts, other) = sample_snapshot(/* id */ 2, /* rows */ 5);
     let mut receiver = begin(&fs, announcement).unwrap();
-    send(&fs, &mut receiver, &parts, 4).unwrap();
+    send(&fs, &mut receiver, &parts, /* until */ 4).unwrap();
     let mut second = begin(&fs, other).unwrap();
     assert_eq!(second.next_part(), 0);
     send(&fs, &mut second, &other_parts, other.part_count).unwrap();
@@ -247,9 +255,9 @@ fn a_partial_file_of_another_snapshot_is_discarded() {
 }
 
 /// Receives a whole snapshot, with one restart of the receiver. After an error, a new call resumes
-/// the transfer. Its disk operations start at number 2, because `disk` performs the first.
+/// the transfer.
 fn receive_with_restart(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
-    let (parts, announcement) = sample_snapshot(1, 4);
+    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 4);
     for until in [3, announcement.part_count] {
         let mut receiver = begin(fs, announcement)?;
         if receiver.is_done() {
@@ -264,23 +272,23 @@ fn receive_with_restart(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
 fn a_transfer_resumes_after_a_power_loss_at_any_operation() {
     let counting_disk = disk();
     receive_with_restart(&counting_disk).unwrap();
-    for operation in 2..=counting_disk.operation_count() {
+    for operation in FIRST_TRANSFER_OPERATION..=counting_disk.operation_count() {
         for seed in 0..6 {
             let fs = disk();
             fs.fail_at(operation, Fault::PowerLoss);
             // Fails, unless the power was lost at the last operation.
             let _ = receive_with_restart(&fs);
-            let fs = fs.crash(operation * 100 + seed);
+            let fs = fs.crash(/* seed */ operation * 100 + seed);
             let names = fs.list(Path::new("/s")).unwrap();
             if names.contains(&"b.snap".to_owned()) {
-                verify(&fs, Path::new(FILE), &mut |_| true)
+                verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true)
                     .unwrap_or_else(|e| panic!("operation {operation}, seed {seed}: {e}"));
             }
             receive_with_restart(&fs)
                 .unwrap_or_else(|e| panic!("operation {operation}, seed {seed}: {e}"));
             // The completed file survives another crash.
             let fs = fs.crash(seed);
-            verify(&fs, Path::new(FILE), &mut |_| true)
+            verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true)
                 .unwrap_or_else(|e| panic!("{operation}, {seed}: {e}"));
         }
     }
@@ -290,13 +298,12 @@ fn a_transfer_resumes_after_a_power_loss_at_any_operation() {
 fn data_from_a_failed_sync_is_not_trusted_on_resume() {
     let counting_disk = disk();
     receive_with_restart(&counting_disk).unwrap();
-    for operation in 2..=counting_disk.operation_count() {
+    for operation in FIRST_TRANSFER_OPERATION..=counting_disk.operation_count() {
         for extra_operations in 0..8 {
             let fs = disk();
             for _ in 0..extra_operations {
-                // Each `list` advances the operation counter. The counter seeds the random choice
-                // of what a failed sync loses, so each value of `extra_operations` is another
-                // chance to lose data.
+                // The disk's operation count seeds the choice of what a failed sync loses. These
+                // otherwise useless calls vary that seed.
                 fs.list(Path::new("/s")).unwrap();
             }
             fs.fail_at(operation + extra_operations, Fault::Error);
@@ -305,8 +312,8 @@ fn data_from_a_failed_sync_is_not_trusted_on_resume() {
             }
             let context = format!("operation {operation}, chance {extra_operations}");
             receive_with_restart(&fs).unwrap_or_else(|e| panic!("{context}: {e}"));
-            let fs = fs.crash(operation);
-            verify(&fs, Path::new(FILE), &mut |_| true)
+            let fs = fs.crash(/* seed */ operation);
+            verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true)
                 .unwrap_or_else(|e| panic!("{context}: {e}"));
         }
     }
@@ -315,7 +322,7 @@ fn data_from_a_failed_sync_is_not_trusted_on_resume() {
 #[test]
 fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
     let fs = disk();
-    let (parts, announcement) = sample_snapshot(1, 5);
+    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
     let mut receiver = begin(&fs, announcement).unwrap();
     fs.set_capacity(Some(300));
     let sent = send(&fs, &mut receiver, &parts, announcement.part_count);
@@ -330,5 +337,5 @@ fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
         "the parts already received are kept"
     );
     send(&fs, &mut receiver, &parts, announcement.part_count).unwrap();
-    verify(&fs, Path::new(FILE), &mut |_| true).unwrap();
+    verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true).unwrap();
 }

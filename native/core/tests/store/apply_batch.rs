@@ -1,9 +1,9 @@
-//! Tests how the store applies records. A *record* is a Raft log entry, and holds client command
-//! batches (`Batch`). The records that are written to RocksDB together form an *apply batch*, which
-//! is atomic and ordered. A record with a wrong index, term, group or kind fails the apply batch,
-//! but a malformed payload does not. Each command takes one revision. `transact(n)` makes the next
-//! n commands one transaction. `Batch::in_session` takes a session id, a sequence number and the
-//! last acknowledged sequence number.
+//! Tests how the store applies records. A *record* is a Raft log entry, and holds client requests
+//! (`Batch`), which are lists of commands. Each command takes one revision.
+//!
+//! The records that are written to RocksDB together form an *apply batch*, which is atomic and
+//! ordered. A record with a wrong index, term, group or kind fails the apply batch, but a malformed
+//! payload does not.
 
 use eraft_core::record::{self, Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP};
 use eraft_core::store::{ApplyMode, StoreError};
@@ -16,9 +16,11 @@ use crate::support::stores::{TestStore, WITH_RESULTS, WITHOUT_RESULTS};
 #[test]
 fn noop_and_configuration_records_advance_the_applied_index() {
     let mut db = TestStore::new();
-    let noop = db.log.raw_record(KIND_NOOP, &[], 0);
+    let noop = db.log.raw_record(KIND_NOOP, &[], /* command count */ 0);
     let commands = db.log.record(&[Batch::new().put(b"k", b"v")]);
-    let conf = db.log.raw_record(KIND_CONF, b"members", 0);
+    let conf = db
+        .log
+        .raw_record(KIND_CONF, b"members", /* command count */ 0);
     db.records = vec![noop, commands, conf];
     let replies: Vec<_> = db
         .apply_from(0)
@@ -63,23 +65,24 @@ fn commands_see_earlier_writes_of_the_same_apply_batch() {
         ]),
         db.log.record(&[
             Batch::new()
-                .transact(2)
+                .transact(/* commands */ 2)
                 .value_is(b"n", b"20")
                 .increment(b"n", 5),
             Batch::new().put_previous(b"n", b"x"),
         ]),
     ];
-    // `found[r].1[b]` is the reply to batch b of record r. The first two results are the counter's
-    // new value and the length after the append.
     let found = db.apply_from(0);
+    let (_index, first_record_replies) = &found[0];
+    let (_index, second_record_replies) = &found[1];
+    // The counter's new value, and the length after the append.
     assert_eq!(
-        found[0].1[1].results,
+        first_record_replies[1].results,
         [CommandResult::number(2), CommandResult::number(2)]
     );
-    assert_eq!(found[1].1[0].results, [CommandResult::default()]);
+    assert_eq!(second_record_replies[0].results, [CommandResult::default()]);
     assert_eq!(
-        found[1].1[1].results[0].entry,
-        batches::Entry::some(4, b"25")
+        second_record_replies[1].results[0].entry,
+        batches::Entry::some(/* revision */ 4, b"25")
     );
     assert_eq!(db.get(b"n"), Some((5, b"x".to_vec())));
 }
@@ -89,15 +92,16 @@ fn commands_see_earlier_writes_of_the_same_apply_batch() {
 #[test]
 fn an_apply_batch_is_atomic() {
     let mut db = TestStore::new();
+    // Opens a client session, which deduplicates requests. Its id is the revision of this command.
     let id = db.apply_one(Batch::register()).first_revision;
     let good = db.log.record(&[
-        Batch::in_session(id, 1, 0).increment(b"n", 1),
+        Batch::in_session(id, /* sequence */ 1, /* acked */ 0).increment(b"n", 1),
         Batch::register(),
     ]);
     let before = db.applied();
     let mut log = db.log;
     // 99 is an unknown record kind.
-    let bad = log.raw_record(99, b"", 0);
+    let bad = log.raw_record(99, b"", /* command count */ 0);
     let mut out = b"kept".to_vec();
     let bytes = [&good[..], &bad].concat();
     let error = db
@@ -117,7 +121,8 @@ fn an_apply_batch_is_atomic() {
     db.store()
         .apply(GROUP, &mut parse_records(&good), WITH_RESULTS, &mut out)
         .unwrap();
-    assert_eq!(decode_replies(&out)[0].1[0].last_sequence, 1);
+    let (_index, replies) = decode_replies(&out).remove(0);
+    assert_eq!(replies[0].last_sequence, 1);
     assert_eq!(db.store().status().sessions, Some(2));
 }
 
@@ -196,13 +201,16 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     let mut unknown = single.to_vec();
     push_batches(
         &mut unknown,
-        &[Batch::new().command(/* unknown kind */ 99, 0, 0, b"k", b"", 0)],
+        &[Batch::new().command(
+            /* unknown kind */ 99, /* flags */ 0, /* parts */ 0, b"k", b"",
+            /* number */ 0,
+        )],
     );
     unknown.extend_from_slice(single);
     // Each case has a name, the header's (first revision, command count), the payload, the expected
     // number of replies and the expected last revision. Only the first case is well-formed.
     let cases = [
-        ("sound", (2, 2), &payload[..], 2, 3),
+        ("well-formed", (2, 2), &payload[..], 2, 3),
         ("a repeated revision", (1, 2), &payload, 2, 3),
         ("a skipped revision", (7, 2), &payload, 2, 8),
         ("an overflowing revision", (u64::MAX, 2), &payload, 2, 3),
@@ -221,6 +229,8 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
         ("nothing", (2, 1), &[], 0, 2),
     ];
     for (name, (first_revision, count), payload, reply_count, revision) in cases {
+        // A digest is a checksum of the state. Only the replica that answers the client computes
+        // results, and that must not affect it.
         let mut digests = Vec::new();
         for mode in [WITHOUT_RESULTS, WITH_RESULTS] {
             let mut db = TestStore::new();
@@ -242,13 +252,15 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
             let applied = applied.unwrap();
             assert_eq!((applied.index, applied.revision), (2, revision), "{name}");
             if mode.wants_results {
-                assert_eq!(decode_replies(&out)[0].1.len(), reply_count, "{name}");
+                let (_index, replies) = decode_replies(&out).remove(0);
+                assert_eq!(replies.len(), reply_count, "{name}");
             }
             assert_eq!(db.entries().len(), reply_count, "{name}");
             // Later revisions continue from the store's revision, whatever the next record's header
             // says.
             db.log.index = 2;
-            let next = db.apply_one(Batch::in_session(id, 1, 0).put(b"m", b"x"));
+            let next = db
+                .apply_one(Batch::in_session(id, /* sequence */ 1, /* acked */ 0).put(b"m", b"x"));
             assert_eq!(next.first_revision, revision + 1, "{name}");
             db.store().flush().unwrap();
             db.reopen();
@@ -267,7 +279,10 @@ fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
     let filler = |batch: Batch, n: u32| batch.put(&n.to_be_bytes(), &[b'x'; 500]);
     db.apply_one(
         (0..1000)
-            .fold(Batch::in_session(id, 1, 0), filler)
+            .fold(
+                Batch::in_session(id, /* sequence */ 1, /* acked */ 0),
+                filler,
+            )
             .put(b"n", b"1"),
     );
     db.store().flush().unwrap();
@@ -278,11 +293,11 @@ fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
         no_slowdown: true,
     };
     for batch in [
-        Batch::in_session(id, 2, 0)
+        Batch::in_session(id, /* sequence */ 2, /* acked */ 0)
             .put(b"x", b"y")
             .increment(b"n", 1),
         Batch::new().put_previous(b"n", b"y"),
-        Batch::new().transact(1).exists(b"n"),
+        Batch::new().transact(/* commands */ 1).exists(b"n"),
         Batch::new().delete_range(b"", b"", /* no limit */ -1, /* from_end */ false),
     ] {
         let mut log = db.log;
@@ -297,7 +312,7 @@ fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
     }
     let record = db
         .log
-        .record(&[Batch::in_session(id, 2, 0).put(b"x", b"y")]);
+        .record(&[Batch::in_session(id, /* sequence */ 2, /* acked */ 0).put(b"x", b"y")]);
     assert!(
         db.store()
             .apply(GROUP, &mut parse_records(&record), mode, &mut Vec::new())
@@ -338,7 +353,7 @@ fn the_last_write_of_a_key_wins() {
     assert_eq!(db.entries(), model);
 }
 
-/// Returns the (key, revision, value) entries that a batch of puts (kind 1) and deletes must leave
+/// Returns the (key, revision, value) entries that a batch of puts and deletes must leave
 /// in an empty store.
 fn expected_entries(batch: &Batch) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
     let mut entries = std::collections::BTreeMap::new();
@@ -348,7 +363,9 @@ fn expected_entries(batch: &Batch) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
         let (value, remaining) = remaining.split_at(header.value_length() as usize);
         data = remaining;
         match header.kind() {
-            1 => entries.insert(key.to_vec(), (revision as u64 + 1, value.to_vec())),
+            eraft_core::command::kind::PUT => {
+                entries.insert(key.to_vec(), (revision as u64 + 1, value.to_vec()))
+            }
             _ => entries.remove(key),
         };
     }
@@ -367,9 +384,14 @@ fn the_state_does_not_depend_on_apply_batch_boundaries() {
                 Batch::new()
                     .append(&[n % 7], &[b'a' + n % 20])
                     .increment(b"n", 1)
-                    .delete_range(&[n % 5], &[n % 5 + 1], -1, false),
+                    .delete_range(
+                        &[n % 5],
+                        &[n % 5 + 1],
+                        /* no limit */ -1,
+                        /* from_end */ false,
+                    ),
                 Batch::new()
-                    .transact(3)
+                    .transact(/* commands */ 3)
                     .exists(&[n % 7])
                     .append(&[n % 7], b"t")
                     .increment(&[n % 7], 1),

@@ -1,7 +1,6 @@
 //! A group's change log, the recent changes from which watches are served: its contents, its
 //! retention, and that a gap is always reported. A *cursor* is a watcher's byte position in that
-//! log. The last argument of `next_page` is a page size in bytes, and 0 gives the changes of one
-//! command.
+//! log.
 
 use eraft_core::command::kind;
 use eraft_core::command::limits::CHANGE_LOG_RETENTION_MS;
@@ -12,7 +11,10 @@ use crate::support::batches::{Batch, GROUP};
 use crate::support::shards::ShardedStore;
 use crate::support::time_and_watch::Watcher;
 
+// Page sizes in bytes, for `next_page`.
 const MIB: u32 = 1 << 20;
+/// A page holds the changes of at least one command, even if they exceed its size.
+const ONE_COMMAND: u32 = 0;
 
 /// Makes the group record its changes for the next `CHANGE_LOG_RETENTION_MS`, and returns a watcher
 /// at the end of the change log. The key only selects the shard.
@@ -29,7 +31,7 @@ fn row_count(shards: &ShardedStore) -> usize {
     let mut count = 0;
     let mut count_row = |_: &[u8], _: &[u8]| {
         count += 1;
-        false // Do not pause.
+        false // `true` would pause the iteration.
     };
     shards
         .store()
@@ -68,10 +70,10 @@ fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
         batch.delete_range(b"b", b"", /* no limit */ -1, /* from_end */ false),
     );
     shards.split(GROUP, /* child_id */ 2, b"m");
-    shards.apply_one(2, Batch::new().put(b"z", b"1"));
+    shards.apply_one(/* group */ 2, Batch::new().put(b"z", b"1"));
     let pages = [0; 6].map(|_| {
         watcher
-            .next_page(shards.store(), GROUP, 0)
+            .next_page(shards.store(), GROUP, ONE_COMMAND)
             .unwrap()
             .join(", ")
     });
@@ -87,13 +89,15 @@ fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
         ]
     );
     assert_eq!(
-        Watcher::default().next_page(shards.store(), 2, 0).unwrap(),
+        Watcher::default()
+            .next_page(shards.store(), /* group */ 2, ONE_COMMAND)
+            .unwrap(),
         ["put z=1"]
     );
     // No change starts at this position.
     watcher.position = 1;
     assert_eq!(
-        watcher.next_page(shards.store(), GROUP, 0),
+        watcher.next_page(shards.store(), GROUP, ONE_COMMAND),
         Err(HistoryLost)
     );
 }
@@ -109,7 +113,9 @@ fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
         ..watch(&mut shards)
     };
     assert_eq!(
-        watcher.next_page(shards.store(), GROUP, 0).unwrap(),
+        watcher
+            .next_page(shards.store(), GROUP, ONE_COMMAND)
+            .unwrap(),
         ["put a=1"]
     );
     // The listing has sent `a`, so its new value arrives as a change. `b` arrives with the listing.
@@ -133,7 +139,7 @@ fn a_cursor_stays_valid_until_a_change_is_not_recorded() {
     );
     // The retention period is over, so this put is not recorded. That invalidates the cursor, and
     // leaves only the key's row and the head row.
-    shards.apply_one(GROUP, Batch::new().put(b"a", b"nobody has asked for long"));
+    shards.apply_one(GROUP, Batch::new().put(b"a", b"not recorded"));
     assert_eq!(row_count(&shards), 2, "all change log pages are deleted");
     let mut later = watch(&mut shards);
     shards.apply_one(GROUP, Batch::new().put(b"a", b"2"));
@@ -164,6 +170,7 @@ fn the_change_log_is_bounded_and_independent_of_apply_batches() {
     );
     // 128 MiB in rows of 4 KiB, plus one partial row, the head row and the key.
     assert!(row_count(&shards) <= 32 * 1024 + 3);
+    // A single apply batch (the entries written to RocksDB together) can overflow it too.
     let mut second = watch(&mut shards);
     shards.apply_one(GROUP, appends(10_000)); // This would be 10 GB of changes.
     assert_eq!(
@@ -185,12 +192,23 @@ fn a_cursor_pointing_at_a_forged_change_header_is_rejected() {
     let mut watcher = watch(&mut shards);
     // Skips the 24-byte header and the one-byte key of the next change, and so points at its value.
     watcher.position += 25;
-    // The fields are kind (1 is a put), cause (0 is a write), key length, value length, revision
-    // and position. The store still rejects the cursor, because no real change starts there.
-    let forged = ChangeHeader::new(1, 0, 0, 30, 1, watcher.position);
-    shards.apply_one(GROUP, Batch::new().put(b"a", &forged.0).put(b"b", b"other"));
+    // A client stores a value that looks like a change header. The store must still reject the
+    // cursor, because no real change starts there.
+    let (kind_put, cause_write, key_length, value_length, revision) = (1, 0, 0, 30, 1);
+    let ChangeHeader(forged_bytes) = ChangeHeader::new(
+        kind_put,
+        cause_write,
+        key_length,
+        value_length,
+        revision,
+        watcher.position,
+    );
+    shards.apply_one(
+        GROUP,
+        Batch::new().put(b"a", &forged_bytes).put(b"b", b"other"),
+    );
     assert_eq!(
-        watcher.next_page(shards.store(), GROUP, 0),
+        watcher.next_page(shards.store(), GROUP, ONE_COMMAND),
         Err(HistoryLost)
     );
 }

@@ -1,15 +1,22 @@
 //! The effect and the result of each command.
 //!
 //! Every command takes the next revision, starting at 1. `get` returns (revision, value), and
-//! `entries` returns (key, revision, value). A failed command has status 2 (not a number) or 3
-//! (over a limit). In `delete_range(first, end, limit, from_end)`, an empty bound is unbounded, and
-//! a limit of -1 means none.
+//! `entries` returns (key, revision, value).
 
 use eraft_core::command::limits;
 use eraft_core::store::StoreLimits;
 
 use crate::support::batches::{Batch, CommandResult, Entry, Reply};
 use crate::support::stores::TestStore;
+
+// The statuses of a failed command.
+const NOT_A_NUMBER: u8 = 2;
+const OVER_LIMIT: u8 = 3;
+
+// Arguments of `delete_range`. An empty key as a bound means unbounded.
+const NO_LIMIT: i64 = -1;
+const FROM_START: bool = false;
+const FROM_END: bool = true;
 
 /// Returns the reply to an applied batch of `count` commands. `last_sequence` is 0 because these
 /// batches belong to no client session.
@@ -28,13 +35,13 @@ fn a_batch_of_plain_puts_and_deletes_has_no_command_results() {
     let mut db = TestStore::new();
     assert_eq!(
         db.apply_one(Batch::new().put(b"a", b"1").put(b"b", b"").put(b"a", b"2")),
-        success(1, 3, vec![])
+        success(/* first_revision */ 1, /* count */ 3, vec![])
     );
     assert_eq!(db.get(b"a"), Some((3, b"2".to_vec())));
     assert_eq!(db.get(b"b"), Some((2, vec![])));
     assert_eq!(
         db.apply_one(Batch::new().delete(b"a").delete(b"unknown")),
-        success(4, 2, vec![])
+        success(/* first_revision */ 4, /* count */ 2, vec![])
     );
     assert_eq!(db.get(b"a"), None);
     assert_eq!(db.applied().revision, 5);
@@ -53,13 +60,16 @@ fn the_previous_flag_returns_the_old_entry() {
             .put_previous(b"c", b"y"),
     );
     let results = vec![
-        CommandResult::entry(Entry::some(1, b"old")),
+        CommandResult::entry(Entry::some(/* revision */ 1, b"old")),
         CommandResult::default(),
-        CommandResult::entry(Entry::some(2, b"new")),
+        CommandResult::entry(Entry::some(/* revision */ 2, b"new")),
         CommandResult::default(),
         CommandResult::default(),
     ];
-    assert_eq!(reply, success(2, 5, results));
+    assert_eq!(
+        reply,
+        success(/* first_revision */ 2, /* count */ 5, results)
+    );
     assert_eq!(
         db.entries(),
         [
@@ -82,7 +92,11 @@ fn append_sees_earlier_commands_of_the_batch() {
     );
     assert_eq!(
         reply,
-        success(1, 5, [3, 7, 0, 2, 2].map(CommandResult::number).to_vec())
+        success(
+            /* first_revision */ 1,
+            /* count */ 5,
+            [3, 7, 0, 2, 2].map(CommandResult::number).to_vec()
+        )
     );
     assert_eq!(db.get(b"a"), Some((5, b"pq".to_vec())));
     let reply = db.apply_one(
@@ -110,12 +124,14 @@ fn append_beyond_the_value_size_limit_fails() {
     assert_eq!(
         reply.results,
         [
-            CommandResult::status(3),
+            CommandResult::status(OVER_LIMIT),
             CommandResult::number(limits::VALUE_BYTES_MAX as i64),
-            CommandResult::status(3)
+            CommandResult::status(OVER_LIMIT)
         ]
     );
-    assert_eq!(db.get(b"a").unwrap().0, 3);
+    // Only the second append changed the key.
+    let (revision, _value) = db.get(b"a").unwrap();
+    assert_eq!(revision, 3);
 }
 
 #[test]
@@ -139,12 +155,13 @@ fn increment_stores_a_decimal_integer() {
 #[test]
 fn increment_fails_on_a_non_integer_or_on_overflow() {
     let mut db = TestStore::new();
+    // Counters are limited to JavaScript's safe integers.
     let max_safe = (1i64 << 53) - 1;
     for text in ["", "x", "01", "1.5", "99999999999999999999"] {
         let results = db
             .apply_one(Batch::new().put(b"n", text.as_bytes()).increment(b"n", 1))
             .results;
-        assert_eq!(results[1], CommandResult::status(2), "{text:?}");
+        assert_eq!(results[1], CommandResult::status(NOT_A_NUMBER), "{text:?}");
         assert_eq!(db.value(b"n"), Some(text.as_bytes().to_vec()));
     }
     let results = db
@@ -160,7 +177,7 @@ fn increment_fails_on_a_non_integer_or_on_overflow() {
         results[1..],
         [
             CommandResult::number(max_safe),
-            CommandResult::status(3),
+            CommandResult::status(OVER_LIMIT),
             CommandResult::number(max_safe - 1)
         ]
     );
@@ -174,7 +191,10 @@ fn increment_fails_on_a_non_integer_or_on_overflow() {
         .results;
     assert_eq!(
         results[1..],
-        [CommandResult::status(3), CommandResult::status(3)]
+        [
+            CommandResult::status(OVER_LIMIT),
+            CommandResult::status(OVER_LIMIT)
+        ]
     );
 }
 
@@ -195,33 +215,33 @@ fn delete_range_respects_its_bounds_limit_and_direction() {
     };
     let deleted_count = |reply: Reply| reply.results[0].number;
     assert_eq!(
-        deleted_count(db.apply_one(Batch::new().delete_range(b"b", b"d", -1, false))),
+        deleted_count(db.apply_one(Batch::new().delete_range(b"b", b"d", NO_LIMIT, FROM_START))),
         2
     );
     assert_eq!(remaining_keys(&db), b"ade");
     assert_eq!(
-        deleted_count(db.apply_one(Batch::new().delete_range(b"", b"", 1, true))),
+        deleted_count(db.apply_one(Batch::new().delete_range(b"", b"", /* limit */ 1, FROM_END))),
         1
     );
     assert_eq!(remaining_keys(&db), b"ad");
     assert_eq!(
-        deleted_count(db.apply_one(Batch::new().delete_range(b"", b"", 1, false))),
+        deleted_count(db.apply_one(Batch::new().delete_range(b"", b"", /* limit */ 1, FROM_START))),
         1
     );
     assert_eq!(remaining_keys(&db), b"d");
     for (first, end, limit) in [
-        (&b"x"[..], &b""[..], -1),
-        (b"d", b"d", -1),
-        (b"e", b"a", -1),
+        (&b"x"[..], &b""[..], NO_LIMIT),
+        (b"d", b"d", NO_LIMIT),
+        (b"e", b"a", NO_LIMIT),
         (b"", b"", 0),
     ] {
         assert_eq!(
-            deleted_count(db.apply_one(Batch::new().delete_range(first, end, limit, false))),
+            deleted_count(db.apply_one(Batch::new().delete_range(first, end, limit, FROM_START))),
             0
         );
     }
     assert_eq!(
-        deleted_count(db.apply_one(Batch::new().delete_range(b"", b"", -1, false))),
+        deleted_count(db.apply_one(Batch::new().delete_range(b"", b"", NO_LIMIT, FROM_START))),
         1
     );
     assert_eq!(remaining_keys(&db), b"");
@@ -236,7 +256,7 @@ fn delete_range_sees_earlier_writes_of_the_apply_batch() {
         .put(b"a", b"new")
         .delete(b"b")
         .put(b"c", b"new")
-        .delete_range(b"a", b"d", -1, false)
+        .delete_range(b"a", b"d", NO_LIMIT, FROM_START)
         .put(b"c", b"after");
     assert_eq!(db.apply_one(batch).results[3], CommandResult::number(2));
     assert_eq!(db.entries().len(), 2);
@@ -244,23 +264,23 @@ fn delete_range_sees_earlier_writes_of_the_apply_batch() {
         .put(b"x", b"")
         .put(b"y", b"")
         .delete(b"d")
-        .delete_range(b"", b"", 2, true);
+        .delete_range(b"", b"", /* limit */ 2, FROM_END);
     assert_eq!(db.apply_one(from_end).results[3], CommandResult::number(2));
     assert_eq!(db.entries(), [(b"c".to_vec(), 7, b"after".to_vec())]);
-    // The next 3 commands form a transaction, which fails at its increment (operation 2, the
-    // `number` in its result). The range deletion after it must not see the rolled-back puts.
+    // The next 3 commands form a transaction, which fails at its increment. The range deletion
+    // after it must not see the rolled-back puts.
     let rolled_back = Batch::new()
         .transact(3)
         .put(b"c", b"no")
         .put(b"z", b"no")
         .increment(b"c", 1)
-        .delete_range(b"", b"", -1, false);
+        .delete_range(b"", b"", NO_LIMIT, FROM_START);
     assert_eq!(
         db.apply_one(rolled_back).results,
         [
             CommandResult {
-                number: 2,
-                ..CommandResult::status(2)
+                number: 2, // The index of the failed command within the transaction.
+                ..CommandResult::status(NOT_A_NUMBER)
             },
             CommandResult::number(1)
         ]
@@ -276,14 +296,18 @@ fn delete_range_over_too_many_keys_fails() {
     });
     db.apply_one((0..4u8).fold(Batch::new(), |batch, key| batch.put(&[key], b"v")));
     assert_eq!(
-        db.apply_one(Batch::new().delete_range(b"", b"", -1, false))
+        db.apply_one(Batch::new().delete_range(b"", b"", NO_LIMIT, FROM_START))
             .results,
-        [CommandResult::status(3)]
+        [CommandResult::status(OVER_LIMIT)]
     );
     assert_eq!(db.entries().len(), 4);
     assert_eq!(
-        db.apply_one(Batch::new().delete(&[0]).delete_range(b"", b"", -1, false))
-            .results[1],
+        db.apply_one(
+            Batch::new()
+                .delete(&[0])
+                .delete_range(b"", b"", NO_LIMIT, FROM_START)
+        )
+        .results[1],
         CommandResult::number(3)
     );
     assert_eq!(db.entries().len(), 0);

@@ -9,7 +9,9 @@ use crate::support::batches::{Batch, GROUP, LogBuilder, parse_records};
 use crate::support::stores::{IDENTITY, WITHOUT_RESULTS};
 use crate::support::waiting::wait_until;
 
-const FLUSH_COUNT: usize = 14; // Each flush adds a file, and compaction starts at 12 files.
+/// Compaction starts at this many SST files. Each flush adds one.
+const COMPACTION_TRIGGER_FILES: usize = 12;
+const FLUSH_COUNT: usize = COMPACTION_TRIGGER_FILES + 2;
 const KEY_COUNT: usize = 64;
 
 fn open(dir: &tempfile::TempDir) -> Store {
@@ -34,7 +36,9 @@ fn batch_for_round(n: usize) -> Batch {
 }
 
 fn wait_for_compaction(store: &Store, dir: &tempfile::TempDir) {
-    wait_until(|| store.status().compactions_running == 0 && sst_file_count(dir) < 12);
+    wait_until(|| {
+        store.status().compactions_running == 0 && sst_file_count(dir) < COMPACTION_TRIGGER_FILES
+    });
 }
 
 #[test]
@@ -94,8 +98,8 @@ fn background_compaction_preserves_the_state() {
             )
             .unwrap();
         store.flush().unwrap();
-        // Turns the throttling of compactions on or off, depending on their backlog. It must be
-        // called periodically.
+        // The store expects this call periodically. It lifts the rate limit of compactions while
+        // they are behind.
         store.update_compaction_throttle();
     }
     let before = store.digest(GROUP).unwrap();
@@ -103,7 +107,9 @@ fn background_compaction_preserves_the_state() {
     store.flush().unwrap(); // The flush clears the cached digest, so that it is recomputed.
     assert_eq!(store.digest(GROUP).unwrap(), before);
     drop(store);
-    assert_eq!(open(&dir).digest(GROUP).unwrap().1, before.1);
+    let (_position, digest_before) = before;
+    let (_position, digest_after_reopen) = open(&dir).digest(GROUP).unwrap();
+    assert_eq!(digest_after_reopen, digest_before);
 }
 
 /// After a split, the parent and the child store their keys under the same RocksDB key prefix
@@ -129,13 +135,14 @@ fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
         key: b"h".to_vec(),
         conf: b"members".to_vec(),
     };
-    apply(log.raw_record(KIND_SPLIT, &split.encode(), 0));
+    apply(log.raw_record(KIND_SPLIT, &split.encode(), /* command count */ 0));
     store.flush().unwrap();
     let before = store.status().bytes;
     assert!(before > 15 << 20, "{before} bytes");
     let parent_digest = store.digest(GROUP).unwrap();
     // The replica id goes into a tombstone, which records that this replica was removed.
     store.remove(/* group */ 2, /* replica_id */ 1).unwrap();
+    // `remove` leaves the child's keys on disk. This deletes them.
     store.collect_garbage().unwrap();
     wait_until(|| store.status().bytes <= before * 2 / 3);
     store.flush().unwrap(); // The flush clears the cached digest, so that it is recomputed.

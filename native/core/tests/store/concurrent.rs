@@ -48,7 +48,7 @@ fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
                     let record = check_consistent(revision, &entries);
                     assert!(record >= last, "reads never go back in time");
                     last = record;
-                    store.status();
+                    store.status(); // Only checks that the call is safe during an apply.
                 }
             });
         }
@@ -74,7 +74,7 @@ fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
 fn check_cached_read(store: &Store) {
     let current_record = || store.read_snapshot(GROUP).unwrap().revision() / u64::from(KEYS);
     let (before, mut value) = (current_record(), Vec::new());
-    if store.get_cached(GROUP, &[0], &mut value).unwrap() == CachedRead::Found {
+    if store.get_cached(GROUP, /* key */ &[0], &mut value).unwrap() == CachedRead::Found {
         let found = u64::from_le_bytes(value.try_into().unwrap());
         assert!(
             (before..=current_record()).contains(&found),

@@ -2,10 +2,9 @@
 //! on crashes, or on how many records each `Store::apply` call receives. A record is an encoded log
 //! entry, and the records of one call are an *apply batch*.
 //!
-//! The type `Batch` holds the commands of one client request. `put_previous` and `delete_previous`
-//! are writes that return the previous entry. `Batch::register()` creates a session, which
-//! deduplicates requests, and its revision is the session id. `Batch::in_session` takes (session
-//! id, sequence number, highest sequence number whose reply the client has received).
+//! The type `Batch` holds the commands of one client request. Each command takes the next
+//! *revision*, as in etcd. A client *session* numbers its requests, so that a retried one is
+//! applied once.
 
 use eraft_core::store::StoreLimits;
 use proptest::prelude::*;
@@ -44,16 +43,19 @@ fn store_with_unapplied_log(specs: &[BatchSpec]) -> TestStore {
             count => {
                 let (id, sequence) = &mut sessions[session as usize % count];
                 *sequence += u64::from(session % 4 != 0); // Adding 0 produces a duplicate.
+                // The highest sequence number whose reply the client has received.
                 let acknowledged = sequence.saturating_sub(u64::from(session % 3) + 1);
                 Batch::in_session(*id, (*sequence).max(1), acknowledged)
             }
         };
         let batch = match command_kind % 8 {
             0 => {
+                // The revision of the register command becomes the id of the new session.
                 sessions.push((revision, 0));
                 Batch::register()
             }
             1 => Batch::new().put(&key, &value),
+            // The `_previous` commands return the old value, which the session must store.
             2 => new_batch().put(&key, &value).put_previous(&key, b"again"),
             3 => new_batch().append(&key, &value).delete_previous(&key),
             4 => Batch::new().delete(&key),
@@ -69,21 +71,38 @@ fn store_with_unapplied_log(specs: &[BatchSpec]) -> TestStore {
     db
 }
 
-/// Cycles through `steps` until all records are applied. Step 0 is a crash, and step 9 a flush. Any
-/// other step applies that many records. If there are no steps, applies all records at once.
-fn apply_in_batches(specs: &[BatchSpec], steps: &[usize]) -> TestStore {
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// Applies up to this many records in one call.
+    Apply(usize),
+    Flush,
+    Crash,
+}
+
+/// The steps that the test draws from. `Apply(1)` is listed twice to make it more likely.
+const STEP_CHOICES: &[Step] = &[
+    Step::Apply(1),
+    Step::Apply(1),
+    Step::Apply(2),
+    Step::Apply(3),
+    Step::Apply(7),
+    Step::Flush,
+    Step::Crash,
+];
+
+/// Cycles through `steps` until all records are applied. If there are no steps, applies all records
+/// at once.
+fn apply_in_batches(specs: &[BatchSpec], steps: &[Step]) -> TestStore {
     let mut db = store_with_unapplied_log(specs);
     let mut steps = steps.iter().cycle();
     while (db.applied().index as usize) < db.records.len() {
         let start = db.applied().index as usize;
-        match steps.next() {
-            Some(0) => db.reopen(),
-            Some(9) => db.store().flush().unwrap(),
-            batch_size => {
-                let end = db
-                    .records
-                    .len()
-                    .min(start + batch_size.map_or(usize::MAX / 2, |&n| n));
+        let apply_all = Step::Apply(db.records.len());
+        match steps.next().copied().unwrap_or(apply_all) {
+            Step::Crash => db.reopen(),
+            Step::Flush => db.store().flush().unwrap(),
+            Step::Apply(count) => {
+                let end = db.records.len().min(start + count);
                 let bytes = db.records[start..end].concat();
                 let mut records = batches::parse_records(&bytes);
                 let store = db.store();
@@ -107,13 +126,12 @@ proptest! {
     #[test]
     fn the_digest_does_not_depend_on_apply_batches_or_crashes(
         specs in prop::collection::vec(any::<BatchSpec>(), 1..40),
-        batch_sizes in prop::collection::vec(prop::sample::select(&[1usize, 1, 2, 3, 7, 9, 0][..]), 1..8),
+        steps in prop::collection::vec(prop::sample::select(STEP_CHOICES), 1..8),
     ) {
         let whole = digest(&apply_in_batches(&specs, &[]));
-        // End each cycle with an apply (2) and a flush (9), so that it makes progress despite
-        // crashes.
-        let batch_sizes = [&batch_sizes[..], &[2, 9]].concat();
-        prop_assert_eq!(digest(&apply_in_batches(&specs, &batch_sizes)), whole);
+        // End each cycle with an apply and a flush, so that it makes progress despite crashes.
+        let steps = [&steps[..], &[Step::Apply(2), Step::Flush][..]].concat();
+        prop_assert_eq!(digest(&apply_in_batches(&specs, &steps)), whole);
     }
 
     #[test]
@@ -134,8 +152,8 @@ proptest! {
     }
 }
 
-/// A flush of the in-memory store also runs a RocksDB compaction. The store caches the digest, so
-/// this also checks that the cached value is never stale.
+/// `TestStore` runs on an in-memory file system, where each flush also runs a RocksDB compaction.
+/// The store caches the digest, so this also checks that the cached value is never stale.
 #[test]
 fn the_digest_does_not_depend_on_flushes_or_compactions() {
     let mut flushed = new_store();
@@ -162,27 +180,29 @@ fn sessions_and_the_applied_index_affect_the_digest() {
     db.apply_one(Batch::register());
     digests.insert(digest(&db));
     let id = db.applied().revision;
-    db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"v"));
+    db.apply_one(Batch::in_session(id, /* sequence */ 1, /* acked */ 0).put(b"k", b"v"));
     digests.insert(digest(&db));
     // A duplicate, but the applied index advances.
-    db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"v"));
+    db.apply_one(Batch::in_session(id, /* sequence */ 1, /* acked */ 0).put(b"k", b"v"));
     digests.insert(digest(&db));
     assert_eq!(digests.len(), 4);
     // The same data at the same index and revision, written with and without a session.
     let digest_after_put = |new_batch: fn(u64) -> Batch| {
         let mut db = new_store();
         db.apply_one(Batch::register());
-        db.apply_one(new_batch(1).put(b"k", b"v"));
+        db.apply_one(new_batch(/* session id */ 1).put(b"k", b"v"));
         assert_eq!(db.applied().revision, 2);
         digest(&db)
     };
     assert_ne!(
-        digest_after_put(|id| Batch::in_session(id, 1, 0)),
+        digest_after_put(|id| Batch::in_session(id, /* sequence */ 1, /* acked */ 0)),
         digest_after_put(|_| Batch::new())
     );
     // An empty store and an unknown group have a digest too, at applied index 0.
-    assert_eq!(new_store().store().digest(GROUP).unwrap().0.index, 0);
+    let (applied, _digest) = new_store().store().digest(GROUP).unwrap();
+    assert_eq!(applied.index, 0);
     let untouched = digest(&db);
-    assert_eq!(db.store().digest(GROUP + 1).unwrap().0.index, 0);
+    let (applied, _digest) = db.store().digest(GROUP + 1).unwrap();
+    assert_eq!(applied.index, 0);
     assert_eq!(digest(&db), untouched, "computing a digest changes nothing");
 }

@@ -1,9 +1,9 @@
 //! The store applies a record (a log entry) in two steps. `execute` computes its replies and adds
 //! its changes to the in-memory *apply batch*, and `write` writes that to RocksDB. Executed but
-//! unwritten records are invisible to reads, and are executed again after a crash. A `Batch` is one
-//! client's list of commands. `Batch::register()` creates a session, whose id is the revision of
-//! that command, and `Batch::in_session(id, sequence, acknowledged)` numbers a batch so that a
-//! duplicate is applied once.
+//! unwritten records are invisible to reads, and are executed again after a crash.
+//!
+//! A record holds `Batch`es, each of which is one client's list of commands. `apply_one` executes
+//! and writes a record with one of them.
 
 use eraft_core::store::{ApplyMode, StoreError};
 
@@ -12,11 +12,15 @@ use crate::support::batches::{
 };
 use crate::support::stores::{TestStore, WITH_RESULTS};
 
+/// A value for `no_slowdown`. If that is true, a call returns `Busy` instead of waiting for a
+/// RocksDB write stall or a disk read.
+const MAY_WAIT: bool = false;
+
 /// Appends a record with these batches to the log, executes it and returns its replies.
 fn execute(db: &mut TestStore, batches: &[Batch]) -> Vec<Reply> {
     let record = db.log.record(batches);
     db.records.push(record);
-    execute_last(db).expect("evaluated")
+    execute_last(db).expect("executed")
 }
 
 /// Executes the last record of the log, and returns its replies.
@@ -30,14 +34,14 @@ fn execute_last(db: &TestStore) -> Result<Vec<Reply>, StoreError> {
         WITH_RESULTS,
         &mut results,
     )?;
-    Ok(decode_replies(&results).pop().expect("one record").1)
+    let (_index, replies) = decode_replies(&results).pop().expect("one record");
+    Ok(replies)
 }
 
-/// Attempts a store write, and makes it fail. With `no_slowdown`, a call would return `Busy`
-/// instead of waiting for a RocksDB write stall or a disk read.
+/// Attempts to write the apply batch, and makes that fail.
 fn fail_to_write(db: &TestStore) {
     db.disk.fail_next_writes(1);
-    let outcome = db.store().write(GROUP, /* no_slowdown */ false);
+    let outcome = db.store().write(GROUP, MAY_WAIT);
     assert!(matches!(outcome, Err(StoreError::Io { .. })), "{outcome:?}");
 }
 
@@ -53,7 +57,7 @@ fn executed_records_become_visible_atomically_when_written() {
     let mut value = Vec::new();
     db.store().get_cached(GROUP, b"k", &mut value).unwrap();
     assert_eq!(value, b"old");
-    let applied = db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    let applied = db.store().write(GROUP, MAY_WAIT).unwrap();
     assert_eq!((applied.index, applied.revision), (3, 5));
     assert_eq!(db.applied(), applied);
     let expected = [
@@ -85,27 +89,22 @@ fn an_apply_batch_whose_write_failed_is_retried_before_later_ones() {
     execute(&mut db, &[Batch::new().put(b"k", b"1").put(b"l", b"1")]);
     fail_to_write(&db);
     assert_eq!((db.applied().index, db.entries().len()), (0, 0));
-    // Writes that read nothing can still be executed. A batch that must read a key (here, `append`)
-    // returns `Busy` and has no effect.
+    // The unwritten changes cannot be searched until the write is retried. So a put can still be
+    // executed, but a command that must read a key (here, `append`) returns `Busy` and has no
+    // effect.
     execute(&mut db, &[Batch::new().put(b"k", b"2")]);
     fail_to_write(&db);
     let batch = Batch::new().put(b"m", b"3").append(b"l", b"3");
     let record = db.log.record(&[batch]);
     db.records.push(record);
     assert_eq!(execute_last(&db), Err(StoreError::Busy));
-    assert_eq!(
-        db.store()
-            .write(GROUP, /* no_slowdown */ false)
-            .unwrap()
-            .index,
-        2
-    );
+    assert_eq!(db.store().write(GROUP, MAY_WAIT).unwrap().index, 2);
     assert_eq!(db.value(b"l"), Some(b"1".to_vec()));
     assert_eq!(
         execute_last(&db).unwrap()[0].results[1],
         CommandResult::number(2)
     );
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store().write(GROUP, MAY_WAIT).unwrap();
     let expected = [
         (b"k".to_vec(), 3, b"2".to_vec()),
         (b"l".to_vec(), 5, b"13".to_vec()),
@@ -118,8 +117,9 @@ fn an_apply_batch_whose_write_failed_is_retried_before_later_ones() {
 #[test]
 fn range_deletions_and_duplicates_wait_for_a_pending_write() {
     let mut db = TestStore::new();
+    // Opens a client session, which deduplicates requests. Its id is the revision of this command.
     let id = db.apply_one(Batch::register()).first_revision;
-    let first = Batch::in_session(id, 1, 0).increment(b"n", 5);
+    let first = Batch::in_session(id, /* sequence */ 1, /* acked */ 0).increment(b"n", 5);
     let original_reply = execute(&mut db, std::slice::from_ref(&first));
     fail_to_write(&db);
     for batch in [
@@ -129,14 +129,14 @@ fn range_deletions_and_duplicates_wait_for_a_pending_write() {
         let record = db.log.record(&[batch]);
         db.records.push(record);
         assert_eq!(execute_last(&db), Err(StoreError::Busy));
-        db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+        db.store().write(GROUP, MAY_WAIT).unwrap();
         execute_last(&db).unwrap();
         fail_to_write(&db);
     }
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
-    let duplicate = Batch::in_session(id, 1, 0).increment(b"n", 5);
+    db.store().write(GROUP, MAY_WAIT).unwrap();
+    let duplicate = Batch::in_session(id, /* sequence */ 1, /* acked */ 0).increment(b"n", 5);
     assert_eq!(execute(&mut db, &[duplicate]), original_reply);
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store().write(GROUP, MAY_WAIT).unwrap();
     assert_eq!(db.entries(), []);
 }
 
@@ -153,34 +153,22 @@ fn replay_after_a_crash_produces_the_same_replies() {
         original_replies.push(execute(&mut db, &[batch.put_previous(b"k", &[n as u8])]));
         match n {
             4 => db.store().flush().unwrap(), // Nothing has been written yet.
-            6 => assert_eq!(
-                db.store()
-                    .write(GROUP, /* no_slowdown */ false)
-                    .unwrap()
-                    .index,
-                7
-            ),
+            6 => assert_eq!(db.store().write(GROUP, MAY_WAIT).unwrap().index, 7),
             7 => db.store().flush().unwrap(),
-            9 => assert_eq!(
-                db.store()
-                    .write(GROUP, /* no_slowdown */ false)
-                    .unwrap()
-                    .index,
-                10
-            ),
+            9 => assert_eq!(db.store().write(GROUP, MAY_WAIT).unwrap().index, 10),
             _ => {}
         }
     }
     let duplicate = |db: &mut TestStore, n: u64| {
-        let batch = Batch::in_session(id, n, 8).increment(b"n", 1);
+        let batch = Batch::in_session(id, n, /* acked */ 8).increment(b"n", 1);
         execute(db, &[batch.put_previous(b"k", &[n as u8])])
     };
     let duplicate_replies: Vec<_> = (9..=12).map(|n| duplicate(&mut db, n)).collect();
     fail_to_write(&db);
     db.reopen();
     assert_eq!(db.applied().index, 7, "only flushed state is recovered");
-    // `n` counts from 0: the registration, then 1 to 12 for the originals and 13 to 16 for the
-    // duplicates. The log index is `n + 1`.
+    // Record 0 is the registration, records 1 to 12 are the originals, and 13 to 16 the duplicates.
+    // The first seven were flushed.
     let lost_records = db.records.split_off(7);
     for (n, record) in (7..).zip(lost_records) {
         db.records.push(record);
@@ -196,7 +184,7 @@ fn replay_after_a_crash_produces_the_same_replies() {
             original_replies[n as usize - 1][0].results
         );
     }
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store().write(GROUP, MAY_WAIT).unwrap();
     assert_eq!(db.value(b"n"), Some(b"12".to_vec()));
     assert_eq!(db.value(b"k"), Some(vec![12]));
 }
@@ -207,7 +195,7 @@ fn only_the_last_write_of_a_key_is_stored() {
     for n in 0..100u8 {
         execute(&mut db, &[Batch::new().put(&[n % 7], &[n]).delete(b"gone")]);
     }
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store().write(GROUP, MAY_WAIT).unwrap();
     db.store().flush().unwrap();
     let found: Vec<_> = db
         .entries()
@@ -226,9 +214,12 @@ fn a_failed_call_leaves_the_open_apply_batch_unchanged() {
     let mut db = TestStore::new();
     let id = db.apply_one(Batch::register()).first_revision;
     db.store().flush().unwrap();
-    let first = execute(&mut db, &[Batch::in_session(id, 1, 0).append(b"k", b"a")]);
+    let first = execute(
+        &mut db,
+        &[Batch::in_session(id, /* sequence */ 1, /* acked */ 0).append(b"k", b"a")],
+    );
     let good = db.log.record(&[
-        Batch::in_session(id, 2, 1).append(b"k", b"b"),
+        Batch::in_session(id, /* sequence */ 2, /* acked */ 1).append(b"k", b"b"),
         Batch::register(),
     ]);
     let bad = db.log.raw_record(/* invalid kind */ 99, b"", 0);
@@ -256,7 +247,7 @@ fn a_failed_call_leaves_the_open_apply_batch_unchanged() {
         (2, &[CommandResult::number(2)][..])
     );
     assert_eq!(first[0].results, [CommandResult::number(1)]);
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store().write(GROUP, MAY_WAIT).unwrap();
     assert_eq!(db.value(b"k"), Some(b"ab".to_vec()));
     assert_eq!(db.scan(&ScanRequest::default()).entries.len(), 1);
     assert_eq!(db.store().status().sessions, Some(2));
@@ -292,7 +283,7 @@ fn a_panic_during_execution_becomes_an_error_for_that_record() {
     );
 }
 
-/// Inline execution (`no_slowdown`) runs on the JavaScript thread and blocks it, so it must not
+/// With `no_slowdown`, execution runs inline on Node.js's event loop and blocks it, so it must not
 /// iterate over a range or read many large values.
 #[test]
 fn inline_execution_returns_busy_for_expensive_commands() {
@@ -323,7 +314,8 @@ fn inline_execution_returns_busy_for_expensive_commands() {
         };
         assert_eq!(execute(inline), Err(StoreError::Busy));
         execute(WITH_RESULTS).unwrap();
-        assert_eq!(decode_replies(&results)[0].1[0].results, [expected]);
+        let (_index, replies) = decode_replies(&results).remove(0);
+        assert_eq!(replies[0].results, [expected]);
     }
 }
 
@@ -343,20 +335,32 @@ fn a_put_invalidates_the_empty_range_cache() {
     // emptied. The next deletion must find it. A round removes four keys and adds two, so three
     // keys remain.
     for is_put_written in [true, false, true] {
-        db.store().write(GROUP, /* no_slowdown */ false).unwrap();
-        assert_eq!(delete_range(&mut db, 1, false), CommandResult::number(1));
-        assert_eq!(delete_range(&mut db, 1, true), CommandResult::number(1));
+        db.store().write(GROUP, MAY_WAIT).unwrap();
+        assert_eq!(
+            delete_range(&mut db, /* limit */ 1, /* from_end */ false),
+            CommandResult::number(1)
+        );
+        assert_eq!(
+            delete_range(&mut db, /* limit */ 1, /* from_end */ true),
+            CommandResult::number(1)
+        );
         execute(&mut db, &[Batch::new().put(b"q/\0", b"again")]);
         if is_put_written {
-            db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+            db.store().write(GROUP, MAY_WAIT).unwrap();
         }
-        assert_eq!(delete_range(&mut db, 2, false), CommandResult::number(2));
+        assert_eq!(
+            delete_range(&mut db, /* limit */ 2, /* from_end */ false),
+            CommandResult::number(2)
+        );
         execute(&mut db, &[Batch::new().put(b"q/\x08", b"again")]);
     }
-    assert_eq!(delete_range(&mut db, -1, false), CommandResult::number(3));
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    assert_eq!(
+        delete_range(&mut db, /* no limit */ -1, /* from_end */ false),
+        CommandResult::number(3)
+    );
+    db.store().write(GROUP, MAY_WAIT).unwrap();
     execute(&mut db, &[Batch::new().put(b"q/a", b"").put(b"q/b", b"")]);
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store().write(GROUP, MAY_WAIT).unwrap();
     // The range deletion of a failed call is rolled back.
     let range = Batch::new().delete_range(
         b"q/", b"q0", /* no limit */ -1, /* from_end */ false,
@@ -378,6 +382,6 @@ fn a_put_invalidates_the_empty_range_cache() {
         execute_last(&db).unwrap()[0].results,
         [CommandResult::number(2)]
     );
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store().write(GROUP, MAY_WAIT).unwrap();
     assert_eq!(db.entries().len(), 1);
 }

@@ -1,15 +1,17 @@
 //! Keys with a TTL: their visibility, and how expired keys are found and deleted.
 //!
-//! Times are in milliseconds. `expire_due_keys` applies an expire command for each key that is due,
-//! and returns the number of commands. `transact(n)` makes the next n commands one transaction.
-//! `put_previous` is a put that returns the previous entry. `TOUCH` sets a key's TTL, or removes it
-//! if the TTL is 0. `split(parent, child, key)` moves the keys from `key` on to a new group.
+//! Times are in milliseconds. An expired key is invisible at once, and is deleted later by an
+//! *expire command*. `expire_due_keys` applies one for each key that is due, and returns their
+//! number.
 
 use eraft_core::command::kind;
 use eraft_core::store::CachedRead;
 
 use crate::support::batches::{Batch, CommandResult, GROUP};
 use crate::support::shards::ShardedStore;
+
+/// The `TOUCH` command sets a key's TTL. This value removes it.
+const NO_TTL: i64 = 0;
 
 #[test]
 fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
@@ -38,8 +40,8 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
         .append(b"b", b"xy");
     let batch = batch
         .put_previous(b"c", b"")
-        .key_command(kind::TOUCH, b"d", 0)
-        .transact(2)
+        .key_command(kind::TOUCH, b"d", NO_TTL)
+        .transact(/* commands */ 2)
         .absent(b"e")
         .revision_is(b"f", 0);
     // The commands treat each key as absent: nothing is deleted, the increment yields 1, and the
@@ -61,10 +63,12 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
 #[test]
 fn append_and_increment_keep_the_ttl_while_put_and_touch_replace_it() {
     let mut shards = ShardedStore::new();
-    // Increments the key "counted" by 1. The TTL applies only if that creates the key. The two
-    // zeros mean no flags and no sub-commands.
+    // Increments the key "counted" by 1. An increment carries its TTL in the value field, and the
+    // TTL applies only if it creates the key.
     let increment_with_ttl = |batch: Batch, ms: u64| {
-        batch.command(kind::INCREMENT, 0, 0, b"counted", &ms.to_le_bytes(), 1)
+        let (flags, sub_commands, by) = (0, 0, 1);
+        let ttl = ms.to_le_bytes();
+        batch.command(kind::INCREMENT, flags, sub_commands, b"counted", &ttl, by)
     };
     let keys: [&[u8]; 5] = [b"appended", b"put", b"touched", b"kept", b"undone"];
     shards.apply_one(
@@ -77,14 +81,13 @@ fn append_and_increment_keep_the_ttl_while_put_and_touch_replace_it() {
     let batch = increment_with_ttl(Batch::new(), 100)
         .append(b"appended", b"y")
         .put(b"put", b"y");
-    let batch =
-        batch
-            .key_command(kind::TOUCH, b"touched", 100)
-            .key_command(kind::TOUCH, b"kept", 0);
+    let batch = batch
+        .key_command(kind::TOUCH, b"touched", /* ttl */ 100)
+        .key_command(kind::TOUCH, b"kept", NO_TTL);
     shards.apply_one(
         GROUP,
         batch
-            .transact(2)
+            .transact(/* commands */ 2)
             .put_with_ttl(b"undone", b"y", 1_000)
             .increment(b"put", 1),
     );
@@ -115,7 +118,7 @@ fn every_key_expires_exactly_once_across_splits_and_crashes() {
     let mut expired_count = 0;
     for round in 0..12 {
         match round {
-            2 => drop(shards.split(GROUP, 2, b"6")),
+            2 => drop(shards.split(GROUP, /* new group */ 2, /* its first key */ b"6")),
             4 => shards.store().flush().unwrap(),
             6 => shards.crash(),
             _ => {}
@@ -137,7 +140,7 @@ fn a_group_whose_expiring_keys_were_split_off_has_no_timer() {
     let mut shards = ShardedStore::new();
     shards.apply_one(GROUP, Batch::new().put_with_ttl(b"z", b"", 1_000_000));
     // The key's expiry timer moves with it, so only group 2 has an `earliest_expiry` afterwards.
-    shards.split(GROUP, 2, b"m");
+    shards.split(GROUP, /* new group */ 2, /* its first key */ b"m");
     assert_eq!(
         [GROUP, 2].map(|group| shards.expire_due_keys(group)),
         [0, 0]
@@ -164,9 +167,9 @@ fn expiry_batches_grow_only_when_writes_outpace_them() {
         shards.store().find_expired_keys(GROUP, &mut batch).unwrap();
         batch.len()
     };
-    // `find_expired_keys` returns a batch of expire commands. Its size limit grows with the number
-    // of TTLs set between two calls. The store uses the smaller of the last two such numbers, so
-    // only the second call returns a larger batch.
+    // `find_expired_keys` returns a batch of expire commands, whose size limit follows the rate at
+    // which TTLs are set. To ignore a single burst, the store takes the lower rate of the last two
+    // intervals between calls. Only the second call follows two busy intervals.
     let normal_bytes = expiry_batch_bytes_after(0..5_000);
     assert!(expiry_batch_bytes_after(5_000..6_000) > 10 * normal_bytes);
     assert_eq!(expiry_batch_bytes_after(0..0), normal_bytes);

@@ -1,8 +1,11 @@
 //! The store's rows match docs/log-format.md byte for byte, and obsolete rows are deleted.
 //!
-//! A row's key starts with a 4-byte keyspace id and a kind: 1 metadata, 2 session, 3 data.
-//! `Batch::register` opens a client session, and `Batch::in_session` takes a session id, a sequence
-//! number, and the sequence number up to which the client has acknowledged results.
+//! A row is a RocksDB key with its value. The key starts with a 4-byte keyspace id, which is 0 for
+//! the store's own metadata and 1 for the group in these tests. A byte for the kind of row follows:
+//! 1 metadata, 2 session, 3 data.
+//!
+//! A client session numbers its batches of commands, so that a retried batch is applied only once.
+//! The store keeps a batch's results until the client acknowledges them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,6 +14,12 @@ use eraft_core::store::{Store, StoreOptions};
 
 use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME, parse_records};
 use crate::support::stores::WITHOUT_RESULTS;
+
+/// The id of the first session. An id is the revision (command number) of the registration.
+const SESSION: u64 = 1;
+/// The position of the kind byte in a row's key, and its value for sessions and their results.
+const KIND_OFFSET: usize = 4;
+const KIND_SESSION: u8 = 2;
 
 type RawRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -60,8 +69,8 @@ fn keys_and_values_have_their_documented_form() {
     let records = [
         log.record(&[Batch::register(), Batch::new().put(b"key", b"value")]),
         log.record(&[
-            Batch::in_session(1, 1, 0).increment(b"n", 7),
-            Batch::in_session(1, 2, 0).put(b"key", b"newer"),
+            Batch::in_session(SESSION, 1, /* acknowledged */ 0).increment(b"n", 7),
+            Batch::in_session(SESSION, 2, /* acknowledged */ 0).put(b"key", b"newer"),
         ]),
     ];
     // The stored result of the increment is a length (24) and one `CommandResult`. All its fields
@@ -94,23 +103,25 @@ fn keys_and_values_have_their_documented_form() {
         (
             b"\0\0\0\0\x01group\0\0\0\x01".to_vec(),
             [
-                // Version (u8), data keyspace (u32), group keyspace (u32), whether the group
-                // holds cluster metadata (u8), and the lengths of its start and end keys (u16
-                // each). Then the index, term, time and revision of the last applied entry, and the
-                // cluster id.
-                &[2, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0][..],
+                &[2][..],      // Encoding version.
+                &[1, 0, 0, 0], // Keyspace of the client keys.
+                &[1, 0, 0, 0], // Keyspace of the sessions.
+                &[0],          // The group holds client keys, not cluster metadata.
+                &[0, 0, 0, 0], // Lengths of the start and end keys of its range (u16 each).
+                // Index, term, time and revision of the last applied entry.
                 &u64_bytes(&[2, 4, START_TIME + 2, 4]),
-                &[0; 16],
+                &[0; 16], // Cluster id.
             ]
             .concat(),
         ),
-        // `h` rows hold sessions, and `r` rows their results. A data value is the row's encoding
-        // version, a revision and the client's value.
+        // `h` and a session id: the session. `r`, a session id and a sequence number: the results
+        // of that batch.
         (b"\0\0\0\x01\x02h\0\0\0\0\0\0\0\x01".to_vec(), session),
         (
             b"\0\0\0\x01\x02r\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01".to_vec(),
             result,
         ),
+        // A data value is an encoding version, a revision and the client's value.
         (
             b"\0\0\0\x01\x03key".to_vec(),
             b"\x01\x04\0\0\0\0\0\0\0newer".to_vec(),
@@ -130,18 +141,18 @@ fn acknowledged_results_and_evicted_sessions_are_deleted() {
     let mut log = LogBuilder::default();
     let increments = |log: &mut LogBuilder, sequences: std::ops::Range<u64>, acknowledged: u64| {
         let batches: Vec<_> = sequences
-            .map(|sequence| Batch::in_session(1, sequence, acknowledged).increment(b"n", 1))
+            .map(|sequence| Batch::in_session(SESSION, sequence, acknowledged).increment(b"n", 1))
             .collect();
         log.record(&batches)
     };
     let records = [
         log.record(&[Batch::register()]),
-        increments(&mut log, 1..6, 0),
-        increments(&mut log, 6..7, 4),
+        increments(&mut log, 1..6, /* acknowledged */ 0),
+        increments(&mut log, 6..7, /* acknowledged */ 4),
     ];
     let stored_result_sequences = |raw: &RawRows| -> Vec<u8> {
         raw.keys()
-            .filter(|key| key[4] == 2 && key[5] == b'r')
+            .filter(|key| key[KIND_OFFSET] == KIND_SESSION && key[KIND_OFFSET + 1] == b'r')
             .map(|key| *key.last().unwrap())
             .collect()
     };
@@ -151,14 +162,15 @@ fn acknowledged_results_and_evicted_sessions_are_deleted() {
     );
     // A result that is acknowledged within the same apply batch is never written.
     let apply_batch = [
-        increments(&mut log, 7..9, 6),
-        increments(&mut log, 9..10, 8),
+        increments(&mut log, 7..9, /* acknowledged */ 6),
+        increments(&mut log, 9..10, /* acknowledged */ 8),
     ]
     .concat();
     assert_eq!(
         stored_result_sequences(&apply_and_dump(dir.path(), &[apply_batch])),
         [9]
     );
+    // With room for only one session, a second registration evicts the first.
     let mut options = StoreOptions::default();
     options.limits.sessions_max = 1;
     let store = Store::open(dir.path(), b"owner", options).unwrap();
@@ -175,7 +187,9 @@ fn acknowledged_results_and_evicted_sessions_are_deleted() {
     let raw = apply_and_dump(dir.path(), &[]);
     assert!(stored_result_sequences(&raw).is_empty());
     assert_eq!(
-        raw.keys().filter(|key| key[4] == 2).count(),
+        raw.keys()
+            .filter(|key| key[KIND_OFFSET] == KIND_SESSION)
+            .count(),
         1,
         "only the new session remains"
     );

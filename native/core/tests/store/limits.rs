@@ -1,6 +1,7 @@
-//! Limits on records (Raft log entries), apply batches (the records written to RocksDB together),
-//! range deletions and replies. The *cost budget* limits the work that one record may cause. A
-//! command's status is 0 for success, 3 for "over the limit" (permanent) and 4 for "retry later".
+//! The store's limits on log records, range deletions and replies.
+//!
+//! A record is a Raft log entry, and its *cost budget* limits the work that it may cause. An *apply
+//! batch* is a run of records that are executed in memory and then written to RocksDB together.
 
 use eraft_core::command::limits;
 use eraft_core::store::StoreLimits;
@@ -9,6 +10,14 @@ use crate::support::batches::{
     Batch, CommandResult, GROUP, LogBuilder, Reply, decode_replies, parse_records,
 };
 use crate::support::stores::{TestStore, WITH_RESULTS, WITHOUT_RESULTS};
+
+// The statuses of a command.
+const OK: u8 = 0;
+const OVER_LIMIT: u8 = 3;
+const RETRY_LATER: u8 = 4;
+
+/// Lets a range deletion delete any number of keys.
+const NO_LIMIT: i64 = -1;
 
 /// A record may read 64 MiB of values, plus the one value that crosses the limit.
 #[test]
@@ -25,7 +34,10 @@ fn appends_beyond_the_cost_budget_of_a_record_are_rejected() {
     // Each value is almost 1 MiB, so 65 appends succeed. The put reads nothing, but the increment
     // does.
     let status: Vec<u8> = results.iter().map(|result| result.status).collect();
-    assert_eq!(status, [vec![0; 65], vec![4; 15], vec![0, 4]].concat());
+    assert_eq!(
+        status,
+        [vec![OK; 65], vec![RETRY_LATER; 15], vec![OK, RETRY_LATER]].concat()
+    );
     assert_eq!(
         db.value(&key(0)),
         Some(vec![]),
@@ -74,7 +86,10 @@ fn conditions_on_a_large_value_count_towards_the_cost_budget() {
         .apply_one(batch.delete_previous(b"large").put(b"c", b"1"))
         .results;
     // The two transactions, the delete that returns the previous value, and the plain put.
-    assert_eq!(results, [3, 4, 4, 0].map(CommandResult::status));
+    assert_eq!(
+        results,
+        [OVER_LIMIT, RETRY_LATER, RETRY_LATER, OK].map(CommandResult::status)
+    );
     assert_eq!((db.value(b"a"), db.value(b"b")), (None, None));
     assert!(db.value(b"large").is_some() && db.value(b"c").is_some());
 }
@@ -89,7 +104,7 @@ fn range_deletions_in_a_record_are_limited_in_cost_and_number() {
     db.apply_one(fill.clone());
     let ranges = |from: &[u8]| {
         (0..16).fold(Batch::new(), |batch, _| {
-            batch.delete_range(from, b"", /* no limit */ -1, /* from_end */ false)
+            batch.delete_range(from, b"", NO_LIMIT, /* from_end */ false)
         })
     };
     let status = |replies: Vec<Reply>| -> Vec<u8> {
@@ -102,14 +117,14 @@ fn range_deletions_in_a_record_are_limited_in_cost_and_number() {
     assert_eq!(
         found,
         [
-            vec![0; ranges_within_budget],
-            vec![4; 32 - ranges_within_budget]
+            vec![OK; ranges_within_budget],
+            vec![RETRY_LATER; 32 - ranges_within_budget]
         ]
         .concat()
     );
     // These 80 ranges are empty, but a record may scan only 64 ranges.
     let found = status(db.apply(&[(); 5].map(|()| ranges(b"x"))));
-    assert_eq!(found, [vec![0; 64], vec![4; 16]].concat());
+    assert_eq!(found, [vec![OK; 64], vec![RETRY_LATER; 16]].concat());
 }
 
 /// The cost of a record must be the same on every replica. A value that the previous record deleted
@@ -122,7 +137,8 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
     let mut records: Vec<_> = (0..63)
         .map(|n| log.record(&[Batch::new().put(&key(n), &vec![b'x'; LARGE])]))
         .collect();
-    // The next record appends to one key and deletes `gone`. The last record then uses both keys.
+    // The next record changes two keys that the last record uses: it appends to key 0, and leaves
+    // `gone` deleted.
     let over_half_a_mib = vec![b'y'; 600 << 10];
     records.push(
         log.record(&[Batch::new()
@@ -143,8 +159,8 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
                 .append(b"gone", b"4"),
         ]),
     );
-    // Applies the last `last_batch_size` records as one apply batch, and returns the statuses of
-    // the last record's commands.
+    // Applies the last `last_batch_size` records as one apply batch. Returns the statuses of the
+    // last record's commands, in one list for each of its two client batches.
     let last_record_statuses = |last_batch_size: usize| {
         let db = TestStore::new();
         for record in &records[..records.len() - last_batch_size] {
@@ -173,11 +189,11 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
                 .map(|result| result.status)
                 .collect::<Vec<_>>()
         };
-        let replies = decode_replies(&out).pop().unwrap().1;
+        let (_index, replies) = decode_replies(&out).pop().unwrap();
         [statuses(&replies[0].results), statuses(&replies[1].results)]
     };
     let single_record = last_record_statuses(1);
-    assert_eq!(single_record[1], [0, 0, 4]);
+    assert_eq!(single_record[1], [OK, OK, RETRY_LATER]);
     assert_eq!(last_record_statuses(2), single_record);
 }
 
@@ -234,32 +250,28 @@ fn a_large_range_is_deleted_completely() {
     }
     // The results are the three counts of deleted keys, and the length after the append.
     let ranges = Batch::new()
-        .delete_range(&key(5), &key(10_000), -1, false)
+        .delete_range(&key(5), &key(10_000), NO_LIMIT, /* from_end */ false)
         .delete_range(
             &key(12_000),
             b"",
             /* limit */ 1000,
             /* from_end */ true,
         )
-        .delete_range(b"", b"", 2, false)
+        .delete_range(b"", b"", /* limit */ 2, /* from_end */ false)
         .append(&key(4), b"+");
     assert_eq!(
         db.apply_one(ranges).results,
         [9995, 1000, 2, 2].map(CommandResult::number)
     );
-    let remaining = db.entries();
+    let remaining: Vec<_> = db.entries().into_iter().map(|(key, ..)| key).collect();
     assert_eq!(remaining.len(), 16_000 - 9995 - 1000 - 2);
     assert_eq!(
-        (
-            &remaining[0].0,
-            &remaining[3].0,
-            &remaining.last().unwrap().0
-        ),
+        (&remaining[0], &remaining[3], remaining.last().unwrap()),
         (&key(2), &key(10_000), &key(14_999))
     );
 }
 
-/// A reply must fit into one client frame. Values that do not fit are marked as omitted, but their
+/// A reply must fit into one network message of 4 MiB. Values that do not fit are marked as omitted, but their
 /// revisions are returned.
 #[test]
 fn values_that_exceed_the_reply_size_are_omitted() {
@@ -271,13 +283,13 @@ fn values_that_exceed_the_reply_size_are_omitted() {
     let results = db
         .apply_one((0..5u8).fold(Batch::new(), |batch, key| batch.delete_previous(&[key])))
         .results;
-    let present: Vec<_> = results
+    let revision_and_has_value: Vec<_> = results
         .iter()
         .map(|result| result.entry.as_ref().unwrap())
         .map(|entry| (entry.revision, entry.value.is_some()))
         .collect();
     assert_eq!(
-        present,
+        revision_and_has_value,
         [(1, true), (2, true), (3, true), (4, false), (5, false)]
     );
 }

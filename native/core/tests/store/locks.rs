@@ -1,9 +1,8 @@
 //! The store's lock commands: acquisition order, fencing tokens and notification of the next
 //! waiter.
 //!
-//! A waiter is notified by an event in the group's change log, and then repeats its `LOCK`. The
-//! tests show events as "kind key=value": "turn <id>=" says that it is this waiter's turn, and
-//! "delete lock=" that the lock's key was deleted.
+//! Each Raft group has a *change log* of recent events, which clients watch. An event there tells a
+//! waiter that its turn has come, and the waiter then repeats its `LOCK`.
 
 use eraft_core::command::kind::{LOCK, RENEW, UNLOCK};
 
@@ -11,16 +10,28 @@ use crate::support::batches::{Batch, GROUP};
 use crate::support::shards::ShardedStore;
 use crate::support::time_and_watch::Watcher;
 
-/// Applies a command to the key "lock" in the newest group. `client` is repeated to form the
-/// 16-byte id of the requester. `LOCK` and `RENEW` return the fencing token, or 0 if the client
-/// does not hold the lock; such a `LOCK` joins the queue. `UNLOCK` returns 1 on success, and
-/// otherwise 0.
+/// The result of a `LOCK` or `RENEW` by a client that does not hold the lock.
+const NOT_HELD: i64 = 0;
+const PAGE_BYTES: u32 = 1_000;
+
+/// Applies a command to the key "lock". `client` is repeated to form the requester's 16-byte id.
+///
+/// `LOCK` and `RENEW` return the fencing token or `NOT_HELD`. A `LOCK` that fails joins the queue.
+/// `UNLOCK` returns 1 on success, and otherwise 0.
 fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ttl_ms: i64) -> i64 {
+    // After a split, the lock is in the newest group.
     let group = *shards.store().groups().last().unwrap_or(&GROUP);
     shards
         .apply_one(
             group,
-            Batch::new().command(kind, 0, 0, b"lock", &[client; 16], ttl_ms),
+            Batch::new().command(
+                kind,
+                /* flags */ 0,
+                /* parts */ 0,
+                b"lock",
+                &[client; 16],
+                ttl_ms,
+            ),
         )
         .results[0]
         .number
@@ -32,30 +43,31 @@ fn waiters_acquire_in_fifo_order_with_increasing_tokens_across_a_split() {
     let first_token = lock_command(shards, LOCK, b'a', 100);
     assert_eq!(
         [b'b', b'c', b'b', b'a'].map(|client| lock_command(shards, LOCK, client, 100)),
-        [0, 0, 0, first_token]
+        [NOT_HELD, NOT_HELD, NOT_HELD, first_token]
     );
     assert_eq!(
         [
             lock_command(shards, RENEW, b'b', 100),
             lock_command(shards, UNLOCK, b'x', 0)
         ],
-        [0, 0]
+        [NOT_HELD, 0]
     );
     // Moves the lock to group 2. The holder and the queue must survive that, and a crash.
     shards.split(GROUP, 2, b"l");
     shards.crash();
-    // A `LOCK` that has to wait starts the recording of changes. The watcher below reads up to
-    // 1,000 bytes from the start of group 2's change log.
+    // A group records changes only on demand. The `LOCK`s that had to wait have turned that on. The
+    // watcher formats each event as "kind key=value". A "turn" event has the waiter's id as its
+    // key.
     assert_eq!(lock_command(shards, UNLOCK, b'a', 0), 1);
     assert_eq!(
         Watcher::default()
-            .next_page(shards.store(), 2, 1_000)
+            .next_page(shards.store(), 2, PAGE_BYTES)
             .unwrap(),
         ["turn bbbbbbbbbbbbbbbb=", "delete lock="]
     );
     assert_eq!(
         [b'c', b'd'].map(|client| lock_command(shards, LOCK, client, 100)),
-        [0, 0]
+        [NOT_HELD, NOT_HELD]
     );
     assert!(lock_command(shards, LOCK, b'b', 100) > first_token);
 }
@@ -69,11 +81,11 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
             lock_command(shards, LOCK, b'b', 50),
             lock_command(shards, LOCK, b'c', 500)
         ],
-        [0, 0]
+        [NOT_HELD, NOT_HELD]
     );
     assert_eq!(lock_command(shards, RENEW, b'a', 20), first_token);
-    // Starts recording changes, and watches from the current end of the change log. The key only
-    // selects the shard.
+    // Watches from the current end of the change log. `retain_changes` accepts any key of the
+    // group.
     let mut watcher = Watcher {
         position: shards.retain_changes(GROUP, b"k"),
         ..Watcher::default()
@@ -82,7 +94,7 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
         shards.advance_time(GROUP, ms);
         shards.expire_due_keys(GROUP);
         watcher
-            .next_page(shards.store(), GROUP, 1_000)
+            .next_page(shards.store(), GROUP, PAGE_BYTES)
             .unwrap()
             .join(", ")
     };
@@ -95,7 +107,7 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
             "turn cccccccccccccccc="
         ]
     );
-    assert_eq!(lock_command(shards, RENEW, b'a', 20), 0);
+    assert_eq!(lock_command(shards, RENEW, b'a', 20), NOT_HELD);
     let token = lock_command(shards, LOCK, b'c', 500);
     assert_eq!(
         [
@@ -111,7 +123,7 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
             lock_command(shards, RENEW, b'c', 500),
             lock_command(shards, UNLOCK, b'c', 0)
         ],
-        [0, 0]
+        [NOT_HELD, 0]
     );
     assert_eq!(shards.value(GROUP, b"lock").unwrap(), b"by hand");
 }

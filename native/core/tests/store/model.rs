@@ -1,8 +1,8 @@
-//! Checks the store against the reference model. Random records (log entries), which cover every
-//! command and client sessions, are executed and written at random points, with crashes in between.
-//! Executing a record computes its replies and adds its changes to the in-memory *apply batch*.
-//! Writing that batch to RocksDB makes the changes visible to reads. A `Batch`, in contrast, is one
-//! client's list of commands.
+//! Checks the store against a reference model, with random log entries (*records*) and crashes.
+//!
+//! A record holds `Batch`es, each one client's list of commands. The store handles it in two steps.
+//! *Executing* it computes its replies and buffers its changes in memory. *Writing* puts the
+//! buffered changes into RocksDB, where reads see them.
 
 use eraft_core::command::verify_batch;
 use eraft_core::store::{ApplyMode, StoreError, StoreLimits};
@@ -14,6 +14,7 @@ use crate::support::seeds;
 use crate::support::stores::{self, TestStore};
 use crate::support::strategies::{BatchSpec, add_command, batch_spec, scan};
 
+/// Limits that are small enough for random steps to reach.
 const LIMITS: fn() -> StoreLimits = || StoreLimits {
     sessions_max: 3,
     delete_range_keys_max: 4,
@@ -26,12 +27,15 @@ enum Step {
     Record(Vec<BatchSpec>),
     /// Executes the records that have not been executed yet.
     Execute,
-    /// Writes the apply batch. With `false`, the write is made to fail.
-    Write(bool),
+    /// Writes the buffered changes to RocksDB.
+    Write {
+        succeeds: bool,
+    },
     Flush,
-    /// Crashes, and executes the lost records again. The number is how many records each `execute`
-    /// call gets.
-    Crash(usize),
+    /// Crashes, and executes the lost records again.
+    Crash {
+        records_per_call: usize,
+    },
     Scan(ScanRequest),
 }
 
@@ -39,9 +43,9 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => prop::collection::vec(batch_spec(), 1..4).prop_map(Step::Record),
         6 => Just(Step::Execute),
-        3 => any::<bool>().prop_map(Step::Write),
+        3 => any::<bool>().prop_map(|succeeds| Step::Write { succeeds }),
         1 => Just(Step::Flush),
-        2 => (1usize..4).prop_map(Step::Crash),
+        2 => (1usize..4).prop_map(|records_per_call| Step::Crash { records_per_call }),
         2 => scan().prop_map(Step::Scan),
     ]
 }
@@ -50,7 +54,8 @@ fn step() -> impl Strategy<Value = Step> {
 struct Harness {
     db: TestStore,
     model: Model,
-    /// All session ids in order of registration, including evicted ones.
+    /// The ids of all client sessions, which deduplicate retried batches. They are in order of
+    /// registration, and include evicted sessions.
     registered: Vec<u64>,
     /// The model's replies for each record.
     expected: Vec<Vec<Reply>>,
@@ -105,10 +110,11 @@ impl Harness {
                 .get(&id)
                 .map_or(0, |session| session.sequence);
             // An offset of 0 gives the session's next batch, a negative one a duplicate, and a
-            // positive one a gap. The client still awaits the replies to the `unacknowledged`
-            // batches before it.
+            // positive one a gap.
             let sequence = last.saturating_add_signed(1 + offset).max(1);
-            Batch::in_session(id, sequence, (sequence - 1).saturating_sub(*unacknowledged))
+            // The client still awaits the replies to the `unacknowledged` batches before this one.
+            let acknowledged = (sequence - 1).saturating_sub(*unacknowledged);
+            Batch::in_session(id, sequence, acknowledged)
         };
         commands.iter().fold(empty_batch, add_command)
     }
@@ -146,7 +152,8 @@ impl Harness {
             no_slowdown: true,
         };
         let mut outcome = Err(StoreError::Busy);
-        for mode in [non_blocking, stores::WITH_RESULTS] {
+        let blocking = stores::WITH_RESULTS;
+        for mode in [non_blocking, blocking] {
             if outcome == Err(StoreError::Busy) {
                 prop_assert!(results.is_empty());
                 let store = self.db.store();
@@ -248,8 +255,7 @@ impl Harness {
 }
 
 proptest! {
-    // Runs 400 cases.
-    #![proptest_config(seeds::config(400))]
+    #![proptest_config(seeds::config(/* cases */ 400))]
 
     #[test]
     fn the_store_matches_the_model_for_random_steps(steps in prop::collection::vec(step(), 1..40)) {
@@ -259,10 +265,10 @@ proptest! {
                 Step::Record(specs) => harness.append_record(specs),
                 // There are never more records than steps, so this executes all of them.
                 Step::Execute => harness.execute(steps.len())?,
-                Step::Write(false) => harness.failed_write()?,
-                Step::Write(true) => harness.write()?,
+                Step::Write { succeeds: false } => harness.failed_write()?,
+                Step::Write { succeeds: true } => harness.write()?,
                 Step::Flush => harness.db.store().flush().unwrap(),
-                Step::Crash(batch_size) => harness.crash(*batch_size)?,
+                Step::Crash { records_per_call } => harness.crash(*records_per_call)?,
                 Step::Scan(scan) => {
                     harness.apply_all()?;
                     harness.scan(scan)?;
@@ -271,7 +277,7 @@ proptest! {
         }
         harness.apply_all()?;
         harness.check()?;
-        harness.crash(2)?;
+        harness.crash(/* records_per_call */ 2)?;
         harness.write()?;
         harness.check()?;
     }

@@ -1,7 +1,8 @@
 //! Opening, flushing and reopening a store (the key-value state machine on RocksDB) on real files:
-//! durability, identity checks and corruption. A record is one encoded log entry. Dropping a store
-//! loses what was not flushed, as a crash does. The identity is a byte string that is saved when
-//! the store is created, and must match at each open.
+//! durability, identity checks and corruption.
+//!
+//! The store applies *records*, the encoded entries of a Raft log. It does not use RocksDB's WAL,
+//! so dropping it loses what was not flushed, as a crash does.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -62,7 +63,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
     store.flush().unwrap();
     assert_eq!(store.flushed_index(GROUP), 1);
     apply(&store, &second);
-    // Updates `flushed_index` after any flush that RocksDB started itself.
+    // RocksDB may also flush by itself, which `flushed_index` shows only after this call.
     store.reload_flushed_indexes_if_stale().unwrap();
     assert_eq!(
         (store.applied(GROUP).index, store.flushed_index(GROUP)),
@@ -111,7 +112,7 @@ fn a_background_flush_advances_the_flushed_index() {
 fn each_group_keeps_its_own_state() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
-    // Registers one client session in `GROUP`, and then another in group 70,000.
+    // Applies the same record, which registers a client session, to `GROUP` and to group 70,000.
     let record = LogBuilder::default().record(&[Batch::register()]);
     apply(&store, &record);
     let header = eraft_core::record::Header {
@@ -142,6 +143,8 @@ fn each_group_keeps_its_own_state() {
     assert_eq!(store.status().sessions, Some(2));
 }
 
+/// The identity is a byte string that is saved when the store is created, and must match at each
+/// open.
 #[test]
 fn a_store_with_another_identity_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
@@ -244,6 +247,7 @@ fn a_flipped_bit_in_an_sst_file_is_detected_on_read() {
         .max_by_key(|path| fs::metadata(path).unwrap().len())
         .unwrap();
     let mut bytes = fs::read(&table).unwrap();
+    // An arbitrary bit in the data at the start of the file.
     bytes[200] ^= 0x10;
     fs::write(&table, bytes).unwrap();
     let found = open(dir.path()).and_then(|store| {
@@ -283,11 +287,17 @@ fn the_first_noop_entry_fixes_the_cluster_id() {
         &log.raw_record(KIND_NOOP, &[7; 16], /* commands */ 0),
     );
     assert_eq!(cluster(&store), [7; 16]);
-    apply(&store, &log.raw_record(KIND_NOOP, &[8; 16], 0));
+    apply(
+        &store,
+        &log.raw_record(KIND_NOOP, &[8; 16], /* commands */ 0),
+    );
     apply(&store, &log.record(&[Batch::new().put(b"a", b"1")]));
     store.flush().unwrap();
     drop(store);
     let store = open(dir.path()).unwrap();
-    apply(&store, &log.raw_record(KIND_NOOP, &[9; 16], 0));
+    apply(
+        &store,
+        &log.raw_record(KIND_NOOP, &[9; 16], /* commands */ 0),
+    );
     assert_eq!(cluster(&store), [7; 16]);
 }

@@ -14,6 +14,11 @@ use crate::support::batches::{
 };
 use crate::support::stores::TestStore;
 
+/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id.
+const PIN_NEW_SNAPSHOT: u64 = 1;
+/// Lets a range deletion delete any number of keys.
+const NO_LIMIT: i64 = -1;
+
 fn store_with_keys(keys: u32) -> TestStore {
     let mut db = TestStore::new();
     for chunk in (0..keys).collect::<Vec<_>>().chunks(1000) {
@@ -35,9 +40,9 @@ fn a_read_snapshot_does_not_see_later_writes() {
     let mut db = TestStore::new();
     db.apply_one(Batch::new().put(b"a", b"1").put(b"b", b"2"));
     let snapshot = db.store().read_snapshot(GROUP).unwrap();
-    // `read` below returns false if it would need the disk, and `ReadTier::Memory` forbids that.
     db.apply_one(Batch::new().put(b"a", b"3").delete(b"b"));
     let mut out = b"before".to_vec();
+    // With `ReadTier::Memory`, `read` returns false if it would need the disk.
     assert!(
         db.store()
             .read(
@@ -68,12 +73,13 @@ fn a_read_snapshot_outlives_its_store() {
         store
             .read(
                 &other,
-                &encode_read_batch(&[&key(1)], false),
+                &encode_read_batch(&[&key(1)], /* no_values */ false),
                 ReadTier::All,
                 &mut out,
             )
             .unwrap();
-        decode_read_result(&out).1.len()
+        let (_revision, entries) = decode_read_result(&out);
+        entries.len()
     });
     assert_eq!(reader.join().unwrap(), 1);
     assert_eq!((snapshot.revision(), snapshot.group()), (10, GROUP));
@@ -101,8 +107,8 @@ fn a_read_without_values_returns_only_revisions() {
         .flatten()
         .map(|entry| entry.revision)
         .collect();
-    // The values come back empty. `None` would mean that a value did not fit in the reply.
     assert_eq!(revisions, [36, 37, 38, 39, 40]);
+    // The values come back empty. `None` would mean that a value did not fit in the reply.
     assert!(
         entries
             .iter()
@@ -141,7 +147,9 @@ fn a_memory_only_read_misses_on_uncached_keys() {
                 .read(&snapshot, &batch, ReadTier::All, &mut out)
                 .unwrap()
         );
-        assert!(decode_read_result(&out[6..]).1.iter().all(Option::is_some));
+        let (_revision, entries) = decode_read_result(&out[6..]);
+        assert!(entries.iter().all(Option::is_some));
+        // The full read has filled the cache.
         let mut cached = Vec::new();
         assert!(
             db.store()
@@ -212,7 +220,7 @@ fn malformed_reads_are_request_errors() {
     assert_eq!(
         error_code(db.store().read(
             &db.store().read_snapshot(GROUP).unwrap(),
-            &encode_read_batch(&[b""], false),
+            &encode_read_batch(&[b""], /* no_values */ false),
             ReadTier::All,
             &mut out
         )),
@@ -298,17 +306,15 @@ fn pages_are_bounded_in_bytes_but_never_empty() {
 #[test]
 fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     let mut db = store_with_keys(5);
-    // In a request, `snapshot: 1` pins a new read snapshot, and a larger number is the id of a
-    // pinned one. In a response it is that id, which must fit a JavaScript number, or 0 if nothing
-    // is pinned.
     let first = db.scan(&ScanRequest {
         limit: 2,
-        snapshot: 1,
+        snapshot: PIN_NEW_SNAPSHOT,
         ..ScanRequest::default()
     });
+    // The response has the snapshot's id, which must fit a JavaScript number. 0 means no snapshot.
     assert!(first.more && first.snapshot > 1 && first.snapshot < 1 << 53);
-    // Deletes all keys: the range is unbounded, and -1 means no limit.
-    db.apply_one(Batch::new().delete_range(b"", b"", -1, /* from_end */ false));
+    // Empty bounds select all keys.
+    db.apply_one(Batch::new().delete_range(b"", b"", NO_LIMIT, /* from_end */ false));
     let next_page = ScanRequest {
         first: b"key000002".to_vec(),
         limit: 2,
@@ -333,7 +339,7 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     assert_eq!(db.scan(&ScanRequest::default()).keys().len(), 0);
     // A scan that fits into one page pins no snapshot.
     let single_page = db.scan(&ScanRequest {
-        snapshot: 1,
+        snapshot: PIN_NEW_SNAPSHOT,
         ..ScanRequest::default()
     });
     assert_eq!(
@@ -346,8 +352,9 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     );
 }
 
-/// One request fetches at most 32 MiB of values from RocksDB. A large value is fetched once,
-/// however often its key is repeated. Keys beyond the limit are left for a later request.
+/// One request fetches at most 32 MiB of values from RocksDB, and a repeated key counts once. Keys
+/// beyond that are left for a later request. This limit is separate from the 4 MiB of a reply: a
+/// value that was fetched but does not fit is omitted, and only its revision is returned.
 #[test]
 fn the_bytes_fetched_for_one_read_are_bounded() {
     let mut db = TestStore::new();
@@ -363,33 +370,43 @@ fn the_bytes_fetched_for_one_read_are_bounded() {
                 .read(&snapshot, &batch, ReadTier::All, &mut out)
                 .unwrap()
         );
-        let entries = decode_read_result(&out).1.into_iter();
-        entries.map(Option::unwrap).collect::<Vec<Entry>>()
+        let (_revision, entries) = decode_read_result(&out);
+        entries
+            .into_iter()
+            .map(Option::unwrap)
+            .collect::<Vec<Entry>>()
     };
     let repeated_key = vec![&[7u8][..]; 16_384];
-    let entries = read(&repeated_key, false);
+    let entries = read(&repeated_key, /* no_values */ false);
     // Only three copies of the value fit in the reply. Key 7 was the eighth write.
     assert_eq!(entries.iter().filter(|e| e.value.is_some()).count(), 3);
     assert!(entries.iter().all(|entry| entry.revision == 8));
     assert!(
-        read(&repeated_key, true)
+        read(&repeated_key, /* no_values */ true)
             .iter()
             .all(|entry| entry.revision == 8)
     );
     let keys: Vec<[u8; 1]> = (0..40u8).map(|key| [key]).collect();
     let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-    let revisions: Vec<u64> = read(&keys, false).iter().map(|e| e.revision).collect();
+    let revisions: Vec<u64> = read(&keys, /* no_values */ false)
+        .iter()
+        .map(|e| e.revision)
+        .collect();
     let expected_revisions: Vec<u64> = (1..=32).chain([0; 8]).collect();
     assert_eq!(
         revisions, expected_revisions,
         "revision 0 means that the key must be requested again"
     );
-    assert!(read(&keys, true).iter().all(|entry| entry.revision > 0));
+    assert!(
+        read(&keys, /* no_values */ true)
+            .iter()
+            .all(|entry| entry.revision > 0)
+    );
     // `read_cached_within` reads from memory within a budget of bytes, and returns false once a
     // read no longer fits. A stored value has a small header, so only two 1 MiB values fit in 3
     // MiB.
     let (mut budget, mut out) = (3 << 20, Vec::new());
-    let one_key_batch = encode_read_batch(&[&[39]], false);
+    let one_key_batch = encode_read_batch(&[&[39]], /* no_values */ false);
     let mut fits = || {
         let store = db.store();
         store

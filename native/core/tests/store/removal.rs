@@ -1,13 +1,18 @@
 //! Removing a Raft group's replica from the store, and the effect on other groups in the same
 //! keyspace (a RocksDB key prefix, which a split's child shares with its parent).
 //!
-//! `remove(group, replica_id)` deletes the state and leaves a tombstone, so that the replica is not
-//! created again. `finish_removal` records that the group's log is deleted too.
+//! `remove` deletes the state and leaves a tombstone with the replica's id, so that the replica is
+//! not created again. `finish_removal` records that the group's log is deleted too.
 
 use eraft_core::store::{AppliedPosition, CachedRead, KeyRange, StoreError};
 
 use crate::support::batches::{self, Batch, GROUP, ScanRequest};
 use crate::support::shards::ShardedStore;
+
+/// As the `snapshot` of a scan request, reads the current state.
+const NO_SNAPSHOT: u64 = 0;
+/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id.
+const PIN_NEW_SNAPSHOT: u64 = 1;
 
 const VALUE_BYTES: usize = 1000;
 
@@ -46,14 +51,13 @@ fn three_groups() -> ShardedStore {
 
 /// Returns the size of the SST files after garbage collection and compaction.
 fn sst_bytes(shards: &ShardedStore) -> u64 {
+    // RocksDB compacts only after several flushes, and each flush needs something to write.
     for _ in 0..8 {
-        // RocksDB compacts once flushes have created enough files. To give each flush something to
-        // write, a dummy row goes into a staged state (the temporary target of a snapshot install),
-        // which is then discarded.
         shards.store().collect_garbage().unwrap();
         let store = shards.store();
         let staged = store.create_staged_state();
-        // The row of the client key `k`. The prefix 3 marks client data.
+        // Writes a dummy row that no group sees: a staged state is the temporary target of a
+        // snapshot install. The row has a valid encoding, but its content does not matter.
         let row = (&b"\x03k"[..], &b"\x01\0\0\0\0\0\0\0\0"[..]);
         store.add_rows(&staged, &mut [row].into_iter()).unwrap();
         store.discard_staged_state(staged);
@@ -68,7 +72,7 @@ fn removing_a_group_deletes_only_its_own_rows() {
         let mut shards = three_groups();
         let before = sst_bytes(&shards);
         let snapshot = shards.store().read_snapshot(2).unwrap();
-        shards.store().remove(2, 7).unwrap();
+        shards.store().remove(2, /* replica_id */ 7).unwrap();
         assert!(shards.store().key_range_and_size(2).is_none());
         assert_eq!(shards.store().removed_replicas(), [(2, 7)]);
         assert_eq!(shards.store().unfinished_removals(), [2]);
@@ -88,7 +92,8 @@ fn removing_a_group_deletes_only_its_own_rows() {
                 .store()
                 .read(&snapshot, &batch, tier, &mut out)
                 .unwrap();
-            let found = batches::decode_read_result(&out).1.remove(0).unwrap();
+            let (_revision, mut entries) = batches::decode_read_result(&out);
+            let found = entries.remove(0).unwrap();
             assert!(
                 found.value == Some(value(0)),
                 "an existing read snapshot still sees the key"
@@ -104,7 +109,7 @@ fn removing_a_group_deletes_only_its_own_rows() {
 
         // Removing the last groups frees the whole keyspace.
         for group in [GROUP, 3] {
-            shards.store().remove(group, 1).unwrap();
+            shards.store().remove(group, /* replica_id */ 1).unwrap();
         }
         let final_bytes = sst_bytes(&shards);
         assert!(
@@ -117,7 +122,7 @@ fn removing_a_group_deletes_only_its_own_rows() {
 #[test]
 fn a_group_without_state_serves_no_reads() {
     let mut shards = three_groups();
-    shards.store().remove(2, 7).unwrap();
+    shards.store().remove(2, /* replica_id */ 7).unwrap();
     // Group 2 was removed, and group 9 never existed.
     for group in [2, 9] {
         assert!(shards.store().read_snapshot(group).is_none());
@@ -128,8 +133,7 @@ fn a_group_without_state_serves_no_reads() {
             Ok(CachedRead::NotInMemory),
             "a cached read must not report the key as absent"
         );
-        // 0 scans the current state, and 1 asks for a new read snapshot.
-        for snapshot in [0, 1] {
+        for snapshot in [NO_SNAPSHOT, PIN_NEW_SNAPSHOT] {
             let scan = ScanRequest {
                 snapshot,
                 ..ScanRequest::default()
@@ -139,6 +143,7 @@ fn a_group_without_state_serves_no_reads() {
         }
     }
     assert_eq!(shards.store().status().read_snapshots, 0);
+    // The remaining groups still accept writes.
     fill(&mut shards, GROUP, "a");
 }
 
@@ -149,7 +154,7 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     fill(&mut shards, GROUP, "h");
     // As if a Raft snapshot had created group 2, and the replica had been removed again, all before
     // the split is applied here.
-    shards.store().remove(2, 7).unwrap();
+    shards.store().remove(2, /* replica_id */ 7).unwrap();
     shards.store().finish_removal(2).unwrap();
     let before = sst_bytes(&shards);
     assert!(shards.split(GROUP, 2, b"h").is_empty());
@@ -161,26 +166,26 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     shards.crash();
     assert_eq!(shards.entries(GROUP).len(), 100);
 
-    // The tombstone does not stop `install_state`: a snapshot at any index recreates the group. The
-    // tombstone stays.
+    // Unlike a split, installing a Raft snapshot does recreate the group. The tombstone stays.
     let staged = shards.store().create_staged_state();
     let applied = AppliedPosition {
         index: 3,
         term: 1,
         ..AppliedPosition::default()
     };
-    // `log_base` below says where the group's Raft log must now begin. This test does not need it.
     let range = KeyRange {
         start: b"h".to_vec(),
         ..KeyRange::default()
     };
     shards
         .store()
-        .install_state(2, &staged, range, applied, /* log_base */ b"")
+        .install_state(
+            2, &staged, range, applied, /* start of the log, unused */ b"",
+        )
         .unwrap();
     assert_eq!(shards.store().applied(2), applied);
     assert_eq!(shards.store().removed_replicas(), [(2, 7)]);
-    shards.store().remove(2, 5).unwrap();
+    shards.store().remove(2, /* replica_id */ 5).unwrap();
     assert_eq!(
         shards.store().removed_replicas(),
         [(2, 7)],

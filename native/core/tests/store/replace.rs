@@ -2,8 +2,7 @@
 //! the new one.
 //!
 //! A *row* is one RocksDB key with its value. New rows are first added to a *staged state*, which
-//! `install_state` then activates. `db.get` returns a key's revision and value. The store first
-//! *executes* a log record in memory, and `write` later puts its effects into RocksDB.
+//! readers cannot see until `install_state` activates it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -19,9 +18,15 @@ use crate::support::stores::*;
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Returns the rows and the applied position of a state with `sessions` client sessions, in which
-/// every key has `value`.
-fn build_state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> (Rows, AppliedPosition) {
+/// The complete state of a group.
+#[derive(Debug, PartialEq)]
+struct State {
+    rows: Rows,
+    applied: AppliedPosition,
+}
+
+/// Returns a state with `sessions` client sessions, in which every key has `value`.
+fn build_state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> State {
     let mut db = TestStore::new();
     for _ in 0..sessions {
         db.apply_one(Batch::register());
@@ -29,10 +34,10 @@ fn build_state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> (Rows
     for key in keys {
         db.apply_one(Batch::new().put(format!("key-{key:03}").as_bytes(), value));
     }
-    rows_of(db.store())
+    state_of(db.store())
 }
 
-fn rows_of(store: &Store) -> (Rows, AppliedPosition) {
+fn state_of(store: &Store) -> State {
     let mut export = store.export(GROUP).unwrap();
     let mut found = Rows::new();
     // The visitor returns true to pause, so each call exports one row. This also tests resuming.
@@ -44,7 +49,10 @@ fn rows_of(store: &Store) -> (Rows, AppliedPosition) {
         })
         .unwrap()
     {}
-    (found, export.applied())
+    State {
+        rows: found,
+        applied: export.applied(),
+    }
 }
 
 fn add_to_staged(store: &Store, staged: &StagedState, rows: &[(Vec<u8>, Vec<u8>)]) {
@@ -52,21 +60,27 @@ fn add_to_staged(store: &Store, staged: &StagedState, rows: &[(Vec<u8>, Vec<u8>)
     store.add_rows(staged, &mut rows).unwrap();
 }
 
-fn replace_state(store: &Store, (rows, applied): &(Rows, AppliedPosition)) {
+fn replace_state(store: &Store, State { rows, applied }: &State) {
     let staged = store.create_staged_state();
     for chunk in rows.chunks(7) {
         add_to_staged(store, &staged, chunk);
     }
     store
-        .install_state(GROUP, &staged, KeyRange::default(), *applied, b"")
+        .install_state(
+            GROUP,
+            &staged,
+            KeyRange::default(),
+            *applied,
+            /* log_base */ b"",
+        )
         .unwrap();
 }
 
 #[test]
 fn an_imported_state_completely_replaces_the_old_one() {
-    let new = build_state(b"new", 10..60, 5);
+    let new = build_state(b"new", 10..60, /* sessions */ 5);
     assert!(
-        new.0
+        new.rows
             .iter()
             .all(|(key, value)| Store::is_valid_row(key, value))
     );
@@ -74,7 +88,8 @@ fn an_imported_state_completely_replaces_the_old_one() {
     for key in 0..30u32 {
         db.apply_one(Batch::new().put(format!("key-{key:03}").as_bytes(), b"old"));
     }
-    // A record that is executed but not yet written to RocksDB is discarded too.
+    // `execute` buffers a log record's effects in memory, until `write` puts them into RocksDB. The
+    // replacement must discard such effects too.
     let mut log = db.log;
     let record = log.record(&[Batch::new().put(b"key-900", b"pending")]);
     db.store()
@@ -85,47 +100,47 @@ fn an_imported_state_completely_replaces_the_old_one() {
             &mut Vec::new(),
         )
         .unwrap();
-    assert_eq!(db.get(b"key-005").unwrap().1, b"old"); // The key is now in the row cache.
-    assert_eq!(db.get(b"key-015").unwrap().1, b"old");
+    assert_eq!(db.value(b"key-005").unwrap(), b"old"); // The key is now in the row cache.
+    assert_eq!(db.value(b"key-015").unwrap(), b"old");
     replace_state(db.store(), &new);
-    assert_eq!(rows_of(db.store()), new);
+    assert_eq!(state_of(db.store()), new);
     assert_eq!(
         (db.store().applied(GROUP), db.store().flushed_index(GROUP)),
-        (new.1, new.1.index)
+        (new.applied, new.applied.index)
     );
     assert_eq!(db.get(b"key-005"), None);
-    assert_eq!(db.get(b"key-015").unwrap().1, b"new");
+    assert_eq!(db.value(b"key-015").unwrap(), b"new");
     db.store().write(GROUP, /* no_slowdown */ false).unwrap();
     assert_eq!(db.get(b"key-900"), None);
     db.reopen();
-    assert_eq!(rows_of(db.store()), new);
+    assert_eq!(state_of(db.store()), new);
     // The log continues after the new state, and session 1, which came with that state, is usable.
-    // `in_session` takes the session, the batch's sequence number and the acknowledged one. Status
-    // 0 means success.
     db.log = LogBuilder {
-        index: new.1.index,
+        index: new.applied.index,
         term: 1,
-        next_revision: new.1.revision + 1,
+        next_revision: new.applied.revision + 1,
         ..LogBuilder::default()
     };
     db.records.clear();
-    let reply = db.apply_one(Batch::in_session(1, 1, 0).put(b"key-999", b"x"));
-    assert_eq!((reply.status, reply.last_sequence), (0, 1));
+    let reply = db.apply_one(
+        Batch::in_session(1, /* sequence */ 1, /* acknowledged */ 0).put(b"key-999", b"x"),
+    );
+    assert_eq!((reply.status, reply.last_sequence), (/* applied */ 0, 1));
 }
 
 #[test]
 fn a_staged_state_is_invisible_until_activated_and_discarded_after_a_crash() {
-    let new = build_state(b"new", 0..20, 3);
+    let new = build_state(b"new", 0..20, /* sessions */ 3);
     let mut db = TestStore::new();
     db.apply_one(Batch::new().put(b"key-001", b"old"));
     let staged = db.store().create_staged_state();
-    add_to_staged(db.store(), &staged, &new.0[..5]);
-    assert_eq!(db.get(b"key-001").unwrap().1, b"old");
+    add_to_staged(db.store(), &staged, &new.rows[..5]);
+    assert_eq!(db.value(b"key-001").unwrap(), b"old");
     db.apply_one(Batch::new().put(b"key-002", b"later"));
-    assert_eq!(db.get(b"key-002").unwrap().1, b"later");
+    assert_eq!(db.value(b"key-002").unwrap(), b"later");
     db.store().flush().unwrap();
     db.reopen();
-    assert_eq!(db.get(b"key-002").unwrap().1, b"later");
+    assert_eq!(db.value(b"key-002").unwrap(), b"later");
     // The staged rows survived the crash. Garbage collection deletes them, so the row count drops.
     assert_eq!(db.store().applied(GROUP).index, 2);
     let row_count_before = db.store().status().keys_estimate;
@@ -134,11 +149,11 @@ fn a_staged_state_is_invisible_until_activated_and_discarded_after_a_crash() {
     assert!(db.store().status().keys_estimate < row_count_before);
     // A staged state that is abandoned is deleted too.
     let staged = db.store().create_staged_state();
-    add_to_staged(db.store(), &staged, &new.0);
+    add_to_staged(db.store(), &staged, &new.rows);
     db.store().discard_staged_state(staged);
     db.store().collect_garbage().unwrap();
     replace_state(db.store(), &new);
-    assert_eq!(rows_of(db.store()), new);
+    assert_eq!(state_of(db.store()), new);
 }
 
 #[test]
@@ -149,9 +164,9 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
     }
     db.store().flush().unwrap();
     let snapshot = db.store().read_snapshot(GROUP).unwrap();
-    let old = rows_of(db.store());
+    let old = state_of(db.store());
     let mut export = db.store().export(GROUP).unwrap();
-    let new = build_state(b"new", 0..20, 3);
+    let new = build_state(b"new", 0..20, /* sessions */ 3);
     replace_state(db.store(), &new);
     db.store().collect_garbage().unwrap();
     let mut out = Vec::new();
@@ -161,26 +176,27 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
             .read(&snapshot, &batch, ReadTier::All, &mut out)
             .unwrap()
     );
-    let found = decode_read_result(&out).1.remove(0).expect("there");
+    let (_revision, mut entries) = decode_read_result(&out);
+    let found = entries.remove(0).expect("the old state has the key");
     assert_eq!(found.value.as_deref(), Some(&b"old"[..]));
     let mut found = Rows::new();
     let mut collect_row = |key: &[u8], value: &[u8]| {
         found.push((key.to_vec(), value.to_vec()));
-        false
+        false // Do not pause.
     };
     assert!(export.visit_rows(&mut collect_row).unwrap());
-    assert_eq!((found, export.applied()), old);
+    assert_eq!((found, export.applied()), (old.rows, old.applied));
     let row_count_before = db.store().status().keys_estimate;
     drop((snapshot, export));
     db.store().collect_garbage().unwrap();
     db.store().flush().unwrap();
     assert!(db.store().status().keys_estimate < row_count_before);
-    assert_eq!(rows_of(db.store()), new);
+    assert_eq!(state_of(db.store()), new);
 }
 
 #[test]
 fn each_step_can_be_retried_after_a_failed_write() {
-    let new = build_state(b"new", 0..20, 3);
+    let new = build_state(b"new", 0..20, /* sessions */ 3);
     let db = TestStore::new();
     let retry = |operation: &dyn Fn() -> Result<(), StoreError>| {
         db.disk.fail_next_writes(1);
@@ -188,31 +204,36 @@ fn each_step_can_be_retried_after_a_failed_write() {
         operation().unwrap();
     };
     let staged = db.store().create_staged_state();
-    for chunk in new.0.chunks(7) {
+    for chunk in new.rows.chunks(7) {
         retry(&|| {
             let mut chunk = chunk.iter().map(|(key, value)| (&key[..], &value[..]));
             db.store().add_rows(&staged, &mut chunk)
         });
     }
+    // The last argument is the *log base*, which says where the Raft log must begin after the
+    // install. The store keeps it as opaque bytes until it is deleted.
     retry(&|| {
-        db.store()
-            .install_state(GROUP, &staged, KeyRange::default(), new.1, b"note")
+        db.store().install_state(
+            GROUP,
+            &staged,
+            KeyRange::default(),
+            new.applied,
+            b"log base",
+        )
     });
-    assert_eq!(rows_of(db.store()), new);
+    assert_eq!(state_of(db.store()), new);
     assert_eq!(
         db.store().pending_log_bases().unwrap(),
-        [(GROUP, b"note".to_vec())]
+        [(GROUP, b"log base".to_vec())]
     );
     retry(&|| db.store().delete_log_base(GROUP));
-    // A *log base* says where the Raft log must begin after an install. The store keeps these
-    // bytes, here "note", until they are deleted.
     assert_eq!(db.store().pending_log_bases().unwrap(), []);
 }
 
 #[test]
 fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
-    let old = build_state(b"old", 0..80, 3);
-    let new = build_state(b"new", 0..80, 9);
+    let old = build_state(b"old", 0..80, /* sessions */ 3);
+    let new = build_state(b"new", 0..80, /* sessions */ 9);
     let db = TestStore::new();
     replace_state(db.store(), &old);
     let (done, reads_checked) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -248,7 +269,7 @@ fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
                         .into_iter()
                         .map(|e| e.expect("the key exists in both states").value.unwrap())
                         .collect();
-                    let expected = if revision == old.1.revision {
+                    let expected = if revision == old.applied.revision {
                         &b"old"[..]
                     } else {
                         &b"new"[..]

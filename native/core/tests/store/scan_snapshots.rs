@@ -1,11 +1,13 @@
 //! The RocksDB snapshots that scans pin to read several pages from one state: their number,
-//! lifetime and ids. In a request, `snapshot: 1` pins a new snapshot, and a larger value is the id
-//! of a pinned one. The response's `snapshot` is that id.
+//! lifetime and ids. The store calls them both scan snapshots and read snapshots.
 
 use eraft_core::store::{StoreError, StoreLimits};
 
 use crate::support::batches::{Batch, ScanRequest};
 use crate::support::stores::{self, TestStore};
+
+/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id.
+const PIN_NEW_SNAPSHOT: u64 = 1;
 
 #[test]
 fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
@@ -18,7 +20,7 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
     db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
     let pin_request = ScanRequest {
         limit: 1,
-        snapshot: 1,
+        snapshot: PIN_NEW_SNAPSHOT,
         ..ScanRequest::default()
     };
     let page_request = |id| ScanRequest {
@@ -33,6 +35,7 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
         db.try_scan(&pin_request, /* now_ms */ 50).err(),
         Some(StoreError::TooManySnapshots)
     );
+    // Each page restarts a snapshot's idle time, so `a` survives while `b` expires.
     assert!(db.try_scan(&page_request(a), /* now_ms */ 100).is_ok());
     assert_eq!(
         db.try_scan(&page_request(b), /* now_ms */ 101).err(),
@@ -56,7 +59,7 @@ fn scan_snapshot_ids_are_not_sequential() {
     db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
     let pin_request = ScanRequest {
         limit: 1,
-        snapshot: 1,
+        snapshot: PIN_NEW_SNAPSHOT,
         ..ScanRequest::default()
     };
     let ids: Vec<u64> = (0..8).map(|_| db.scan(&pin_request).snapshot).collect();
@@ -81,6 +84,7 @@ fn scan_snapshot_ids_differ_between_restarts() {
             options,
         )
         .unwrap();
+        // Wraps this store instead of the default one, to use the helpers of `TestStore`.
         let mut db = TestStore {
             store: Some(store),
             disk,
@@ -89,7 +93,7 @@ fn scan_snapshot_ids_differ_between_restarts() {
         db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
         db.scan(&ScanRequest {
             limit: 1,
-            snapshot: 1,
+            snapshot: PIN_NEW_SNAPSHOT,
             ..ScanRequest::default()
         })
         .snapshot

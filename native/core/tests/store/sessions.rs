@@ -1,18 +1,9 @@
 //! Exactly-once semantics of sessions: duplicate, out-of-order and acknowledged batches, and
 //! crashes.
 //!
-//! `Batch::in_session(id, sequence, acknowledged)` builds batch number `sequence` of a session. It
-//! lets the store discard its saved results up to `acknowledged`. Each command uses one revision,
-//! the store's command counter, even if its batch is rejected. An *apply batch* is different: it is
-//! the log entries that are written to RocksDB together.
-//!
-//! The status of a reply is one of:
-//!
-//! - 0: applied, now or earlier
-//! - 1: unknown session
-//! - 2: gap in the sequence numbers
-//! - 3: a duplicate whose results were discarded
-//! - 4: wrong secret
+//! A session numbers a client's batches of commands. The store saves each batch's results to answer
+//! a retry, until a later batch acknowledges them. Each command uses one *revision*, the store's
+//! command counter, even if its batch is rejected.
 
 use eraft_core::store::StoreLimits;
 
@@ -21,10 +12,21 @@ use crate::support::batches::{
 };
 use crate::support::stores::{TestStore, WITH_RESULTS, WITHOUT_RESULTS};
 
+// The statuses of a reply. A duplicate of an applied batch is `APPLIED` too.
+const APPLIED: u8 = 0;
+const UNKNOWN_SESSION: u8 = 1;
+const SEQUENCE_GAP: u8 = 2;
+const RESULTS_DISCARDED: u8 = 3;
+const WRONG_SECRET: u8 = 4;
+
 /// Creates a session and returns its id, which is the revision of the register command.
+/// `Batch::in_session(id, sequence, acknowledged)` then builds the batches of that session.
 fn register(db: &mut TestStore) -> u64 {
     let reply = db.apply_one(Batch::register());
-    assert_eq!((reply.status, reply.count, reply.results.len()), (0, 1, 0));
+    assert_eq!(
+        (reply.status, reply.count, reply.results.len()),
+        (APPLIED, 1, 0)
+    );
     reply.first_revision
 }
 
@@ -53,10 +55,12 @@ fn batches_apply_in_sequence_and_once() {
     let first = db.apply_one(increment(1, 0));
     assert_eq!(
         (first.status, first.first_revision, first.last_sequence),
-        (0, 2, 1)
+        (APPLIED, 2, 1)
     );
-    // Status 2, a gap: the batch has 2 commands, and the last applied batch is number 1.
-    assert_eq!(db.apply_one(increment(3, 0)), rejected(2, 2, 1));
+    assert_eq!(
+        db.apply_one(increment(3, 0)),
+        rejected(SEQUENCE_GAP, /* count */ 2, /* last_sequence */ 1)
+    );
     let second = db.apply_one(increment(2, 0));
     assert_eq!(
         second.results,
@@ -77,9 +81,23 @@ fn batches_apply_in_sequence_and_once() {
         db.apply_one(increment(3, 2)).results[0],
         CommandResult::number(3)
     );
-    // Status 3: the results of both earlier batches are now discarded.
-    assert_eq!(db.apply_one(increment(2, 1)), rejected(3, 2, 3));
-    assert_eq!(db.apply_one(increment(1, 0)), rejected(3, 2, 3));
+    // The results of both earlier batches are now discarded.
+    assert_eq!(
+        db.apply_one(increment(2, 1)),
+        rejected(
+            RESULTS_DISCARDED,
+            /* count */ 2,
+            /* last_sequence */ 3
+        )
+    );
+    assert_eq!(
+        db.apply_one(increment(1, 0)),
+        rejected(
+            RESULTS_DISCARDED,
+            /* count */ 2,
+            /* last_sequence */ 3
+        )
+    );
 }
 
 #[test]
@@ -109,13 +127,18 @@ fn a_batch_of_an_unknown_session_is_rejected() {
     let id = register(&mut db);
     assert_eq!(
         db.apply_one(Batch::in_session(id + 1, 1, 0).put(b"k", b"v")),
-        rejected(1, 1, 0)
+        rejected(
+            UNKNOWN_SESSION,
+            /* count */ 1,
+            /* last_sequence */ 0
+        )
     );
     assert_eq!(db.get(b"k"), None);
 }
 
-/// Session ids are revisions, so they can be guessed. Without the secret, a client cannot use the
-/// session, learn its sequence number or keep it alive.
+/// Session ids are revisions, so they can be guessed. A client therefore picks a secret when it
+/// registers. Without that secret, another client cannot use the session, learn its sequence number
+/// or keep it alive.
 #[test]
 fn a_batch_with_the_wrong_secret_is_rejected() {
     let mut db = TestStore::with_limits(StoreLimits {
@@ -126,7 +149,7 @@ fn a_batch_with_the_wrong_secret_is_rejected() {
     assert_eq!(
         db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"mine"))
             .status,
-        0
+        APPLIED
     );
     let with_wrong_secret = |sequence| {
         Batch::in_session(id, sequence, 0)
@@ -134,9 +157,12 @@ fn a_batch_with_the_wrong_secret_is_rejected() {
             .with_secret(77)
     };
     for sequence in 1..=3 {
-        assert_eq!(db.apply_one(with_wrong_secret(sequence)), rejected(4, 1, 0));
+        assert_eq!(
+            db.apply_one(with_wrong_secret(sequence)),
+            rejected(WRONG_SECRET, /* count */ 1, /* last_sequence */ 0)
+        );
     }
-    // The same holds for a session that the current apply batch has already used.
+    // The same holds for a session that was used earlier in the same log entry.
     let replies = db.apply(&[
         Batch::in_session(id, 2, 1).put(b"k", b"mine again"),
         with_wrong_secret(3),
@@ -144,12 +170,15 @@ fn a_batch_with_the_wrong_secret_is_rejected() {
     ]);
     assert_eq!(
         replies.iter().map(|reply| reply.status).collect::<Vec<_>>(),
-        [0, 4, 0]
+        [APPLIED, WRONG_SECRET, APPLIED]
     );
     assert_eq!(db.value(b"k"), Some(b"mine again".to_vec()));
     db.store().flush().unwrap();
     db.reopen();
-    assert_eq!(db.apply_one(with_wrong_secret(4)), rejected(4, 1, 0));
+    assert_eq!(
+        db.apply_one(with_wrong_secret(4)),
+        rejected(WRONG_SECRET, /* count */ 1, /* last_sequence */ 0)
+    );
     assert_eq!(
         db.apply_one(Batch::in_session(id, 4, 3).put(b"k", b""))
             .last_sequence,
@@ -159,13 +188,25 @@ fn a_batch_with_the_wrong_secret_is_rejected() {
     register(&mut db);
     db.apply_one(with_wrong_secret(5));
     register(&mut db);
-    assert_eq!(db.apply_one(with_wrong_secret(5)), rejected(1, 1, 0));
+    assert_eq!(
+        db.apply_one(with_wrong_secret(5)),
+        rejected(
+            UNKNOWN_SESSION,
+            /* count */ 1,
+            /* last_sequence */ 0
+        )
+    );
     assert_eq!(
         db.apply_one(Batch::in_session(id, 5, 4).put(b"k", b"")),
-        rejected(1, 1, 0)
+        rejected(
+            UNKNOWN_SESSION,
+            /* count */ 1,
+            /* last_sequence */ 0
+        )
     );
 }
 
+/// An apply batch is the log entries that are written to RocksDB together, here a single one.
 #[test]
 fn duplicates_within_one_apply_batch_are_applied_once() {
     let mut db = TestStore::new();
@@ -181,8 +222,18 @@ fn duplicates_within_one_apply_batch_are_applied_once() {
     let replies = db.apply(&batches);
     assert_eq!(replies[0], replies[1]);
     assert_eq!(replies[2].results, [CommandResult::number(2)]);
-    assert_eq!(replies[3], rejected(3, 1, 2));
-    assert_eq!(replies[4], rejected(2, 1, 2));
+    assert_eq!(
+        replies[3],
+        rejected(
+            RESULTS_DISCARDED,
+            /* count */ 1,
+            /* last_sequence */ 2
+        )
+    );
+    assert_eq!(
+        replies[4],
+        rejected(SEQUENCE_GAP, /* count */ 1, /* last_sequence */ 2)
+    );
     assert_eq!(db.value(b"n"), Some(b"2".to_vec()));
 }
 
@@ -206,7 +257,14 @@ fn results_survive_a_flush_and_a_crash() {
         db.apply_one(Batch::in_session(id, 2, 1).put(b"x", b"y"));
         db.store().flush().unwrap();
         db.crash_and_replay();
-        assert_eq!(db.apply_one(batch()), rejected(3, 2, 2));
+        assert_eq!(
+            db.apply_one(batch()),
+            rejected(
+                RESULTS_DISCARDED,
+                /* count */ 2,
+                /* last_sequence */ 2
+            )
+        );
     }
 }
 
@@ -236,7 +294,7 @@ fn results_too_large_to_store_are_discarded() {
             duplicate.first_revision,
             duplicate.results.len()
         ),
-        (3, first.first_revision, 0)
+        (RESULTS_DISCARDED, first.first_revision, 0)
     );
 }
 
@@ -253,15 +311,15 @@ fn the_least_recently_used_session_is_evicted() {
     assert_eq!(
         db.apply_one(Batch::in_session(b, 1, 0).put(b"k", b"b"))
             .status,
-        1
+        UNKNOWN_SESSION
     );
     assert_eq!(
         db.apply_one(Batch::in_session(a, 2, 0).put(b"k", b"a"))
             .status,
-        0
+        APPLIED
     );
     assert_eq!(db.store().status().sessions, Some(2));
-    // Eviction also works within one apply batch, and after a crash.
+    // Eviction also works within one log entry, and after a crash.
     db.store().flush().unwrap();
     db.crash_and_replay();
     let replies = db.apply(&[
@@ -275,8 +333,16 @@ fn the_least_recently_used_session_is_evicted() {
         replies[2].first_revision,
         replies[3].first_revision,
     );
-    assert_eq!(replies[1].status, 1, "c was used less recently than a");
-    for (id, status) in [(a, 1), (d, 1), (e, 0), (f, 0)] {
+    assert_eq!(
+        replies[1].status, UNKNOWN_SESSION,
+        "c was used less recently than a"
+    );
+    for (id, status) in [
+        (a, UNKNOWN_SESSION),
+        (d, UNKNOWN_SESSION),
+        (e, APPLIED),
+        (f, APPLIED),
+    ] {
         assert_eq!(
             db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"x"))
                 .status,
@@ -323,7 +389,8 @@ fn results_are_stored_even_if_the_caller_does_not_request_them() {
         decode_replies(&results)
     });
     // The leader's reply to the duplicate has both results.
-    assert_eq!(duplicate_replies[0][0].1[0].results.len(), 2);
+    let (_index, leader_replies) = &duplicate_replies[0][0];
+    assert_eq!(leader_replies[0].results.len(), 2);
     assert_eq!(duplicate_replies[0], duplicate_replies[1]);
 }
 

@@ -1,8 +1,7 @@
 //! Splits in the store: key ownership, requests for keys of another shard, and crashes.
+//!
+//! Each shard is a key range with its own Raft group. `GROUP` initially has all keys, and
 //! `shards.split(parent, child, key)` applies a split and returns the groups that it created.
-//! `GROUP` is the meta group, which initially has all keys. Splitting it at the empty key gives all
-//! client keys to the child, and leaves it with system keys (cluster metadata). An empty `end` of a
-//! key range means no upper bound.
 
 use eraft_core::command::Split;
 use eraft_core::record::CONF_BYTES_MAX;
@@ -11,9 +10,16 @@ use eraft_core::store::{AppliedPosition, CachedRead, KeyRange, StoreError};
 use crate::support::batches::{Batch, GROUP, ScanRequest};
 use crate::support::shards::ShardedStore;
 
-/// The reply status for a key of another shard. The other statuses are 0 applied, 1 unknown
-/// session, 2 gap in the sequence numbers, and 4 wrong session secret.
+const STATUS_APPLIED: u8 = 0;
+const STATUS_UNKNOWN_SESSION: u8 = 1;
+const STATUS_SEQUENCE_GAP: u8 = 2;
+const STATUS_WRONG_SECRET: u8 = 4;
 const STATUS_WRONG_SHARD: u8 = 5;
+
+/// As the `snapshot` of a scan request, reads the current state.
+const NO_SNAPSHOT: u64 = 0;
+/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id.
+const PIN_NEW_SNAPSHOT: u64 = 1;
 
 fn put(keys: &[&str]) -> Batch {
     let batch = Batch::new();
@@ -28,6 +34,7 @@ fn keys(shards: &ShardedStore, group: u32) -> Vec<String> {
         .collect()
 }
 
+/// An empty `end` means no upper bound.
 fn key_range(start: &str, end: &str) -> KeyRange {
     KeyRange {
         start: start.into(),
@@ -102,6 +109,7 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
         Batch::new().transact(2).exists(b"z").put(b"a", b"2"),
         delete_range(b"", b""),
         delete_range(b"a", b"ma"),
+        // A `system` batch addresses cluster metadata, which this shard does not hold.
         Batch {
             system: true,
             ..put(&["a"])
@@ -125,18 +133,20 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
     ] {
         assert_eq!(
             shards.apply_one(GROUP, batch.clone()).status,
-            0,
+            STATUS_APPLIED,
             "{batch:?}"
         );
     }
     for (batch, status) in [
-        (delete_range(b"m", b""), 0),
+        (delete_range(b"m", b""), STATUS_APPLIED),
         (delete_range(b"", b""), STATUS_WRONG_SHARD),
     ] {
         assert_eq!(shards.apply_one(2, batch).status, status);
     }
 }
 
+/// A session numbers a client's batches to detect retries. Only a client that knows the session's
+/// secret can use it.
 #[test]
 fn a_duplicate_of_a_batch_applied_before_the_split_gets_its_original_reply() {
     let mut shards = ShardedStore::new();
@@ -146,6 +156,7 @@ fn a_duplicate_of_a_batch_applied_before_the_split_gets_its_original_reply() {
     };
     let first = shards.apply_one(GROUP, batch(1, b"z"));
     shards.split(GROUP, 2, b"m");
+    // The second round runs after a crash.
     for _ in 0..2 {
         assert_eq!(
             shards.apply_one(GROUP, batch(1, b"z")),
@@ -158,16 +169,19 @@ fn a_duplicate_of_a_batch_applied_before_the_split_gets_its_original_reply() {
             (STATUS_WRONG_SHARD, 1)
         );
         let after_gap = shards.apply_one(GROUP, batch(3, b"a"));
-        assert_eq!((after_gap.status, after_gap.last_sequence), (2, 1), "a gap");
+        assert_eq!(
+            (after_gap.status, after_gap.last_sequence),
+            (STATUS_SEQUENCE_GAP, 1)
+        );
         let wrong_secret = batch(2, b"z").with_secret(9);
         assert_eq!(
             shards.apply_one(GROUP, wrong_secret).status,
-            4,
+            STATUS_WRONG_SECRET,
             "the secret is checked before the key range"
         );
         assert_eq!(
             shards.apply_one(2, batch(1, b"z")).status,
-            1,
+            STATUS_UNKNOWN_SESSION,
             "sessions stay with the parent"
         );
         shards.crash();
@@ -175,7 +189,7 @@ fn a_duplicate_of_a_batch_applied_before_the_split_gets_its_original_reply() {
     let next = shards.apply_one(GROUP, batch(2, b"a"));
     assert_eq!(
         (next.status, next.last_sequence),
-        (0, 2),
+        (STATUS_APPLIED, 2),
         "the rejected batch used no sequence number"
     );
 }
@@ -189,13 +203,17 @@ fn reads_are_checked_against_the_key_range_of_their_read_snapshot() {
         snapshot,
         ..ScanRequest::default()
     };
-    // `snapshot` is 0 to read the current state, 1 to pin a new snapshot, or a pinned one's id.
-    let pinned = shards.scan(GROUP, &page(1)).unwrap().snapshot;
+    let pinned = shards
+        .scan(GROUP, &page(PIN_NEW_SNAPSHOT))
+        .unwrap()
+        .snapshot;
     shards.split(GROUP, 2, b"m");
     let is_wrong_shard =
         |found: Result<_, StoreError>| matches!(found, Err(StoreError::WrongShard));
     assert!(is_wrong_shard(shards.read(GROUP, &[b"a", b"z"]).map(drop)));
-    assert!(is_wrong_shard(shards.scan(GROUP, &page(0)).map(drop)));
+    assert!(is_wrong_shard(
+        shards.scan(GROUP, &page(NO_SNAPSHOT)).map(drop)
+    ));
     let system = ScanRequest {
         end: b"m".to_vec(),
         system: true,
@@ -218,6 +236,8 @@ fn reads_are_checked_against_the_key_range_of_their_read_snapshot() {
     );
 }
 
+/// This split gives all client keys to the child. `GROUP` remains as the *meta group*, which holds
+/// only system keys (cluster metadata).
 #[test]
 fn a_split_at_the_empty_key_leaves_only_system_keys_in_the_meta_group() {
     let mut shards = ShardedStore::new();
@@ -232,11 +252,14 @@ fn a_split_at_the_empty_key_leaves_only_system_keys_in_the_meta_group() {
         shards.apply_one(GROUP, put(&["b"])).status,
         STATUS_WRONG_SHARD
     );
-    assert_eq!(shards.apply_one(GROUP, system(put(&["a"]))).status, 0);
+    assert_eq!(
+        shards.apply_one(GROUP, system(put(&["a"]))).status,
+        STATUS_APPLIED
+    );
     let batch = system(Batch::in_session(session, 1, /* acknowledged */ 0).put(b"s", b"1"));
     assert_eq!(
         shards.apply_one(GROUP, batch).status,
-        0,
+        STATUS_APPLIED,
         "sessions stay with the meta group"
     );
     for flush in [true, false, true] {
@@ -275,23 +298,26 @@ fn an_invalid_split_changes_nothing() {
         conf: b"members".to_vec(),
     };
     let good = split(3, b"c").encode();
-    let large = Split {
+    let oversized_conf = Split {
         conf: vec![0; CONF_BYTES_MAX + 1],
         ..split(3, b"c")
     };
-    let mut newer = good.clone();
+    let mut unknown_version = good.clone();
     // Byte 0 is the format version.
-    newer[0] = 2;
+    unknown_version[0] = 2;
     let bad = [
+        // The child's id is the parent's, or 0.
         split(GROUP, b"c").encode(),
         split(0, b"c").encode(),
+        // The key is not inside the parent's range.
         split(3, b"m").encode(),
         split(3, b"x").encode(),
         split(3, b"").encode(),
         // One byte over the maximum key length.
         split(3, &[b'c'; 4097]).encode(),
-        large.encode(),
-        newer,
+        oversized_conf.encode(),
+        unknown_version,
+        // Truncated, with a trailing byte, and empty.
         good[..good.len() - 1].to_vec(),
         [&good[..], &[0]].concat(),
         Vec::new(),
@@ -336,10 +362,11 @@ fn a_late_split_does_not_change_an_existing_child() {
             &staged,
             key_range("m", ""),
             applied,
-            /* log_base, a placeholder */ b"note",
+            /* start of the log, unused */ b"note",
         )
         .unwrap();
     assert!(shards.split(GROUP, 2, b"m").is_empty());
+    // The second round runs after a crash.
     for _ in 0..2 {
         assert_eq!(shards.store().applied(2), applied);
         assert_eq!(shards.value(2, b"m").unwrap(), b"newer");

@@ -13,6 +13,14 @@ use crate::support::seeds;
 use crate::support::shards::ShardedStore;
 
 type Key = Vec<u8>;
+/// Picks one of the groups or sessions that exist when a step runs, modulo their number.
+type Selector = usize;
+
+// The statuses of a reply.
+const APPLIED: u8 = 0;
+const UNKNOWN_SESSION: u8 = 1;
+const SEQUENCE_GAP: u8 = 2;
+const WRONG_SHARD: u8 = 5;
 
 #[derive(Clone, Debug)]
 enum Operation {
@@ -21,25 +29,24 @@ enum Operation {
     DeleteRange(Key, Key),
 }
 
-// `group` and each bare `usize` are selectors, which `Harness::group` maps to a live group.
 #[derive(Clone, Debug)]
 enum Step {
-    /// `session` is `None` for a batch without a session. Otherwise it selects a registered session
-    /// and an offset from its next sequence number: 0 is the next batch, -1 a duplicate, 1 a gap. A
-    /// `misrouted` batch gets the opposite of its group's `system` flag.
     Write {
-        group: usize,
-        session: Option<(usize, i64)>,
+        group: Selector,
+        /// A client session, which numbers batches to detect retries, and an offset from its next
+        /// sequence number: 0 is the next batch, -1 a duplicate, and 1 leaves a gap.
+        session: Option<(Selector, i64)>,
         operations: Vec<Operation>,
+        /// Sends client keys to a group that holds cluster metadata, or the reverse.
         misrouted: bool,
     },
     /// Registers a client session in the selected group.
-    Register(usize),
+    Register(Selector),
     /// The parent's selector, the child's group id, and the split key.
-    Split(usize, u32, Key),
+    Split(Selector, u32, Key),
     /// Applies all pending records of the selected group.
-    Apply(usize),
-    Remove(usize),
+    Apply(Selector),
+    Remove(Selector),
     Flush,
     CollectGarbage,
     Crash,
@@ -58,10 +65,10 @@ struct Model {
     entries: BTreeMap<Key, u64>,
     /// The first revision of each applied batch, by session id.
     sessions: BTreeMap<u64, Vec<u64>>,
+    /// Each command takes the next revision, even if its batch is rejected.
     next_revision: u64,
     /// The expected reply to each record that is not applied yet: its status, its first revision,
-    /// and the last sequence number that its session has applied. The statuses are 0 applied, 1
-    /// unknown session, 2 sequence gap and 5 wrong shard.
+    /// and the last sequence number that its session has applied.
     expected: Vec<(u8, u64, u64)>,
 }
 
@@ -90,24 +97,24 @@ impl Model {
         let routed_correctly = self.is_routed_correctly(operations, batch.system);
         if batch.session > 0 {
             let Some(first_revisions) = self.sessions.get_mut(&batch.session) else {
-                return self.expected.push((1, 0, 0));
+                return self.expected.push((UNKNOWN_SESSION, 0, 0));
             };
             let (last, next) = (first_revisions.len() as u64, batch.sequence);
             match next.cmp(&(last + 1)) {
                 std::cmp::Ordering::Less => {
                     let original_revision = first_revisions[next as usize - 1];
-                    return self.expected.push((0, original_revision, last));
+                    return self.expected.push((APPLIED, original_revision, last));
                 }
-                std::cmp::Ordering::Greater => return self.expected.push((2, 0, last)),
+                std::cmp::Ordering::Greater => return self.expected.push((SEQUENCE_GAP, 0, last)),
                 std::cmp::Ordering::Equal if !routed_correctly => {
-                    return self.expected.push((5, 0, last));
+                    return self.expected.push((WRONG_SHARD, 0, last));
                 }
                 std::cmp::Ordering::Equal => first_revisions.push(first),
             }
         } else if !routed_correctly {
-            return self.expected.push((5, 0, 0));
+            return self.expected.push((WRONG_SHARD, 0, 0));
         }
-        self.expected.push((0, first, batch.sequence));
+        self.expected.push((APPLIED, first, batch.sequence));
         for (revision, operation) in (first..).zip(operations) {
             match operation {
                 Operation::Put(key) => _ = self.entries.insert(key.clone(), revision),
@@ -150,7 +157,7 @@ struct Harness {
 }
 
 impl Harness {
-    fn group(&self, selector: usize) -> u32 {
+    fn group(&self, selector: Selector) -> u32 {
         *self
             .models
             .keys()
@@ -201,7 +208,7 @@ impl Harness {
                 group,
                 session,
                 operations,
-                misrouted: system,
+                misrouted,
             } => {
                 let group = self.group(*group);
                 let model = self.models.get_mut(&group).unwrap();
@@ -217,7 +224,7 @@ impl Harness {
                         /* acknowledged */ 0,
                     );
                 }
-                batch.system = *system ^ model.system;
+                batch.system = *misrouted ^ model.system;
                 let batch = operations
                     .iter()
                     .fold(batch, |batch, operation| match operation {
@@ -239,7 +246,7 @@ impl Harness {
                 let id = model.next_revision;
                 model.next_revision += 1;
                 model.sessions.insert(id, Vec::new());
-                model.expected.push((0, id, 0));
+                model.expected.push((APPLIED, id, 0));
                 let system = model.system;
                 self.sessions.push(id);
                 let batch = Batch {
@@ -279,11 +286,10 @@ impl Harness {
         }
     }
 
-    /// Splits `group` at `key`. A child id that belongs to another live group is replaced by a
-    /// fresh one, because two splits never create the same group. The id of a removed group is not
-    /// replaced. That simulates a split that is applied after its child was removed, which must not
-    /// create the child again.
+    /// Splits `group` at `key`. If `child_id` belongs to a removed group, this simulates a split
+    /// that is applied after its child was removed, which must not create the child again.
     fn split(&mut self, group: u32, child_id: u32, key: &Key) {
+        // Two splits never create the same group, so the id of another live group is replaced.
         let is_taken = child_id != group && self.models.contains_key(&child_id);
         let child_id = match is_taken {
             // Generated child ids are below 10, so this one is unused.
@@ -305,6 +311,7 @@ impl Harness {
                 .raw_record(KIND_SPLIT, &payload.encode(), /* count */ 0);
         group_log.records.push(record);
         self.apply(group);
+        // Creates a log for each group that the split created.
         let children = self.shards.adopt_children();
         assert_eq!(children.len(), usize::from(child_model.is_some()));
         if let Some(child_model) = child_model {

@@ -4,18 +4,37 @@
 //! `transact(n)` makes the next n commands one transaction. Each transaction, and each command
 //! outside one, consumes a revision, even if it fails. Revision 0 means that a key is absent.
 //!
-//! A result's status is 0 (ok, as in `CommandResult::default()`), 1 (a condition failed), 2 (not a
-//! number) or 3 (over a limit). With status 1, `count` is the number of `failed_condition` results
-//! that follow. With 2 or 3, `number` is the index of the operation that failed.
+//! A command that succeeds without returning a value has the result `CommandResult::default()`.
 
 use crate::support::batches::{Batch, CommandResult, Entry};
 use crate::support::stores::TestStore;
 
-/// Returns the result for a failed condition. In such a result, `count` holds the condition's
-/// index. `entry` is the current revision and value of its key.
+const CONDITION_FAILED: u8 = 1;
+const NOT_A_NUMBER: u8 = 2;
+const OVER_LIMIT: u8 = 3;
+
+/// Returns the result of a transaction in which `count` conditions failed. In a reply, one
+/// `failed_condition` for each of them follows it.
+fn conditions_failed(count: u16) -> CommandResult {
+    CommandResult {
+        count,
+        ..CommandResult::status(CONDITION_FAILED)
+    }
+}
+
+/// Returns the result of a transaction whose operation at `position` failed with `status`.
+fn operation_failed(position: i64, status: u8) -> CommandResult {
+    CommandResult {
+        number: position,
+        ..CommandResult::status(status)
+    }
+}
+
+/// Returns the result for the condition at `position` in its transaction. `entry` is the current
+/// revision and value of its key.
 fn failed_condition(position: u16, entry: Option<Entry>) -> CommandResult {
     CommandResult {
-        status: 1,
+        status: CONDITION_FAILED,
         count: position,
         is_condition: true,
         entry,
@@ -34,13 +53,7 @@ fn a_failed_compare_and_swap_returns_the_current_entry() {
     };
     assert_eq!(
         db.apply_one(swap(1)).results,
-        [
-            CommandResult {
-                count: 1,
-                ..CommandResult::status(1)
-            },
-            failed_condition(0, None)
-        ]
+        [conditions_failed(1), failed_condition(0, None)]
     );
     let reply = db.apply_one(swap(0));
     // The transaction counts as one command, and the failed attempt has consumed revision 1.
@@ -49,10 +62,7 @@ fn a_failed_compare_and_swap_returns_the_current_entry() {
     assert_eq!(
         db.apply_one(swap(0)).results,
         [
-            CommandResult {
-                count: 1,
-                ..CommandResult::status(1)
-            },
+            conditions_failed(1),
             failed_condition(0, Entry::some(2, b"v"))
         ]
     );
@@ -78,10 +88,7 @@ fn every_failed_condition_is_reported() {
     let results = db.apply_one(batch).results;
     let expected = [
         CommandResult::default(),
-        CommandResult {
-            count: 4,
-            ..CommandResult::status(1)
-        },
+        conditions_failed(4),
         failed_condition(1, Entry::some(1, b"1")),
         failed_condition(3, Entry::some(2, b"2")),
         failed_condition(4, None),
@@ -90,7 +97,8 @@ fn every_failed_condition_is_reported() {
     ];
     assert_eq!(results, expected);
     assert_eq!(db.get(b"d"), None);
-    assert_eq!(db.get(b"e").unwrap().0, 4);
+    let (revision, _value) = db.get(b"e").unwrap();
+    assert_eq!(revision, 4);
 }
 
 #[test]
@@ -117,9 +125,9 @@ fn operations_of_a_transaction_see_each_other_and_share_a_revision() {
 #[test]
 fn a_failing_operation_undoes_the_whole_transaction() {
     let mut db = TestStore::new();
-    // Below, each append returns the value's new length, and the transaction fails at its operation
-    // 4.
     db.apply_one(Batch::new().put(b"s", b"text").append(b"t", b"12"));
+    // The transaction fails at its increment. The appends before and after it succeed, and return
+    // the value's new length.
     let batch = Batch::new()
         .append(b"t", b"34")
         .transact(5)
@@ -134,10 +142,7 @@ fn a_failing_operation_undoes_the_whole_transaction() {
         results,
         [
             CommandResult::number(4),
-            CommandResult {
-                number: 4,
-                ..CommandResult::status(2)
-            },
+            operation_failed(4, NOT_A_NUMBER),
             CommandResult::number(6)
         ]
     );
@@ -151,10 +156,7 @@ fn a_failing_operation_undoes_the_whole_transaction() {
         .increment(b"n", 1);
     assert_eq!(
         db.apply_one(overflowing).results,
-        [CommandResult {
-            number: 1,
-            ..CommandResult::status(3)
-        }]
+        [operation_failed(1, OVER_LIMIT)]
     );
     assert_eq!(db.get(b"n"), None);
 }

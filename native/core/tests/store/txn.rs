@@ -1,8 +1,10 @@
-//! The steps of a cross-shard transaction in the store. The *participant* shard locks its keys and
-//! returns their values, the read set (prepare). The *coordinator* shard copies them into its own
-//! state (import), executes commands on the copies, and returns the resulting write set (decide).
-//! The participant applies the write set and unlocks the keys (resolve), and the coordinator
-//! deletes its record (forget).
+//! The steps of a cross-shard transaction in the store:
+//!
+//! 1. Prepare: the *participant* shard locks its keys and returns their values, the read set.
+//! 2. Import: the *coordinator* shard copies the read set, and executes commands on the copies.
+//! 3. Decide: the coordinator returns the resulting write set, in chunks.
+//! 4. Resolve: the participant applies the write set and unlocks the keys.
+//! 5. Forget: the coordinator deletes its record of the transaction.
 
 use eraft_core::command::flag::CROSS_SHARD;
 use eraft_core::command::kind::{APPEND, DECIDE, FORGET, IMPORT, INCREMENT, PREPARE, PUT, RESOLVE};
@@ -25,8 +27,7 @@ fn two_shards() -> ShardedStore {
 
 impl ShardedStore {
     /// Applies one transaction step and returns its payload, or `None` if the step was rejected.
-    /// `number` is the coordinator's group id for a prepare, the coordinator's term for an import,
-    /// and the index of a chunk of the write set for a decide.
+    /// The meaning of `number` depends on the step.
     fn txn_step(
         &mut self,
         group: u32,
@@ -35,11 +36,16 @@ impl ShardedStore {
         value: &[u8],
         number: i64,
     ) -> Option<Vec<u8>> {
-        self.apply_one(group, Batch::new().command(kind, 0, 0, key, value, number))
-            .results
-            .remove(0)
-            .entry?
-            .value
+        self.apply_one(
+            group,
+            Batch::new().command(
+                kind, /* flags */ 0, /* parts */ 0, key, value, number,
+            ),
+        )
+        .results
+        .remove(0)
+        .entry?
+        .value
     }
 
     /// Raises the group's next revision to the highest of all groups, as a leader does before an
@@ -72,7 +78,7 @@ impl ShardedStore {
     fn prepare_and_import(&mut self, keys: &[u8]) -> Vec<u8> {
         let payload = self.prepare(keys).unwrap();
         self.raise_revision(COORDINATOR);
-        self.txn_step(COORDINATOR, IMPORT, b"", &payload, 1)
+        self.txn_step(COORDINATOR, IMPORT, b"", &payload, /* term */ 1)
             .unwrap();
         // A read set starts with the 16-byte lock id.
         payload[..16].to_vec()
@@ -83,7 +89,7 @@ impl ShardedStore {
     fn cross_shard_command(&mut self, kind: u8, key: &[u8], value: &[u8], number: i64) -> u8 {
         self.apply_one(
             COORDINATOR,
-            Batch::new().command(kind, CROSS_SHARD, 0, key, value, number),
+            Batch::new().command(kind, CROSS_SHARD, /* parts */ 0, key, value, number),
         )
         .status
     }
@@ -103,12 +109,12 @@ impl ShardedStore {
         self.txn_step(group, RESOLVE, key, &payload, 0)
     }
 
-    /// Checks that every RocksDB row passes the validation for snapshots, then flushes and
-    /// restarts, so that the state is reloaded from the rows. `visit_rows` stops when its callback
-    /// returns true, and returns whether it reached the end.
+    /// Checks that every RocksDB row would be accepted in a Raft snapshot. Then flushes and
+    /// restarts, so that the state is reloaded from the rows.
     fn reopen(&mut self) {
         for group in self.store().groups() {
             let mut export = self.store().export(group).unwrap();
+            // The visit stops at the first invalid row, and returns whether it reached the end.
             assert!(
                 export
                     .visit_rows(&mut |key, value| !Store::is_valid_row(key, value))
@@ -132,7 +138,9 @@ fn a_locked_key_is_writable_only_on_the_coordinator_across_restarts_and_splits()
     assert_eq!(shards.prepare(b"bc"), None);
     for batch in [
         Batch::new().put(b"a", b"x"),
-        Batch::new().delete_range(b"b", b"d", -1, false),
+        Batch::new().delete_range(
+            b"b", b"d", /* no limit */ -1, /* from_end */ false,
+        ),
     ] {
         assert_eq!(shards.apply_one(PARTICIPANT, batch).status, STATUS_BLOCKED);
     }
@@ -154,7 +162,7 @@ fn a_locked_key_is_writable_only_on_the_coordinator_across_restarts_and_splits()
     shards.split(PARTICIPANT, 3, b"b");
     assert_eq!(
         shards
-            .decide_and_resolve(lock_id, 0, PARTICIPANT, b"a")
+            .decide_and_resolve(lock_id, /* chunk_index */ 0, PARTICIPANT, b"a")
             .unwrap(),
         b"b"
     );
@@ -164,7 +172,7 @@ fn a_locked_key_is_writable_only_on_the_coordinator_across_restarts_and_splits()
         STATUS_BLOCKED
     );
     assert_eq!(shards.read(3, &[b"c"]), Err(StoreError::KeyLocked));
-    shards.decide_and_resolve(lock_id, 0, 3, b"b");
+    shards.decide_and_resolve(lock_id, /* chunk_index */ 0, 3, b"b");
     shards.txn_step(COORDINATOR, FORGET, b"", lock_id, 0);
     shards.reopen();
     assert_eq!(
@@ -183,7 +191,10 @@ fn an_import_requires_the_current_term_and_a_later_revision() {
     let payload = &shards.prepare(b"a").unwrap();
     // Rejected, because the coordinator's revision is not yet above that of the prepare. Even a
     // rejected command takes a revision, which is enough for the next attempts.
-    assert_eq!(shards.txn_step(COORDINATOR, IMPORT, b"", payload, 1), None);
+    assert_eq!(
+        shards.txn_step(COORDINATOR, IMPORT, b"", payload, /* term */ 1),
+        None
+    );
     shards.logs.get_mut(&COORDINATOR).unwrap().builder.term = 2;
     assert_eq!(
         [1, 2].map(|term| shards
@@ -196,6 +207,7 @@ fn an_import_requires_the_current_term_and_a_later_revision() {
 #[test]
 fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
     let shards = &mut two_shards();
+    // Watches all changes of the participant from now on.
     let mut watcher = Watcher {
         position: shards.retain_changes(PARTICIPANT, b"a"),
         ..Watcher::default()
@@ -206,13 +218,13 @@ fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
     assert_eq!(
         // The write set has two chunks. Chunk 1 is rejected before chunk 0, and repeats are
         // harmless.
-        [1, 0, 0, 1, 0].map(|number| shards
-            .decide_and_resolve(lock_id, number, PARTICIPANT, b"a")
+        [1, 0, 0, 1, 0].map(|chunk_index| shards
+            .decide_and_resolve(lock_id, chunk_index, PARTICIPANT, b"a")
             .is_some()),
         [false, true, true, true, true]
     );
     let changes = watcher
-        .next_page(shards.store(), PARTICIPANT, 3_000_000)
+        .next_page(shards.store(), PARTICIPANT, /* page_bytes */ 3_000_000)
         .unwrap();
     assert_eq!(
         // Each change is "put a=" followed by the value.
@@ -221,6 +233,7 @@ fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
     );
 }
 
+/// Log time is a clock that each group stores in its own Raft log.
 #[test]
 fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
     let shards = &mut two_shards();
@@ -240,14 +253,14 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
     shards.cross_shard_command(PUT, b"c", b"new", 200);
     shards.advance_time(PARTICIPANT, 50);
     shards.expire_due_keys(PARTICIPANT);
-    shards.decide_and_resolve(lock_id, 0, PARTICIPANT, b"a");
+    shards.decide_and_resolve(lock_id, /* chunk_index */ 0, PARTICIPANT, b"a");
     // "b" was due while it was locked. The store retries such an expiry after 250 ms, so "b" is
     // deleted last.
     let changes_after = |ms| {
         shards.advance_time(PARTICIPANT, ms);
         shards.expire_due_keys(PARTICIPANT);
         watcher
-            .next_page(shards.store(), PARTICIPANT, 1_000)
+            .next_page(shards.store(), PARTICIPANT, /* page_bytes */ 1_000)
             .unwrap()
             .join(", ")
     };
@@ -264,10 +277,11 @@ fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
     let (store, target) = (merged.store(), merged.store().create_staged_state());
     for &(group, shards) in groups {
         let mut export = shards.store().export(group).unwrap();
-        // The rows of each group are staged so that its client keys end up in `target`. The last
-        // argument keeps the client sessions of the participant only.
+        // A staged state holds rows that readers cannot see yet. The client keys of all groups are
+        // collected in `target`.
+        let keeps_sessions = group == PARTICIPANT;
         let staged = store
-            .stage_shard_for_merge(&target, export.key_range(), group == PARTICIPANT)
+            .stage_shard_for_merge(&target, export.key_range(), keeps_sessions)
             .unwrap();
         export
             .visit_rows(&mut |key, value| {
@@ -281,9 +295,8 @@ fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
                 group,
                 &staged,
                 export.key_range().clone(),
-                // The empty last argument leaves out the point at which the Raft log must begin.
                 export.applied(),
-                &[],
+                /* start of the log, unused */ &[],
             )
             .unwrap();
     }
@@ -302,6 +315,7 @@ fn merging_groups_keeps_unresolved_transaction_writes() {
 
 #[test]
 fn merging_a_lagging_group_does_not_overwrite_keys_of_its_split_child() {
+    // Two copies of the same state. Only `ahead` goes on to split and to resolve the transaction.
     let [(lagging, _), (mut ahead, lock_id)] = [two_shards(), two_shards()].map(|mut shards| {
         let lock_id = shards.prepare_and_import(b"ac");
         shards.cross_shard_command(INCREMENT, b"a", b"", 1);
@@ -309,8 +323,8 @@ fn merging_a_lagging_group_does_not_overwrite_keys_of_its_split_child() {
         (shards, lock_id)
     });
     ahead.split(PARTICIPANT, 3, b"b");
-    ahead.decide_and_resolve(&lock_id, 0, PARTICIPANT, b"a");
-    ahead.decide_and_resolve(&lock_id, 0, 3, b"b");
+    ahead.decide_and_resolve(&lock_id, /* chunk_index */ 0, PARTICIPANT, b"a");
+    ahead.decide_and_resolve(&lock_id, /* chunk_index */ 0, 3, b"b");
     ahead.apply_one(
         3,
         Batch::new()

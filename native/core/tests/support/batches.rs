@@ -17,7 +17,7 @@ pub const GROUP: u32 = 1;
 pub const SECRET: u64 = 0x0807_0605_0403_0201;
 
 /// A builder for a `CommandBatch`. It does not validate, so it can build batches that the store
-/// rejects. With `system`, the batch addresses cluster metadata instead of client keys.
+/// rejects.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// The session that deduplicates retried batches, or 0 for none.
@@ -27,6 +27,7 @@ pub struct Batch {
     /// The store may discard its saved results up to this sequence number.
     pub acknowledged: u64,
     pub secret: u64,
+    /// Whether the batch addresses cluster metadata instead of client keys.
     pub system: bool,
     /// One header per command. `data` holds their keys and values in the same order.
     pub headers: Vec<fbs::CommandHeader>,
@@ -60,8 +61,9 @@ impl Batch {
         self
     }
 
-    /// Adds a command. `parts` is the number of sub-commands that follow it. The meaning of
-    /// `number` depends on `kind`: for example, an increment's amount or a put's TTL in ms.
+    /// Adds a command. `parts` is the number of following commands that belong to it, as in a
+    /// transaction. The meaning of `number` depends on `kind`: for example, an increment's amount
+    /// or a put's TTL in ms.
     pub fn command(
         mut self,
         kind: u8,
@@ -124,6 +126,7 @@ impl Batch {
         self.command(kind::TRANSACT, 0, parts, b"", b"", 0)
     }
 
+    /// Adds the condition that `key` was last written at `revision`, or is absent if that is 0.
     pub fn revision_is(self, key: &[u8], revision: u64) -> Batch {
         self.command(kind::REVISION_IS, 0, 0, key, b"", revision as i64)
     }
@@ -182,6 +185,7 @@ pub struct LogBuilder {
     /// The index of the last record built.
     pub index: u64,
     pub term: u64,
+    /// The revision of the next record's first command.
     pub next_revision: u64,
 }
 
@@ -235,6 +239,7 @@ pub fn encode_read_batch(keys: &[&[u8]], omit_values: bool) -> Vec<u8> {
     let lengths: Vec<u32> = keys.iter().map(|key| key.len() as u32).collect();
     let key_lengths = builder.create_vector(&lengths);
     let arguments = fbs::ReadBatchArgs {
+        // Bit 0 asks for revisions only.
         flags: u8::from(omit_values),
         key_lengths: Some(key_lengths),
         data: Some(data),
@@ -249,6 +254,7 @@ pub fn encode_read_batch(keys: &[&[u8]], omit_values: bool) -> Vec<u8> {
 /// `system`, it scans cluster metadata instead.
 #[derive(Clone, Debug)]
 pub struct ScanRequest {
+    /// The range is `[first, end)`. An empty `end` means no upper bound.
     pub first: Vec<u8>,
     pub end: Vec<u8>,
     pub reverse: bool,

@@ -85,6 +85,7 @@ impl FileSystem for DeferredFreeFs {
         self.inner.remove(path)
     }
 
+    /// Returns the file's identity, like a device and inode number.
     fn id(&self, path: &Path) -> io::Result<(u64, u64)> {
         self.inner.id(path)
     }

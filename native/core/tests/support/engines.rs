@@ -30,15 +30,16 @@ pub fn options(dir: &Path, memory: Option<&str>) -> Options {
         directory_id: 0,
         // Only nodes with the same bootstrap id can form a cluster.
         bootstrap_id: Some([7; 16]),
+        // Stands in for random bytes, so that runs are repeatable.
         entropy: [3; 32],
         stepped: true,
         memory_disk: memory.map(str::to_owned),
         must_exist: false,
-        // Do not record each start. Peers use that record to detect a rolled-back directory.
+        // Only a cluster needs this, to notice a directory that was restored from an old copy.
         track_incarnations: false,
         repair: false,
         segment_bytes: 64 * 1024,
-        // The WAL's cache of recent entries.
+        // The size of the WAL's cache of recent entries.
         tail_bytes: 64 * 1024,
         frame_bytes_max: 16 * 1024,
         direct_io: false,
@@ -70,7 +71,7 @@ pub fn memory_options(name: &str) -> Options {
 }
 
 pub fn open(options: Options) -> Result<EngineHandle, EngineError> {
-    EngineHandle::new(Engine::open(options)?, None)
+    EngineHandle::new(Engine::open(options)?, /* notify */ None)
 }
 
 /// Returns the error code of `outcome`. Panics if it is `Ok`.
@@ -91,14 +92,18 @@ pub fn hard_state(term: u64, vote: u64, commit: u64) -> Vec<(u32, HardState)> {
     vec![(GROUP, HardState { term, vote, commit })]
 }
 
-/// Submits `batches` as the next record of `log`. Returns its WAL sequence number and log index.
+/// Submits `batches` to the WAL as the next entry of `log`. Returns the number by which the WAL
+/// will report this submission as durable, and the entry's log index.
 pub fn submit(
     handle: &EngineHandle,
     log: &mut LogBuilder,
     batches: &[Batch],
 ) -> Result<(u64, u64), EngineError> {
     let record = log.record(batches);
-    Ok((handle.submit(&record, Vec::new())?, log.index))
+    Ok((
+        handle.submit(&record, /* hard_states */ Vec::new())?,
+        log.index,
+    ))
 }
 
 /// Steps the engine until it has no work left.
@@ -125,20 +130,19 @@ pub fn take_results(handle: &EngineHandle) -> Vec<(u64, u32, Vec<Reply>)> {
     while !remaining.is_empty() {
         let u64_at = |at: usize| u64::from_le_bytes(remaining[at..at + 8].try_into().unwrap());
         let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
-        // The header has the log index at byte 0, the number of batches at 16, the payload length
-        // at 20 and the group at 24. Each reply has an 8-byte prefix with its length, and is padded
-        // to 8 bytes.
-        let bytes = u32_at(20) as usize;
-        let mut payload = &remaining[RESULT_HEADER_BYTES..RESULT_HEADER_BYTES + bytes];
+        let (index, batch_count, group) = (u64_at(0), u32_at(16), u32_at(24));
+        let payload_bytes = u32_at(20) as usize;
+        let mut payload = &remaining[RESULT_HEADER_BYTES..RESULT_HEADER_BYTES + payload_bytes];
         let mut replies = Vec::new();
-        for _ in 0..u32_at(16) {
+        // Each reply has an 8-byte prefix with its length, and is padded to a multiple of 8 bytes.
+        for _ in 0..batch_count {
             let length = u32::from_le_bytes(payload[..4].try_into().unwrap()) as usize;
             replies.push(decode_reply(&payload[8..8 + length]));
             payload = &payload[8 + length.next_multiple_of(8)..];
         }
         assert!(payload.is_empty());
-        found.push((u64_at(0), u32_at(24), replies));
-        remaining = &remaining[RESULT_HEADER_BYTES + bytes..];
+        found.push((index, group, replies));
+        remaining = &remaining[RESULT_HEADER_BYTES + payload_bytes..];
     }
     found
 }
@@ -155,7 +159,8 @@ pub fn take_responses(handle: &EngineHandle) -> Vec<(u32, u32, Vec<u8>)> {
         let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
         let length = u32_at(0) as usize;
         let bytes = remaining[RESPONSE_HEADER_BYTES..RESPONSE_HEADER_BYTES + length].to_vec();
-        found.push((u32_at(4), u32_at(8), bytes));
+        let (tag, status) = (u32_at(4), u32_at(8));
+        found.push((tag, status, bytes));
         remaining = &remaining[(RESPONSE_HEADER_BYTES + length).next_multiple_of(8)..];
     }
     found
@@ -175,18 +180,20 @@ pub fn frame(tag: u32, bytes: &[u8]) -> Vec<u8> {
 /// the disk.
 pub fn read(handle: &EngineHandle, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
     let mut buffer = vec![0; MIB];
-    // 9 is an arbitrary tag, which the response must echo.
+    // An arbitrary request id, which the response must echo.
+    const TAG: u32 = 9;
     let outcome = handle.read(
         GROUP,
-        &frame(9, &encode_read_batch(keys, /* omit_values */ false)),
+        &frame(TAG, &encode_read_batch(keys, /* omit_values */ false)),
         &mut buffer,
     );
+    // `Written` counts the bytes put into `buffer`. It is 0 if the read went to the disk instead.
     let Ok(ReadOutcome::Written(bytes)) = outcome else {
         panic!("the read needs a larger buffer: {outcome:?}")
     };
     assert!(bytes > 0, "the keys are not cached");
     let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
-    assert_eq!(u32::from_le_bytes(buffer[4..8].try_into().unwrap()), 9);
+    assert_eq!(u32::from_le_bytes(buffer[4..8].try_into().unwrap()), TAG);
     decode_read_result(&buffer[8..8 + length])
 }
 
@@ -196,7 +203,7 @@ pub fn value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
     entries.remove(0).and_then(|entry| entry.value)
 }
 
-/// Shuts the engine down cleanly: flushes, marks the shutdown and releases the directory.
+/// Shuts the engine down cleanly: flushes RocksDB and releases the directory.
 pub fn close(handle: EngineHandle) {
     handle.engine().close(/* flush */ true);
 }
@@ -222,6 +229,7 @@ pub fn notify_channel() -> (Notify, Receiver<()>) {
 /// notification fails the test.
 pub fn wait_notified(handle: &EngineHandle, notifications: &Receiver<()>, done: impl Fn() -> bool) {
     loop {
+        // The engine notifies at most once between two polls.
         handle.poll();
         if done() {
             return;

@@ -17,8 +17,8 @@ pub fn submit_and_apply(
     run_until_idle(handle);
     handle.apply(GROUP, index, /* want_results */ true).unwrap();
     run_until_idle(handle);
-    // Each result is (index, group, replies).
-    take_results(handle).pop().expect("applied").2
+    let (_index, _group, replies) = take_results(handle).pop().expect("applied");
+    replies
 }
 
 /// Returns a leader of term 3 with 20 applied entries: puts of keys 0 to 16, the registration of a
@@ -30,20 +30,22 @@ pub fn leader(name: &str) -> (EngineHandle, LogBuilder) {
         ..LogBuilder::default()
     };
     handle
-        .submit(&[], hard_state(3, /* vote */ 1, /* commit */ 0))
+        .submit(
+            /* records */ &[],
+            hard_state(/* term */ 3, /* vote */ 1, /* commit */ 0),
+        )
         .unwrap();
     for n in 0..17 {
         submit_and_apply(&handle, &mut log, &[put(n, n)]);
     }
     let session = submit_and_apply(&handle, &mut log, &[Batch::register()])[0].first_revision;
-    // A session's id is the revision of the command that registered it.
+    // A session's id is the revision of its registration, which is the 18th command.
     assert_eq!(session, 18);
-    // The last argument of `in_session` is 0, because the client has acknowledged no reply yet.
     for sequence in 1..=2 {
         submit_and_apply(
             &handle,
             &mut log,
-            &[Batch::in_session(18, sequence, 0).increment(b"counter", 1)],
+            &[Batch::in_session(session, sequence, /* acknowledged */ 0).increment(b"counter", 1)],
         );
     }
     // The Raft configuration as of index 5. The engine treats it as opaque bytes.
@@ -69,7 +71,10 @@ pub fn follower(name: &str, entries: u64, term: u64) -> (EngineHandle, LogBuilde
         ..LogBuilder::default()
     };
     handle
-        .submit(&[], hard_state(4, /* vote */ 0, /* commit */ 0))
+        .submit(
+            /* records */ &[],
+            hard_state(/* term */ 4, /* vote */ 0, /* commit */ 0),
+        )
         .unwrap();
     for n in 0..entries {
         let batch = match n {
@@ -84,6 +89,7 @@ pub fn follower(name: &str, entries: u64, term: u64) -> (EngineHandle, LogBuilde
 /// Creates a snapshot on `from` and sends it to `to`, without installing it.
 pub fn transfer_snapshot(from: &EngineHandle, to: &EngineHandle) -> SnapshotInfo {
     let info = create_snapshot(from);
-    send_snapshot(&read_parts(from, &info), &info, to);
+    let snapshot_contents = read_parts(from, &info);
+    send_snapshot(&snapshot_contents, &info, to);
     info
 }

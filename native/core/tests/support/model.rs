@@ -2,9 +2,7 @@
 //! store with it. proto/command.fbs specifies the commands and their results.
 //!
 //! Each command gets a revision, a number that increases by one per command. A transaction counts
-//! as one command. The status of a command is 0 for success, 1 if a condition failed, 2 if the
-//! value is not a number, and 3 if a limit was exceeded. The status of a whole batch has its own
-//! codes.
+//! as one command.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,6 +11,12 @@ use eraft_core::command::{flag, kind};
 use eraft_core::store::StoreLimits;
 
 use super::batches::{Batch, CommandResult, Entry, Reply};
+
+// The statuses of a command.
+const SUCCESS: u8 = 0;
+const CONDITION_FAILED: u8 = 1;
+const NOT_A_NUMBER: u8 = 2;
+const LIMIT_EXCEEDED: u8 = 3;
 
 /// Maps each key to its (revision, value).
 pub type Entries = BTreeMap<Vec<u8>, (u64, Vec<u8>)>;
@@ -49,11 +53,18 @@ struct Command {
     number: i64,
 }
 
+impl Command {
+    fn is_condition(&self) -> bool {
+        // The kinds are numbered so that conditions come after operations.
+        self.kind >= kind::REVISION_IS
+    }
+}
+
 impl Model {
     /// Applies a batch whose first command has `revision`.
     pub fn apply_batch(&mut self, batch: &Batch, revision: u64) -> Reply {
         let success = Reply {
-            status: 0,
+            status: SUCCESS,
             first_revision: revision,
             count: batch.command_count(),
             last_sequence: 0,
@@ -77,14 +88,15 @@ impl Model {
             };
         }
         let Some(session) = self.sessions.get_mut(&batch.session) else {
-            return rejected(/* unknown session */ 1, 0);
+            return rejected(/* unknown session */ 1, /* last_sequence */ 0);
         };
         session.last_used = revision;
         let last_sequence = session.sequence;
         if batch.sequence <= session.acknowledged {
-            return rejected(/* results discarded */ 3, last_sequence);
+            return rejected(/* already acknowledged */ 3, last_sequence);
         }
         if batch.sequence <= last_sequence {
+            // A retry gets the original reply.
             return Reply {
                 last_sequence,
                 ..session.replies[&batch.sequence].clone()
@@ -160,18 +172,15 @@ impl Model {
 
     /// Returns the transaction's result, followed by one result for each failed condition.
     fn transact(&mut self, parts: &[Command], revision: u64) -> Vec<CommandResult> {
-        let conditions = parts
-            .iter()
-            // Conditions have the kinds from `REVISION_IS` upwards.
-            .filter(|part| part.kind >= kind::REVISION_IS)
-            .count();
-        let (conditions, operations) = parts.split_at(conditions);
+        let condition_count = parts.iter().filter(|part| part.is_condition()).count();
+        let (conditions, operations) = parts.split_at(condition_count);
         let failed: Vec<CommandResult> = conditions
             .iter()
             .enumerate()
             .filter(|(_, condition)| !condition_holds(&self.entries, condition))
             .map(|(position, condition)| CommandResult {
-                status: 1,
+                status: CONDITION_FAILED,
+                // In the result of a condition, `count` says which condition it is.
                 count: position as u16,
                 is_condition: true,
                 entry: entry(&self.entries, &condition.key),
@@ -181,15 +190,16 @@ impl Model {
         if !failed.is_empty() {
             let summary = CommandResult {
                 count: failed.len() as u16,
-                ..CommandResult::status(1)
+                ..CommandResult::status(CONDITION_FAILED)
             };
             return [vec![summary], failed].concat();
         }
         let mut updated_entries = self.entries.clone();
         for (position, operation) in operations.iter().enumerate() {
             let result = execute_operation(&mut updated_entries, operation, revision);
-            if result.status != 0 {
+            if result.status != SUCCESS {
                 return vec![CommandResult {
+                    // Says which operation failed.
                     number: position as i64,
                     ..CommandResult::status(result.status)
                 }];
@@ -203,7 +213,7 @@ impl Model {
         // The command's key and value are the start and end of the range.
         let mut keys = keys_in_range(&self.entries, &command.key, &command.value);
         if command.number == -1 && keys.len() > self.limits.delete_range_keys_max {
-            return CommandResult::status(3);
+            return CommandResult::status(LIMIT_EXCEEDED);
         }
         if command.flags & flag::FROM_END != 0 {
             keys.reverse();
@@ -237,6 +247,7 @@ fn condition_holds(entries: &Entries, condition: &Command) -> bool {
         kind::REVISION_IS => found.map_or(0, |(revision, _)| *revision) as i64 == condition.number,
         kind::VALUE_IS => found.is_some_and(|(_, value)| *value == condition.value),
         kind::EXISTS => found.is_some(),
+        // The condition that the key is absent.
         _ => found.is_none(),
     }
 }
@@ -257,15 +268,16 @@ fn execute_operation(entries: &mut Entries, command: &Command, revision: u64) ->
                 .ok()
                 .filter(|number| number.to_string() == text)
             else {
-                return CommandResult::status(2);
+                return CommandResult::status(NOT_A_NUMBER);
             };
             let sum = i128::from(number) + i128::from(command.number);
             // The sum must be a safe integer in JavaScript.
             if sum.abs() >= 1 << 53 {
-                return CommandResult::status(3);
+                return CommandResult::status(LIMIT_EXCEEDED);
             }
             (sum.to_string().into_bytes(), sum as i64)
         }
+        // A delete.
         _ => {
             entries.remove(&command.key);
             return CommandResult::default();

@@ -2,12 +2,22 @@
 
 use eraft_core::generated::command::eraft::command as fbs;
 
+// Flags of a command's result.
+const RESULT_HAS_ENTRY: u32 = 1;
+const RESULT_IS_CONDITION: u32 = 2;
+const RESULT_VALUE_OMITTED: u32 = 4;
+
+// An entry's header packs its key length and two flags into one number.
+const ENTRY_KEY_LENGTH_MASK: u32 = (1 << 30) - 1;
+const ENTRY_VALUE_OMITTED: u32 = 1 << 30;
+const ENTRY_PRESENT: u32 = 1 << 31;
+
 /// The decoded response to one batch of commands. `ResultBatch` and the other `fbs` types are
 /// defined in command.fbs, which also lists the status codes. Status 0 means success.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     pub status: u8,
-    /// The revision of the batch's first command. Each further command has the next revision.
+    /// Commands are numbered consecutively by *revision*. This is that of the batch's first one.
     pub first_revision: u64,
     /// The number of commands in the batch.
     pub count: u32,
@@ -20,9 +30,8 @@ pub struct Reply {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandResult {
     pub status: u8,
-    /// Has two uses. In the result of a failed transaction, it is the number of conditions that
-    /// failed. Each of those follows as a separate result, in which this field is the condition's
-    /// index.
+    /// For a failed transaction: how many conditions failed. One result for each of them follows.
+    /// For such a condition: its position in the transaction.
     pub count: u16,
     /// The numeric result, such as the new value after an increment.
     pub number: i64,
@@ -36,7 +45,7 @@ pub struct Entry {
     /// Empty except in scans.
     pub key: Vec<u8>,
     pub revision: u64,
-    /// `None` if the value was omitted from the response.
+    /// `None` if the value was not requested, or did not fit into the response.
     pub value: Option<Vec<u8>>,
 }
 
@@ -94,9 +103,9 @@ pub fn decode_reply(bytes: &[u8]) -> Reply {
 }
 
 fn decode_command_result(result: &fbs::CommandResult, data: &mut &[u8]) -> CommandResult {
-    // Flag bits: 0 = an entry is present, 1 = failed condition, 2 = the value is omitted.
-    let present = result.flags() & 1 != 0;
-    let value_omitted = result.flags() & 4 != 0;
+    let flags = u32::from(result.flags());
+    let present = flags & RESULT_HAS_ENTRY != 0;
+    let value_omitted = flags & RESULT_VALUE_OMITTED != 0;
     let value = take(
         data,
         if value_omitted {
@@ -109,7 +118,7 @@ fn decode_command_result(result: &fbs::CommandResult, data: &mut &[u8]) -> Comma
         status: result.status(),
         count: result.count(),
         number: result.number(),
-        is_condition: result.flags() & 2 != 0,
+        is_condition: flags & RESULT_IS_CONDITION != 0,
         entry: present.then(|| Entry {
             key: Vec::new(),
             revision: result.revision(),
@@ -167,11 +176,9 @@ pub fn decode_read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
 }
 
 fn decode_entry(entry: &fbs::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
-    // Bits 0 to 29 are the key length. Bit 30 = the value is omitted, bit 31 = the entry is
-    // present.
     let flags = entry.key_length_and_flags();
-    let value_omitted = flags & 1 << 30 != 0;
-    let key = take(data, flags & ((1 << 30) - 1));
+    let value_omitted = flags & ENTRY_VALUE_OMITTED != 0;
+    let key = take(data, flags & ENTRY_KEY_LENGTH_MASK);
     let value = take(
         data,
         if value_omitted {
@@ -180,13 +187,14 @@ fn decode_entry(entry: &fbs::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
             entry.value_length()
         },
     );
-    (flags & 1 << 31 != 0).then(|| Entry {
+    (flags & ENTRY_PRESENT != 0).then(|| Entry {
         key,
         revision: entry.revision(),
         value: (!value_omitted).then_some(value),
     })
 }
 
+/// One page of the results of a range scan.
 #[derive(Default)]
 pub struct Page {
     pub revision: u64,

@@ -3,8 +3,8 @@
 use proptest::prelude::ProptestConfig;
 use proptest::test_runner::RngSeed;
 
-/// Runs `cases` cases from the test seed. A failure is replayed from its seed, so no regression
-/// file is written.
+/// Runs `cases` cases from the seed that all randomized tests share. The same seed reproduces a
+/// failure, so proptest need not save failing cases to a file.
 pub fn config(cases: u32) -> ProptestConfig {
     ProptestConfig {
         cases,

@@ -1,4 +1,5 @@
-//! A test store with several groups, each with its own in-memory log.
+//! A test store (the RocksDB state machine) with several Raft groups, one per shard. Each group has
+//! its own in-memory log of *records*, which are encoded log entries.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +17,7 @@ use super::stores::{IDENTITY, PATH, WITH_RESULTS, options};
 /// The log of one group. `records` holds the entries after index `base`.
 pub struct GroupLog {
     pub base: u64,
-    /// Encodes the next record, and tracks its index, term and revision. It does not store it.
+    /// Encodes new records, and numbers them consecutively.
     pub builder: LogBuilder,
     pub records: Vec<Vec<u8>>,
 }
@@ -58,7 +59,8 @@ impl ShardedStore {
         let group_log = self.logs.get_mut(&group).expect("a group");
         let record = group_log.builder.record(batches);
         group_log.records.push(record);
-        self.catch_up(group).pop().expect("one record").1
+        let (_index, replies) = self.catch_up(group).pop().expect("one record");
+        replies
     }
 
     pub fn apply_one(&mut self, group: u32, batch: Batch) -> Reply {
@@ -77,8 +79,10 @@ impl ShardedStore {
         self.split_with_payload(group, &split.encode())
     }
 
+    /// Like `split`, but takes the encoded split, which may be invalid.
     pub fn split_with_payload(&mut self, group: u32, payload: &[u8]) -> Vec<SplitChild> {
         let group_log = self.logs.get_mut(&group).expect("a group");
+        // A revision is the sequential number of a client command, so a split uses none.
         let record = group_log
             .builder
             .raw_record(KIND_SPLIT, payload, /* revisions */ 0);
@@ -92,6 +96,7 @@ impl ShardedStore {
     pub fn adopt_children(&mut self) -> Vec<SplitChild> {
         let children = self.store().take_split_children();
         for child in &children {
+            // A child's log continues from the position of the split entry.
             let log = LogBuilder {
                 group: child.group,
                 index: child.applied.index,
@@ -160,7 +165,8 @@ impl ShardedStore {
         let batch = encode_read_batch(keys, /* no_values */ false);
         self.store()
             .read(&snapshot, &batch, ReadTier::All, &mut out)?;
-        Ok(decode_read_result(&out).1)
+        let (_revision, entries) = decode_read_result(&out);
+        Ok(entries)
     }
 
     pub fn value(&self, group: u32, key: &[u8]) -> Option<Vec<u8>> {
@@ -177,7 +183,7 @@ impl ShardedStore {
 
     /// Returns all entries of the group, as (key, revision, value).
     pub fn entries(&self, group: u32) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
-        let (key_range, _) = self.store().key_range_and_size(group).expect("a state");
+        let (key_range, _) = self.store().key_range_and_size(group).expect("a group");
         let page = self.scan(
             group,
             &ScanRequest {

@@ -1,6 +1,5 @@
-//! Helpers that create Raft snapshots and move them between storage engines, as the multi-Raft
-//! layer does. An asynchronous request takes a `tag`, an arbitrary id (1000 to 1004 here) that its
-//! response repeats. The engines have no threads, and work only when `step` is called.
+//! Helpers that create Raft snapshots and move them between storage engines. The engines have no
+//! threads, and work only when `step` is called.
 
 use eraft_core::engine::{EngineError, EngineHandle, ErrorCode, SnapshotInfo};
 use eraft_core::snapshot::Announcement;
@@ -8,13 +7,20 @@ use eraft_core::snapshot::Announcement;
 use super::batches::{GROUP, LogBuilder};
 use super::engines::*;
 
+// An asynchronous request takes a tag, an arbitrary id that its response repeats.
+const CREATE_TAG: u32 = 1000;
+const READ_PART_TAG: u32 = 1001;
+const ANNOUNCE_TAG: u32 = 1002;
+const SEND_PART_TAG: u32 = 1003;
+const INSTALL_TAG: u32 = 1004;
+
 /// Steps the engine until it is idle, and returns the status and bytes of the response with `tag`.
 /// The status is 0 or an error code.
 pub fn await_response(handle: &EngineHandle, tag: u32) -> (u32, Vec<u8>) {
     run_until_idle(handle);
     let found = take_responses(handle)
         .into_iter()
-        .find(|response| response.0 == tag);
+        .find(|(id, _, _)| *id == tag);
     let (_, status, bytes) =
         found.unwrap_or_else(|| panic!("no response with tag {tag}: {:?}", handle.failure()));
     (status, bytes)
@@ -38,14 +44,14 @@ pub fn decode_u32(bytes: &[u8]) -> u32 {
     u32::from_le_bytes(bytes.try_into().expect("a number"))
 }
 
-/// Creates a snapshot of the applied state of `GROUP`.
+/// Creates a snapshot of the applied state of `GROUP`, the tests' default Raft group.
 pub fn create_snapshot(handle: &EngineHandle) -> SnapshotInfo {
     create_snapshot_of(handle, GROUP)
 }
 
 pub fn create_snapshot_of(handle: &EngineHandle, group: u32) -> SnapshotInfo {
-    handle.create_snapshot(group, 1000).unwrap();
-    assert!(expect_ok(handle, 1000).is_empty());
+    handle.create_snapshot(group, CREATE_TAG).unwrap();
+    assert!(expect_ok(handle, CREATE_TAG).is_empty());
     handle
         .latest_snapshot(group)
         .unwrap()
@@ -65,9 +71,9 @@ pub fn announcement(info: &SnapshotInfo) -> Announcement {
 
 pub fn read_part(handle: &EngineHandle, info: &SnapshotInfo, part_number: u32) -> Vec<u8> {
     handle
-        .read_snapshot_part(&info.id, part_number, 1001)
+        .read_snapshot_part(&info.id, part_number, READ_PART_TAG)
         .unwrap();
-    expect_ok(handle, 1001)
+    expect_ok(handle, READ_PART_TAG)
 }
 
 pub fn read_parts(handle: &EngineHandle, info: &SnapshotInfo) -> Vec<Vec<u8>> {
@@ -78,14 +84,14 @@ pub fn read_parts(handle: &EngineHandle, info: &SnapshotInfo) -> Vec<Vec<u8>> {
 
 /// Announces the snapshot to `to`, and sends all parts that it does not have yet.
 pub fn send_snapshot(parts: &[Vec<u8>], info: &SnapshotInfo, to: &EngineHandle) {
-    to.receive_snapshot(info.group, announcement(info), 1002)
+    to.receive_snapshot(info.group, announcement(info), ANNOUNCE_TAG)
         .unwrap();
     // Each response is the number of the part that the receiver needs next.
-    let mut next = decode_u32(&expect_ok(to, 1002));
+    let mut next = decode_u32(&expect_ok(to, ANNOUNCE_TAG));
     while next < info.part_count {
-        to.receive_part(info.group, next, &parts[next as usize], 1003)
+        to.receive_part(info.group, next, &parts[next as usize], SEND_PART_TAG)
             .unwrap();
-        let requested = decode_u32(&expect_ok(to, 1003));
+        let requested = decode_u32(&expect_ok(to, SEND_PART_TAG));
         assert_eq!(requested, next + 1);
         next = requested;
     }
@@ -94,10 +100,14 @@ pub fn send_snapshot(parts: &[Vec<u8>], info: &SnapshotInfo, to: &EngineHandle) 
 pub fn install_snapshot(handle: &EngineHandle, info: &SnapshotInfo) {
     handle
         .install_snapshot(
-            info.group, info.index, info.term, /* conf */ None, 1004,
+            info.group,
+            info.index,
+            info.term,
+            /* conf */ None,
+            INSTALL_TAG,
         )
         .unwrap();
-    assert!(expect_ok(handle, 1004).is_empty());
+    assert!(expect_ok(handle, INSTALL_TAG).is_empty());
 }
 
 /// Returns the applied index and a digest of the group's state. The digest is equal on all replicas
@@ -110,15 +120,13 @@ pub fn digest(handle: &EngineHandle) -> (u64, String) {
 /// bytes, under keys that are numbered from `first`.
 pub fn fill(handle: &EngineHandle, log: &mut LogBuilder, first: u64, entries: u64, bytes: usize) {
     for n in first..first + entries {
+        // Arbitrary but deterministic bytes.
         let noise: Vec<u8> = (0..bytes)
             .map(|i| (n * 31 + i as u64 * i as u64 / 7) as u8)
             .collect();
-        submit(
-            handle,
-            log,
-            &[put(n, n).put(format!("large-{n}").as_bytes(), &noise)],
-        )
-        .unwrap();
+        let small_write = put(/* key */ n, /* value */ n);
+        let batch = small_write.put(format!("large-{n}").as_bytes(), &noise);
+        submit(handle, log, &[batch]).unwrap();
         run_until_idle(handle);
     }
     handle
@@ -135,10 +143,10 @@ pub fn try_await_response(handle: &EngineHandle, tag: u32) -> Result<Vec<u8>, En
     for _ in 0..3 {
         while handle.step()? {}
         let responses = take_responses(handle);
-        found = found.or(responses.into_iter().find(|response| response.0 == tag));
+        found = found.or(responses.into_iter().find(|(id, _, _)| *id == tag));
     }
     match (found, handle.failure()) {
-        (Some((_, 0, bytes)), _) => Ok(bytes),
+        (Some((_, /* success */ 0, bytes)), _) => Ok(bytes),
         (_, Some(failure)) => Err(failure),
         (Some((_, status, bytes)), None) => {
             let code = ErrorCode::from_wire_code(status as u16);

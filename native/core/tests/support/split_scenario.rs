@@ -27,7 +27,9 @@ pub struct SplitScenario {
 pub fn small_options(name: &str) -> Options {
     Options {
         segment_bytes: 8 * 1024,
+        // The cache of recent log records.
         tail_bytes: 4 * 1024,
+        // The size of one WAL write.
         frame_bytes_max: 4 * 1024,
         memtable_bytes: 64 * 1024,
         ..memory_options(name)
@@ -55,20 +57,23 @@ impl SplitScenario {
             let payload = Split {
                 group,
                 key: key.into(),
+                // The new group's Raft configuration, which the engine does not interpret.
                 conf: b"members".to_vec(),
             };
+            // A revision is the sequential number of a client command, so a split uses none.
             let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* revisions */ 0);
             (LogBuilder { group, ..*log }, record)
         };
         let mut log1 = LogBuilder::default();
         write(&mut log1, &["a", "h", "p", "b", "i", "q"]);
-        let (mut log2, record) = split(&mut log1, 2, "h");
+        let (mut log2, first_split) = split(&mut log1, 2, "h");
         write(&mut log1, &["a", "c", "d"]);
         write(&mut log2, &["p", "j", "h"]);
         let (mut log3, second_split) = split(&mut log2, 3, "p");
         write(&mut log2, &["h", "k"]);
         write(&mut log3, &["p", "r", "s", "q"]);
-        records.extend([((1, 7), record), ((2, 11), second_split)]);
+        // The splits are entry 7 of group 1 and entry 11 of group 2.
+        records.extend([((1, 7), first_split), ((2, 11), second_split)]);
         let scenario = SplitScenario {
             records,
             digests: BTreeMap::new(),
@@ -90,7 +95,8 @@ impl SplitScenario {
             for group in 1..=3 {
                 // Groups 2 and 3 exist only once their split entry has been applied.
                 if group == 1 || handle.key_range_and_size(group)?.is_some() {
-                    is_done &= !self.advance(handle, group, acknowledged)?;
+                    let has_advanced = self.advance(handle, group, acknowledged)?;
+                    is_done &= !has_advanced;
                 }
             }
             if is_done {

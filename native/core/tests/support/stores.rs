@@ -1,7 +1,7 @@
 //! A store (the RocksDB state machine) on an in-memory disk, with a log for replay after a crash.
 //!
 //! A `Batch` holds the commands of one client request, and a record is an encoded log entry with
-//! one or more batches. An *apply batch* is a run of records that one `Store::apply` call writes.
+//! one or more batches. Each command gets a sequential number, its *revision*.
 
 use std::path::Path;
 
@@ -17,11 +17,12 @@ use super::batches::{
 pub const PATH: &str = "/store";
 /// Identifies the owner of a store. The store treats it as opaque bytes.
 pub const IDENTITY: &[u8] = b"a cluster and a replica";
-/// In both modes, `no_slowdown: false` lets an apply wait for RocksDB instead of failing as busy.
+/// Applies records and returns the replies to their batches. Waits if RocksDB stalls writes.
 pub const WITH_RESULTS: ApplyMode = ApplyMode {
     wants_results: true,
     no_slowdown: false,
 };
+/// Like `WITH_RESULTS`, but returns no replies.
 pub const WITHOUT_RESULTS: ApplyMode = ApplyMode {
     wants_results: false,
     no_slowdown: false,
@@ -76,10 +77,9 @@ impl TestStore {
     pub fn apply(&mut self, batches: &[Batch]) -> Vec<Reply> {
         let record = self.log.record(batches);
         self.records.push(record);
-        self.apply_from(self.records.len() - 1)
-            .pop()
-            .expect("one record")
-            .1
+        let mut applied = self.apply_from(self.records.len() - 1);
+        let (_index, replies) = applied.pop().expect("one record");
+        replies
     }
 
     /// Applies a record with a single batch, and returns its reply.
@@ -87,8 +87,7 @@ impl TestStore {
         self.apply(&[batch]).pop().unwrap()
     }
 
-    /// Applies `records[position..]` as one apply batch. Returns each record's log index and
-    /// replies.
+    /// Applies `records[position..]` in one write. Returns each record's log index and replies.
     pub fn apply_from(&mut self, position: usize) -> Vec<(u64, Vec<Reply>)> {
         let mut results = Vec::new();
         let bytes = self.records[position..].concat();
@@ -115,11 +114,12 @@ impl TestStore {
         self.store = Some(store);
     }
 
-    /// Simulates a crash, and replays the lost records as one apply batch.
+    /// Simulates a crash, and replays the lost records in one write.
     pub fn crash_and_replay(&mut self) {
         self.reopen();
         let applied = self.applied();
         if applied.index < self.log.index {
+            // Log indexes start at 1, so this is the position of the first unapplied record.
             self.apply_from(applied.index as usize);
         }
     }
@@ -141,9 +141,14 @@ impl TestStore {
     /// disk.
     pub fn read(&self, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
         let mut out = Vec::new();
-        let view = self.store().read_snapshot(GROUP).unwrap();
+        let snapshot = self.store().read_snapshot(GROUP).unwrap();
         let batch = encode_read_batch(keys, /* no_values */ false);
-        let mut read_from = |tier| self.store().read(&view, &batch, tier, &mut out).unwrap();
+        let mut read_from = |tier| {
+            self.store()
+                .read(&snapshot, &batch, tier, &mut out)
+                .unwrap()
+        };
+        // A read returns false if its tier does not have all the keys.
         assert!(read_from(ReadTier::Memory) || read_from(ReadTier::All));
         decode_read_result(&out)
     }

@@ -6,12 +6,12 @@ use super::batches::{Batch, ScanRequest};
 
 #[derive(Clone, Debug)]
 pub enum BatchSpec {
-    /// Registers a new client session.
+    /// Registers a client session, which numbers its batches so that a retry is applied only once.
     Register,
-    /// A batch of commands. `session` selects one of the registered sessions. `sequence_offset` is
-    /// 0 for the session's next batch, negative for a duplicate and positive for a gap.
     Commands {
+        /// Selects one of the registered sessions.
         session: Option<usize>,
+        /// Added to the session's next sequence number: negative for a retry, positive for a gap.
         sequence_offset: i64,
         /// The number of preceding batches whose replies the client has not acknowledged yet.
         unacknowledged: u64,
@@ -44,6 +44,7 @@ pub enum Condition {
     Absent(Vec<u8>),
 }
 
+/// Keys come from a small set, so that commands often touch the same key.
 pub fn key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(prop::sample::select(&[b'a', b'b', 0xff][..]), 1..3)
 }
@@ -60,7 +61,7 @@ pub fn value() -> impl Strategy<Value = Vec<u8>> {
 /// A command that may also appear inside a transaction.
 pub fn simple_command() -> impl Strategy<Value = CommandSpec> {
     prop_oneof![
-        4 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, false)),
+        4 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, /* previous */ false)),
         2 => (key(), value()).prop_map(|(key, value)| CommandSpec::Append(key, value)),
         2 => key().prop_map(|key| CommandSpec::Delete(key, false)),
         2 => (key(), -5i64..5).prop_map(|(key, by)| CommandSpec::Increment(key, by)),
@@ -87,6 +88,7 @@ pub fn command_spec() -> impl Strategy<Value = CommandSpec> {
         1 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, true)),
         1 => key().prop_map(|key| CommandSpec::Delete(key, true)),
         1 => (range_bound(), range_bound(), -1i64..4, any::<bool>()).prop_map(|(first, end, limit, from_end)| {
+            // The direction matters only if there is a limit.
             CommandSpec::DeleteRange(first, end, limit, from_end && limit >= 0)
         }),
         3 => transaction_parts.prop_map(|(conditions, operations)| CommandSpec::Transact(conditions, operations)),
@@ -137,6 +139,7 @@ pub fn add_command(batch: Batch, command_spec: &CommandSpec) -> Batch {
             batch.delete_range(first, end, *limit, *from_end)
         }
         CommandSpec::Transact(conditions, operations) => {
+            // A transaction starts with the number of its parts, which are added after it.
             let batch = batch.transact((conditions.len() + operations.len()) as u16);
             let batch =
                 conditions

@@ -9,18 +9,26 @@ use flatbuffers::FlatBufferBuilder;
 use super::batches::Batch;
 use super::shards::ShardedStore;
 
+const NO_FLAGS: u8 = 0;
+const NO_SUB_COMMANDS: u16 = 0;
+
 impl Batch {
-    /// Adds a put whose key expires. The zeros passed to `command` are its flags and its number of
-    /// sub-commands.
+    /// Adds a put whose key expires.
     pub fn put_with_ttl(self, key: &[u8], value: &[u8], duration_ms: i64) -> Batch {
-        self.command(kind::PUT, 0, 0, key, value, duration_ms)
+        self.command(
+            kind::PUT,
+            NO_FLAGS,
+            NO_SUB_COMMANDS,
+            key,
+            value,
+            duration_ms,
+        )
     }
 
-    /// Adds a command that has a key and a number but no value. `TOUCH` sets the key's TTL to
-    /// `number` ms. `EXPIRE` deletes the key if its TTL has run out. It takes 0, as does
-    /// `RETAIN_CHANGES`.
+    /// Adds a command that has a key but no value. `number` is its numeric argument, such as a TTL
+    /// in milliseconds, or 0 if it takes none.
     pub fn key_command(self, kind: u8, key: &[u8], number: i64) -> Batch {
-        self.command(kind, 0, 0, key, b"", number)
+        self.command(kind, NO_FLAGS, NO_SUB_COMMANDS, key, b"", number)
     }
 }
 
@@ -38,7 +46,8 @@ impl ShardedStore {
     /// Applies expiry commands, as a leader would, until no key is due to expire. Returns the
     /// number of those commands.
     pub fn expire_due_keys(&mut self, group: u32) -> usize {
-        let (time, mut count) = (self.store().applied(group).time, 0);
+        let time = self.store().applied(group).time;
+        let mut count = 0;
         while self
             .store()
             .earliest_expiry(group)
@@ -51,6 +60,7 @@ impl ShardedStore {
             // The output is an encoded batch of expiry commands. It is empty, and so does not
             // parse, if no key was found.
             if let Ok(parsed) = parse_batch(&encoded_batch) {
+                // The store must spread many expiries over several batches.
                 assert!(parsed.count < 1_000, "{} keys in one record", parsed.count);
                 count += parsed.count as usize;
                 let batch = parsed.commands().fold(Batch::new(), |batch, command| {
@@ -63,7 +73,7 @@ impl ShardedStore {
     }
 
     /// Makes the group record its change log, from which watches are served, and returns the
-    /// position of that log's end. `key` may be any key of the group.
+    /// position of that log's end. `key` only addresses the group: any of its keys will do.
     pub fn retain_changes(&mut self, group: u32, key: &[u8]) -> u64 {
         let reply = self.apply_one(
             group,
@@ -79,7 +89,8 @@ impl ShardedStore {
 pub struct Watcher {
     /// The position in the change log at which the next page starts.
     pub position: u64,
-    /// Where the initial scan of current values continues. Empty if no scan is in progress.
+    /// A watch can first send the current values. This is the key at which that continues, or
+    /// empty if none are left.
     pub next_unsent_key: Vec<u8>,
 }
 
@@ -114,7 +125,8 @@ impl Watcher {
             let header = fbs::ChangeHeader(header);
             let (key, rest) = rest.split_at(header.key_length().into());
             let (value, rest) = rest.split_at(header.value_length() as usize);
-            // Kinds start at 1. "turn" means that a lock request is now first in its queue.
+            // Kinds start at 1. "split" is a shard split, and "touch" a changed TTL. "turn" tells a
+            // client that waits for a lock that it is now first in the queue.
             let kind = ["put", "delete", "split", "touch", "turn"][usize::from(header.kind()) - 1];
             changes.push(format!(
                 "{kind} {}={}",

@@ -25,7 +25,7 @@ pub enum Action {
         group: u32,
         back: u64,
     },
-    /// Saves a configuration of `bytes` bytes.
+    /// Saves a Raft configuration of `bytes` bytes.
     Conf {
         group: u32,
         bytes: usize,
@@ -40,12 +40,13 @@ pub enum Action {
         group: u32,
         back: u64,
     },
-    /// Makes the log start after a snapshot's index, which is the last index plus `offset`. As in
-    /// Raft, later entries are kept only if the log has the snapshot's term at that index. `keep`
-    /// chooses a matching term, if an entry exists there.
+    /// Installs a snapshot: the log then starts after the snapshot's index.
     Rebase {
         group: u32,
+        /// The snapshot's index, relative to the log's last index.
         offset: i64,
+        /// If true and the log has an entry at that index, the snapshot gets that entry's term, so
+        /// later entries are kept. Otherwise the whole log is discarded.
         keep: bool,
     },
     /// Removes the group from the WAL. Later actions may create it again.
@@ -63,6 +64,7 @@ pub enum Action {
     Kill,
     /// Cuts the power. Unsynced writes may be lost or torn.
     PowerLoss {
+        /// Decides which writes survive.
         seed: u64,
     },
 }
@@ -114,6 +116,7 @@ impl Prng {
                     bytes,
                 }
             }
+            // A long run of entries, which needs several writes.
             5 => Action::Append {
                 group,
                 count: 20,

@@ -14,8 +14,8 @@ use super::wals::*;
 
 pub const GROUPS: [u32; 3] = [1, 2, 3];
 
-/// `salt` tells current frames from stale ones. If `repair` lists any groups, a corrupted WAL opens
-/// in repair mode instead of failing.
+/// The WAL stamps `salt` on each *frame* (one write), to tell it from stale data in a reused file.
+/// If `repair` lists any groups, a corrupted WAL opens in repair mode instead of failing.
 pub fn small_options(salt: u64, repair: &[u32]) -> WalOptions {
     WalOptions {
         segment_bytes: 4096,
@@ -77,11 +77,6 @@ pub fn readable_records(corrupted: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
 }
 
 /// Returns true if the recovered group equals `model`, ignoring the vote.
-///
-/// An empty recovered log also matches if it ends at or before the group's compacted index, and one
-/// of these holds:
-/// - `model` ends before the recovered log does.
-/// - Records were rewritten, and `model` has a later entry that is not in `readable`.
 fn matches_recovered_group(
     recorded: &RecordedWal,
     readable: &BTreeSet<Vec<u8>>,
@@ -89,6 +84,8 @@ fn matches_recovered_group(
     state: &GroupState,
     model: &ModelGroup,
 ) -> bool {
+    // Recovery may leave a log empty, at a compacted index. Such a log also matches if `model` ends
+    // before it, or if a later entry of `model` was lost because it was rewritten.
     let missing = model.entries.get(state.last_index as usize..);
     let is_lost =
         |missing: &[Arc<[u8]>]| missing.iter().any(|entry| !readable.contains(&entry[..]));
@@ -96,12 +93,15 @@ fn matches_recovered_group(
     if state.last_index == state.compacted_index && may_be_empty {
         return state.last_index <= recorded.compacted.get(&state.group).copied().unwrap_or(0);
     }
+    // `base_at` returns the metadata of the entry at an index.
     let last = model.base_at(state.last_index).unwrap_or_default();
     let kept = model.entries.get(state.compacted_index as usize..);
     // Besides its index, the end of a log has a log time (for key expiry) and the next key-value
     // revision.
-    let (from, position) = (state.compacted_index + 1, (last.time, last.next_revision));
+    let position = (last.time, last.next_revision);
+    let from = state.compacted_index + 1;
     state.last_index == model.entries.len() as u64
+        // The log must start after the latest snapshot that was installed.
         && state.compacted_index >= model.last_rebase_index
         && position == (state.last_time, state.next_revision)
         && state.hard_state.commit >= model.hard_state.commit
@@ -146,7 +146,8 @@ pub fn check_recovery(
         let state = states.iter().find(|state| state.group == group_id);
         let state = state
             .unwrap_or_else(|| panic!("{context}: no state was recovered for group {group_id}"));
-        let corruption = state
+        // The damage report has the highest index, term and vote found anywhere in the files.
+        let damage = state
             .damage
             .as_ref()
             .expect("every group is marked as corrupted");
@@ -162,29 +163,25 @@ pub fn check_recovery(
         );
         assert_eq!(
             found,
-            (corruption.highest_term, corruption.highest_term_vote),
+            (damage.highest_term, damage.highest_term_vote),
             "{context}"
         );
         let last = |model: &Model| model.last(group_id);
         let highest = recorded.history.iter().map(last).max().unwrap();
+        assert!(damage.highest_index <= highest, "{context}: {damage:?}");
         assert!(
-            corruption.highest_index <= highest,
-            "{context}: {corruption:?}"
+            damage.highest_index >= state.last_index,
+            "{context}: {damage:?}"
         );
-        assert!(
-            corruption.highest_index >= state.last_index,
-            "{context}: {corruption:?}"
-        );
-        // `damage` has the highest index, term and vote that recovery found anywhere in the files.
-        // `is_exact` means that the group cannot have acknowledged or voted beyond them.
-        if corruption.is_exact {
-            assert_eq!(found, term_and_vote(newest), "{context}: {corruption:?}");
+        // `is_exact` claims that the group never voted or acknowledged beyond these values.
+        if damage.is_exact {
+            assert_eq!(found, term_and_vote(newest), "{context}: {damage:?}");
             assert!(
-                corruption.highest_index >= recorded.latest().last(group_id),
-                "{context}: {corruption:?}"
+                damage.highest_index >= recorded.latest().last(group_id),
+                "{context}: {damage:?}"
             );
         }
-        all_exact &= corruption.is_exact;
+        all_exact &= damage.is_exact;
     }
     Some(all_exact)
 }
@@ -225,7 +222,7 @@ pub fn check_repair(
     let before = files(corrupted);
     let readable = readable_records(corrupted);
     let fs = corrupted.clean_copy();
-    match open_with(&fs, small_options(78, &[])) {
+    match open_with(&fs, small_options(/* salt */ 78, /* repair */ &[])) {
         Ok((wal, states)) => {
             assert_eq!(
                 check_recovery(recorded, &readable, (&wal, &states), context),
@@ -245,9 +242,8 @@ pub fn check_repair(
     );
     assert_segments_preserved(&before, &fs, context);
     drop(wal);
-    // After a power loss, an open without the repair option reports the same state. The argument of
-    // `crash` is a seed that decides which unsynced writes are lost.
-    let fs = fs.crash(1);
+    // After a power loss, an open without the repair option reports the same state.
+    let fs = fs.crash(/* seed */ 1);
     let (wal, reopened) =
         open_with(&fs, small_options(80, &[])).unwrap_or_else(|e| panic!("{context}: {e}"));
     assert_eq!(reopened, states, "{context}");
@@ -259,7 +255,7 @@ pub fn check_repair(
         .find(|state| state.group == 1)
         .unwrap()
         .last_index;
-    let batch = entries(1, last + 1..=last + 3, 20);
+    let batch = entries(/* group */ 1, last + 1..=last + 3, /* term */ 20);
     let seq = wal.submit(batch.clone()).unwrap();
     step_until_durable(&wal, seq);
     drop(wal);
@@ -269,7 +265,13 @@ pub fn check_repair(
     let (wal, mut repaired) =
         open_with(&fs, small_options(81, &[])).unwrap_or_else(|e| panic!("{context}: {e}"));
     assert_eq!(
-        wal.read(1, last + 1, last + 3, 10_000).unwrap(),
+        wal.read(
+            /* group */ 1,
+            last + 1,
+            last + 3,
+            /* bytes_max */ 10_000
+        )
+        .unwrap(),
         batch.records
     );
     assert!(

@@ -1,9 +1,10 @@
-//! Runs actions on a WAL, crashes it, and checks the recovered state against a model. The recovered
-//! state must contain everything that was reported as durable, or *acknowledged*. It must be a
-//! record-by-record prefix of what was submitted. A record is one encoded log entry. Votes may be
-//! newer than that prefix, because the WAL writes them before queued records. A group's *base* is
-//! the last entry that a snapshot covers, and a *rebase* makes the log start after it. The model's
-//! *floor* is the index of the latest base.
+//! Runs actions on a WAL, crashes it, and checks the recovered state against a model.
+//!
+//! The recovered state must be a prefix of the submitted records (encoded log entries), and contain
+//! everything that was *acknowledged*, that is, reported as durable. Votes may be newer than that
+//! prefix, because the WAL writes them before queued records.
+//!
+//! A *rebase* makes a group's log start after a *base*, the last entry that a snapshot covers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -56,11 +57,9 @@ impl WalDriver {
         let (wal, states) = wals::open(&self.fs, self.salt)?;
         let recovered = self.find_recovered_model(&wal, &states);
         self.history = [recovered].into();
-        (
-            self.pending_seqs,
-            self.pending_vote_seqs,
-            self.acked_votes_position,
-        ) = Default::default();
+        self.pending_seqs.clear();
+        self.pending_vote_seqs.clear();
+        self.acked_votes_position = 0;
         self.wal = Some(wal);
         Ok(())
     }
@@ -69,12 +68,12 @@ impl WalDriver {
     fn find_recovered_model(&self, wal: &Wal, states: &[GroupState]) -> Model {
         let mut reasons = Vec::new();
         for state in states {
-            let floors = self
+            let base_indexes = self
                 .history
                 .iter()
                 .map(|model| model.latest_base_index(state.group));
             let truncated = self.compacted_up_to.get(&state.group).copied();
-            let truncated = truncated.max(floors.max()).unwrap_or(0);
+            let truncated = truncated.max(base_indexes.max()).unwrap_or(0);
             assert!(
                 state.compacted_index <= truncated,
                 "{state:?}, but the log was truncated only up to {truncated}"
@@ -85,6 +84,7 @@ impl WalDriver {
                 reasons.push(reason);
                 continue;
             }
+            // The log matches this model, but the votes may come from a later one.
             let mut later_models = self
                 .history
                 .iter()
@@ -174,7 +174,6 @@ impl WalDriver {
             model.push(record_view);
             models.push(model.clone());
         }
-        // The items of a batch are its hard states and configurations.
         model.apply_hard_states_and_confs(&batch);
         models.push(model);
         let seq = self.wal.as_ref().expect("open").submit(batch)?;
@@ -319,7 +318,7 @@ impl WalDriver {
         let first = (self.latest().last(group) + 1).saturating_sub(back);
         let first = first.max(compacted.max(commit) + 1);
         self.submit(self.next_vote_batch(group))?;
-        self.submit(self.records_batch(group, first, count, 40))
+        self.submit(self.records_batch(group, first, count, /* bytes */ 40))
     }
 
     /// Performs `Action::Rebase`. The new base is `offset` entries from the end of the log. With
@@ -339,7 +338,8 @@ impl WalDriver {
                 let index = index.max(lowest_index.max(self.hard_state(group).commit) + 1);
                 self.submit(self.next_vote_batch(group))?;
                 let term = self.term(group);
-                // The same formulas as in `wals::header`, where each entry uses two revisions.
+                // A base also has the timestamp of its entry and the next key-value revision.
+                // Use the values that `wals::entry` would give this entry.
                 let (time, next_revision) = (term * 1000 + index, index * 2 + 2);
                 Base {
                     index,
@@ -349,6 +349,7 @@ impl WalDriver {
                 }
             }
         };
+        // The WAL does not interpret a configuration, so its bytes are arbitrary.
         let conf = Some((base.index, vec![5; base.index as usize % 40]));
         let mut model = self.latest().clone();
         model.rebase(group, base, conf.clone());
@@ -379,7 +380,8 @@ impl WalDriver {
         self.pending_vote_seqs.push_back((seq, position));
         // The next of groups 1 to 3.
         let other = group % 3 + 1;
-        self.submit(self.records_batch(other, self.latest().last(other) + 1, 2, 50))?;
+        let first = self.latest().last(other) + 1;
+        self.submit(self.records_batch(other, first, /* count */ 2, /* bytes */ 50))?;
         let wal = self.wal.as_ref().expect("open");
         while wal.durable_seq() < seq {
             if !wal.step() {

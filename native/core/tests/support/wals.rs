@@ -12,15 +12,16 @@ use eraft_core::wal::{Base, Batch, GroupState, HardState, Wal, WalError, WalOpti
 pub const DIR: &str = "/log";
 pub const SEGMENT_BYTES: u64 = 8192;
 
-/// Returns options with small segments for a WAL without threads, whose work the test runs by
-/// calling `step`. `salt` is a value, random in production, that tells current frames from stale
-/// ones in a recycled segment.
+/// Returns options with small segments and no threads: the test calls `step` to run the WAL.
+///
+/// The WAL stamps `salt` on each *frame* (one write), to tell it from stale data in a reused file.
 pub fn options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: SEGMENT_BYTES,
         // All segments have the full size, instead of starting small and growing.
         segment_bytes_first: None,
         growth_threshold_bytes: 0,
+        // The cache of recent records.
         tail_bytes: 2048,
         frame_bytes_max: 1024,
         threads: false,
@@ -40,7 +41,7 @@ pub fn open_with(
         Arc::new(fs.clone()),
         Path::new(DIR),
         options,
-        Arc::new(|| {}),
+        /* notify */ Arc::new(|| {}),
     )
 }
 
@@ -48,7 +49,7 @@ pub fn open(fs: &MemoryFileSystem, salt: u64) -> Result<(Wal, Vec<GroupState>), 
     open_with(fs, options(salt))
 }
 
-/// Builds a record whose payload is derived from its group, index and term.
+/// Builds a record (an encoded log entry) whose payload is derived from its other arguments.
 pub fn entry(group: u32, index: u64, term: u64, payload_bytes: usize) -> Vec<u8> {
     let payload: Vec<u8> = (0..payload_bytes as u64)
         .map(|i| (i ^ index ^ term << 3 ^ u64::from(group)) as u8)
@@ -56,7 +57,8 @@ pub fn entry(group: u32, index: u64, term: u64, payload_bytes: usize) -> Vec<u8>
     record::build(&payload, &header(group, index, term))
 }
 
-/// Returns the header of a record with two commands, each of which takes one revision.
+/// Returns the header of a record with two commands. Commands are numbered by *revision*, so each
+/// record uses two revisions. The time is arbitrary, but grows along the log.
 pub fn header(group: u32, index: u64, term: u64) -> Header {
     let (time, first_revision) = (term * 1000 + index, index * 2);
     Header {
@@ -92,9 +94,8 @@ pub fn run_until_idle(wal: &Wal) {
     while wal.step() {}
 }
 
-/// Steps the WAL only until the submission with sequence number `seq` is durable. Where possible,
-/// this leaves undone what the WAL does when idle: preallocating segments, and writing a sync mark
-/// (an empty frame that confirms the previous one).
+/// Steps the WAL only until the submission with sequence number `seq` is durable. Unlike
+/// `run_until_idle`, it may leave background work undone, such as preallocating segments.
 pub fn step_until_durable(wal: &Wal, seq: u64) {
     while wal.durable_seq() < seq {
         assert!(
@@ -120,7 +121,7 @@ pub fn files(fs: &MemoryFileSystem) -> BTreeMap<String, Vec<u8>> {
 /// *rebase* makes the log start after a base.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModelGroup {
-    /// The entries from index 1. Entries that a rebase discarded are empty.
+    /// The entries from index 1. Those that a rebase discarded are empty placeholders.
     pub entries: Vec<Arc<[u8]>>,
     /// The base of the last rebase that discarded the whole log.
     pub base: Base,
@@ -173,6 +174,7 @@ impl Model {
             group.entries = vec![Arc::default(); base.index as usize];
             group.base = base;
         }
+        // If later entries are kept, the snapshot's configuration must not replace a newer one.
         let is_newer = |conf: &(u64, Vec<u8>)| Some(conf.0) >= group.conf.as_ref().map(|old| old.0);
         if let Some(conf) = conf.filter(|conf| !keeps_suffix || is_newer(conf)) {
             group.conf = Some(conf);

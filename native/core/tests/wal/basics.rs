@@ -1,14 +1,9 @@
 //! The WAL without faults: ordering, reads from memory and disk, segment rotation, truncation,
 //! multiple groups and status.
 //!
-//! Helpers: `open(fs, salt)`, with a salt that differs for each open; `entries(group, indexes,
-//! term)`, whose records have 160 bytes each; `entry(group, index, term, payload_bytes)`; and
-//! `hard_state(group, term, vote, commit)`. `read` takes (group, from, to, bytes_max). `read_tail`
-//! and `tail_chunks` read only from the *tail*, a cache of the latest 2048 bytes. A *frame* is one
-//! synced write of up to 1024 bytes. `term_runs` lists the (first index, term) of each run of
-//! entries with the same term.
+//! A *record* is an encoded log entry; those from `entries` have 160 bytes each. The WAL writes
+//! records in *frames* of up to 1024 bytes, and caches the latest 2048 bytes in its *tail*.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use eraft_core::record::{self, records, records_without_checksum_check};
@@ -26,9 +21,10 @@ fn indexes(bytes: &[u8]) -> Vec<u64> {
 #[test]
 fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
     let fs = MemoryFileSystem::new();
-    let (wal, groups) = open(&fs, 1).unwrap();
+    // Each open takes a new salt, which tells its frames from stale ones in a reused file.
+    let (wal, groups) = open(&fs, /* salt */ 1).unwrap();
     assert_eq!(groups, []);
-    let mut batch = entries(1, 1..=3, 2);
+    let mut batch = entries(/* group */ 1, 1..=3, /* term */ 2);
     batch.hard_states = vec![(
         1,
         HardState {
@@ -37,7 +33,11 @@ fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
             commit: 2,
         },
     )];
-    batch.confs = vec![(1, 1, b"three members".to_vec())];
+    batch.confs = vec![(
+        /* group */ 1,
+        /* index */ 1,
+        b"three members".to_vec(),
+    )];
     let seq = wal.submit(batch).unwrap();
     assert_eq!(wal.durable_seq(), seq - 1);
     run_until_idle(&wal);
@@ -55,17 +55,29 @@ fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
             commit: 2,
         },
         last_index: 3,
+        // The first index and the term of each run of entries with the same term.
         term_runs: vec![(1, 2)],
         sizes: vec![160; 3],
-        // The helper gives an entry the time `term * 1000 + index`, and two revisions that start at
-        // `index * 2`.
+        // `entries` gives each entry the timestamp `term * 1000 + index`, and two commands with the
+        // revisions (sequential numbers) `index * 2` and `index * 2 + 1`.
         last_time: 2003,
         next_revision: 8,
         conf: Some((1, b"three members".to_vec())),
         ..GroupState::default()
     };
     assert_eq!(groups, [expected]);
-    assert_eq!(indexes(&wal.read(1, 1, 3, usize::MAX).unwrap()), [1, 2, 3]);
+    assert_eq!(
+        indexes(
+            &wal.read(
+                /* group */ 1,
+                /* from */ 1,
+                /* to */ 3,
+                usize::MAX
+            )
+            .unwrap()
+        ),
+        [1, 2, 3]
+    );
 }
 
 #[test]
@@ -76,7 +88,13 @@ fn a_read_can_span_durable_and_queued_records() {
     run_until_idle(&wal);
     wal.submit(entries(1, 31..=33, 1)).unwrap();
     let mut out = Vec::new();
-    let first = wal.read_tail(1, 20, 33, usize::MAX, &mut out);
+    let first = wal.read_tail(
+        /* group */ 1,
+        /* from */ 20,
+        /* to */ 33,
+        usize::MAX,
+        &mut out,
+    );
     assert_eq!(first, TailRead::Missing, "entry 20 was evicted from memory");
     let expected: Vec<u64> = (20..=33).collect();
     assert_eq!(indexes(&wal.read(1, 20, 33, usize::MAX).unwrap()), expected);
@@ -121,7 +139,11 @@ fn records_are_readable_before_they_are_durable_and_after_eviction() {
         wal.read(9, 1, 1, 1),
         Err(WalError::OutOfRange { last_index: 0, .. })
     ));
-    let (chunks, last) = wal.tail_chunks(1, 58, 60, 400).unwrap();
+    let (chunks, last) = wal
+        .tail_chunks(
+            /* group */ 1, /* from */ 58, /* to */ 60, /* bytes_max */ 400,
+        )
+        .unwrap();
     assert_eq!(last, 59);
     let found: Vec<u64> = chunks
         .iter()
@@ -198,7 +220,7 @@ fn a_segment_is_deleted_only_when_no_group_needs_it() {
     }
     let full = wal.status();
     assert!(full.segments > 8);
-    wal.compact(1, 150);
+    wal.compact(/* group */ 1, /* index */ 150);
     run_until_idle(&wal);
     assert_eq!(
         wal.status().segments,
@@ -229,7 +251,10 @@ fn a_segment_is_deleted_only_when_no_group_needs_it() {
     assert_eq!(groups[1].compacted_index + 1, first);
     assert_eq!(groups[1].compacted_term, 1);
     // All segments but the last can be deleted, and an idle group's vote survives that.
-    wal.submit(hard_state(2, 7, 3, 200)).unwrap();
+    wal.submit(hard_state(
+        /* group */ 2, /* term */ 7, /* vote */ 3, /* commit */ 200,
+    ))
+    .unwrap();
     run_until_idle(&wal);
     for index in 201..=400 {
         wal.submit(entries(1, index..=index, 1)).unwrap();
@@ -262,7 +287,13 @@ fn an_invalid_batch_is_rejected_entirely() {
     wal.submit(entries(1, 1..=5, 3)).unwrap();
     wal.submit(hard_state(1, 3, 2, 4)).unwrap();
     run_until_idle(&wal);
-    let gap = [entry(1, 6, 3, 8), entry(1, 8, 3, 8)].concat();
+    let gap = [
+        entry(
+            /* group */ 1, /* index */ 6, /* term */ 3, /* payload_bytes */ 8,
+        ),
+        entry(1, 8, 3, 8),
+    ]
+    .concat();
     let mut truncated = entry(1, 6, 3, 8);
     truncated.pop();
     let with_hard_states = |first: Batch, second: Batch| Batch {
@@ -270,11 +301,10 @@ fn an_invalid_batch_is_rejected_entirely() {
         ..first
     };
     let invalid = [
-        // A gap after the log, a new group that skips index 1, index 0, and a decreasing term.
-        entries(1, 7..=7, 3),
-        entries(2, 2..=2, 1),
-        entries(1, 0..=0, 3),
-        entries(1, 6..=6, 2),
+        entries(1, 7..=7, 3), // A gap after the log.
+        entries(2, 2..=2, 1), // A new group that skips index 1.
+        entries(1, 0..=0, 3), // Index 0.
+        entries(1, 6..=6, 2), // A decreasing term.
         Batch {
             records: gap,
             ..Batch::default()
@@ -293,7 +323,7 @@ fn an_invalid_batch_is_rejected_entirely() {
         hard_state(1, 3, 1, 4),
         with_hard_states(entries(1, 6..=6, 3), hard_state(1, 3, 2, 7)),
         Batch {
-            // The state of all groups must fit into an eighth of a segment.
+            // Too large: all groups' metadata together may take only an eighth of a segment.
             confs: vec![(1, 1, vec![0; 1024])],
             ..Batch::default()
         },
@@ -384,7 +414,8 @@ fn records_of_the_maximum_size_are_written_and_recovered() {
     assert!(wal.read(1, 1, 5, usize::MAX).unwrap() == records);
 }
 
-/// The sync mark is an empty frame that the WAL appends when it becomes idle.
+/// The sync mark is an empty frame that the WAL appends when it becomes idle. It proves to
+/// recovery that the previous frame was synced.
 #[test]
 fn an_idle_wal_writes_its_sync_mark_only_once() {
     let fs = MemoryFileSystem::new();
@@ -399,5 +430,4 @@ fn an_idle_wal_writes_its_sync_mark_only_once() {
     assert_eq!(wal.status().sync_pending_micros, 0);
     assert_eq!(wal.status().queued_bytes, 0);
     let _: Arc<dyn Send> = Arc::new(wal); // Checks at compile time that `Wal` is thread-safe.
-    let _ = Path::new(DIR);
 }

@@ -1,9 +1,9 @@
 //! Flips a bit in every byte of a small WAL, and truncates it at every byte. The WAL must either
 //! open with its original contents, or fail with an error that names the location.
 //!
-//! The number passed to `options` and `open` is the *salt*, a random value that tells current
-//! frames from stale ones. `entries` takes a group, indexes and a term. A *sync mark* is an empty
-//! frame that proves that the frame before it was durable.
+//! A segment file is a series of *frames*, each of which is one write. A frame carries a *salt*, a
+//! value that is chosen at each open and tells it from stale data. A *sync mark* is an empty frame
+//! that proves that the frame before it was durable.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -13,15 +13,18 @@ use eraft_core::wal::*;
 
 use crate::support::wals::*;
 
-/// Returns a WAL with three groups in several segments, some of them recycled. A segment is a
-/// series of *frames*, each of which is one write. The WAL was closed cleanly, so a sync mark
-/// follows its last frame.
+const FRAME_HEADER_BYTES: usize = 80;
+/// An offset within a test record that lies in its payload.
+const PAYLOAD_BYTE: usize = 60;
+
+/// Returns a WAL with three groups in several segments, some of them recycled. The WAL was closed
+/// cleanly, so a sync mark follows its last frame.
 fn small_wal() -> (MemoryFileSystem, Model) {
     let fs = MemoryFileSystem::new();
     let mut model = Model::default();
     let options = || WalOptions {
         segment_bytes: 4096,
-        ..options(77)
+        ..options(/* salt */ 77)
     };
     let (wal, _) = open_with(&fs, options()).unwrap();
     let mut submit = |batch: Batch| {
@@ -30,13 +33,18 @@ fn small_wal() -> (MemoryFileSystem, Model) {
         step_until_durable(&wal, seq);
     };
     for index in 1..=40 {
-        submit(entries(1, index..=index, 1));
-        wal.compact(1, index.saturating_sub(20));
+        submit(entries(
+            /* group */ 1,
+            index..=index,
+            /* term */ 1,
+        ));
+        wal.compact(/* group */ 1, index.saturating_sub(20));
     }
     submit(entries(2, 1..=4, 3));
     submit(entries(2, 3..=5, 4));
-    // Group, term, vote and commit index.
-    submit(hard_state(2, 5, 2, 4));
+    submit(hard_state(
+        /* group */ 2, /* term */ 5, /* vote */ 2, /* commit */ 4,
+    ));
     submit(Batch {
         // Group, log index and encoded configuration.
         confs: vec![(1, 9, b"configuration".to_vec())],
@@ -178,7 +186,7 @@ fn a_missing_swapped_or_foreign_segment_is_detected() {
     };
     for (path, _) in segment_files(&other)
         .iter()
-        .filter(|(path, _)| segments.iter().any(|log| log.0 == *path))
+        .filter(|(path, _)| segments.iter().any(|(own_path, _)| own_path == path))
     {
         let corrupted = fs.clean_copy();
         let foreign = eraft_core::sys::read_file(&other, path).unwrap();
@@ -201,7 +209,7 @@ fn a_missing_swapped_or_foreign_segment_is_detected() {
 #[test]
 fn a_corruption_error_reports_the_file_offset_and_entries() {
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
+    let (wal, _) = open(&fs, /* salt */ 1).unwrap();
     for index in 1..=9 {
         let seq = wal
             .submit(entries(1, index * 2 - 1..=index * 2, 4))
@@ -211,17 +219,19 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
     drop(wal);
     let (path, _) = segment_files(&fs).remove(0);
     let bytes = eraft_core::sys::read_file(&fs, &path).unwrap();
-    // Group, index, term and payload size.
-    let record = entry(1, 7, 4, 100);
+    let record = entry(
+        /* group */ 1, /* index */ 7, /* term */ 4, /* payload_bytes */ 100,
+    );
     let record_offset = bytes
         .windows(record.len())
         .position(|window| window == record)
         .unwrap();
-    // Entry 7 is the first record of a frame with entries 7 and 8. Corrupts its payload (+60), and
-    // then the 80-byte frame header before it. Both errors name the whole frame.
-    for (position, last) in [(record_offset + 60, 8), (record_offset - 80, 8)] {
+    // Entry 7 is the first record of a frame with entries 7 and 8. Whether its payload or the frame
+    // header is corrupted, the error names the whole frame.
+    let frame_offset = record_offset - FRAME_HEADER_BYTES;
+    for position in [record_offset + PAYLOAD_BYTE, frame_offset] {
         let corrupted = fs.clean_copy();
-        flip(&corrupted, &path, position, 4);
+        flip(&corrupted, &path, position, /* mask */ 4);
         let Err(WalError::Corrupted {
             file,
             offset,
@@ -233,13 +243,18 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
         else {
             panic!("byte {position}")
         };
-        assert_eq!((file, offset), (path.clone(), record_offset as u64 - 80));
-        assert_eq!((group, first_index, last_index), (Some(1), 7, Some(last)));
+        assert_eq!((file, offset), (path.clone(), frame_offset as u64));
+        assert_eq!((group, first_index, last_index), (Some(1), 7, Some(8)));
     }
     // Corruption that occurs while the WAL is open is detected by the read of that record.
     let (wal, _) = open(&fs, 2).unwrap();
-    flip(&fs, &path, record_offset + 60, 4);
-    let found = wal.read(1, 5, 9, usize::MAX);
+    flip(&fs, &path, record_offset + PAYLOAD_BYTE, /* mask */ 4);
+    let found = wal.read(
+        /* group */ 1,
+        /* from */ 5,
+        /* to */ 9,
+        usize::MAX,
+    );
     assert!(
         matches!(found, Err(WalError::Corrupted { offset, group: Some(1), first_index: 7, last_index: Some(7), .. })
             if offset == record_offset as u64),
@@ -280,7 +295,7 @@ fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
             Err(error) => panic!("byte {position}: {error}"),
         }
     }
-    // A frame header, one record and a frame trailer.
+    // Only flips in the last frame lose an entry. It has a header, one record and a trailer.
     assert_eq!(torn, 80 + 160 + 8, "the size of one frame");
 }
 
@@ -343,7 +358,7 @@ fn a_frame_header_forged_inside_a_value_is_ignored() {
         .unwrap();
     // Corrupts the enclosing frame's header, as a torn write would.
     flip(&fs, &path, record_offset - 1, 1);
-    flip(&fs, &path, record_offset - 80, 1);
+    flip(&fs, &path, record_offset - FRAME_HEADER_BYTES, 1);
     let (_, groups) = open(&fs, 2).unwrap();
     assert_eq!(groups[0].last_index, 3);
 }

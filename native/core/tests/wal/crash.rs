@@ -21,7 +21,7 @@ fn random_actions(seed: u64, length: usize) -> Vec<Action> {
 
 #[test]
 fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
-    let actions = random_actions(/* seed */ 7, 200);
+    let actions = random_actions(/* seed */ 7, /* length */ 200);
     let fault_free = MemoryFileSystem::new();
     let mut driver = WalDriver::new(fault_free.clone());
     driver.run(&actions);
@@ -33,9 +33,9 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
         "{status:?}"
     );
     // Two passes, in which different unsynced writes survive each power loss.
-    for seed in 0..2 {
+    for pass in 0..2 {
         power_loss_at_every_operation(operations, |driver, operation| {
-            let seed = operation * 31 + seed;
+            let seed = operation * 31 + pass;
             driver.run(&actions);
             driver.crash_while_recovering(seed);
             for action in random_actions(seed, 8) {
@@ -52,6 +52,7 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
     let fault_free = MemoryFileSystem::new();
     WalDriver::new(fault_free.clone()).run(&actions);
     for operation in 1..=fault_free.operation_count() {
+        // An I/O error, and a write that accepts only some of its bytes.
         for fault in [Fault::Error, Fault::Short] {
             let fs = MemoryFileSystem::new();
             fs.fail_at(operation, fault);
@@ -67,7 +68,8 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
                 );
                 let operations_before = fs.operation_count();
                 assert!(!wal.step(), "a failed WAL does not retry");
-                assert_eq!(wal.submit(wals::entries(1, 1..=1, 1)), Err(failure.clone()));
+                let batch = wals::entries(/* group */ 1, 1..=1, /* term */ 1);
+                assert_eq!(wal.submit(batch), Err(failure.clone()));
                 assert_eq!(wal.close(), Err(failure));
                 assert_eq!(
                     fs.operation_count(),
@@ -76,7 +78,7 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
                 );
             }
             // Restart the process, cut the power, and check that the WAL still accepts writes.
-            // `clean_copy` makes all unsynced writes durable.
+            // The restart uses a copy of the disk on which all unsynced writes are durable.
             driver
                 .restart(fs.clean_copy())
                 .unwrap_or_else(|error| panic!("{operation}: {error}"));
@@ -121,8 +123,9 @@ fn data_from_a_failed_sync_is_not_trusted_after_a_restart() {
             let (mut driver, fs) = run_until_failure();
             driver.wal = None;
             fs.fail_at(fs.operation_count() + restart_operation, Fault::PowerLoss);
-            // The open may fail. Its second argument, the salt for frames, is arbitrary.
-            let _ = wals::open(&fs, 1 << 40);
+            // The open may fail. Each open needs a unique salt, which marks the data that it
+            // writes. The driver uses only small ones.
+            let _ = wals::open(&fs, /* salt */ 1 << 40);
             driver
                 .restart(fs.crash(restart_operation))
                 .unwrap_or_else(fail_test);

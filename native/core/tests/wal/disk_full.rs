@@ -2,13 +2,7 @@
 //! space is free.
 //!
 //! The WAL is driven by hand: `step` does one unit of its background work, and returns false if
-//! there is none. The helpers are `open(fs, salt)`, `entry(group, index, term, payload_bytes)`, and
-//! `entries(group, indexes, term)`, whose records have 160 bytes each. `fs.crash(seed)` returns the
-//! disk as it is after a power loss. The salt tells current frames from stale ones in a recycled
-//! segment.
-//!
-//! `Model` is a reference copy of what the WAL should contain. `DeferredFreeFs` is a disk on which
-//! a deleted file keeps its space while it is open.
+//! there is none. A *record* is an encoded log entry; those from `entries` have 160 bytes each.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,13 +17,15 @@ use crate::support::wals::*;
 #[test]
 fn writes_wait_until_space_returns() {
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
+    // Each open takes a new salt, which tells its writes from stale ones in a reused file.
+    let (wal, _) = open(&fs, /* salt */ 1).unwrap();
     run_until_idle(&wal);
     fs.set_capacity(Some(fs.used_bytes()));
+    // A reference copy of what the WAL should contain.
     let mut model = Model::default();
     let mut seq = 0;
     for index in 1..=200 {
-        let batch = entries(1, index..=index, 1);
+        let batch = entries(/* group */ 1, index..=index, /* term */ 1);
         model.apply(&batch);
         seq = wal.submit(batch).unwrap();
         run_until_idle(&wal);
@@ -43,21 +39,32 @@ fn writes_wait_until_space_returns() {
     assert_eq!(wal.failure(), None);
     assert!(!wal.step(), "a blocked WAL is idle and does not spin");
     assert_eq!(
-        wal.read(1, 1, 200, usize::MAX).unwrap().len(),
+        wal.read(
+            /* group */ 1,
+            /* from */ 1,
+            /* to */ 200,
+            usize::MAX
+        )
+        .unwrap()
+        .len(),
         160 * 200,
         "queued records are readable too"
     );
-    // `read_tail` reads only from memory. It takes (group, from, to, bytes_max, out).
+    // `read_tail` reads only from memory.
     let mut out = Vec::new();
     assert!(matches!(
-        wal.read_tail(1, 200, 200, 1, &mut out),
+        wal.read_tail(
+            /* group */ 1, /* from */ 200, /* to */ 200, /* bytes_max */ 1,
+            &mut out
+        ),
         TailRead::Read { .. }
     ));
     fs.set_capacity(None);
     step_until_durable(&wal, seq);
     assert!(!wal.status().disk_full);
     drop(wal);
-    let (wal, groups) = open(&fs.crash(1), 2).unwrap();
+    // `crash` returns the disk as a power loss would leave it.
+    let (wal, groups) = open(&fs.crash(/* seed */ 1), 2).unwrap();
     model.matches(&wal, &groups).unwrap();
 }
 
@@ -76,7 +83,9 @@ fn truncation_frees_space_on_a_full_disk() {
             // A checkpoint (the state of all groups) must be written before old segments can be
             // deleted, so the WAL reserves space for one. Without the reserve, these small records
             // would fill the disk until no checkpoint fits.
-            let records = entry(1, index, 1, 8);
+            let records = entry(
+                /* group */ 1, index, /* term */ 1, /* payload_bytes */ 8,
+            );
             wal.submit(Batch {
                 records,
                 ..Batch::default()
@@ -101,6 +110,7 @@ fn truncation_frees_space_on_a_full_disk() {
 fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
     const SEGMENT: u64 = 2 << 20;
     const SEGMENTS: u64 = 6;
+    // On this disk, a deleted file keeps its space while it is open.
     let fs = DeferredFreeFs::new(SEGMENTS * SEGMENT + 4096);
     let options = WalOptions {
         segment_bytes: SEGMENT,
@@ -111,7 +121,7 @@ fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
         Arc::new(fs.clone()),
         Path::new(DIR),
         options,
-        Arc::new(|| {}),
+        /* notify */ Arc::new(|| {}),
     )
     .unwrap();
     run_until_idle(&wal);
@@ -160,7 +170,7 @@ fn a_wal_opens_on_a_full_disk() {
         let (wal, groups) = open(&fs, salt).unwrap();
         assert_eq!(groups[0].last_index, 30);
         run_until_idle(&wal);
-        assert!(wal.status().disk_full || salt < 3, "{salt}");
+        assert!(wal.status().disk_full || salt == 2, "{salt}");
         assert_eq!(
             wal.read(1, 1, 30, usize::MAX).unwrap(),
             entries(1, 1..=30, 1).records
@@ -172,7 +182,8 @@ fn a_wal_opens_on_a_full_disk() {
     fs.set_capacity(None);
     step_until_durable(&wal, seq);
     drop(wal);
-    assert_eq!(open(&fs.crash(4), 10).unwrap().1[0].last_index, 31);
+    let (_, groups) = open(&fs.crash(4), 10).unwrap();
+    assert_eq!(groups[0].last_index, 31);
 }
 
 /// In a steady state the WAL recycles its segments.
@@ -268,7 +279,7 @@ fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
     );
 }
 
-/// Each chunk is a separate step, so that writes can run between the chunks.
+/// Each chunk of 1 MiB is a separate step, so that writes can run between the chunks.
 #[test]
 fn large_segments_are_preallocated_and_freed_in_chunks() {
     const CHUNKS: usize = 4;

@@ -10,8 +10,24 @@ use eraft_core::wal::{GroupState, HardState, layout};
 
 use crate::support::wals::*;
 
-/// Stands for the random value that ties each frame to one opening of the WAL.
+/// Each frame (one write) carries a salt, which tells it from stale data in a reused file. In
+/// production, it is chosen at random whenever the WAL opens.
 const SALT: u64 = 0x5a17;
+const FORMAT_VERSION: u8 = 4;
+const SEGMENT_NUMBER: u64 = 1;
+
+// The kinds of frame.
+const BATCH: u8 = 1;
+const CHECKPOINT: u8 = 2;
+const SYNC_MARK: u8 = 3;
+
+// The kinds of *item*: the pieces of metadata that precede the records in a frame.
+const HARD_STATE_ITEM: u8 = 1;
+const CONF_ITEM: u8 = 2;
+const OLDEST_NEEDED_SEGMENT_ITEM: u8 = 4;
+
+/// The group, first index and last index in the header of a frame without records.
+const NO_RECORDS: (u32, u64, u64) = (0, 0, 0);
 
 /// Builds a structure field by field, at the offsets that the specification lists.
 struct BytesBuilder(Vec<u8>);
@@ -37,33 +53,31 @@ impl BytesBuilder {
     }
 }
 
-/// Returns a frame of segment 1, and the checksum in its trailer. The next frame repeats that as
-/// `previous_checksum`. `kind` is 1 for a batch, 2 for a checkpoint and 3 for a sync mark. `items`
-/// is the encoded metadata, such as hard states. The tuple is the group and the first and last
-/// index of `records`.
+/// Returns a frame, and the checksum in its trailer, which is the `previous_checksum` of the next
+/// frame.
 fn frame(
     kind: u8,
     sequence: u64,
     previous_checksum: u32,
     items: &[u8],
     records: &[Vec<u8>],
-    (group, first, last): (u32, u64, u64),
+    (group, first_index, last_index): (u32, u64, u64),
 ) -> (Vec<u8>, u32) {
     let body = [items, &records.concat()].concat();
-    // Offset 16 is the segment number, 32 the last synced frame, and 73 the format version.
+    let last_synced_sequence = sequence - 1;
     let header = BytesBuilder::new(80)
         .put(4, b"eFRM")
         .u64(8, SALT)
-        .u64(16, 1)
+        .u64(16, SEGMENT_NUMBER)
         .u64(24, sequence)
-        .u64(32, sequence - 1)
-        .u64(40, first)
-        .u64(48, last)
+        .u64(32, last_synced_sequence)
+        .u64(40, first_index)
+        .u64(48, last_index)
         .u32(56, group)
         .u32(60, body.len() as u32)
         .u32(64, items.len() as u32)
         .u32(68, previous_checksum)
-        .put(72, [kind, 4])
+        .put(72, [kind, FORMAT_VERSION])
         .with_checksum();
     let record_checksums: Vec<u8> = records
         .iter()
@@ -81,39 +95,39 @@ fn frame(
 /// none yet. The batch has a hard state, a configuration and two records of group 6. The sync mark
 /// is an empty frame which shows that the batch was synced.
 fn reference_segment() -> Vec<u8> {
-    // Format version 4, segment number 1, and 1 as the first frame's sequence number.
     let header = BytesBuilder::new(64)
         .put(4, b"eSEG")
-        .u32(8, 4)
-        .u64(16, 1)
+        .u32(8, u32::from(FORMAT_VERSION))
+        .u64(16, SEGMENT_NUMBER)
         .u64(24, SALT)
         .u64(32, SEGMENT_BYTES)
-        .u64(40, 1)
+        .u64(40, /* sequence of the first frame */ 1)
         .with_checksum();
-    // Each item starts with its kind. Kind 4 names the oldest segment that is still needed.
-    let oldest = BytesBuilder::new(16).put(0, [4]).u64(8, 1).0;
-    let (checkpoint, trailer_checksum) = frame(2, 1, 0, &oldest, &[], (0, 0, 0));
-    // Group 6, term 9, commit index 1, vote for node 3.
-    let hard_state = BytesBuilder::new(32)
-        .put(0, [1])
-        .u32(4, 6)
-        .u64(8, 9)
-        .u64(16, 1)
-        .u32(24, 3)
+    let oldest = BytesBuilder::new(16)
+        .put(0, [OLDEST_NEEDED_SEGMENT_ITEM])
+        .u64(8, SEGMENT_NUMBER)
         .0;
-    // Group 6, log index 2, and a configuration of 5 bytes.
+    let (sequence, checksum) = (1, 0);
+    let (checkpoint, checksum) = frame(CHECKPOINT, sequence, checksum, &oldest, &[], NO_RECORDS);
+    let hard_state = BytesBuilder::new(32)
+        .put(0, [HARD_STATE_ITEM])
+        .u32(4, /* group */ 6)
+        .u64(8, /* term */ 9)
+        .u64(16, /* commit */ 1)
+        .u32(24, /* vote */ 3)
+        .0;
     let conf = BytesBuilder::new(32)
-        .put(0, [2])
-        .u32(4, 6)
-        .u64(8, 2)
-        .u32(16, 5)
+        .put(0, [CONF_ITEM])
+        .u32(4, /* group */ 6)
+        .u64(8, /* log index */ 2)
+        .u32(16, /* length */ 5)
         .put(24, b"conf!")
         .0;
     // The arguments are the group, index, term and payload size.
     let records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)];
     let items = [hard_state, conf].concat();
-    let (batch, trailer_checksum) = frame(1, 2, trailer_checksum, &items, &records, (6, 1, 2));
-    let (mark, _) = frame(3, 3, trailer_checksum, &[], &[], (0, 0, 0));
+    let (batch, checksum) = frame(BATCH, sequence + 1, checksum, &items, &records, (6, 1, 2));
+    let (mark, _) = frame(SYNC_MARK, sequence + 2, checksum, &[], &[], NO_RECORDS);
     let mut bytes = [header, checkpoint, batch, mark].concat();
     bytes.resize(SEGMENT_BYTES as usize, 0);
     bytes
@@ -127,8 +141,7 @@ fn a_segment_built_from_the_specification_opens() {
     let file = fs.open(&path, OpenMode::Create).unwrap();
     file.write_at(0, &[IoSlice::new(&reference_segment())])
         .unwrap();
-    // The second argument is the salt for new frames.
-    let (_, groups) = open(&fs, 1).unwrap();
+    let (_, groups) = open(&fs, /* salt */ 1).unwrap();
     let expected = GroupState {
         group: 6,
         hard_state: HardState {
@@ -141,7 +154,8 @@ fn a_segment_built_from_the_specification_opens() {
         term_runs: vec![(1, 8), (2, 9)],
         // The size of each record in bytes.
         sizes: vec![72, 80],
-        // `entry` sets the time to term * 1000 + index, and uses two revisions from index * 2.
+        // `entry` gives each entry the timestamp `term * 1000 + index`, and two commands with the
+        // revisions (sequential numbers) `index * 2` and `index * 2 + 1`.
         last_time: 9002,
         next_revision: 6,
         conf: Some((2, b"conf!".to_vec())),
@@ -154,9 +168,10 @@ fn a_segment_built_from_the_specification_opens() {
 fn the_wal_writes_exactly_the_specified_bytes() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, SALT).unwrap();
-    // The same contents as in `reference_segment`. The arguments are group, term, vote and commit
-    // index.
-    let mut batch = hard_state(6, 9, 3, 1);
+    // The same contents as in `reference_segment`.
+    let mut batch = hard_state(
+        /* group */ 6, /* term */ 9, /* vote */ 3, /* commit */ 1,
+    );
     batch.confs = vec![(6, 2, b"conf!".to_vec())];
     batch.records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)].concat();
     wal.submit(batch).unwrap();

@@ -1,7 +1,9 @@
 //! Fault cases from TiKV's raft-engine that the other WAL tests do not cover: read errors, errors
 //! during recovery, stale bytes at the end of the log, and empty batches. Each test's comment
-//! starts with the name of the raft-engine test. The helpers are `entries(group, indexes, term)`
-//! and `open(fs, salt)`. The salt is written into each frame, and must differ for each open.
+//! starts with the name of the raft-engine test.
+//!
+//! A *frame* is one write to a segment. It carries a *salt*, which must differ for each open, so
+//! that recovery can tell it from stale data.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -16,13 +18,24 @@ use crate::support::wals::*;
 #[test]
 fn a_failed_read_does_not_fail_the_wal() {
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    let seq = wal.submit(entries(1, 1..=60, 1)).unwrap();
+    let (wal, _) = open(&fs, /* salt */ 1).unwrap();
+    let seq = wal
+        .submit(entries(/* group */ 1, 1..=60, /* term */ 1))
+        .unwrap();
     step_until_durable(&wal, seq);
     run_until_idle(&wal);
     let all_records = entries(1, 1..=60, 1).records;
     let before = fs.operation_count();
-    assert_eq!(wal.read(1, 1, 60, usize::MAX).unwrap(), all_records); // group 1, entries 1 to 60
+    assert_eq!(
+        wal.read(
+            /* group */ 1,
+            /* from */ 1,
+            /* to */ 60,
+            usize::MAX
+        )
+        .unwrap(),
+        all_records
+    );
     let operations = fs.operation_count() - before;
     assert!(operations > 1, "most records are read from disk");
     for operation in 1..=operations {
@@ -36,9 +49,9 @@ fn a_failed_read_does_not_fail_the_wal() {
     step_until_durable(&wal, seq);
 }
 
-/// Appends entries, replaces the last 3, and compacts all but the last 30, in rounds. Then stops in
-/// the middle of a write.
-fn driver_with_torn_write() -> WalDriver {
+/// Returns a driver, which checks each recovery against a model. Its WAL has seen appends, replaced
+/// entries and compactions, and has written only a part of the last append.
+fn driver_with_unfinished_append() -> WalDriver {
     let mut driver = WalDriver::new(MemoryFileSystem::new());
     driver.open().unwrap();
     for round in 0..30 {
@@ -72,7 +85,7 @@ fn driver_with_torn_write() -> WalDriver {
 #[test]
 fn a_recovery_that_fails_at_any_operation_can_be_retried() {
     // `crash(seed)` returns the disk as a power loss would leave it.
-    let fault_free = driver_with_torn_write().fs.crash(5);
+    let fault_free = driver_with_unfinished_append().fs.crash(5);
     let before = fault_free.operation_count();
     // Salts from `1 << 40` differ from the small ones that the driver uses.
     drop(open(&fault_free, 1 << 40).unwrap());
@@ -82,9 +95,10 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
     for operation in 1..=operations {
         // An I/O error, a full disk and a short write.
         for fault in [Fault::Error, Fault::Full, Fault::Short] {
-            let mut driver = driver_with_torn_write();
+            let mut driver = driver_with_unfinished_append();
             driver.wal = None;
             let fs = driver.fs.crash(5);
+            // Three recoveries in a row hit the fault: twice at this operation, then earlier.
             for (attempt, fail_offset) in [operation, operation, 1 + operation / 2]
                 .into_iter()
                 .enumerate()
@@ -130,7 +144,8 @@ fn valid_stale_frames_after_the_end_of_the_log_are_ignored() {
     for salt in 1..=2 {
         let (wal, _) = open(&fs, salt).unwrap();
         for index in last + 1..=last + 150 {
-            let seq = wal.submit(entries(1, index..=index, salt)).unwrap();
+            let term = salt;
+            let seq = wal.submit(entries(1, index..=index, term)).unwrap();
             step_until_durable(&wal, seq);
             wal.compact(1, index.saturating_sub(60));
         }
@@ -142,8 +157,7 @@ fn valid_stale_frames_after_the_end_of_the_log_are_ignored() {
     let written = files[newest]
         .windows(record.len())
         .position(|window| window == record);
-    // The size of the trailer that ends a frame.
-    let trailer = 8;
+    let trailer = layout::FRAME_TRAILER_BYTES;
     let end = written.expect("the last record is in the newest file") + record.len() + trailer;
     let (all_records, expected) = {
         let (wal, groups) = open(&fs.clean_copy(), 3).unwrap();

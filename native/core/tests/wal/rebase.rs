@@ -2,11 +2,8 @@
 //! corruption. A rebase makes the log start after the *base*, the last entry that the snapshot
 //! covers.
 //!
-//! The calls with positional numbers are `rebase(group, index, term, time, next_revision, conf)`,
-//! `entries(group, indexes, term)`, `hard_state(group, term, vote, commit)`,
-//! `read(group, from, to, bytes_max)` and `open(fs, salt)`, where the salt must differ for each
-//! open. `conf` is a Raft configuration with its index. `fs.crash(seed)` returns the disk as it is
-//! after a power loss.
+//! Besides its index and term, a base has a timestamp (`time`), the next key-value revision, and a
+//! Raft configuration (`conf`) with its log index.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -32,7 +29,7 @@ fn state_of(states: &[GroupState], group: u32) -> &GroupState {
 
 #[test]
 fn rebases_survive_a_power_loss_at_any_operation() {
-    let actions = random_actions(5, 160);
+    let actions = random_actions(/* seed */ 5, /* length */ 160);
     let fault_free = MemoryFileSystem::new();
     WalDriver::new(fault_free.clone()).run(&actions);
     let operations = fault_free.operation_count();
@@ -90,8 +87,9 @@ fn small_log() -> (MemoryFileSystem, Model) {
     let mut model = Model::default();
     let options = WalOptions {
         segment_bytes: 4096,
-        ..options(77)
+        ..options(/* salt */ 77)
     };
+    // Each open takes a new salt, which tells its writes from stale ones in a reused file.
     let (wal, _) = open_with(&fs, options).unwrap();
     let submit = |model: &mut Model, batch: Batch| {
         model.apply(&batch);
@@ -99,8 +97,7 @@ fn small_log() -> (MemoryFileSystem, Model) {
         step_until_durable(&wal, seq);
     };
     let rebase = |model: &mut Model, group: u32, index: u64, term: u64| {
-        // The log time, which decides key expiry, and the next key-value revision. The test entries
-        // have the time `term * 1000 + index` too.
+        // The values that `entries` would give an entry with this index and term.
         let (time, next_revision) = (term * 1000 + index, index * 2 + 2);
         let base = Base {
             index,
@@ -116,11 +113,21 @@ fn small_log() -> (MemoryFileSystem, Model) {
         step_until_durable(&wal, seq);
     };
     for index in 1..=12 {
-        submit(&mut model, entries(1, index..=index, 1));
+        submit(
+            &mut model,
+            entries(/* group */ 1, index..=index, /* term */ 1),
+        );
         submit(&mut model, entries(2, index..=index, 2));
     }
-    submit(&mut model, hard_state(1, 5, 2, 4));
-    rebase(&mut model, 1, 8, 1);
+    submit(
+        &mut model,
+        hard_state(
+            /* group */ 1, /* term */ 5, /* vote */ 2, /* commit */ 4,
+        ),
+    );
+    rebase(
+        &mut model, /* group */ 1, /* index */ 8, /* term */ 1,
+    );
     submit(&mut model, entries(1, 13..=14, 5));
     rebase(&mut model, 1, 20, 5);
     rebase(&mut model, 3, 7, 4);
@@ -165,21 +172,30 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
 #[test]
 fn a_rebase_keeps_its_order_among_queued_entries() {
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
+    let (wal, _) = open(&fs, /* salt */ 1).unwrap();
     wal.submit(entries(1, 1..=6, 1)).unwrap();
     wal.submit(entries(2, 1..=6, 1)).unwrap();
     wal.submit(hard_state(1, 4, 3, 2)).unwrap();
-    wal.rebase(1, 9, 3, 500, 70, Some((9, b"conf".to_vec())))
-        .unwrap();
+    wal.rebase(
+        /* group */ 1,
+        /* index */ 9,
+        /* term */ 3,
+        /* time */ 500,
+        /* next_revision */ 70,
+        Some((9, b"conf".to_vec())),
+    )
+    .unwrap();
     assert!(matches!(
-        wal.read(1, 6, 6, 1000),
+        wal.read(
+            /* group */ 1, /* from */ 6, /* to */ 6, /* bytes_max */ 1000
+        ),
         Err(WalError::Compacted {
             first_index: 10,
             ..
         })
     ));
     wal.submit(entries(1, 10..=11, 4)).unwrap();
-    // The submitter does not know about the rebase yet, so its commit index is lower.
+    // Raft may not know about the rebase yet, and so submit a commit index below the base.
     wal.submit(hard_state(1, 5, 0, 2)).unwrap();
     assert_eq!(
         wal.read(1, 10, 11, 1000).unwrap(),
@@ -191,7 +207,8 @@ fn a_rebase_keeps_its_order_among_queued_entries() {
         (durable.first_index, durable.last_index, durable.last_term),
         (10, 11, 4)
     );
-    for fs in [fs.clone(), fs.crash(1)] {
+    // Recovers after a process crash, and after a power loss.
+    for fs in [fs.clone(), fs.crash(/* seed */ 1)] {
         let (wal, states) = open(&fs, 2).unwrap();
         let group = state_of(&states, 1);
         assert_eq!((group.compacted_index, group.compacted_term), (9, 3));
@@ -267,7 +284,7 @@ fn an_invalid_rebase_is_rejected_without_effect() {
     wal.submit(entries(1, 1..=10, 2)).unwrap();
     wal.submit(hard_state(1, 2, 0, 8)).unwrap();
     run_until_idle(&wal);
-    wal.compact(1, 5);
+    wal.compact(/* group */ 1, /* index */ 5);
     let assert_rejected = |index, term| {
         let outcome = wal.rebase(1, index, term, 0, 0, None);
         assert!(
@@ -275,7 +292,7 @@ fn an_invalid_rebase_is_rejected_without_effect() {
             "{index}, {term}: {outcome:?}"
         );
     };
-    assert_rejected(0, 0);
+    assert_rejected(0, 0); // Index 0 is not an entry.
     assert_rejected(4, 2); // Below the compacted index.
     assert_rejected(5, 1); // At the compacted index, with a different term.
     assert_rejected(8, 3); // Conflicts with a committed entry.
@@ -283,7 +300,7 @@ fn an_invalid_rebase_is_rejected_without_effect() {
     wal.rebase(1, 9, 2, 0, 0, None).unwrap();
     wal.rebase(1, 9, 2, 0, 0, None)
         .expect("repeating a rebase succeeds");
-    assert_rejected(8, 2);
+    assert_rejected(8, 2); // Below the new base.
     run_until_idle(&wal);
     assert_eq!(
         wal.durable_group(1).map(|group| group.first_index),
@@ -291,8 +308,7 @@ fn an_invalid_rebase_is_rejected_without_effect() {
     );
 }
 
-/// A hard state from a submitter that does not know about the rebase must not lower the commit
-/// index.
+/// A rebase raises the commit index to the base. A later hard state must not lower it again.
 #[test]
 fn a_later_hard_state_keeps_the_commit_index_of_the_base() {
     let fs = MemoryFileSystem::new();
@@ -342,7 +358,7 @@ fn truncation_with_a_queued_rebase_survives_a_power_loss_at_any_operation() {
     }
 }
 
-/// Old segments are deleted even if their entries have higher indexes than the base.
+/// The base conflicts with the log, so even the segments with entries after the base are deleted.
 #[test]
 fn entries_discarded_by_a_rebase_use_no_space() {
     let fs = MemoryFileSystem::new();

@@ -27,7 +27,7 @@ fn a_built_record_parses_to_the_same_header_and_payload() {
         assert_eq!(parsed.header(), header(9));
         assert_eq!(parsed.payload(), payload);
         assert_eq!(parsed.bytes().len(), padded_size(length));
-        assert_eq!(parsed.header().next_revision(), 94);
+        assert_eq!(parsed.header().next_revision(), 90 + 4);
     }
 }
 
@@ -81,6 +81,7 @@ fn a_newer_version_is_distinguished_from_corruption() {
     let mut bytes = build(b"", &header(1));
     // Byte 8 is the format version.
     bytes[8] = 2;
+    // The new version counts as corruption until the checksum is updated to match.
     assert!(matches!(parse(&bytes), Err(RecordError::Checksum { .. })));
     let checksum = crc32c::crc32c(&bytes[4..]);
     bytes[0..4].copy_from_slice(&checksum.to_le_bytes());
@@ -105,6 +106,5 @@ fn iteration_stops_after_the_first_invalid_record() {
     bytes[64 + 56] ^= 1;
     let found: Vec<bool> = records(&bytes).map(|r| r.is_ok()).collect();
     assert_eq!(found, [true, false]);
-    // `records_without_checksum_check` skips the checksums.
     assert_eq!(records_without_checksum_check(&bytes).count(), 3);
 }

@@ -1,9 +1,11 @@
-//! Removing a group's log and creating it again under the same id, with crashes and corruption.
+//! Removing a Raft group's log from the WAL, which all groups of a node share, and creating it
+//! again under the same id, with crashes and corruption.
 //!
-//! `WalDriver` performs actions on a WAL, and checks it against a model after each restart.
-//! `Forget` removes a group, a rebase makes a log start after a snapshot, `Kill` is a process crash
-//! without power loss, and `Reopen` is a clean restart. Batches are built by `entries(group,
-//! indexes, term)` and `hard_state(group, term, vote, commit)`.
+//! `WalDriver` performs actions on a WAL. After each restart, it checks the WAL against an
+//! in-memory model of what was written.
+//!
+//! Batches are built by `entries(group, indexes, term)` and `hard_state(group, term, vote,
+//! commit)`. The WAL has no threads here: `step_until_durable` and `run_until_idle` do its work.
 
 use std::path::Path;
 
@@ -24,7 +26,7 @@ fn random_actions(seed: u64, length: usize) -> Vec<Action> {
 
 #[test]
 fn group_removals_survive_a_power_loss_at_any_operation() {
-    let actions = random_actions(3, 160);
+    let actions = random_actions(/* seed */ 3, /* length */ 160);
     let fault_free = MemoryFileSystem::new();
     let mut driver = WalDriver::new(fault_free.clone());
     driver.run(&actions);
@@ -34,22 +36,26 @@ fn group_removals_survive_a_power_loss_at_any_operation() {
     assert!(operations > 300, "{operations}");
     power_loss_at_every_operation(operations, |driver, operation| {
         driver.run(&actions);
-        // From here on, `operation` only serves as a random seed.
-        driver.restart(driver.fs.crash(operation)).unwrap();
-        for action in random_actions(operation, 8) {
+        // The seed decides which unsynced writes survive the power loss.
+        let seed = operation;
+        driver.restart(driver.fs.crash(seed)).unwrap();
+        // The recovered WAL must accept more work, and survive a second power loss.
+        for action in random_actions(seed, /* length */ 8) {
             driver.perform(&action).unwrap();
         }
-        driver
-            .perform(&Action::PowerLoss { seed: operation })
-            .unwrap();
+        driver.perform(&Action::PowerLoss { seed }).unwrap();
     });
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
     prop_oneof![
+        // An ordinary action, such as an append or a vote, or a *rebase*, which makes a log start
+        // after a snapshot.
         12 => any::<u64>().prop_map(|seed| Prng(seed).action_or_rebase()),
+        // `Forget` calls `Wal::remove_group`.
         2 => (1u32..4).prop_map(|group| Action::Forget { group }),
         1 => any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
+        // A process crash, which loses no unsynced writes of the file system.
         1 => Just(Action::Kill),
         1 => Just(Action::Reopen),
     ]
@@ -66,12 +72,14 @@ proptest! {
         for action in &actions {
             driver.perform(action).unwrap();
         }
+        // Checks against the model after a clean restart, and again after a process crash.
         driver.perform(&Action::Reopen).unwrap();
         driver.perform(&Action::Kill).unwrap();
     }
 }
 
-/// `salt` is an arbitrary value that tells new frames from stale ones in a reused segment file.
+/// Returns options with small segment files. `salt` must differ for each open, so that stale bytes
+/// in a reused file are not taken for new data.
 fn small_options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: 4096,
@@ -83,7 +91,7 @@ fn small_options(salt: u64) -> WalOptions {
 fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     let fs = MemoryFileSystem::new();
     let mut model = Model::default();
-    let (wal, _) = open_with(&fs, small_options(77)).unwrap();
+    let (wal, _) = open_with(&fs, small_options(/* salt */ 77)).unwrap();
     let submit = |model: &mut Model, batch: Batch| {
         model.apply(&batch);
         step_until_durable(&wal, wal.submit(batch).unwrap());
@@ -96,6 +104,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     step_until_durable(&wal, wal.remove_group(1).unwrap());
     model.groups.remove(&1);
     submit(&mut model, entries(2, 13..=15, 2));
+    // Creates group 1 again. Its old entries and its old vote must not come back.
     submit(&mut model, entries(1, 1..=2, 1));
     wal.close().unwrap();
     let (mut intact, mut rejected) = (0, 0);
@@ -107,7 +116,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
                 position as u64,
                 1 << (position % 8),
             );
-            match open_with(&corrupted, small_options(78)) {
+            match open_with(&corrupted, small_options(/* salt */ 78)) {
                 Ok((wal, groups)) => {
                     model.matches(&wal, &groups).unwrap();
                     assert!(model.votes_match(&groups), "{name} {position}");
@@ -125,11 +134,13 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
 /// A node runs for years while shards move, so removed groups must not accumulate.
 #[test]
 fn removed_groups_use_no_space() {
+    /// The id of the replica that is voted for. Its value does not matter.
+    const CANDIDATE_ID: u64 = 1 << 50;
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, small_options(1)).unwrap();
+    let (wal, _) = open_with(&fs, small_options(/* salt */ 1)).unwrap();
     for group in 2..3000 {
         wal.submit(entries(group, 1..=3, 1)).unwrap();
-        wal.submit(hard_state(group, 4, 1 << 50, 3)).unwrap();
+        wal.submit(hard_state(group, 4, CANDIDATE_ID, 3)).unwrap();
         // The WAL rejects submissions for a group until its removal is durable.
         let outcomes = [
             wal.remove_group(group),
@@ -144,12 +155,9 @@ fn removed_groups_use_no_space() {
     wal.submit(entries(1, 1..=1, 1)).unwrap();
     run_until_idle(&wal);
     let status = wal.status();
-    assert_eq!(
-        (status.groups.len(), status.segments <= 3),
-        (1, true),
-        "{status:?}"
-    );
+    assert_eq!(status.groups.len(), 1, "{status:?}");
+    assert!(status.segments <= 3, "{status:?}");
     drop(wal);
-    let (_, groups) = open_with(&fs, small_options(2)).unwrap();
+    let (_, groups) = open_with(&fs, small_options(/* salt */ 2)).unwrap();
     assert_eq!(groups.iter().map(|g| g.group).collect::<Vec<_>>(), [1]);
 }

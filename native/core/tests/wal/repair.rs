@@ -1,10 +1,11 @@
-//! Opening a corrupted WAL in repair mode. The recovered state must be one that existed, losses
-//! must be reported, and no segment may be destroyed. `check_repair` asserts all this. It returns
-//! `None` if nothing was lost, and otherwise whether recovery knows exactly how much was lost.
+//! Opening a corrupted WAL in repair mode, which keeps the data before the corruption and sets
+//! `damage` in the state of each Raft group.
 //!
-//! The arguments of `small_options` are an arbitrary salt, which tells new frames from stale ones
-//! in a reused file, and the groups to open in repair mode. Batches are built by `entries(group,
-//! indexes, term)` and `hard_state(group, term, vote, commit)`.
+//! `check_repair` opens a corrupted disk. It asserts that the recovered state is one that the WAL
+//! once had, that losses are reported, and that no segment file is destroyed.
+//!
+//! Batches are built by `entries(group, indexes, term)` and `hard_state(group, term, vote,
+//! commit)`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,25 +16,45 @@ use eraft_core::wal::*;
 use crate::support::wal_corruption::*;
 use crate::support::wals::*;
 
-/// Returns a WAL with three groups in several segments, some of them in reused files. The log of
-/// group 3 is rebased: it starts after a snapshot. The WAL was closed cleanly, so a final empty
-/// frame proves that all earlier frames were durable.
+// The results of `check_repair`.
+const NO_LOSS: Option<bool> = None;
+/// Data was lost, but intact later writes show how far each log and each vote had advanced.
+const KNOWN_LOSS: Option<bool> = Some(true);
+/// Data was lost, and recovery cannot tell how much.
+const UNKNOWN_LOSS: Option<bool> = Some(false);
+
+/// Options that make a corrupted WAL fail to open. `salt` must differ for each open of a disk, so
+/// that stale bytes in a reused segment file are not taken for new data.
+fn normal_mode(salt: u64) -> WalOptions {
+    small_options(salt, /* repair */ &[])
+}
+
+/// Options that repair all three groups of a corrupted WAL.
+fn repair_mode(salt: u64) -> WalOptions {
+    small_options(salt, /* repair */ &GROUPS)
+}
+
+/// Returns a cleanly closed WAL with three groups in several segment files, and a model of every
+/// state that it went through.
 fn wal_with_history() -> RecordedWal {
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, small_options(77, &[])).unwrap();
+    let (wal, _) = open_with(&fs, normal_mode(/* salt */ 77)).unwrap();
     let mut recorded = RecordedWal {
         fs: fs.clone(),
         history: vec![Model::default()],
         compacted: BTreeMap::new(),
-        // No record is copied to a later segment to free its old one.
+        // In this workload, the WAL never copies entries forward to free an old segment.
         has_rewrites: false,
     };
     for index in 1..=30u64 {
-        let mut batch = entries(1, index..=index, 1 + index / 8);
+        let term = 1 + index / 8;
+        let mut batch = entries(1, index..=index, term);
+        // Once in each term, the batch also has a vote and a commit index.
         if index % 8 == 3 {
-            batch.hard_states = hard_state(1, 1 + index / 8, 2, index - 1).hard_states;
+            batch.hard_states = hard_state(1, term, 2, index - 1).hard_states;
         }
         recorded.submit(&wal, batch);
+        // Keeps 14 entries, so that old segment files are freed and reused.
         wal.compact(1, index.saturating_sub(14));
         recorded.compacted.insert(1, index.saturating_sub(14));
     }
@@ -50,6 +71,8 @@ fn wal_with_history() -> RecordedWal {
         },
     );
     recorded.submit(&wal, entries(3, 1..=6, 1));
+    // Group 3 installs a snapshot: `rebase` makes its log start after `base`, the snapshot's last
+    // entry. The entry's timestamp and key-value revision are arbitrary here.
     let base = Base {
         index: 8,
         term: 2,
@@ -57,11 +80,17 @@ fn wal_with_history() -> RecordedWal {
         next_revision: 90,
     };
     let mut model = recorded.latest().clone();
-    model.rebase(3, base, None);
+    model.rebase(3, base, /* conf */ None);
     recorded.history.push(model);
-    // Group 3, the four fields of `base`, and no configuration.
-    let seq = wal.rebase(3, 8, 2, 5, 90, None).unwrap();
-    step_until_durable(&wal, seq);
+    let Base {
+        index,
+        term,
+        time,
+        next_revision,
+    } = base;
+    let seq = wal.rebase(3, index, term, time, next_revision, /* conf */ None);
+    // This WAL has no threads, so the test runs its work.
+    step_until_durable(&wal, seq.unwrap());
     recorded.submit(&wal, entries(1, 31..=33, 9));
     recorded.submit(&wal, hard_state(1, 11, 3, 31));
     recorded.submit(&wal, entries(1, 33..=34, 11));
@@ -77,12 +106,11 @@ fn a_flipped_bit_in_any_byte_is_repairable() {
     let recorded = wal_with_history();
     let counts = flip_every_byte(&recorded);
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
-    // The keys are the results of `check_repair`: `None` for no loss, `Some(true)` for a loss of
-    // known extent, and `Some(false)` for one of unknown extent. The bounds only show that the
-    // first two are common.
     println!("{counts:?}");
-    assert!(count(None) > 100 && count(Some(true)) > 3000, "{counts:?}");
-    assert!(count(Some(false)) < count(Some(true)), "{counts:?}");
+    // The bounds only show that these outcomes are common.
+    assert!(count(NO_LOSS) > 100, "{counts:?}");
+    assert!(count(KNOWN_LOSS) > 3000, "{counts:?}");
+    assert!(count(UNKNOWN_LOSS) < count(KNOWN_LOSS), "{counts:?}");
 }
 
 #[test]
@@ -109,19 +137,20 @@ fn a_segment_truncated_at_any_byte_is_repairable() {
 fn a_missing_or_swapped_segment_is_repairable() {
     let recorded = wal_with_history();
     let segments = segment_files(&recorded.fs);
-    let path = |i: usize| Path::new(DIR).join(&segments[i].0);
+    let path = |i: usize| {
+        let (name, _length) = &segments[i];
+        Path::new(DIR).join(name)
+    };
     for missing in 0..segments.len() {
         let corrupted = recorded.fs.clean_copy();
         corrupted.remove(&path(missing)).unwrap();
         corrupted.sync_dir(Path::new(DIR)).unwrap();
         // The loss is known exactly only if a later segment survives.
-        let is_loss_known =
-            check_repair(&recorded, &corrupted, &format!("without segment {missing}"));
-        assert_eq!(
-            is_loss_known,
-            Some(missing + 1 < segments.len()),
-            "segment {missing}"
-        );
+        let is_last = missing + 1 == segments.len();
+        let expected = if is_last { UNKNOWN_LOSS } else { KNOWN_LOSS };
+        let context = format!("without segment {missing}");
+        let outcome = check_repair(&recorded, &corrupted, &context);
+        assert_eq!(outcome, expected, "{context}");
     }
     for other in 1..segments.len() {
         let corrupted = recorded.fs.clean_copy();
@@ -152,27 +181,26 @@ fn a_repair_survives_a_power_loss_at_any_operation() {
     for (path, position) in locations {
         let corrupted = recorded.fs.clean_copy();
         corrupted.flip_bits(&path, position, /* mask */ 2);
-        let run = |fs: &MemoryFileSystem, salt| {
-            let (wal, states) = open_with(fs, small_options(salt, &GROUPS))?;
+        let repair = |fs: &MemoryFileSystem, salt| {
+            let (wal, states) = open_with(fs, repair_mode(salt))?;
             let repaired = GROUPS.map(|group| wal.set_repaired(group));
             repaired.into_iter().collect::<Result<Vec<()>, _>>()?;
             Ok::<_, WalError>(states)
         };
         let fault_free = corrupted.clean_copy();
-        let expected = run(&fault_free, 79).unwrap();
+        let expected = repair(&fault_free, /* salt */ 79).unwrap();
         if expected.iter().all(|state| state.damage.is_none()) {
-            continue;
+            continue; // The flip was harmless, so there is no repair to interrupt.
         }
         for operation in 1..=fault_free.operation_count() {
             let context = format!("{} byte {position}, operation {operation}", path.display());
             let fs = corrupted.clean_copy();
             fs.fail_at(operation, Fault::PowerLoss);
-            assert!(
-                run(&fs, 80).is_err() || operation == fault_free.operation_count(),
-                "{context}"
-            );
+            let was_interrupted = repair(&fs, /* salt */ 80).is_err();
+            let is_last_operation = operation == fault_free.operation_count();
+            assert!(was_interrupted || is_last_operation, "{context}");
             let fs = fs.crash(/* seed */ operation);
-            let (wal, states) = open_with(&fs, small_options(81, &GROUPS))
+            let (wal, states) = open_with(&fs, repair_mode(/* salt */ 81))
                 .unwrap_or_else(|e| panic!("{context}: {e}"));
             assert_eq!(
                 with_damage_cleared(&states),
@@ -183,7 +211,7 @@ fn a_repair_survives_a_power_loss_at_any_operation() {
                 continue; // A `set_repaired` call became durable.
             }
             assert_eq!(states, expected, "{context}");
-            // The part of `check_repair` that compares the recovered state with the history.
+            // The recovered state must be one that the WAL once had.
             check_recovery(
                 &recorded,
                 &readable_records(&corrupted),
@@ -198,29 +226,31 @@ fn a_repair_survives_a_power_loss_at_any_operation() {
 #[test]
 fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     let recorded = wal_with_history();
-    let name = &segment_files(&recorded.fs)[1].0;
+    let (name, _length) = &segment_files(&recorded.fs)[1];
     let fs = recorded.fs.clean_copy();
     fs.flip_bits(&Path::new(DIR).join(name), 2000, /* mask */ 1);
-    let (wal, first) = open_with(&fs, small_options(79, &GROUPS)).unwrap();
+    let (wal, first_states) = open_with(&fs, repair_mode(/* salt */ 79)).unwrap();
     wal.set_repaired(3).unwrap();
     drop(wal);
-    let (wal, states) = open_with(&fs.crash(/* seed */ 4), small_options(82, &[])).unwrap();
-    let corrupted: Vec<bool> = states.iter().map(|state| state.damage.is_some()).collect();
+    // The `damage` marks are durable: even a normal open after a power loss reports them.
+    let crashed_copy = fs.crash(/* seed */ 4);
+    let (wal, states) = open_with(&crashed_copy, normal_mode(/* salt */ 82)).unwrap();
+    let is_damaged: Vec<bool> = states.iter().map(|state| state.damage.is_some()).collect();
     assert_eq!(
-        corrupted,
+        is_damaged,
         [true, true, false],
         "each group has its own repair state"
     );
     drop(wal);
-    let (wal, _) = open_with(&fs, small_options(83, &[])).unwrap();
-    let last = first[0].last_index;
+    let (wal, _) = open_with(&fs, normal_mode(/* salt */ 83)).unwrap();
+    let last = first_states[0].last_index;
     let seq = wal.submit(entries(1, last + 1..=last + 1, 20)).unwrap();
     step_until_durable(&wal, seq);
     let seq = wal.submit(hard_state(1, 21, 1, 0)).unwrap();
     step_until_durable(&wal, seq);
     run_until_idle(&wal);
     wal.close().unwrap();
-    let newest = segment_files(&fs).pop().unwrap().0;
+    let (newest, _length) = segment_files(&fs).pop().unwrap();
     let bytes = read_file(&fs, &Path::new(DIR).join(&newest)).unwrap();
     // The second corruption hits the entry that was just appended, 70 bytes into its record.
     let record = entry(1, last + 1, 20, /* payload_bytes */ 100);
@@ -233,18 +263,19 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
         /* mask */ 1,
     );
     assert!(matches!(
-        open_with(&fs, small_options(80, &[])),
+        open_with(&fs, normal_mode(/* salt */ 80)),
         Err(WalError::Corrupted { .. })
     ));
-    let (_, second) = open_with(&fs, small_options(81, &GROUPS)).unwrap();
-    let (first, second) = (&first[0], &second[0]);
+    let (_, second_states) = open_with(&fs, repair_mode(/* salt */ 81)).unwrap();
+    // The states of group 1 after the first and the second corruption.
+    let (first, second) = (&first_states[0], &second_states[0]);
     assert_eq!(second.last_index, last);
     assert_eq!(term_and_vote(second.hard_state), (21, 1));
     let (before, after) = (
         first.damage.as_ref().unwrap(),
         second.damage.as_ref().unwrap(),
     );
-    // `highest_index` is the highest log index that recovery found, before or after the corruption.
+    // The appended entry is lost, but recovery still reports that its index once existed.
     assert_eq!(after.highest_index, before.highest_index.max(last + 1));
     assert!(after.description.contains(&before.description), "{after:?}");
     // Repair keeps a corrupted segment by renaming it to `*.damaged`.

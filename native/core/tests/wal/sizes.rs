@@ -1,7 +1,11 @@
-//! Segment sizes: a small WAL uses little space, and a full disk still has space for votes. The
-//! tests submit `entries(group, indexes, term)`, `entry(group, index, term, payload_bytes)` and
-//! `hard_state(group, term, vote, commit)`. `fs.crash(seed)` returns a copy of the disk as it would
-//! be after a power loss.
+//! The sizes of the WAL's segment files: a small WAL uses little space, and a full disk still has
+//! space for votes.
+//!
+//! Batches are built by `entries(group, indexes, term)` and `hard_state(group, term, vote,
+//! commit)`. `entry(group, index, term, payload_bytes)` encodes one log entry, a *record*.
+//!
+//! The WAL has no threads here: `step_until_durable` and `run_until_idle` do its work. `fs.crash`
+//! returns a copy of the disk as it would be after a power loss.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
@@ -9,6 +13,7 @@ use eraft_core::wal::*;
 use crate::support::wals::*;
 
 const KIB: u64 = 1024;
+const PAYLOAD_BYTES: u64 = 3000;
 
 /// Returns options with segments that grow from 16 KiB to 2 MiB. `salt` must differ for each open,
 /// so that stale bytes in a reused segment file are not taken for new data.
@@ -16,6 +21,7 @@ fn growing_options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: 2048 * KIB,
         segment_bytes_first: Some(16 * KIB),
+        // The WAL adds no more records to a single write once it has this size.
         frame_bytes_max: 64 * KIB as usize,
         ..options(salt)
     }
@@ -24,14 +30,14 @@ fn growing_options(salt: u64) -> WalOptions {
 #[test]
 fn segments_grow_with_the_log() {
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, growing_options(1)).unwrap();
+    let (wal, _) = open_with(&fs, growing_options(/* salt */ 1)).unwrap();
     step_until_durable(&wal, wal.submit(entries(1, 1..=1, 1)).unwrap());
     run_until_idle(&wal);
     assert_eq!(fs.used_bytes(), 2 * 16 * KIB); // The active segment and one preallocated segment.
     let mut index = 1;
     while fs.used_bytes() < 8192 * KIB {
         index += 1;
-        let records = entry(1, index, 1, 3000);
+        let records = entry(1, index, 1, PAYLOAD_BYTES as usize);
         let seq = wal.submit(Batch {
             records,
             ..Batch::default()
@@ -39,17 +45,16 @@ fn segments_grow_with_the_log() {
         step_until_durable(&wal, seq.unwrap());
         run_until_idle(&wal);
         let status = wal.status();
-        // The payloads, plus the two initial segments. Preallocation may add to that, but by less
-        // than a factor of 5 and less than 5,000 KiB.
-        let written = 3000 * index + 32 * KIB;
-        assert!(
-            fs.used_bytes() < (5 * written).min(written + 5000 * KIB),
-            "{status:?}"
-        );
+        // The payloads, plus the two initial segments.
+        let written = PAYLOAD_BYTES * index + 32 * KIB;
+        // Preallocation uses more than that, within both a relative and an absolute bound.
+        assert!(fs.used_bytes() < 5 * written, "{status:?}");
+        assert!(fs.used_bytes() < written + 5000 * KIB, "{status:?}");
     }
     assert!(wal.status().segments < 12);
     drop(wal);
-    let (_, groups) = open_with(&fs.crash(1), growing_options(2)).unwrap();
+    let crashed = fs.crash(/* seed */ 1);
+    let (_, groups) = open_with(&crashed, growing_options(/* salt */ 2)).unwrap();
     assert_eq!(groups[0].last_index, index);
 }
 
@@ -64,7 +69,7 @@ fn a_small_wal_stays_small_across_many_restarts() {
         run_until_idle(&wal);
         wal.close().unwrap();
         drop(wal);
-        fs = fs.crash(run);
+        fs = fs.crash(/* seed */ run);
     }
     assert!(
         fs.used_bytes() < 1000 * KIB,
@@ -76,7 +81,7 @@ fn a_small_wal_stays_small_across_many_restarts() {
 #[test]
 fn a_large_record_immediately_gets_a_large_enough_segment() {
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, growing_options(1)).unwrap();
+    let (wal, _) = open_with(&fs, growing_options(/* salt */ 1)).unwrap();
     run_until_idle(&wal);
     let records = entry(1, 1, 1, 900 * KIB as usize);
     let seq = wal.submit(Batch {
@@ -85,8 +90,10 @@ fn a_large_record_immediately_gets_a_large_enough_segment() {
     });
     step_until_durable(&wal, seq.unwrap());
     drop(wal);
-    let (wal, _) = open_with(&fs.crash(1), growing_options(2)).unwrap();
-    assert_eq!(wal.read(1, 1, 1, usize::MAX).unwrap(), records);
+    let crashed = fs.crash(/* seed */ 1);
+    let (wal, _) = open_with(&crashed, growing_options(/* salt */ 2)).unwrap();
+    let (group, from, to, bytes_max) = (1, 1, 1, usize::MAX);
+    assert_eq!(wal.read(group, from, to, bytes_max).unwrap(), records);
 }
 
 /// On a full disk, the entries that a follower receives must not use the space that its next vote
@@ -94,15 +101,17 @@ fn a_large_record_immediately_gets_a_large_enough_segment() {
 #[test]
 fn votes_can_be_written_on_a_full_disk() {
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, growing_options(1)).unwrap();
+    let (wal, _) = open_with(&fs, growing_options(/* salt */ 1)).unwrap();
     run_until_idle(&wal);
     fs.set_capacity(Some(fs.used_bytes()));
+    // `submit` returns a sequence number, and `durable_seq` is the latest one that is durable.
     let mut last_entry_seq = 0;
     for index in 1..=100 {
         last_entry_seq = wal.submit(entries(1, index..=index, 1)).unwrap();
         run_until_idle(&wal);
-        for term in 0..3 {
-            wal.submit(hard_state(1, 10 * index + term, 2, 0)).unwrap();
+        // Three votes follow each entry, in terms that keep rising.
+        for term in 10 * index..10 * index + 3 {
+            wal.submit(hard_state(1, term, 2, 0)).unwrap();
             run_until_idle(&wal);
         }
         if wal.status().disk_full && wal.durable_seq() < last_entry_seq {
@@ -117,29 +126,32 @@ fn votes_can_be_written_on_a_full_disk() {
         run_until_idle(&wal);
         assert!(wal.durable_votes_seq() >= seq, "term {term}");
     }
-    let crashed = fs.crash(7);
+    // This copy of the disk, taken while it is still full, must have the last vote.
+    let crashed = fs.crash(/* seed */ 7);
+    // On the original disk, the waiting entry is written once there is space.
     fs.set_capacity(None);
     step_until_durable(&wal, last_entry_seq);
-    let (_, groups) = open_with(&crashed, growing_options(2)).unwrap();
+    let (_, groups) = open_with(&crashed, growing_options(/* salt */ 2)).unwrap();
     assert_eq!(groups[0].hard_state.term, 2009);
 }
 
+/// Segments keep their initial size while the log is shorter than `growth_threshold_bytes`.
 #[test]
 fn a_log_below_short_log_bytes_uses_small_segments() {
     let fs = MemoryFileSystem::new();
     let options = WalOptions {
-        // A log below this size counts as short, and its segments do not grow.
         growth_threshold_bytes: 256 * KIB,
-        ..growing_options(1)
+        ..growing_options(/* salt */ 1)
     };
     let (wal, _) = open_with(&fs, options).unwrap();
     for index in 1..=40 {
         let batch = Batch {
-            records: entry(1, index, 1, 3000),
+            records: entry(1, index, 1, PAYLOAD_BYTES as usize),
             ..Batch::default()
         };
         step_until_durable(&wal, wal.submit(batch).unwrap());
         run_until_idle(&wal);
     }
+    // 120 KB of payloads need this many segments only if each still has 16 KiB.
     assert!(wal.status().segments >= 8);
 }

@@ -1,7 +1,9 @@
-//! The WAL as it runs in production: with background threads, and on the real file system.
-//! `entries(group, indexes, term)` builds a batch of records. Submitting it returns a sequence
-//! number, by which the WAL reports durability. A *frame* is one checksummed write. A *sync mark*
-//! is an empty frame which shows that the previous frame was synced.
+//! The WAL as it runs in production: with background threads, and on the real file system. Also
+//! tests the `FileSystem` implementations beneath it.
+//!
+//! `entries(group, indexes, term)` builds a batch of encoded log entries, or *records*, of one Raft
+//! group. Submitting it returns a sequence number, by which the WAL reports durability. A *frame*
+//! is one checksummed write.
 
 use std::fs;
 use std::io::IoSlice;
@@ -16,9 +18,12 @@ use eraft_core::wal::*;
 use crate::support::waiting::wait_until;
 use crate::support::wals::*;
 
+/// The size of the WAL's in-memory cache of recent records.
+const TAIL_BYTES: usize = 1 << 14;
+
 /// Opens a WAL with threads, and returns it with the recovered state of its groups. The channel
-/// receives a message whenever the WAL reports progress or a failure. `salt` must differ each time
-/// the same files are opened.
+/// receives a message whenever the WAL reports progress or a failure. `salt` must differ for each
+/// open, so that stale bytes in a reused segment file are not taken for new data.
 fn start(
     fs: Arc<dyn FileSystem>,
     dir: &Path,
@@ -32,11 +37,11 @@ fn start(
         // All segments have the full size, instead of starting small and growing.
         segment_bytes_first: None,
         growth_threshold_bytes: 0,
-        // The size of the in-memory cache of recent records.
-        tail_bytes: 1 << 14,
+        tail_bytes: TAIL_BYTES,
         frame_bytes_max: 1 << 14,
         threads: true,
         direct_io,
+        // How long the writer thread spins before it sleeps.
         busy_poll: std::time::Duration::from_micros(500),
         salt,
         repair_groups: Vec::new(),
@@ -45,6 +50,13 @@ fn start(
     let notify = move || _ = sender.send(());
     let (wal, groups) = Wal::open(fs, dir, options, Arc::new(notify)).unwrap();
     (wal, groups, receiver)
+}
+
+/// Starts an empty WAL that writes through the page cache.
+fn start_empty(fs: Arc<dyn FileSystem>, dir: &Path) -> (Wal, Receiver<()>) {
+    let (salt, direct_io) = (1, false);
+    let (wal, _groups, notified) = start(fs, dir, salt, direct_io);
+    (wal, notified)
 }
 
 fn wait_until_durable(wal: &Wal, seq: u64, notified: &Receiver<()>) {
@@ -80,7 +92,7 @@ fn a_wal_on_real_files_survives_several_restarts() {
             let last = model.last(1);
             let read = wal.read(1, last - 99, last, usize::MAX).unwrap();
             assert_eq!(read, entries(1, last - 99..=last, run).records);
-            assert!(wal.status().tail_bytes <= 1 << 14);
+            assert!(wal.status().tail_bytes <= TAIL_BYTES);
             wal.compact(1, last - 200);
             wal.compact(2, model.last(2) - 50);
             match run {
@@ -89,7 +101,7 @@ fn a_wal_on_real_files_survives_several_restarts() {
                 _ => wal.close().unwrap(),
             }
         }
-        let (wal, groups, _) = start(Arc::new(RealFileSystem), &dir, 9, direct_io);
+        let (wal, groups, _) = start(Arc::new(RealFileSystem), &dir, /* salt */ 9, direct_io);
         model.matches(&wal, &groups).unwrap();
         // Group 1 wrote 6,400 entries. Most must have been compacted, and their segments freed.
         assert!(groups[0].compacted_index > 3000);
@@ -101,13 +113,9 @@ fn a_wal_on_real_files_survives_several_restarts() {
 #[test]
 fn submissions_during_a_sync_share_the_next_sync() {
     let fs = GatedSyncDisk::default();
-    let (wal, _, notified) = start(
-        Arc::new(fs.clone()),
-        Path::new(DIR),
-        /* salt */ 1,
-        /* direct_io */ false,
-    );
+    let (wal, notified) = start_empty(Arc::new(fs.clone()), Path::new(DIR));
     let before = wal.status().sync_count;
+    // No sync can finish while the test holds this lock.
     let gate = fs.gate.lock();
     let mut seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
     // Waits until the first sync has started, and is blocked by the gate.
@@ -122,17 +130,18 @@ fn submissions_during_a_sync_share_the_next_sync() {
     );
     drop(gate);
     wait_until_durable(&wal, seq, &notified);
-    // One sync for the first submission, one for all the others, and possibly one for a sync mark.
+    // One sync for the first submission, and one for all the others. The WAL may add a third when
+    // it becomes idle (see the next test).
     assert!(wal.status().sync_count - before <= 3, "{:?}", wal.status());
     wal.close().unwrap();
 }
 
-/// With the sync mark, corruption of the last frame is detected instead of being treated as a torn
-/// write.
+/// A *sync mark* is an empty frame which shows that the previous frame was synced. Without it,
+/// recovery would take a corrupted last frame for a write that a crash interrupted, and drop it.
 #[test]
 fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
     let fs = MemoryFileSystem::new();
-    let (wal, _, notified) = start(Arc::new(fs.clone()), Path::new(DIR), 1, false);
+    let (wal, notified) = start_empty(Arc::new(fs.clone()), Path::new(DIR));
     let syncs = wal.status().sync_count;
     let seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
     wait_until_durable(&wal, seq, &notified);
@@ -141,7 +150,9 @@ fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
     drop(wal);
     let path = Path::new(DIR).join("0000000000000001.log");
     let bytes = sys::read_file(&fs, &path).unwrap();
-    let record = entry(1, 1, 1, 100);
+    // Overwrites the start of the submitted record with garbage.
+    let (group, index, term, payload_bytes) = (1, 1, 1, 100);
+    let record = entry(group, index, term, payload_bytes);
     let record_offset = bytes
         .windows(record.len())
         .position(|window| window == record)
@@ -151,7 +162,7 @@ fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
         .write_at(record_offset as u64, &[IoSlice::new(&[9; 8])])
         .unwrap();
     assert!(matches!(
-        open(&fs, 2).map(|_| ()),
+        open(&fs, /* salt */ 2).map(|_| ()),
         Err(WalError::Corrupted { .. })
     ));
 }
@@ -159,9 +170,9 @@ fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
 #[test]
 fn a_failure_in_a_background_thread_is_reported_to_all_callers() {
     let fs = MemoryFileSystem::new();
-    let (wal, _, notified) = start(Arc::new(fs.clone()), Path::new(DIR), 1, false);
-    // Fails the next 199 file operations, because either of the WAL's background threads may run
-    // first.
+    let (wal, notified) = start_empty(Arc::new(fs.clone()), Path::new(DIR));
+    // Fails all upcoming file operations (199 is plenty). A single failure could hit the thread
+    // that preallocates segments instead of the writer thread.
     (1..200).for_each(|next| fs.fail_at(fs.operation_count() + next, Fault::Error));
     let _ = wal.submit(entries(1, 1..=1, 1));
     while wal.failure().is_none() {
@@ -208,7 +219,7 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     assert!(fs.list(&dir).is_err());
     fs.create_dir(&dir).unwrap();
     fs.create_dir(&dir).unwrap();
-    assert_eq!(fs.list(&dir).unwrap(), [""; 0]);
+    assert!(fs.list(&dir).unwrap().is_empty());
     let path = dir.join("file");
     assert!(fs.open(&path, OpenMode::Write).is_err());
     let file = fs.open(&path, OpenMode::Create).unwrap();
@@ -224,7 +235,7 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     assert_eq!(read_file(fs, &path).unwrap(), b"\0\0hello world");
     file.set_len(4).unwrap();
     assert_eq!(file.len().unwrap(), 4);
-    file.allocate(6).unwrap(); // May be a no-op.
+    file.allocate(6).unwrap(); // Like `fallocate`, but may be a no-op.
     assert!([4, 6].contains(&file.len().unwrap()));
     let mut buffer = [7; 3];
     assert_eq!(
@@ -240,6 +251,7 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     assert_eq!(fs.list(&dir).unwrap(), ["moved"]);
     let reader = fs.open(&dir.join("moved"), OpenMode::Read).unwrap();
     assert!(write_all_at(&*reader, 0, &mut [IoSlice::new(b"x")]).is_err());
+    // More slices than one vectored write accepts (1,024 on Linux).
     let many: Vec<Vec<u8>> = (0..3000u32).map(|i| i.to_le_bytes().to_vec()).collect();
     let mut slices: Vec<IoSlice<'_>> = many.iter().map(|bytes| IoSlice::new(bytes)).collect();
     write_all_at(&*file, 0, &mut slices).unwrap();
@@ -250,6 +262,7 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     }
     fs.remove(&dir.join("small")).unwrap();
     assert!(fs.remove(&dir.join("small")).is_err());
+    // The text is stored in the lock file, to identify its holder.
     let lock = fs.lock(&dir.join("LOCK"), "pid 1").unwrap();
     assert_eq!(
         fs.lock(&dir.join("LOCK"), "pid 2").err().unwrap().kind(),
@@ -268,8 +281,10 @@ struct GatedSyncDisk {
     gate: Arc<parking_lot::Mutex<()>>,
 }
 
-/// A file of `GatedSyncDisk`, and that disk's gate.
-struct GatedSyncFile(Arc<dyn File>, Arc<parking_lot::Mutex<()>>);
+struct GatedSyncFile {
+    file: Arc<dyn File>,
+    gate: Arc<parking_lot::Mutex<()>>,
+}
 
 impl FileSystem for GatedSyncDisk {
     fn create_dir(&self, path: &Path) -> std::io::Result<()> {
@@ -279,10 +294,10 @@ impl FileSystem for GatedSyncDisk {
         self.disk.list(dir)
     }
     fn open(&self, path: &Path, mode: OpenMode) -> std::io::Result<Arc<dyn File>> {
-        Ok(Arc::new(GatedSyncFile(
-            self.disk.open(path, mode)?,
-            self.gate.clone(),
-        )))
+        Ok(Arc::new(GatedSyncFile {
+            file: self.disk.open(path, mode)?,
+            gate: self.gate.clone(),
+        }))
     }
     fn rename(&self, from: &Path, to: &Path) -> std::io::Result<()> {
         self.disk.rename(from, to)
@@ -303,23 +318,23 @@ impl FileSystem for GatedSyncDisk {
 
 impl File for GatedSyncFile {
     fn len(&self) -> std::io::Result<u64> {
-        self.0.len()
+        self.file.len()
     }
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> std::io::Result<usize> {
-        self.0.read_at(offset, buffer)
+        self.file.read_at(offset, buffer)
     }
     fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> std::io::Result<usize> {
-        self.0.write_at(offset, slices)
+        self.file.write_at(offset, slices)
     }
     fn set_len(&self, bytes: u64) -> std::io::Result<()> {
-        self.0.set_len(bytes)
+        self.file.set_len(bytes)
     }
     fn allocate(&self, bytes: u64) -> std::io::Result<()> {
-        self.0.allocate(bytes)
+        self.file.allocate(bytes)
     }
     fn sync(&self) -> std::io::Result<()> {
-        let _gate = self.1.lock();
-        self.0.sync()
+        let _gate = self.gate.lock();
+        self.file.sync()
     }
 }
 
@@ -327,7 +342,7 @@ impl File for GatedSyncFile {
 fn queued_records_are_written_without_an_explicit_wakeup() {
     let temp_dir = tempfile::tempdir().unwrap();
     let dir = temp_dir.path().join("log");
-    let (wal, _, notified) = start(Arc::new(RealFileSystem), &dir, 1, false);
+    let (wal, notified) = start_empty(Arc::new(RealFileSystem), &dir);
     // Unlike `submit`, `enqueue` does not wake the writer thread, which finds the batch after its
     // idle timeout.
     for index in 1..=5 {
