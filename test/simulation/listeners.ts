@@ -6,6 +6,7 @@ import { KeyValueClient } from '../../ts/client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../ts/client/local-transport.js';
 import type { KvService } from '../../ts/kv/service.js';
 import type { BackendRequest, BackendResponse } from '../../ts/server/backends/backend.js';
+import { SYSTEM_ENVIRONMENT } from '../../ts/server/environment.js';
 import { HttpApi } from '../../ts/server/http/api.js';
 import { IdempotentWriter } from '../../ts/server/http/idempotent-writer.js';
 import { keyValueWriter } from '../../ts/server/http/writes.js';
@@ -43,7 +44,7 @@ export class SimulatedListeners {
     // A node postpones key-value reads while unconsumed responses use too much memory. `onRead` is called when a client
     // has consumed some.
     responseMemory.onRead = () => service.resumeReads();
-    this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, /* isLoopbackOnly */ true);
+    this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, /* isLoopbackOnly */ true, clock);
     const clientClock = drainingClock(clock, requestMicrotaskDrain);
     const serviceWithChecker = observedService(deps);
     // The HTTP API reaches the service through an in-process client. `sendCapacityFor` tells the service what size of
@@ -55,6 +56,7 @@ export class SimulatedListeners {
       random,
     });
     this.http.attach({
+      environment: { ...SYSTEM_ENVIRONMENT, clock: clientClock, keepAliveClock: clientClock, random },
       service,
       kv,
       cluster: kv.cluster,

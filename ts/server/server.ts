@@ -7,7 +7,6 @@
 // This directory may import ts/kv, ts/doctor, ts/client and lower layers. An "HTTP backend" wraps the library that
 // serves HTTP and WebSocket, uWebSockets.js or node:http with ws. No other code here imports those libraries. After
 // this file, read websocket/connection.ts (one WebSocket client), http/api.ts (routes) and backends/backend.ts.
-import { systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
@@ -19,7 +18,8 @@ import type { TlsContext } from '../tls/tls.js';
 import { isLoopback } from '../transport/address.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backends/backend.js';
 import { listenError } from './backends/errors.js';
-import { type BackendChoice, openBackend } from './backends/open-backend.js';
+import type { BackendChoice } from './backends/open-backend.js';
+import { type ServerEnvironment, SYSTEM_ENVIRONMENT } from './environment.js';
 import { clampToDescriptorLimit } from './file-descriptor-limit.js';
 import { HttpApi } from './http/api.js';
 import { IdempotentWriter } from './http/idempotent-writer.js';
@@ -55,6 +55,8 @@ export interface ServerOptions {
   readonly tls?: TlsContext | undefined;
   readonly logger?: Logger;
   readonly limits?: Partial<ServerLimits>;
+  /** Default: the real clocks and sockets. */
+  readonly environment?: ServerEnvironment;
 }
 
 /** The client-facing listeners of one node. Call `listen`, then `serve` once the node is open, and finally `close`. */
@@ -65,6 +67,7 @@ export class Server implements AsyncDisposable {
   readonly #hub: ConnectionHub;
   readonly #http: HttpApi;
   readonly #logger: Logger;
+  readonly #environment: ServerEnvironment;
   #redis: RedisServer | undefined;
   /** The in-process client that the HTTP handlers use. Set by `serve`. */
   #kv: KeyValue | undefined;
@@ -72,12 +75,20 @@ export class Server implements AsyncDisposable {
   #trendRecorder: TrendRecorder | undefined;
   #closed: Promise<void> | undefined;
 
-  private constructor(host: string, backend: HttpBackend, hub: ConnectionHub, http: HttpApi, logger: Logger) {
+  private constructor(
+    host: string,
+    backend: HttpBackend,
+    hub: ConnectionHub,
+    http: HttpApi,
+    logger: Logger,
+    environment: ServerEnvironment,
+  ) {
     this.host = host;
     this.#backend = backend;
     this.#hub = hub;
     this.#http = http;
     this.#logger = logger;
+    this.#environment = environment;
   }
 
   /**
@@ -91,21 +102,22 @@ export class Server implements AsyncDisposable {
     const limits: ServerLimits = { ...DEFAULT_SERVER_LIMITS, ...options.limits };
     validateServerLimits(limits);
     const { host = '127.0.0.1', port = 0, server: backendChoice = 'auto', logger = SILENT_LOGGER } = options;
-    const hub = new ConnectionHub(limits, logger);
-    const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host));
+    const { environment = SYSTEM_ENVIRONMENT } = options;
+    const hub = new ConnectionHub(limits, logger, environment);
+    const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host), environment.keepAliveClock);
     const listenerCount = options.redis === undefined ? 1 : 2;
     // The listeners share the file descriptors that the process can spare for clients.
     const socketsMax = clampToDescriptorLimit(limits.socketsMax, listenerCount);
-    const backend = await openBackend(
+    const backend = await environment.openBackend(
       backendChoice,
       { ...backendOptions(host, port, { ...limits, socketsMax }, hub.requestMemory), tls: options.tls },
       backendHandlers(hub, http),
       logger,
     );
     logger.debug('listening for clients', { host, port: backend.port, server: backend.kind });
-    const instance = new Server(host, backend, hub, http, logger);
+    const instance = new Server(host, backend, hub, http, logger, environment);
     try {
-      instance.#redis = options.redis && (await openRedis(options.redis, limits, logger, options.tls));
+      instance.#redis = options.redis && (await openRedis(options.redis, limits, logger, environment, options.tls));
       return instance;
     } catch (error) {
       await instance.close();
@@ -132,9 +144,11 @@ export class Server implements AsyncDisposable {
     if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = node;
     const { responseMemory } = this.#hub;
+    const environment = this.#environment;
     // The HTTP handlers reach the node through this in-process client. The callback tells the node how large a response
     // it may produce now. Its argument 0 is the client's unread response bytes, since this client buffers nothing.
-    const kv = new KeyValueClient({ transport: new LocalTransport(service, () => responseMemory.sendCapacityFor(0)) });
+    const transport = new LocalTransport(service, () => responseMemory.sendCapacityFor(0));
+    const kv = new KeyValueClient({ ...environment, transport });
     const metrics = new Metrics({
       node,
       connections: this.#hub.stats,
@@ -143,17 +157,18 @@ export class Server implements AsyncDisposable {
       responseMemory,
       logger: this.#logger,
     });
-    const trendRecorder = new TrendRecorder(service, systemClock({ keepAlive: false }), this.#logger);
+    const trendRecorder = new TrendRecorder(service, environment.clock, this.#logger);
     this.#trendRecorder = trendRecorder;
     this.#kv = kv;
     this.#http.attach({
+      environment,
       service,
       kv,
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
       // Unlike `write`, this deduplicates retried requests.
-      idempotentWriter: new IdempotentWriter(service),
+      idempotentWriter: new IdempotentWriter(service, environment.random, environment.clock),
       status: () => service.clusterStatus(),
       trend: () => trendRecorder.points,
       metrics: () => metrics.read(),
@@ -202,6 +217,7 @@ async function openRedis(
   addresses: RedisAddresses,
   limits: ServerLimits,
   logger: Logger,
+  environment: ServerEnvironment,
   tls?: TlsContext,
 ): Promise<RedisServer> {
   const { RedisServer } = await import('./redis/server.js');
@@ -214,6 +230,7 @@ async function openRedis(
     drainMs: limits.drainMs,
     handshakeMs: limits.handshakeMs,
     logger,
+    environment,
   });
   await redisServer.listen().catch((cause) => {
     throw listenError(addresses.listen.host, addresses.listen.port, cause);

@@ -1,8 +1,8 @@
 // The `Users` API: manages users, their rights and their tokens. See docs/security.md.
 
-import { randomBytes } from 'node:crypto';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import { secretBytes } from '../../base/token.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeJson, encodeJson } from '../../proto/json-frames.js';
 import {
@@ -134,7 +134,7 @@ export class UserAdmin implements Users {
     validateOptionNames('issue', options, ['ttlMs', 'retireMs', ...CALL_OPTION_NAMES]);
     const { ttlMs, retireMs, ...callOptions } = options;
     // The secret is generated here, and only its hash is sent.
-    const token = `eraft_${randomBytes(32).toString('base64url')}`;
+    const token = `eraft_${secretBytes(32, this.#deps.secretRandom).toString('base64url')}`;
     const hash = hashToken(token);
     const user = await this.#change({ type: 'issue', name, hash, ttlMs, retireMs }, callOptions);
     return { token, ...(user?.tokens.find(({ id }) => id === tokenIdFromHash(hash)) ?? throwSuperseded()) };
@@ -151,7 +151,8 @@ export class UserAdmin implements Users {
   /** Makes a change, and returns the user's state after it, or undefined if the user no longer exists. */
   async #change(request: UserChange, options: CallOptions | undefined): Promise<User | undefined> {
     // The `change` field is a random id, which lets the cluster recognize a retry of this request.
-    const response = this.#request<{ users: User[] }>({ ...request, change: randomBytes(8).toString('hex') }, options);
+    const change = secretBytes(8, this.#deps.secretRandom).toString('hex');
+    const response = this.#request<{ users: User[] }>({ ...request, change }, options);
     // If the wait is interrupted, `awaitAdminChange` rejects with the outcome `unknown`. The response lists only the
     // affected user.
     return (await awaitAdminChange(response, options)).users[0];

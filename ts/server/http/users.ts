@@ -39,7 +39,7 @@ export async function changeUsers(context: RequestContext): Promise<HttpResponse
   const transport = new LocalTransport({
     handle: (frame, requester) => deps.service.handle(frame, Object.assign(requester, { caller })),
   });
-  await using callerKv = new KeyValueClient({ transport });
+  await using callerKv = new KeyValueClient({ ...deps.environment, transport });
   return await applyUserChange(callerKv.users, context);
 }
 

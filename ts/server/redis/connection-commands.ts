@@ -186,8 +186,8 @@ function reset(session: Session): Reply {
 }
 
 /** Replies with the Unix time as seconds and microseconds. */
-function time(): Reply {
-  const now = Date.now();
+function time({ context }: Session): Reply {
+  const now = context.store.unixMs();
   return array([Math.floor(now / 1000), (now % 1000) * 1000].map(String).map(bulk));
 }
 

@@ -5,8 +5,8 @@
 // It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (ordering and limits) and
 // dispatch.ts (the command table). docs/redis.md is the user documentation.
 import { once } from 'node:events';
-import { type AddressInfo, createServer, type Socket } from 'node:net';
-import { systemClock } from '../../base/clock.js';
+import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
+import type { Clock, Random } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { LocalTransport } from '../../client/local-transport.js';
@@ -45,6 +45,19 @@ export interface RedisAddresses {
   readonly advertise?: string | undefined;
 }
 
+/** The sources of time and randomness, and the listening socket. The simulator replaces them. */
+export interface RedisEnvironment {
+  /** The timers of this clock do not keep the process running. */
+  readonly clock: Clock;
+  /** Shows the same time as `clock`, but its timers keep the process running. */
+  readonly keepAliveClock: Clock;
+  /** The wall clock, in milliseconds since 1970. */
+  readonly unixMs: () => number;
+  /** Absent outside of tests, because secrets must come from the operating system's secure generator. */
+  readonly random?: Random;
+  readonly createTcpServer: (options: ServerOpts) => Server;
+}
+
 export interface RedisServerOptions extends RedisAddresses {
   /** The time allowed for a client to send AUTH, if authentication is required. */
   readonly handshakeMs: number;
@@ -58,6 +71,7 @@ export interface RedisServerOptions extends RedisAddresses {
   /** The time that `close` allows for commands in flight. */
   readonly drainMs: number;
   readonly logger: Logger;
+  readonly environment: RedisEnvironment;
 }
 
 export class RedisServer {
@@ -72,14 +86,9 @@ export class RedisServer {
   };
   readonly #options: RedisServerOptions;
   /** Its timers do not keep the process running. */
-  readonly #clock = systemClock({ keepAlive: false });
+  readonly #clock: Clock;
   readonly #connections = new Set<RedisConnection>();
-  readonly #server = createServer({
-    noDelay: true,
-    allowHalfOpen: true,
-    keepAlive: true,
-    keepAliveInitialDelay: TCP_KEEP_ALIVE_MS,
-  });
+  readonly #server: Server;
   #port = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
   #context: RedisContext | undefined;
@@ -87,6 +96,13 @@ export class RedisServer {
 
   constructor(options: RedisServerOptions) {
     this.#options = options;
+    this.#clock = options.environment.clock;
+    this.#server = options.environment.createTcpServer({
+      noDelay: true,
+      allowHalfOpen: true,
+      keepAlive: true,
+      keepAliveInitialDelay: TCP_KEEP_ALIVE_MS,
+    });
     if (options.tls !== undefined) this.#server.maxConnections = options.connectionsMax + TLS_EXTRA_CONNECTIONS;
   }
 
@@ -116,9 +132,9 @@ export class RedisServer {
 
   /** Starts serving commands, once the node has recovered its data. */
   attach(service: RedisService): void {
-    const { logger, listen, advertise } = this.#options;
+    const { logger, listen, advertise, environment } = this.#options;
     const { stats } = this;
-    const store = new RedisStore({ transport: new LocalTransport(service) });
+    const store = new RedisStore({ ...environment, transport: new LocalTransport(service) });
     // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
     // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.
     const timeSlicer = new TimeSlicer(this.#clock);

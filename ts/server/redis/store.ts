@@ -7,7 +7,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { createCodec } from '../../client/codec.js';
-import { KeyValueClient } from '../../client/key-value-client.js';
+import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
 import type { Command } from '../../client/options.js';
 import { createCommand } from '../../client/options.js';
 import type { TypedHandleDeps } from '../../client/typed-handle.js';
@@ -109,13 +109,20 @@ export class RedisStore extends KeyValueClient {
   hasSeenUndeclaredKeys = false;
   /** The most recent pending retry of each script, by source. */
   readonly #retriesByScript = new Map<string, Promise<RedisResult>>();
+  /** This node's wall clock, in milliseconds since 1970. */
+  readonly unixMs: () => number;
+
+  constructor(options: KeyValueClientOptions & { readonly unixMs: () => number }) {
+    super(options);
+    this.unixMs = options.unixMs;
+  }
 
   /**
    * Executes the request like any other write: exactly once, and in order with the other writes to its shard. If a
    * script needs undeclared keys in other shards, it is retried with those keys added.
    */
   async run(request: RedisRequest): Promise<RedisResult> {
-    const timeMs = Date.now(); // constant across retries, because a script may derive keys from the time
+    const timeMs = this.unixMs(); // constant across retries, because a script may derive keys from the time
     const result = await this.#runOnce(request, /* discoveredKeys */ [], timeMs);
     const { missingKey } = result;
     if (missingKey === undefined) return result;

@@ -1,7 +1,7 @@
 // Tracks all WebSocket connections of a server: their shared memory limits, statistics, leader broadcasts and shutdown.
 // "The leader" is that of the meta group, the Raft group that stores the cluster's metadata. A "turn" is one iteration
 // of the event loop.
-import { type Clock, systemClock } from '../../base/clock.js';
+import type { Clock } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import type { Caller } from '../../kv/auth/access-control.js';
@@ -10,6 +10,7 @@ import { encodeError, encodeLeader } from '../../proto/connection-frames.js';
 import { META_GROUP, readFrameHeader } from '../../proto/frame.js';
 import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
 import { parseCredentials } from '../credentials.js';
+import { type ServerEnvironment, SYSTEM_ENVIRONMENT } from '../environment.js';
 import type { ServerLimits } from '../limits.js';
 import type { LeaderInfo, ServedService } from '../node-interface.js';
 import { ITEM_OVERHEAD_BYTES, RequestMemory } from '../request-memory.js';
@@ -31,16 +32,6 @@ export interface ConnectionStats {
   readonly rejected: Map<ErrorCode, number>;
 }
 
-/** The clock and the microtask queue. Tests replace them to run in virtual time. */
-export interface HubTiming {
-  /** Timers of this clock must not keep the process alive. */
-  readonly clock: Clock;
-  /** Runs `callback` before control returns to the event loop. */
-  readonly defer: (callback: () => void) => void;
-}
-
-const SYSTEM_TIMING: HubTiming = { clock: systemClock({ keepAlive: false }), defer: queueMicrotask };
-
 export class ConnectionHub implements ConnectionDeps {
   readonly limits: ServerLimits;
   readonly clock: Clock;
@@ -60,7 +51,7 @@ export class ConnectionHub implements ConnectionDeps {
   readonly responseMemory: ResponseMemory;
   readonly requestMemory: RequestMemory;
   readonly #logger: Logger;
-  readonly #defer: HubTiming['defer'];
+  readonly #defer: ServerEnvironment['defer'];
   readonly #connections = new Set<ClientConnection>();
   #awaitingFlush: ClientConnection[] = [];
   #awaitingTurnEnd: ClientConnection[] = [];
@@ -73,7 +64,11 @@ export class ConnectionHub implements ConnectionDeps {
   #onNoFramesInFlight: (() => void) | undefined;
   #onAllClosed: (() => void) | undefined;
 
-  constructor(limits: ServerLimits, logger: Logger, { clock, defer }: HubTiming = SYSTEM_TIMING) {
+  constructor(
+    limits: ServerLimits,
+    logger: Logger,
+    { clock, defer }: Pick<ServerEnvironment, 'clock' | 'defer'> = SYSTEM_ENVIRONMENT,
+  ) {
     this.limits = limits;
     this.clock = clock;
     this.responseMemory = new ResponseMemory(limits.unreadBytesTotalMax, clock);
