@@ -37,6 +37,7 @@ const GROUPS = {
       'scenarios/shards/cross-shard-snapshot-sharing',
       'scenarios/shards/partial-availability',
     ],
+    'scenarios/shards/rolling-restart',
     ...['scenarios/shards/unreliable', 'simulation/linearizability-random'],
   ],
   manySeeds: ['simulation/seeds'],

@@ -93,6 +93,7 @@ export class FakeNode implements ServedNode, ServedService {
   }
 
   readonly shardCount = 1;
+  readonly isStopped = false;
 
   get canReachLeader(): boolean {
     return this.leader.id !== 0;

@@ -62,7 +62,7 @@ export class SimulatedListeners {
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
-      idempotentWriter: new IdempotentWriter(serviceWithChecker, random, clock),
+      idempotentWriter: new IdempotentWriter(serviceWithChecker, random, clientClock),
       status: () => service.clusterStatus(),
       trend: () => [], // The metrics history is empty in the simulator.
       metrics: async () => ({ type: 'text/plain', text: '' }),
@@ -117,6 +117,9 @@ function drainingClock(clock: Clock, requestMicrotaskDrain: () => void): Clock {
  */
 function observedService({ service, checker, requestMicrotaskDrain }: ListenersDeps): FrameService {
   return {
+    get isStopped() {
+      return service.isStopped;
+    },
     handle: (frame, connection) => {
       checker.onRequest(connection, frame);
       service.handle(frame, {

@@ -269,6 +269,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
 
   // ---- Cluster state and status
 
+  /** True once the node has closed or failed. */
+  get isStopped(): boolean {
+    return this.#closed;
+  }
+
   /**
    * Empty until the cluster has formed, which means that the log entry that carries the cluster id has been applied.
    */

@@ -35,6 +35,8 @@ export interface ServedService {
   readonly clusterId: string;
   readonly nodeId: number;
   readonly leader: LeaderInfo;
+  /** True once the node has closed or failed. */
+  readonly isStopped: boolean;
   /** True if the leader of the meta group or of any shard is reachable. */
   readonly canReachLeader: boolean;
   readonly shardCount: number;

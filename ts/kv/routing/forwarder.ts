@@ -1,6 +1,7 @@
-import { EraftError } from '../../base/errors.js';
+import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
-import { FRAME } from '../../proto/frame.js';
+import { decodeError, encodeError } from '../../proto/connection-frames.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -9,6 +10,15 @@ import type { PendingRequest } from '../pending-request.js';
 
 /** The lower limit of `#sweepThreshold`. */
 const SWEEP_THRESHOLD_MIN = 1024;
+
+/** The errors that describe the state of the node that reports them, rather than the request or the cluster. */
+const NODE_FAILURE_CODES: ReadonlySet<ErrorCode> = new Set([
+  'ERAFT_CLOSED',
+  'ERAFT_FAILED',
+  'ERAFT_IO',
+  'ERAFT_DATA_DAMAGED',
+  'ERAFT_CANNOT_APPLY',
+]);
 
 interface ForwardedRequest {
   readonly pending: PendingRequest;
@@ -85,15 +95,16 @@ export class Forwarder {
   }
 
   /**
-   * Relays a response unchanged. `head` is the forwarding header, and `frame` is a client frame that already carries
-   * the client's request id.
+   * Relays a response. `head` is the forwarding header, and `frame` is a client frame that already carries the
+   * client's request id. All responses of other nodes pass through here.
    */
   onResponse(peer: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
     const { requestId: forwardId } = decodeForward(head);
     const forwarded = this.#inFlight.get(forwardId);
     if (forwarded?.target !== peer) return; // the request has already failed or was abandoned
     this.#remove(forwardId);
-    forwarded.pending.reply(frame);
+    const { pending } = forwarded;
+    pending.reply(frame[0] === FRAME.error ? translatePeerError(frame, peer, pending) : frame);
   }
 
   /** Fails the requests that were forwarded to node `id`, because they or their responses may be lost. */
@@ -127,4 +138,19 @@ export class Forwarder {
       this.#remove(forwardId);
     this.#sweepThreshold = Math.max(SWEEP_THRESHOLD_MIN, 2 * this.#inFlight.size);
   }
+}
+
+/**
+ * Returns the response to relay for an error from `peer`. A requester takes ERAFT_CLOSED, for example, to mean that the
+ * node it is connected to has stopped. To that requester, a peer that has stopped or failed is the same as one that is
+ * unreachable, so it gets the errors of a lost connection, and retries.
+ */
+function translatePeerError(frame: Uint8Array, peer: ReplicaId, pending: PendingRequest): Uint8Array {
+  const { code, message, outcome } = decodeError(frameBody(frame));
+  if (!NODE_FAILURE_CODES.has(code)) return frame;
+  const error = new EraftError(
+    pending.mayBeApplied && outcome !== 'not-applied' ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE',
+    `the request was forwarded to node ${peer}, which reported: ${message}`,
+  );
+  return encodeError(error, pending.group, pending.requestId);
 }

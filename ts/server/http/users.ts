@@ -37,6 +37,9 @@ export async function listUsers({ request, deps, signal }: RequestContext): Prom
 export async function changeUsers(context: RequestContext): Promise<HttpResponse> {
   const { deps, caller } = context;
   const transport = new LocalTransport({
+    get isStopped() {
+      return deps.service.isStopped;
+    },
     handle: (frame, requester) => deps.service.handle(frame, Object.assign(requester, { caller })),
   });
   await using callerKv = new KeyValueClient({ ...deps.environment, transport });
