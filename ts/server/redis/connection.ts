@@ -5,8 +5,7 @@
 // Claim:   a command sees the effects of all earlier commands on its connection and of no later ones, even if the
 //          client does not wait for replies.
 // Why:     a command starts only if all commands in flight have its ordering class. The write path keeps writes to one
-//          shard in order. Reads change nothing, and concurrent reads start in the same event-loop turn, so they see
-//          the same state.
+//          shard in order. Concurrent reads start together, and are combined into one read (pipelined-reads.ts).
 // Limit:   other clients may observe concurrent writes to different shards in any order.
 // Tested:  test/redis/commands.test.ts
 import type { Socket } from 'node:net';
@@ -203,7 +202,7 @@ export class RedisConnection implements SessionConnection {
 
   /** Starts queued commands in order, until one of them has to wait. */
   #startQueued(): void {
-    // Concurrent reads must start in the same turn, so none may join those already in flight (see the SAFETY note).
+    // Concurrent reads must start together, so none may join those already in flight (see the SAFETY note).
     if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {

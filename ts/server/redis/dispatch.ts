@@ -86,7 +86,9 @@ export function orderingFor(
   // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
   // avoid the cost, this applies only once such a retry has happened on this node.
   if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'exclusive';
-  if (command === GET_COMMAND && isBetweenWrites) return 'write';
+  // Concurrent reads through the log keep their order only if there is a single log.
+  if (command === GET_COMMAND && isBetweenWrites && context.service.shardCount <= 1) return 'write';
+  if (command.isLogRead && context.service.shardCount > 1) return 'exclusive';
   // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
   // guarantees that order, so PUBLISH can run concurrently with writes.
   if (command.ordering === 'publish' && context.store.deps.shardMap.onlyShard !== undefined) return 'write';

@@ -9,6 +9,7 @@ import type { ClusterStatus } from '../../kv/status/status.js';
 export interface RedisService extends FrameService {
   readonly nodeId: number;
   readonly access: AccessControl;
+  readonly shardCount: number;
   /** `address` is where the node serves WebSocket and HTTP clients. */
   status(): { readonly address: string };
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;

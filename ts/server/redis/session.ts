@@ -7,6 +7,7 @@ import type { Caller, Credentials } from '../../kv/auth/access-control.js';
 import type { Broker } from './broker.js';
 import { postProcessReply, type ReplicatedCommand } from './command.js';
 import type { LruCache } from './lru-cache.js';
+import { PipelinedReads } from './pipelined-reads.js';
 import type { PreAuthConnections } from './pre-auth.js';
 import type { Reply } from './replies.js';
 import type { Sentinel } from './sentinel.js';
@@ -59,6 +60,7 @@ export class Session {
   readonly connection: SessionConnection;
   readonly id: number;
   readonly transaction = new Transaction(this);
+  readonly reads: PipelinedReads;
   /** The channel names and patterns to which the client has subscribed. */
   readonly subscribed = { channel: new Set<string>(), pattern: new Set<string>() };
   readonly clientInfo = { name: '', 'lib-name': '', 'lib-ver': '' };
@@ -72,6 +74,7 @@ export class Session {
     this.context = context;
     this.connection = connection;
     this.id = id;
+    this.reads = new PipelinedReads(context.store, connection);
     this.reset();
   }
 
