@@ -1,4 +1,5 @@
 import { encodeGroupConf } from '../../proto/group-conf.js';
+import { u32At } from '../../proto/integers.js';
 import { encodeSplit } from '../../proto/split-record.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 import type { Entry } from '../../raft/messages.js';
@@ -23,6 +24,8 @@ interface LeaderEntriesDeps {
    */
   readonly proposals: Proposals<unknown>;
   readonly splits: SplitTracker;
+  /** The highest revision in the log. */
+  readonly lastRevision: number;
 }
 
 /**
@@ -58,11 +61,25 @@ export class LeaderEntries {
     this.#noopEntry = noopEntry;
     this.#logTail.onBecomeLeader();
     this.#confEntries.onBecomeLeader(noopEntry.index);
+    this.#skipRevisionsAfterRestore(noopEntry);
     this.#logTail.seal(
       noopEntry,
       RECORD_KINDS.noop,
       this.#replica.proposals.internalRecord(this.#membership.noopPayload),
     );
+  }
+
+  /**
+   * Makes the first entry of a restored cluster skip a random number of revisions, so that two clusters that were
+   * restored from one backup do not use the same ones. The restore itself cannot do this, because it runs separately
+   * for each node and must give all of them the same state.
+   */
+  #skipRevisionsAfterRestore(noopEntry: Entry): void {
+    const { applier, lastRevision } = this.#replica;
+    const { clusterId, noopPayload } = this.#membership;
+    // Only a restored state has revisions but no cluster id.
+    if (clusterId !== '' || lastRevision === 0 || noopEntry.index !== applier.applied + 1) return;
+    this.#logTail.raiseRevision(lastRevision + u32At(noopPayload, 0));
   }
 
   /** Proposes the next membership configuration, if one is needed. Only one can be uncommitted at a time. */

@@ -17,6 +17,8 @@ export interface GroupMembers {
    * for the cluster id, and in other groups it is empty.
    */
   readonly noopPayload: Uint8Array;
+  /** Set only in the meta group, where it is empty until the entry that defines the cluster id is applied. */
+  readonly clusterId?: string;
   /** The latest committed configuration. */
   readonly conf: GroupConf;
   /** The log index of `conf`. */

@@ -85,7 +85,7 @@ pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<
         let merged = store.create_staged_state();
         for shard in &mut shards {
             let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
-            // Only the meta group's client sessions and user accounts are kept.
+            // Only the meta group's own rows, such as the user accounts, are kept.
             let staged = store.stage_shard_for_merge(&merged, &key_range, group == META_GROUP);
             load_snapshot(store, group, &staged.map_err(|e| store_error(&e))?, shard)?;
         }

@@ -156,8 +156,8 @@ fn recover_shard(
     shard: &mut SurvivingShard,
 ) -> Result<(), EngineError> {
     // `staged` shares the keyspace (RocksDB key prefix) of `merged`, so client keys that are
-    // written to it also belong to `merged`. Client sessions and users are kept only for the meta
-    // group.
+    // written to it also belong to `merged`. Only the meta group's own rows, such as the user
+    // accounts, are kept.
     let staged = store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
     let staged = staged.map_err(|e| store_error(&e))?;
     if let Some(reader) = &mut shard.received_snapshot {

@@ -136,11 +136,7 @@ fn a_backup_of_several_shards_is_restored_as_one_shard() {
         ("q", "6"),
         ("r", "5"),
     ];
-    assert_eq!(
-        (found, sessions),
-        (to_map(&all), 1),
-        "only the session of group 1 is kept"
-    );
+    assert_eq!((found, sessions), (to_map(&all), 0), "no session is kept");
     // `recovered` lists the groups found at startup. The third shard has the longest log, of 5
     // entries.
     let group = &handle.recovered()[0];
@@ -207,7 +203,8 @@ fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String
     recover_data_dir(handle.engine(), &[], b"alone".to_vec(), new_options).unwrap();
     close(handle);
     let handle = open(options(dir, /* memory_disk */ None)).unwrap();
-    let (found, _) = read_contents(&handle, &RealFileSystem, dir);
+    let (found, sessions) = read_contents(&handle, &RealFileSystem, dir);
+    assert_eq!(sessions, 0, "no session is kept");
     close(handle);
     found
 }
@@ -224,7 +221,7 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
         write(
             &handle,
             &mut first,
-            &[put_text("a", "1"), put_text("m", "2")],
+            &[put_text("a", "1"), put_text("m", "2"), Batch::register()],
         );
         apply(&handle, &first);
         let mut second = split(&handle, &mut first, /* group */ 2, "m");

@@ -4,14 +4,13 @@
 //! Each shard is first loaded as a separate group, but the client keys of all shards are written
 //! into one keyspace (RocksDB key prefix), so the final step copies nothing.
 //!
-//! Client sessions deduplicate retried writes. Their ids are unique only within a group, so only
-//! the sessions of the group that remains after the merge are kept. A client that retries a write
-//! from another group's session receives a "session expired" error. The write is never applied as a
-//! new one.
+//! Client sessions deduplicate retried writes. They are kept only if the store had a single group.
+//! A client that retries a write from a dropped session receives a "session expired" error, so the
+//! write is never applied as a new one.
 
 use crate::store::db::keys::{
-    METADATA_PREFIX, PREFIX_BYTES, StoredValue, data_and_timer_row_ranges, data_prefix,
-    log_base_key, state_key,
+    METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, StoredValue,
+    data_and_timer_row_ranges, data_prefix, group_prefix, log_base_key, state_key,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{AppliedPosition, KeyRange, StagedState, Store, StoreError};
@@ -34,8 +33,8 @@ impl AppliedPosition {
 
 impl Store {
     /// Returns the keyspaces into which to load one shard. Its client keys go into the data
-    /// keyspace of `merged`. Set `keeps_sessions` for the one shard whose sessions and user
-    /// accounts survive the merge. Those of any other shard go into a scratch keyspace, which the
+    /// keyspace of `merged`. Set `is_meta_group` for the group that remains after the merge. The
+    /// sessions and other per-group rows of any other shard go into a scratch keyspace, which the
     /// merged group does not use.
     ///
     /// Load a parent shard before the children that were split off from it. If the parent's state
@@ -45,10 +44,10 @@ impl Store {
         &self,
         merged: &StagedState,
         key_range: &KeyRange,
-        keeps_sessions: bool,
+        is_meta_group: bool,
     ) -> Result<StagedState, StoreError> {
         let _writer_lock = self.writer.lock();
-        let group_keyspace = match keeps_sessions {
+        let group_keyspace = match is_meta_group {
             true => merged.group_keyspace.clone(),
             false => self.published.lock().keyspaces.allocate(),
         };
@@ -129,6 +128,23 @@ impl Store {
         shards
     }
 
+    /// Deletes the client sessions of `merged`, and their stored results.
+    ///
+    /// SAFETY: a write that is in the merged data is not applied again.
+    /// Claim:   no session of a store with several groups survives the merge.
+    /// Why:     a session of the meta group can write to any shard, and the groups may have been
+    ///          captured at different times. The session may thus predate a write in the data, and
+    ///          would accept its retry as new. It may also report a write that the data lacks.
+    /// Tested:  tests/engine/merge.rs
+    fn delete_sessions(&self, merged: &StagedState) -> Result<(), StoreError> {
+        let prefix = group_prefix(merged.group_keyspace.id());
+        for tag in [SESSION_ROW_TAG, SESSION_RESULT_TAG] {
+            let [from, end] = [tag, tag + 1].map(|tag| [&prefix[..], &[tag]].concat());
+            self.database.delete_rows(&from, &end)?;
+        }
+        Ok(())
+    }
+
     /// Makes `merged` the state of `group`, which then serves all keys, and deletes the state of
     /// all other groups. Afterwards, call `override_applied_position` to store where the new Raft
     /// log starts, and close the store.
@@ -155,6 +171,9 @@ impl Store {
             // Finish the cross-shard transactions that have locked this shard's keys.
             self.resolve_txn_locks_offline(*shard, owns_key)?;
             self.rebase_expiry_times(*shard, applied.time, owns_key)?;
+        }
+        if groups.len() > 1 {
+            self.delete_sessions(merged)?;
         }
         let mut batch = WriteBatchBuilder::default();
         batch.start();
