@@ -10,7 +10,6 @@
 // Assumes: while keys are watched, the connection's commands run one at a time (dispatch.ts).
 // Tested:  test/redis/commands.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
-import { LIMITS } from '../../base/limits.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
 import { type Command, type Commands, postProcessReply, type ReplicatedCommand } from './command.js';
 import { array, catchToReply, OK, type Reply, type ReplyOrPromise, throwRedisError, toByteString } from './replies.js';
@@ -70,10 +69,6 @@ export class Transaction {
       throwRedisError(
         `ERR the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`,
       );
-    }
-    if (hasOversizedValue(command, args)) {
-      this.markFailed();
-      throwRedisError(`ERR the value exceeds the limit of ${LIMITS.valueBytesMax} bytes`);
     }
     // Copy the arguments, or they would keep the whole receive buffer alive.
     this.#queue?.push([command, args.map((arg) => Buffer.from(arg))]);
@@ -198,15 +193,6 @@ export class Transaction {
     this.#memoryBytes += bytes;
     this.#session.connection.trackMemory(bytes);
   }
-}
-
-/**
- * Returns true if a write has a value above eraft's size limit, which aborts the whole transaction. Redis has no such
- * limit, so its clients would not expect one write to fail while the others are applied. `mayRetry` marks the commands
- * that run a script. They are exempt, because their arguments are not necessarily stored.
- */
-function hasOversizedValue({ ordering, mayRetry }: Command, args: Args): boolean {
-  return ordering === 'write' && !mayRetry && args.some(({ length }) => length > LIMITS.valueBytesMax);
 }
 
 /**
