@@ -166,6 +166,13 @@ export const OPTIONS: readonly ServeOption[] = [
   ),
   defineOption(
     'node',
+    'redisMasterName',
+    text,
+    'mymaster',
+    'The master name that SENTINEL MASTERS reports to Redis clients. Give all nodes the same one.',
+  ),
+  defineOption(
+    'node',
     'label',
     labels,
     undefined,

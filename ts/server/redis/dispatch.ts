@@ -139,6 +139,9 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
 
 function validateCommand(session: Session, { name, command, args }: ParsedCommand): Command {
   if (command === undefined) return rejectUnknownCommand(args);
+  // This comes first, because the client's wish counts whatever the reason for which the SELECT is rejected.
+  const selectsOtherDatabase = name === 'select' && lowerCaseArg(args[1]) !== '0';
+  if (selectsOtherDatabase) session.wantsOtherDatabase = true;
   const { arity, permissions = noPermissions } = command;
   // As in Redis, a negative arity is a minimum.
   if (arity < 0 ? args.length < -arity : args.length !== arity) throwWrongArity(name);
@@ -154,6 +157,12 @@ function validateCommand(session: Session, { name, command, args }: ParsedComman
     );
   if (command.inMulti === 'refused' && session.transaction.isOpen)
     throwRedisError('ERR Command not allowed inside a transaction');
+  if (selectsOtherDatabase) throwRedisError('ERR DB index is out of range');
+  // Channels do not belong to a database. All other commands that the state machine can run may use keys.
+  if (session.wantsOtherDatabase && command.replicated !== undefined && command.ordering !== 'publish')
+    throwRedisError(
+      'ERR this connection asked for a database other than 0, and eraft has only database 0. Configure the client for database 0, with a key prefix if necessary, or send SELECT 0',
+    );
   return command;
 }
 

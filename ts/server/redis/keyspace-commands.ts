@@ -71,16 +71,27 @@ function parseScanOptions(args: Args): { pattern: string; limit: number; type: s
   return options;
 }
 
+/** Returns the last key that a scan has returned, or undefined for the cursor 0, which starts a scan. */
+function lastKeyOfCursor({ context }: Session, cursor: string): Buffer | undefined {
+  if (Number(cursor) === 0) return undefined;
+  return (
+    context.cursors.get(cursor) ??
+    throwRedisError(
+      'ERR invalid cursor: it is from another node, or this node has restarted or discarded it. Start again with cursor 0, and send all calls of the scan to one node',
+    )
+  );
+}
+
 /**
  * Implements SCAN. Redis clients require a numeric cursor, so the cursor is a random id under which this node caches
- * the last key. An unknown cursor restarts the scan, which is allowed because SCAN may return a key twice but must not
- * miss one.
+ * the last key. An unknown cursor is an error. Restarting the scan instead would never end if a load balancer sends the
+ * calls to different nodes.
  */
 function scan(session: Session, args: Args): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
     const { cursors } = session.context;
-    const gt = cursors.get(toByteString(args[1])); // the last key returned; scan the keys greater than it
+    const gt = lastKeyOfCursor(session, toByteString(args[1]));
     const found: Reply[] = [];
     // All values are strings, so for any other TYPE the limit is 0. The cursor stays '0' ("scan complete") unless the
     // limit is reached.
@@ -90,7 +101,7 @@ function scan(session: Session, args: Args): Promise<Reply> {
       for (const key of page) {
         if (--remaining > 0) continue;
         cursor = String(randomInt(1, 2 ** 48));
-        cursors.add(cursor, key);
+        cursors.add(cursor, key, session.caller?.name);
       }
     }
     return array([bulk(cursor), array(found)]);

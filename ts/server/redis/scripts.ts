@@ -11,8 +11,8 @@ import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
 /** Caches and returns the source. It does not wait for compilation, because a pipelined EVALSHA may follow at once. */
-function cacheScript({ context }: Session, source: Buffer): Buffer {
-  context.scripts.add(createHash('sha1').update(source).digest('hex'), source);
+function cacheScript({ context, caller }: Session, source: Buffer): Buffer {
+  context.scripts.add(createHash('sha1').update(source).digest('hex'), source, caller?.name);
   return source;
 }
 

@@ -1,18 +1,24 @@
 // Every node also acts as a Redis Sentinel, which lets clients find another node when theirs fails. The Raft leader is
 // reported as the master. Any node serves every command, so reporting a stale master costs an extra hop but loses no
 // data.
+import type { Clock } from '../../base/clock.js';
+import type { Logger } from '../../base/logger.js';
 import type { Broker } from './broker.js';
 import type { Command, Commands } from './command.js';
 import { discoverRedisNodes, type RedisNode } from './discovery.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
 import type { RedisService } from './service.js';
 
-/**
- * Clients may ask for any master name. The `+switch-master` event, which announces a new master, is published for at
- * most this many names.
- */
+/** Clients may ask for any master name. A change of the master is announced for at most this many names. */
 const MASTER_NAMES_MAX = 16;
 const NAME_BYTES_MAX = 128;
+/**
+ * After a failover, Redis Sentinel announces on this channel that the old master is now a replica. node-redis does not
+ * receive `+switch-master`, and relies on this event.
+ */
+export const NEW_REPLICA_CHANNEL = '+slave';
+/** The time for which a client may listen at the master. node-redis does not reconnect before it has started up. */
+const LISTENER_GRACE_MS = 1_000;
 
 interface Topology {
   readonly name: string;
@@ -21,15 +27,27 @@ interface Topology {
   readonly others: readonly RedisNode[];
 }
 
-export class Sentinel {
-  readonly #service: RedisService;
-  readonly #broker: Broker;
-  /** For each master name, the node that clients were last told is the master. `onLeaderChange` compares against it. */
-  readonly #reportedMasters = new Map<string, RedisNode>();
+export interface SentinelDeps {
+  readonly service: RedisService;
+  readonly broker: Broker;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** The name that SENTINEL MASTERS reports. */
+  readonly masterName: string;
+}
 
-  constructor(service: RedisService, broker: Broker) {
-    this.#service = service;
-    this.#broker = broker;
+export class Sentinel {
+  readonly #deps: SentinelDeps;
+  /**
+   * For each master name, the node that clients were last told is the master. The configured name is always present,
+   * because a client may listen on this node after it has asked another one.
+   */
+  readonly #reportedMasters = new Map<string, RedisNode | undefined>();
+  #isMovingListeners = false;
+
+  constructor(deps: SentinelDeps) {
+    this.#deps = deps;
+    this.#reportedMasters.set(deps.masterName, undefined);
   }
 
   /**
@@ -38,25 +56,61 @@ export class Sentinel {
    * @throws RedisError if no leader is known. This node may be partitioned, and the error makes the client try another
    *   node.
    */
-  async topology(name: string): Promise<Topology> {
-    const nodes = await discoverRedisNodes(this.#service);
+  async topology(name = this.#deps.masterName): Promise<Topology> {
+    const nodes = await discoverRedisNodes(this.#deps.service);
     const master = chooseMaster(nodes) ?? throwRedisError('TRYAGAIN this node has no known leader');
-    if (!this.#reportedMasters.has(name) && this.#reportedMasters.size < MASTER_NAMES_MAX)
-      this.#reportedMasters.set(name, master);
+    const hasRoom = this.#reportedMasters.has(name) || this.#reportedMasters.size < MASTER_NAMES_MAX;
+    if (hasRoom && this.#reportedMasters.get(name) === undefined) this.#reportedMasters.set(name, master);
     return { name, master, others: nodes.filter(({ isSelf }) => !isSelf) };
   }
 
-  /** Publishes `+switch-master` to this node's subscribers for each name whose master has changed. */
-  async onLeaderChange(): Promise<void> {
-    if (this.#reportedMasters.size === 0) return;
-    const master = chooseMaster(await discoverRedisNodes(this.#service));
+  /** Tells this node's subscribers about the new master, if there is one. */
+  onLeaderChange(): void {
+    this.#logFailure(this.#announceMaster().then(() => this.moveListenersOffMaster()));
+  }
+
+  /**
+   * If this node is the master, disconnects the clients that listen here for failovers, so that they listen at another
+   * node. Unlike a Redis Sentinel, this one hangs when the master hangs. node-redis listens to only one sentinel, and
+   * would never learn of that failover. Clients that listen to all sentinels do not use this pattern, and stay.
+   */
+  moveListenersOffMaster(): void {
+    const { broker, clock, service } = this.#deps;
+    const listeners = new Set(broker.subscribersOf('pattern', NEW_REPLICA_CHANNEL));
+    if (this.#isMovingListeners || listeners.size === 0) return;
+    this.#isMovingListeners = true;
+    const move = async (): Promise<void> => {
+      const nodes = await discoverRedisNodes(service).finally(() => {
+        this.#isMovingListeners = false;
+      });
+      if (chooseMaster(nodes)?.isSelf === false) return;
+      if (nodes.some(({ isSelf, hasLeader }) => !isSelf && hasLeader))
+        for (const { connection } of listeners) connection.end();
+      // Repeat for clients that have subscribed in the meantime, or until another sentinel is available.
+      this.moveListenersOffMaster();
+    };
+    clock.after(LISTENER_GRACE_MS, () => this.#logFailure(move()));
+  }
+
+  async #announceMaster(): Promise<void> {
+    const master = chooseMaster(await discoverRedisNodes(this.#deps.service));
     for (const [name, previous] of this.#reportedMasters) {
-      if (master === undefined || master.nodeId === previous.nodeId) continue;
+      if (master === undefined || master.nodeId === previous?.nodeId) continue;
       this.#reportedMasters.set(name, master);
-      const message = [name, previous.host, previous.port, master.host, master.port].join(' ');
-      // Pattern subscribers receive the message only if their pattern names it, so `PSUBSCRIBE *` does not.
-      void this.#broker.deliver('+switch-master', message, (pattern) => pattern.includes('switch-master'));
+      const { host, port } = previous ?? master;
+      await this.#publish('+switch-master', [name, host, port, master.host, master.port]);
+      const replica = ['slave', `${host}:${port}`, host, port];
+      await this.#publish(NEW_REPLICA_CHANNEL, [...replica, '@', name, master.host, master.port]);
     }
+  }
+
+  /** Pattern subscribers receive the event only if their pattern names it, so `PSUBSCRIBE *` does not. */
+  #publish(channel: string, words: readonly (string | number)[]): Promise<void> {
+    return this.#deps.broker.deliver(channel, words.join(' '), (pattern) => pattern.includes(channel.slice(1)));
+  }
+
+  #logFailure(work: Promise<void>): void {
+    work.catch((error) => this.#deps.logger.warn('cannot direct Redis clients to the current leader', { error }));
   }
 }
 
@@ -86,15 +140,15 @@ function describeMaster({ name, master, others }: Topology, resp3: boolean): Rep
 }
 
 /**
- * Builds a SENTINEL subcommand. `arity` counts all words, including SENTINEL. The third word is the master name, and
- * 'eraft' is used if there is none.
+ * Builds a SENTINEL subcommand. `arity` counts all words, including SENTINEL. The third word, if any, is the master
+ * name.
  */
 function topologyCommand(arity: number, reply: (topology: Topology, resp3: boolean) => Reply): Command {
   return {
     arity,
     ordering: 'read',
     run: async ({ context, resp3 }, args) =>
-      reply(await context.sentinel.topology(args[2]?.toString('latin1', 0, NAME_BYTES_MAX) ?? 'eraft'), resp3),
+      reply(await context.sentinel.topology(args[2]?.toString('latin1', 0, NAME_BYTES_MAX)), resp3),
   };
 }
 

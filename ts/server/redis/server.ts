@@ -7,6 +7,7 @@
 import { once } from 'node:events';
 import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
 import type { Clock, Random } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { LocalTransport } from '../../client/local-transport.js';
@@ -43,6 +44,8 @@ export interface RedisAddresses {
    * `listen`, with a wildcard host replaced by the host that the node advertises to its other clients.
    */
   readonly advertise?: string | undefined;
+  /** The name that SENTINEL MASTERS reports. Default: `mymaster`. */
+  readonly masterName?: string | undefined;
 }
 
 /** The sources of time and randomness, and the listening socket. The simulator replaces them. */
@@ -95,6 +98,8 @@ export class RedisServer {
   #unsubscribeLeaderChange: (() => void) | undefined;
 
   constructor(options: RedisServerOptions) {
+    if (options.masterName !== undefined && !/^[!-~]{1,128}$/.test(options.masterName))
+      throw new EraftError('ERAFT_CONFIG', 'redisMasterName must have 1 to 128 ASCII characters, without spaces');
     this.#options = options;
     this.#clock = options.environment.clock;
     this.#server = options.environment.createTcpServer({
@@ -132,14 +137,14 @@ export class RedisServer {
 
   /** Starts serving commands, once the node has recovered its data. */
   attach(service: RedisService): void {
-    const { logger, listen, advertise, environment } = this.#options;
+    const { logger, listen, advertise, environment, masterName = 'mymaster' } = this.#options;
     const { stats } = this;
     const store = new RedisStore({ ...environment, transport: new LocalTransport(service) });
     // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
     // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.
     const timeSlicer = new TimeSlicer(this.#clock);
     const broker = new Broker({ service, store, stats, timeSlicer, logger });
-    const sentinel = new Sentinel(service, broker);
+    const sentinel = new Sentinel({ service, broker, clock: this.#clock, logger, masterName });
     const [scripts, cursors] = [new LruCache(SCRIPT_CACHE_BYTES_MAX), new LruCache(CURSOR_CACHE_BYTES_MAX)];
     this.#context = {
       service,
@@ -166,11 +171,7 @@ export class RedisServer {
     service.setExtraStatusFields(
       (): RedisStatusFields => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }),
     );
-    this.#unsubscribeLeaderChange = service.onLeaderChange(() => {
-      sentinel
-        .onLeaderChange()
-        .catch((error) => logger.warn('cannot notify Redis clients of the new leader', { error }));
-    });
+    this.#unsubscribeLeaderChange = service.onLeaderChange(() => sentinel.onLeaderChange());
   }
 
   /** Stops listening, and waits at most `drainMs` for commands in flight. */

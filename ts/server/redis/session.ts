@@ -67,6 +67,11 @@ export class Session {
   /** Resolves when the most recent SUBSCRIBE has completed. It never rejects. */
   lastSubscribe: Promise<unknown> = Promise.resolve();
   resp3 = false;
+  /**
+   * True from a SELECT of another database until `SELECT 0`. Some clients ignore the error of that SELECT, and their
+   * commands must not reach the keys of database 0, which probably belong to another application.
+   */
+  wantsOtherDatabase = false;
   /** The authenticated user, with permissions and quota. Undefined until the client has authenticated. */
   caller: Caller | undefined;
 
@@ -95,6 +100,7 @@ export class Session {
     this.context.broker.unsubscribeAll(this);
     this.transaction.discard();
     this.resp3 = false;
+    this.wantsOtherDatabase = false;
     this.clientInfo.name = '';
     this.caller?.close();
     this.caller = undefined;
