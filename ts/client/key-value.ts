@@ -100,6 +100,25 @@ export interface ScanOptions extends ReadOptions {
   snapshot?: boolean;
 }
 
+/** Options for {@link KeyValue.snapshot}. The bounds are those of {@link ScanOptions}. */
+export type SnapshotOptions = Pick<ScanOptions, 'prefix' | 'gte' | 'gt' | 'lt' | 'lte'> & CallOptions;
+
+/** A point-in-time view of a range of keys, whose entries have the type `T`. See {@link KeyValue.snapshot}. */
+export interface Snapshot<T> {
+  /**
+   * Like {@link KeyValue.scan}, but reads the snapshot. Keys outside the snapshot's range are not returned. Any number
+   * of scans may read the same snapshot.
+   *
+   * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if the snapshot is closed, has not been read for
+   *   `readSnapshotIdleMs` (10 seconds before its first read), or is on a node that has become unreachable.
+   */
+  scan(
+    options?: Omit<ScanOptions, 'snapshot' | 'consistency' | 'minRevision'>,
+  ): AsyncIterable<T> & { pages(): AsyncIterable<readonly T[]> };
+  /** Releases the snapshot. Further calls have no effect. */
+  close(): void;
+}
+
 /** Options for `put` and `delete`. */
 export interface WriteOptions extends CallOptions {
   /**
@@ -321,6 +340,23 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * for await (const { key, value } of kv.scan({ prefix: 'user/' })) console.log(key, value);
    */
   scan(options?: ScanOptions): AsyncIterable<T> & { pages(): AsyncIterable<readonly T[]> };
+  /**
+   * Takes a snapshot of a range of keys, as of an instant during this call. Use it to scan the same state several times;
+   * for a single scan, `scan({ snapshot: true })` is simpler. If the range spans several shards, their writes pause
+   * briefly. Close the snapshot when you are done, because it keeps overwritten data on disk.
+   *
+   * @param options - The range. Default: all keys.
+   * @throws {@link EraftError} `ERAFT_OVERLOADED` if too many snapshots stay open. By default a client may hold 32.
+   * @example
+   * const snapshot = await kv.snapshot({ prefix: 'order/' });
+   * try {
+   *   for await (const { key } of snapshot.scan({ limit: 1 })) console.log('first', key);
+   *   for await (const { key } of snapshot.scan({ limit: 1, reverse: true })) console.log('last', key);
+   * } finally {
+   *   snapshot.close();
+   * }
+   */
+  snapshot(options?: SnapshotOptions): Promise<Snapshot<T>>;
   /**
    * Watches a key or a range for changes, starting at this call or after `options.cursor`. Every change is delivered
    * once, and the changes of one key are delivered in order.
