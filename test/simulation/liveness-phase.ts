@@ -213,7 +213,7 @@ export class LivenessPhase {
 
   /**
    * Whether log repair must finish in this run. (In log repair, a node with a damaged log receives its entries again.)
-   * Repair may need all other members to be up, and two damaged nodes may wait for each other forever.
+   * Repair may need all other members to be up, and the intact ones to be a quorum.
    */
   get #mustRepairFinish(): boolean {
     const { cluster, faultBudget, supervisor } = this.#deps;
@@ -224,7 +224,7 @@ export class LivenessPhase {
     return (
       supervisor.keptDown.length === 0 &&
       allMembersExist &&
-      lost.length === 1 &&
+      conf?.voteResult((id) => !lost.some((node) => node.id === id)) === 'won' &&
       lost.every(({ repairing }) => repairing)
     );
   }

@@ -101,6 +101,7 @@ export class MultiRaft<Waiter> {
         // committed level.
         level: () => (this.metaReplica.raft.role === 'leader' ? this.metaReplica.level : this.membership.conf.level),
         knownMembers: () => this.metaReplica.knownMembers,
+        latestConf: () => this.metaReplica.raft.conf,
         isLeader: () => this.metaReplica.raft.role === 'leader',
       },
       recovery,
