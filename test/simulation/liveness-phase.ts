@@ -23,6 +23,7 @@ import type { GroupChecker } from './group-checker.js';
 import type { InvariantChecker } from './invariant-checker.js';
 import type { MembershipChanger } from './members/membership-changer.js';
 import type { NodeReplacer } from './members/node-replacer.js';
+import { hasPendingVoteMove } from './members/pending-vote-moves.js';
 import type { PlacementChanger } from './members/placement-changer.js';
 import type { SimulatedNode } from './node.js';
 import type { RunOptions } from './options.js';
@@ -129,6 +130,10 @@ export class LivenessPhase {
     );
     if (this.#mustRepairFinish)
       await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
+    await stepper.runUntil(
+      'the votes to move to healthy learners',
+      () => !hasPendingVoteMove(cluster, this.#deps.options),
+    );
     await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
     // The meta group was checked separately above.
     const isLiveShard = ({ group }: GroupChecker): boolean =>
@@ -220,7 +225,7 @@ export class LivenessPhase {
     const members = this.#members;
     const lost = members.filter((node) => faultBudget().isLost(node));
     const conf = cluster.leader() === 0 ? null : cluster.node(cluster.leader()).conf;
-    const allMembersExist = members.length === (conf?.allVoters.length ?? 0) + (conf?.learners.length ?? 0);
+    const allMembersExist = members.length === new Set([...(conf?.allVoters ?? []), ...(conf?.learners ?? [])]).size;
     return (
       supervisor.keptDown.length === 0 &&
       allMembersExist &&

@@ -1,5 +1,7 @@
+import type { Labels } from '../../ts/base/labels.js';
 import { MiB } from '../../ts/base/limits.js';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
+import { SPARE_MACHINES } from './members/membership-changer.js';
 import type { RunOptions } from './options.js';
 
 /** Converts the options of a simulator run to the options with which its nodes are opened. */
@@ -37,11 +39,20 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       applyLagBytesMax: options.applyLagBytesMax,
       applyIdleMs: options.applyIdleMs,
       replaceAfterMs: options.replaceAfterMs,
+      autopilotDelayMs: options.autopilotDelayMs,
       splitAfterMs: 3_000, // how long high load must last before a shard splits; the default is longer than a whole run
       proposalFramesMax: options.proposalFramesMax,
       readFramesMax: options.readFramesMax,
       waitingFramesMax: options.waitingFramesMax,
       forwardFramesMax: options.forwardFramesMax,
     },
+  };
+}
+
+/** Returns the labels of the node on a machine. Neighbours share a zone, so the initial voters are poorly spread. */
+export function nodeLabels({ zones, nonVotingMachine, nodes }: RunOptions, machineId: number): Labels {
+  return {
+    ...(zones > 0 && { zone: `z${Math.floor((machineId - 1) / 2) % zones}` }),
+    ...(nonVotingMachine && machineId === nodes + SPARE_MACHINES && { vote: 'never' }),
   };
 }

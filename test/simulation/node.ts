@@ -1,6 +1,8 @@
 // One node of a simulated cluster: a disk, and a process that can be started, stopped and crashed. The process runs the
 // real node (`KvNode`). It hosts several Raft groups, one of which is the meta group with the cluster's metadata.
+
 import type { EraftError } from '../../ts/base/errors.js';
+import type { Labels } from '../../ts/base/labels.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
 import { KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
@@ -36,6 +38,8 @@ export interface NodeEnvironment {
   /** The name prefix of the cluster's in-memory disks. It is unique within the test process. */
   readonly name: string;
   readonly options: Partial<KvNodeOptions>;
+  /** Returns the labels, such as the zone, of the node on a machine. */
+  readonly labelsOf: (machineId: number) => Labels;
   /** The maximum number of client sessions, which deduplicate retried writes. Undefined selects the default. */
   readonly sessionsMax?: number | undefined;
   /** Returns the speed of a node's clock relative to virtual time. */
@@ -116,6 +120,10 @@ export class SimulatedNode extends SimulatedDisk {
     return this.#id;
   }
 
+  get labels(): Labels {
+    return this.#environment.labelsOf(this.machineId);
+  }
+
   get isJoiningNode(): boolean {
     return this.#join !== undefined;
   }
@@ -182,6 +190,7 @@ export class SimulatedNode extends SimulatedDisk {
       dir: `/replica-${this.machineId}`, // appears in messages to peers, so it must be deterministic
       ...identity,
       clientAddress: clientAddressOf(this.machineId),
+      labels: this.labels,
       logger: this.#createLogger(),
       ...options,
       environment: {

@@ -26,6 +26,10 @@ export interface RunOptions {
    */
   readonly splitSize: number;
   readonly splitLoad: number;
+  /** The number of zones, to which the machines are assigned in pairs. Zero means that nodes have no zone label. */
+  readonly zones: number;
+  /** Whether the node on the last spare machine has the label `vote=never`. */
+  readonly nonVotingMachine: boolean;
   /** Whether clients also use watches, locks and keys with a TTL. */
   readonly coordinationWorkload: boolean;
   /** Whether the cluster is finally deleted and recreated at the same addresses, while the clients keep running. */
@@ -95,9 +99,11 @@ export interface RunOptions {
   readonly applyLagBytesMax: number;
   readonly applyIdleMs: number;
   /**
-   * How long a node must be unreachable before its shards are moved. Unless overridden, it exceeds the length of a run.
+   * How long a node must be unreachable before its shards and its vote are moved. In runs with shards it exceeds the
+   * length of a run, unless overridden.
    */
   readonly replaceAfterMs: number;
+  readonly autopilotDelayMs: number;
   readonly proposalFramesMax: number;
   readonly readFramesMax: number;
   readonly waitingFramesMax: number;
@@ -130,12 +136,23 @@ export function drawOptions(seed: number): RunOptions {
     splitLoad: 0,
     coordinationWorkload: new Prng(seed, 'services').chance(0.3),
     recreateCluster: prng.chance(0.15) && membershipEveryMs === 0,
+    ...drawAutopilot(new Prng(seed, 'autopilot'), placementEveryMs > 0),
     ...drawClients(prng),
     heartbeatIntervalMs,
     electionTimeoutMs: heartbeatIntervalMs * prng.pick([5, 8, 10]),
     ...drawNetwork(prng),
     ...drawStorage(prng),
     ...drawLimits(prng),
+  };
+}
+
+/** Draws the options that make the meta group's leader move votes and remove learners by itself. */
+function drawAutopilot(prng: Prng, hasShards: boolean) {
+  return {
+    zones: prng.pick([0, 2, 3, 3]),
+    nonVotingMachine: prng.chance(0.3) && !hasShards,
+    replaceAfterMs: hasShards ? 600_000 : prng.pick([200, 1_000, 3_000, 600_000]),
+    autopilotDelayMs: prng.pick([0, 300, 1_000]),
   };
 }
 
@@ -227,7 +244,6 @@ function drawLimits(prng: Prng) {
     uncommittedBytesMax: smallOrDefault([1, 2 * KiB, 16 * KiB], 64 * MiB),
     applyLagBytesMax: smallOrDefault([1, 2 * KiB], 4 * MiB),
     applyIdleMs: smallOrDefault([1, 500], 50),
-    replaceAfterMs: 600_000,
     proposalFramesMax: smallOrDefault([1, 4], 65_536),
     readFramesMax: smallOrDefault([1, 4], 65_536),
     waitingFramesMax: smallOrDefault([1, 4], 16_384),

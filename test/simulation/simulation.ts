@@ -42,7 +42,7 @@ import { MembershipChanger, type MembershipChangerDeps } from './members/members
 import { NodeReplacer } from './members/node-replacer.js';
 import { PlacementChanger } from './members/placement-changer.js';
 import type { SimulatedNode } from './node.js';
-import { nodeOptions } from './node-options.js';
+import { nodeLabels, nodeOptions } from './node-options.js';
 import type { RunOptions } from './options.js';
 import { OutcomeResolver } from './outcome-resolver.js';
 import { installPeerNetworkHooks } from './peer-network-hooks.js';
@@ -143,6 +143,7 @@ export class Simulation implements SimulationContext {
       ids,
       random: new Prng(options.seed, 'replicas').next,
       options: nodeOptions(options),
+      labelsOf: (machineId) => nodeLabels(options, machineId),
       sessionsMax: options.sessionsMax,
       clockRateOf: (id) => clockRates.get(id) ?? 1,
       // The latency of a disk operation: 0.2 to 1.2 times the configured value.

@@ -32,6 +32,7 @@ import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { JoinRequest } from '../transport/network.js';
+import { Autopilot } from './admin/autopilot.js';
 import { MembershipHandler } from './admin/membership-handler.js';
 import { PlacementHandler } from './admin/placement-handler.js';
 import type { AccessControl } from './auth/access-control.js';
@@ -126,6 +127,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   readonly #handshakes: HandshakeHandler;
   readonly #router: Router;
   readonly #placement: PlacementHandler;
+  readonly #autopilot: Autopilot;
   readonly #splitter: AutoSplitter;
   readonly #users: UserHandler;
   /** Tracks the groups' leaders, and sends clients *leader hints*, which name a leader and its address. */
@@ -191,6 +193,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
       () => this.#leaderTracker.noLeaderReason,
     );
     this.#placement = new PlacementHandler(this.#context, options.segmentBytes);
+    this.#autopilot = new Autopilot(this.#context, this.#placement);
     this.#users = new UserHandler(this.#context, options.users, sendToPeer);
     this.access = this.#users.access;
     this.#router = new Router({
@@ -435,6 +438,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#router.sweepReadSnapshots();
     this.#router.retryRemoteRequests();
     this.#placement.tick(now);
+    this.#autopilot.tick(now);
     this.#splitter.tick(now);
     this.#users.tick(now);
     // `releaseWaiting` routes the requests that were waiting for a leader, if the shard now has one.

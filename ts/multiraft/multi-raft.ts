@@ -114,6 +114,7 @@ export class MultiRaft<Waiter> {
       bufferPool: this.bufferPool,
       // The highest feature level that a peer supports, or zero if it is disconnected.
       levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.peerTable.infoOf(node).levelMax : 0),
+      labelsOf: (node) => this.labelsOf(node),
       schedule: (replica) => this.#scheduler.schedule(replica),
       // Like `schedule`, but does not request a turn.
       enqueue: (replica) => this.#scheduler.enqueue(replica),

@@ -1,4 +1,5 @@
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
+import type { Labels } from '../base/labels.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
@@ -74,6 +75,8 @@ export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
    * disconnected.
    */
   readonly levelMaxOf: (node: number) => number;
+  /** Returns the labels, such as the zone, with which a node was configured. */
+  readonly labelsOf: (node: number) => Labels;
   /** Adds the replica to the next turn, and requests that turn. */
   readonly schedule: (replica: Replica<Waiter>) => void;
   /** Adds the replica to the current or next turn, for callers that know that a turn will run anyway. */
@@ -187,6 +190,7 @@ export class Replica<Waiter> implements AppendSource {
       changes: this.changes,
       isConnected: (member: ReplicaId) => network.connected(nodeOf(member)),
       levelMaxOf: (member: ReplicaId) => context.levelMaxOf(nodeOf(member)),
+      labelsOf: (member: ReplicaId) => context.labelsOf(nodeOf(member)),
     };
     this.#confEntries = new ConfEntries(confOptions, recovery, (member) => this.raft.isCaughtUp(member));
     this.proposals = new Proposals(bufferPool);

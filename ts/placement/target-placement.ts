@@ -71,12 +71,12 @@ export class TargetPlacement {
     while (this.#nodes.length > this.replicaCount) this.replaceNode(this.#removalCandidates()[0], undefined);
     while (this.#nodes.length < this.replicaCount) this.replaceNode(undefined, usableNodes.bestAddition(this.#nodes));
     while (totalColocationPenalty(this.#nodes) > usableNodes.minColocationPenalty(this.replicaCount)) {
-      if (!this.#improveSpread(usableNodes)) return;
+      if (!this.improveSpread(usableNodes)) return;
     }
   }
 
   /** Replaces the node whose replacement lowers the colocation penalty most. Returns false if none lowers it. */
-  #improveSpread(usableNodes: CandidateNodes): boolean {
+  improveSpread(usableNodes: CandidateNodes): boolean {
     let bestGain = 0;
     let best: readonly [from: CandidateNode, to: CandidateNode] | null = null;
     for (const from of this.#removalCandidates()) {

@@ -18,10 +18,18 @@ import { malformed, TableReader } from './table-reader.js';
 
 /**
  * Role bits. In a joint configuration, `voter` marks the new voters and `outgoing` the old ones, so a member can have
- * both.
+ * both. A voter that is being demoted has `outgoing` and `learner`.
  */
 export const ROLE = { voter: 1, outgoing: 2, learner: 4 } as const;
-const VALID_ROLES: readonly number[] = [ROLE.voter, ROLE.outgoing, ROLE.voter | ROLE.outgoing, ROLE.learner];
+const VALID_ROLES: readonly number[] = [
+  ROLE.voter,
+  ROLE.outgoing,
+  ROLE.voter | ROLE.outgoing,
+  ROLE.learner,
+  ROLE.learner | ROLE.outgoing,
+];
+/** The encoded role of a learner with `isJoining`. */
+const JOINING_LEARNER = ROLE.learner | 8;
 
 /** One member of a group. */
 export interface Member {
@@ -30,6 +38,8 @@ export interface Member {
   readonly role: number;
   /** The node's peer address, as host:port. If it is empty, each peer uses the address from its own options. */
   readonly address: string;
+  /** Present from a node's join until a leader has seen it caught up (meta group only). */
+  readonly isJoining?: true;
 }
 
 /** A group's members and replicated settings. */
@@ -101,13 +111,13 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   const builder = new Builder(256);
   const offsets = [...members]
     .sort(([idA], [idB]) => idA - idB)
-    .map(([id, { directoryId, role, address }]) => {
+    .map(([id, { directoryId, role, address, isJoining = false }]) => {
       const addressOffset = builder.createString(address);
       return MemberTable.createMember(
         builder,
         BigInt(id),
         BigInt(`0x${directoryId ?? NO_DIRECTORY_ID}`),
-        role,
+        isJoining && role === ROLE.learner ? JOINING_LEARNER : role, // a promotion ends the join
         addressOffset,
       );
     });
@@ -158,9 +168,11 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
     const member = new TableReader(bytes, start + 4 * i);
     const [id, role, address] = [member.u64(0), member.u8(2, ROLE.voter), member.string(3, ADDRESS_BYTES_MAX)];
     if (!(id > previousId)) throw malformed('member ids are not in ascending order');
-    if (!VALID_ROLES.includes(role)) throw malformed(`member ${id} has invalid role ${role}`);
+    if (!VALID_ROLES.includes(role) && role !== JOINING_LEARNER)
+      throw malformed(`member ${id} has invalid role ${role}`);
     const directoryId = member.hex(1);
-    members.set(id, { directoryId: directoryId === NO_DIRECTORY_ID ? null : directoryId, role, address });
+    const roleFields = role === JOINING_LEARNER ? ({ role: ROLE.learner, isJoining: true } as const) : { role };
+    members.set(id, { directoryId: directoryId === NO_DIRECTORY_ID ? null : directoryId, address, ...roleFields });
     previousId = id;
   }
   const [nextId, voters] = [table.u64(1), table.u8(2)];

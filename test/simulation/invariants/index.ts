@@ -28,6 +28,7 @@ import { ResponseMatchesRequest } from './response-matches-request.js';
 import { RollbackDetected } from './rollback-detected.js';
 import { SplitDeterministic } from './split-deterministic.js';
 import { StateMachineSafety } from './state-machine-safety.js';
+import { VoteMovesAreJustified } from './vote-moves-are-justified.js';
 import { WipedNodeIsSilent } from './wiped-node-is-silent.js';
 
 /**
@@ -55,6 +56,7 @@ export const GROUP_INVARIANTS: readonly ((context: GroupContext) => Invariant)[]
   (context) => new IndexOrder(context),
   (context) => new AckIsDurable(context),
   (context) => new ReadIndexCurrent(context),
+  (context) => new VoteMovesAreJustified(context),
 ];
 
 /** The invariants that span all groups or concern clients. */

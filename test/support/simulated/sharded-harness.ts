@@ -16,7 +16,7 @@ import { clientAddressOf } from '../../simulation/node.js';
 import type { Store } from '../../simulation/workload.js';
 import { joinNodeWith } from './membership.js';
 import { runUntilAsync } from './shards.js';
-import { Simulation } from './simulation.js';
+import { Simulation, type SimulationOptions } from './simulation.js';
 
 export interface ShardedHarnessOptions {
   readonly seed: number;
@@ -24,6 +24,7 @@ export interface ShardedHarnessOptions {
   /** The split keys, one per character. Default: the odd digits. */
   readonly splits?: string;
   readonly options?: Partial<KvNodeOptions>;
+  readonly labelsOf?: SimulationOptions['labelsOf'];
   readonly serverLimits?: Partial<ServerLimits>;
 }
 
@@ -42,9 +43,9 @@ export class ShardedHarness implements AsyncDisposable {
   /** The default client, which `open` creates. */
   #client: Client | null = null;
 
-  private constructor({ seed, nodes, options = {}, serverLimits }: ShardedHarnessOptions) {
+  private constructor({ seed, nodes, options = {}, labelsOf, serverLimits }: ShardedHarnessOptions) {
     const ids = Array.from({ length: nodes }, (_, i) => i + 1);
-    this.sim = new Simulation({ seed, ids, options });
+    this.sim = new Simulation({ seed, ids, options, labelsOf });
     const { time, random } = this.sim;
     this.#network = new ClientNetwork({
       ...{ time, random, limits: { ...DEFAULT_SERVER_LIMITS, ...serverLimits } },

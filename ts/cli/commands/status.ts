@@ -108,8 +108,8 @@ function partitionWarnings({ nodes, answeredBy }: ClusterStatus): string[] {
 }
 
 /**
- * Warns about unreachable voters that a learner could replace. Their shards move to other nodes automatically, but
- * their votes in the meta group do not.
+ * Warns about unreachable voters that a learner could replace. Their shards and votes move to other nodes only
+ * after `replaceAfterMs`.
  */
 function unreachableVoterWarnings({ nodes, learners = [], shards = [] }: ClusterStatus): string[] {
   // The advice is to remove the node, which needs a learner to replace it, and a leader in every shard.

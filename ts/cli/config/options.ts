@@ -176,7 +176,7 @@ export const OPTIONS: readonly ServeOption[] = [
     'label',
     labels,
     undefined,
-    'The location of this node: `machine=m1`, `zone=a`. The replicas of a shard are placed on different machines and in different zones where possible. Repeat the flag for each label.',
+    'The location of this node: `machine=m1`, `zone=a`. The replicas of a shard, and the voting nodes, are spread over machines and zones where possible. With `vote=never`, a joined node stays a learner and gets no shards. Repeat the flag for each label.',
   ),
   defineOption(
     'node',
@@ -383,7 +383,12 @@ export const OPTIONS: readonly ServeOption[] = [
   replicationOption(
     'replaceAfterMs',
     milliseconds,
-    'The shards of a node that has been unreachable for this long are moved to other nodes. Use the same value on all nodes.',
+    'The shards and the vote of a node that has been unreachable for this long are moved to other nodes. Use the same value on all nodes.',
+  ),
+  replicationOption(
+    'autopilotDelayMs',
+    integer(-1, '<ms>'),
+    'A learner must be healthy and caught up for this long before it takes over the vote of another node. -1 disables that, and the removal of learners that never caught up. Use the same value on all nodes.',
   ),
   replicationOption('splitAfterMs', milliseconds, 'A shard splits when its load has exceeded the limit for this long.'),
 

@@ -191,7 +191,7 @@ export class MembershipHandler {
     return {
       id,
       directoryId: multiRaft.membership.directoryIdOf(id) ?? null,
-      role: (role & ROLE.voter) !== 0 ? 'voter' : role === ROLE.learner ? 'learner' : 'leaving',
+      role: (role & ROLE.voter) !== 0 ? 'voter' : (role & ROLE.learner) !== 0 ? 'learner' : 'leaving',
       address: multiRaft.clientAddressOf(id),
       peerAddress: multiRaft.membership.addressOf(id),
       connected: isLocalNode || network.connected(id),

@@ -1,4 +1,5 @@
 import type { EraftError } from '../../base/errors.js';
+import { mayVote } from '../../base/labels.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
@@ -93,11 +94,17 @@ export class PlacementHandler {
       : `${TIMEOUT_PREFIX}: ${obstacle}, or choose another node`;
   }
 
+  /** Returns whether the node may be given replicas, leaderships or a vote now. */
+  isEligible(id: number): boolean {
+    return this.#ineligibilityReason(id) === '';
+  }
+
   /** Returns why the node cannot receive replicas or leaders now, with advice. Empty if the node is eligible. */
   #ineligibilityReason(id: number): string {
     const { multiRaft } = this.#context;
     if (!this.#isReachable(id)) return `node ${id} is unreachable. Start it`;
     if (this.#isDraining(id)) return `node ${id} is being removed. Cancel the removal`;
+    if (!mayVote(multiRaft.labelsOf(id))) return `node ${id} has the label vote=never. Remove the label`;
     if (multiRaft.peers.get(id)?.isRepairing === true)
       return `node ${id} is repairing its log. Wait for the repair to finish`;
     const localHealth = multiRaft.progress.diskFull ? 'full' : 'healthy';
@@ -112,6 +119,10 @@ export class PlacementHandler {
 
   #isDraining(id: number): boolean {
     return this.#drainingNodes.some(({ node, isWanted }) => node === id && isWanted());
+  }
+
+  get isDrainingAnyNode(): boolean {
+    return this.#drainingNodes.length > 0;
   }
 
   /** Returns whether any shard has a replica on `node`. */
@@ -146,13 +157,13 @@ export class PlacementHandler {
   #describeNodes(): PlanNode[] {
     const { multiRaft, limits } = this.#context;
     const { ids } = multiRaft.membership;
-    const eligible = new Set(ids.filter((id) => this.#ineligibilityReason(id) === ''));
-    // The replicas of a node that stays unreachable are replaced, but only if enough eligible nodes remain: a replica
-    // that may come back is better than none.
+    const eligible = new Set(ids.filter((id) => this.isEligible(id)));
+    // The replicas of a node that stays unreachable or must not vote are replaced, but only if enough eligible nodes
+    // remain: a replica that may come back is better than none.
     const canReplace = eligible.size >= this.#controller.replicationFactor;
     return ids.map((id) => {
-      const shouldBeReplaced =
-        canReplace && !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
+      const isLost = !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
+      const shouldBeReplaced = canReplace && (isLost || !mayVote(multiRaft.labelsOf(id)));
       const { machine = '', zone = '' } = multiRaft.labelsOf(id);
       const remainsInCluster = !shouldBeReplaced && !this.#isDraining(id);
       return {

@@ -8,6 +8,8 @@
 // with each addition, so that a node which returns to the shard gets a new id.
 import { EraftError } from '../../base/errors.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
+import { type Labels, mayVote } from '../../base/labels.js';
+import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
 import type { MembershipChange } from '../../proto/members.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
@@ -23,7 +25,7 @@ export type PlacementChange =
 /** A join request. `hostsShards` returns whether a node has any shard replica. */
 type JoinChange = Extract<MembershipChange, { type: 'join' }> & { readonly hostsShards: (node: number) => boolean };
 
-type RequestedChange = Exclude<MembershipChange, { type: 'join' }> | JoinChange | PlacementChange;
+type RequestedChange = Exclude<MembershipChange, { type: 'join' }> | JoinChange | PlacementChange | MemberStep;
 
 /** The leader's view of the members. */
 export interface MemberView {
@@ -31,6 +33,8 @@ export interface MemberView {
   isConnected(id: ReplicaId): boolean;
   /** Returns whether the member has all or nearly all of the leader's log. */
   isCaughtUp(id: ReplicaId): boolean;
+  /** Returns the labels of the member's node. Empty if that node has not connected to this process yet. */
+  labelsOf(id: ReplicaId): Labels;
 }
 
 /**
@@ -48,6 +52,8 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
       return applyRemove(conf, change.id, view);
     case 'replace':
       return applyReplace(conf, change.id, change.by, view);
+    case 'moveVote':
+      return applyVoteMove(conf, change.from, change.to, view);
     case 'voters':
       return conf.voters === change.count ? conf : { ...conf, voters: change.count };
     case 'limits':
@@ -144,6 +150,8 @@ export class MembershipChanges {
     if (conf === this.#confWithoutLearners) return null;
     const afterPromotion = promoteLearners(conf, view);
     if (afterPromotion !== conf) return afterPromotion;
+    const afterJoins = completeJoins(conf, view);
+    if (afterJoins !== conf) return afterJoins;
     if (membersWithRole(conf, ROLE.learner).length === 0) this.#confWithoutLearners = conf;
     return null;
   }
@@ -197,12 +205,32 @@ function tryChange(
 
 /** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */
 export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
-  const voterCount = membersWithRole(conf, ROLE.voter).length;
-  const caughtUpLearners = membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id));
-  const maxVoters = Math.min(conf.voters, voterCount + caughtUpLearners.length);
+  const voters = membersWithRole(conf, ROLE.voter);
+  const learners = promotableLearners(conf, view);
+  const maxVoters = Math.min(conf.voters, voters.length + learners.length);
   const targetVoters = maxVoters % 2 === 1 ? maxVoters : maxVoters - 1;
-  if (targetVoters <= voterCount) return conf;
-  return withRoles(conf, new Map(caughtUpLearners.slice(0, targetVoters - voterCount).map((id) => [id, ROLE.voter])));
+  if (targetVoters <= voters.length) return conf;
+  const promoted = chooseNewVoters(voters, learners, targetVoters - voters.length, view.labelsOf);
+  return withRoles(conf, new Map(promoted.map((id) => [id, ROLE.voter])));
+}
+
+function promotableLearners(conf: GroupConf, view: MemberView): ReplicaId[] {
+  return membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id) && mayVote(view.labelsOf(id)));
+}
+
+/** Records that joining nodes have caught up, so that no later leader takes them for abandoned joins. */
+function completeJoins(conf: GroupConf, view: MemberView): GroupConf {
+  const caughtUp = [...conf.members].filter(([id, { isJoining }]) => isJoining && view.isCaughtUp(id));
+  if (caughtUp.length === 0) return conf;
+  const joined = caughtUp.map(([id, { isJoining: _, ...member }]) => [id, member] as const);
+  return { ...conf, members: new Map([...conf.members, ...joined]) };
+}
+
+/** Exchanges the roles of a voter and a learner. Does nothing if another change has altered either of them. */
+function applyVoteMove(conf: GroupConf, from: ReplicaId, to: ReplicaId, view: MemberView): GroupConf | null {
+  if (conf.members.get(from)?.role !== ROLE.voter || conf.members.get(to)?.role !== ROLE.learner) return conf;
+  if (!view.isCaughtUp(to)) return null;
+  return withRoles(conf, new Map<ReplicaId, number>().set(from, ROLE.learner).set(to, ROLE.voter));
 }
 
 /**
@@ -219,7 +247,11 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
       (node) => [makeReplicaId(node, ordinal), { directoryId: null, role: ROLE.learner, address: '' }] as const,
     );
     // With node id zero, `nextId` is the lowest id that has the next ordinal.
-    return { ...conf, members: new Map([...conf.members, ...learners]), nextId: makeReplicaId(0, ordinal + 1) };
+    return {
+      ...conf,
+      members: new Map<ReplicaId, Member>([...conf.members, ...learners]),
+      nextId: makeReplicaId(0, ordinal + 1),
+    };
   }
   const replicas = [...replicaByNode.values()];
   if (replicas.length === conf.members.size && replicas.every((id) => conf.members.get(id)?.role === ROLE.voter))
@@ -275,7 +307,7 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
     );
   const id = Math.max(conf.nextId, ...members.map(([memberId]) => memberId + 1));
   if (joiningNode.id !== undefined && joiningNode.id !== id) throw wrongJoinIdError(conf, joiningNode.id, id);
-  const member: Member = { directoryId, role: ROLE.learner, address };
+  const member: Member = { directoryId, role: ROLE.learner, address, isJoining: true };
   return { ...conf, members: new Map([...kept, [id, member]]), nextId: id + 1 };
 }
 
@@ -311,7 +343,7 @@ function applyRemove(conf: GroupConf, id: ReplicaId, view: MemberView): GroupCon
     throw new EraftError('ERAFT_BAD_REQUEST', `cannot remove node ${id}: it is the only member`);
   }
   // The node is the only voter, and the others are learners. The first one that has caught up replaces it.
-  const replacement = [...members].find(([other]) => view.isCaughtUp(other));
+  const replacement = [...members].find(([other]) => promotableLearners(conf, view).includes(other));
   return replacement === undefined
     ? null
     : withChangedMembers(conf, members.set(replacement[0], { ...replacement[1], role: ROLE.voter }));
@@ -333,6 +365,10 @@ function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, 
     : '';
   if (problem !== '') throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${problem}`);
   if (oldMember?.role !== ROLE.voter || replacement.role === ROLE.voter) return applyRemove(conf, id, view);
+  if (!mayVote(view.labelsOf(replacementId))) {
+    const reason = `node ${replacementId} has the label vote=never. Choose another node, or restart it without the label`;
+    throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because ${reason}`);
+  }
   if (!view.isCaughtUp(replacementId)) return null;
   const members = new Map(conf.members).set(replacementId, { ...replacement, role: ROLE.voter });
   members.delete(id);

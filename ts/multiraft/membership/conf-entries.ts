@@ -15,6 +15,7 @@ export interface ConfEntriesOptions {
   /** The queue of requested membership changes. */
   readonly changes: MembershipChanges;
   readonly isConnected: (id: ReplicaId) => boolean;
+  readonly labelsOf: MemberView['labelsOf'];
   /**
    * Returns the maximum feature level that a member supports, or zero if the member is disconnected. A feature level is
    * a version of replicated behaviour.
@@ -57,8 +58,8 @@ export class ConfEntries {
     isCaughtUp: MemberView['isCaughtUp'],
   ) {
     this.#options = options;
-    const { membership, isConnected } = options;
-    this.#memberView = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp };
+    const { membership, isConnected, labelsOf } = options;
+    this.#memberView = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp, labelsOf };
     // `confRecords` are the configuration entries that were found in the log at startup.
     const recovered = confRecords.map(({ index, conf }) => ({ index, conf: decodeGroupConf(conf) }));
     // `membership.index` is the log index of the configuration that is already adopted.
