@@ -8,6 +8,7 @@ export { LIMITS } from './base/limits.js';
 export type { Logger } from './base/logger.js';
 export type { TracedCall, TracedRequest } from './base/tracing.js';
 export type {
+  ChangeOptions,
   Cluster,
   Configuration,
   LeadOptions,

@@ -124,7 +124,7 @@ test(
 
       // Node 4 now uses dir(2), and node 5 uses dir(3). Recovery is rejected for node 5, because it was removed. It is
       // also rejected for node 1, because its peer, node 4, still runs.
-      await newClient.cluster.remove(5);
+      await newClient.cluster.remove(5, { force: true });
       await lastJoiner.waitForLog(/ERAFT_IDENTITY_MISMATCH|"event":"removed"/);
       await Promise.all([lastJoiner.stop(), recoveredNode.stop()]);
       for (const [id, label] of [

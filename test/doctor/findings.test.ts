@@ -61,6 +61,7 @@ const diagnoseShard = (overrides: Partial<ShardStatus>, ...nodeOverrides: Partia
     shards: [{ id: 2, start: '', end: null, nodes: [1, 2, 3], learners: [], leader: 1, bytes: 0, ...overrides }],
   });
 const UNREACHABLE = { reachable: false, role: 'unreachable' } as const;
+const zone = (name: string) => ({ labels: { zone: name } });
 const DISK_FULL = { diskFull: true };
 const MANY_ELECTIONS = vitals({ elections: 9 });
 const VALID_TLS = tls(300);
@@ -94,6 +95,25 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['critical no-leader node-unreachable', diagnoseShard({}, UNREACHABLE)],
   ['critical shards-down node-unreachable', diagnoseShard({ nodes: [1, 2] }, UNREACHABLE)],
   ['ok shards-moving', diagnoseShard({ nodes: [1], learners: [2] })],
+  ['warning shards-degraded node-unreachable', diagnoseShard({}, {}, UNREACHABLE)],
+  ['warning few-replicas', diagnoseShard({ nodes: [1, 2] })],
+  ['ok', diagnoseShard({}, zone('a'), zone('b'), zone('c'))],
+  ['ok poor-spread', diagnoseShard({}, zone('a'), zone('a'), zone('b'))],
+  ['ok poor-spread', diagnoseWith({ labels: { machine: 'm' } }, { labels: { machine: 'm' } })],
+  [
+    'warning poor-spread',
+    diagnose({
+      ...clusterStatus(),
+      nodes: [...'aabc'].map((name, i) => ({
+        id: i + 1,
+        address: '',
+        reachable: true,
+        role: 'follower',
+        ...zone(name),
+      })),
+      learners: [4],
+    }),
+  ],
   ['warning elections', diagnoseWith(MANY_ELECTIONS, MANY_ELECTIONS, MANY_ELECTIONS)],
   ['warning node-rejected', diagnoseWith(UNREACHABLE, peer({ refused: 'no' }))],
   ['warning node-behind', diagnoseWith(vitals({ lags: [{ shard: 1, node: 2, entries: 5_000, snapshot: false }] }))],

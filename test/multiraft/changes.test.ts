@@ -53,7 +53,7 @@ test('removing the only voter promotes a learner once it has caught up, and fail
       isConnected: () => true,
       isCaughtUp: (id: number) => caughtUp.includes(id),
     };
-    const result = applyChange({ ...conf, members, nextId: 6 }, { type: 'remove', id: 3 }, peerState);
+    const result = applyChange({ ...conf, members, nextId: 6 }, { type: 'remove', id: 3, force: true }, peerState);
     return result && [...result.members].map(([id, member]) => [id, member.role]);
   };
   assert.equal(removeOnlyVoter(), null);
@@ -63,7 +63,9 @@ test('removing the only voter promotes a learner once it has caught up, and fail
   ]);
   const singleMember = { ...conf, members: new Map([...members].slice(0, 1)) };
   const peerState = { labelsOf: () => ({}), isConnected: () => true, isCaughtUp: () => true };
-  assert.throws(() => applyChange(singleMember, { type: 'remove', id: 3 }, peerState), { code: 'ERAFT_BAD_REQUEST' });
+  assert.throws(() => applyChange(singleMember, { type: 'remove', id: 3, force: true }, peerState), {
+    code: 'ERAFT_BAD_REQUEST',
+  });
 });
 
 test('a shard does not move to a set of nodes without a reachable quorum, even if they are caught up', () => {
@@ -93,7 +95,7 @@ test('a removal fails with an error that names the nodes if another initial node
     };
   };
   const remove = (conf: GroupConf, id: number): GroupConf | null =>
-    applyChange(conf, { type: 'remove', id }, peerState);
+    applyChange(conf, { type: 'remove', id, force: true }, peerState);
   // Matches an error with this code whose message names nodes 4 and 5, and equals the labelled text in changes.golden.
   const bothUnstartedError = goldenError('two replicas have never run', 'ERAFT_UNAVAILABLE', { mentions: [4, 5] });
   assert.throws(() => remove(confWithStartedNodes(1, 2, 3), 4), bothUnstartedError);
@@ -109,7 +111,8 @@ test('a removal fails with an error that names the nodes if another initial node
 test('a change that Raft cannot begin yet stays queued, and does not delay the next change', () => {
   const peerState = { labelsOf: () => ({}), isConnected: () => true, isCaughtUp: () => true };
   const changes = new MembershipChanges();
-  for (const id of [3, 4]) changes.request({ type: 'remove', id }, /* isWanted */ () => true, assert.ifError);
+  for (const id of [3, 4])
+    changes.request({ type: 'remove', id, force: true }, /* isWanted */ () => true, assert.ifError);
   // Returns the members of the next configuration to propose. `canBegin` stands in for Raft's check of a target
   // configuration.
   const membersAfterNext = (canBegin: (target: GroupConf) => boolean): number[] => [

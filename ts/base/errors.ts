@@ -85,6 +85,8 @@ export const ERRORS = {
   ERAFT_VERSION: { wire: 28, retryable: false, outcome: 'not-applied' },
   /** The remote node belongs to another cluster. */
   ERAFT_WRONG_CLUSTER: { wire: 29, retryable: false, outcome: 'not-applied' },
+  /** An administrative change would reduce fault tolerance, and `force` was not set. */
+  ERAFT_NEEDS_FORCE: { wire: 73, retryable: false, outcome: 'not-applied' },
 
   // ---- Authentication and authorization
 

@@ -33,6 +33,8 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_VERSION: 'install the version named in the error message, or upgrade the older of client and server',
   ERAFT_WRONG_CLUSTER:
     'correct the endpoints or the peer list. If the cluster was replaced, create a new client. After a restore, make sure that every node was restored from the same backup',
+  ERAFT_NEEDS_FORCE:
+    'add nodes or choose other ones. To accept the risk, repeat the request with --force (in the API: force)',
   ERAFT_UNAUTHENTICATED:
     'provide a valid token (token, --token-file or ERAFT_TOKEN). An administrator can create one with eraft user token',
   ERAFT_FORBIDDEN: 'ask a cluster administrator for the permission named in the error message',

@@ -12,6 +12,8 @@ export interface PlanNode {
   readonly remainsInCluster: boolean;
   /** Whether the node may receive more replicas. False if it is unreachable, or its disk was recently full or slow. */
   readonly isHealthy: boolean;
+  /** True if the node is down or cut off. Such a node is also not healthy. */
+  readonly isUnreachable?: boolean;
   /** True if the node cannot reach some other node. It still gets replicas, but is not chosen as a leader. */
   readonly isPartiallyPartitioned?: boolean;
 }

@@ -2,6 +2,7 @@
 // by the same rules as the replicas of a shard (plan.ts), and is a pure function too. ts/kv/admin/autopilot.ts carries
 // its steps out.
 import type { Labels } from '../base/labels.js';
+import type { MembershipChange } from '../proto/members.js';
 import { type CandidateNode, CandidateNodes, colocationPenalty } from './candidate-nodes.js';
 import type { PlanNode } from './plan-input.js';
 import { TargetPlacement } from './target-placement.js';
@@ -19,7 +20,7 @@ export interface PlanMember extends PlanNode {
 export type MemberStep =
   /** Demotes the voter `from` to a learner, and promotes the learner `to`. */
   | { readonly type: 'moveVote'; readonly from: number; readonly to: number }
-  | { readonly type: 'remove'; readonly id: number };
+  | Extract<MembershipChange, { type: 'remove' }>;
 
 /**
  * Returns the most urgent change of the members, or undefined if none is needed. No step changes the number of voters,

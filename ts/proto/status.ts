@@ -100,6 +100,8 @@ export interface NodeStatus {
   readonly version?: string;
   /** The highest feature level (version of replicated behaviour) that the node supports. */
   readonly featureLevelMax?: number;
+  /** The node's labels, such as its zone. Absent if it has none. */
+  readonly labels?: Readonly<Record<string, string>>;
   /** The address of the node's Redis listener. Absent if it has none. */
   readonly redisAddress?: string;
   /** The state of the node's certificates. Absent if TLS is disabled. */

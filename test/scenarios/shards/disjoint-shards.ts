@@ -66,7 +66,7 @@ export async function shardOf(harness: ShardedHarness, key: string): Promise<{ i
 }
 
 export async function moveShard(harness: ShardedHarness, key: string, nodes: number[]): Promise<void> {
-  await harness.runUntilDone(harness.cluster.move((await shardOf(harness, key)).id, nodes));
+  await harness.runUntilDone(harness.cluster.move((await shardOf(harness, key)).id, nodes, { force: true }));
   await harness.waitForStablePlacement();
 }
 

@@ -200,7 +200,7 @@ export class ShardedHarness implements AsyncDisposable {
   /** Removes the nodes one at a time. Each node is stopped after its replicas have moved to other nodes. */
   async removeNodes(...ids: readonly number[]): Promise<void> {
     for (const id of ids) {
-      await this.runUntilDone(this.cluster.remove(id), `node ${id} to be removed`);
+      await this.runUntilDone(this.cluster.remove(id, { force: true }), `node ${id} to be removed`);
       await this.sim.crash(id);
     }
   }

@@ -13,6 +13,8 @@ import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { PlacementHandler } from './placement-handler.js';
 
+type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
+
 /** How often to check whether all shards have moved off a node that is being removed. */
 const DRAIN_POLL_MS = 100;
 const TIMEOUT_PREFIX = 'the membership change timed out';
@@ -96,7 +98,7 @@ export class MembershipHandler {
       // Validate first, so that a node is not drained for a change that is invalid or would lack a quorum.
       multiRaft.changes.dryRun(request, isWanted, (outcome) => {
         if (EraftError.is(outcome)) finish(outcome);
-        else this.#context.clock.endOfTurn(() => this.#drainNode(request.id, isWanted, pending, proposeChange));
+        else this.#context.clock.endOfTurn(() => this.#drainNode(request, isWanted, pending, proposeChange));
       });
       multiRaft.metaReplica.schedule();
     } else proposeChange();
@@ -104,14 +106,27 @@ export class MembershipHandler {
   }
 
   /** Returns whether the change takes a current member out of the cluster. */
-  #removesNode(request: MembershipChange): request is MembershipChange & { type: 'remove' | 'replace' } {
+  #removesNode(request: MembershipChange): request is Removal {
     const { members } = this.#context.multiRaft.membership.conf;
     return (request.type === 'remove' || request.type === 'replace') && members.has(request.id);
   }
 
-  #drainNode(node: number, isWanted: () => boolean, pending: PendingRequest, onDrained: () => void): void {
-    this.#placement.startDraining(node, isWanted);
-    this.#waitUntilDrained(node, pending, onDrained);
+  /** Starts to move the node's shards away, once it is known that none of them loses fault tolerance. */
+  #drainNode(request: Removal, isWanted: () => boolean, pending: PendingRequest, onDrained: () => void): void {
+    if (!isWanted()) return;
+    try {
+      const replacement = request.type === 'replace' ? request.by : undefined;
+      if (request.force !== true && !this.#placement.checkRemoval(request.id, replacement)) {
+        this.#context.clock.after(DRAIN_POLL_MS, () => this.#drainNode(request, isWanted, pending, onDrained));
+        return;
+      }
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      this.#context.reject(pending, error);
+      return;
+    }
+    this.#placement.startDraining(request.id, isWanted);
+    this.#waitUntilDrained(request.id, pending, onDrained);
   }
 
   /** Calls `onDrained` once all shards have moved off `node`. */

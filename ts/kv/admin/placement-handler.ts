@@ -130,6 +130,17 @@ export class PlacementHandler {
     return this.#controller.isNodeInUse(node);
   }
 
+  /**
+   * Checks that no shard loses fault tolerance when `node` is removed. Returns false if that is not known yet.
+   *
+   * @param replacement - The node that takes its place. It may have joined so recently that it is not connected yet.
+   * @throws EraftError ERAFT_NEEDS_FORCE
+   */
+  checkRemoval(node: number, replacement?: number): boolean {
+    if (!this.hostsShards(node)) return true;
+    return (replacement === undefined || this.#isReachable(replacement)) && this.#controller.checkRemoval(node);
+  }
+
   /** Moves all shards off `node`, and places no new ones on it, for as long as `isWanted` returns true. */
   startDraining(node: number, isWanted: () => boolean): void {
     this.#drainingNodes = [...this.#drainingNodes, { node, isWanted }];
@@ -172,6 +183,7 @@ export class PlacementHandler {
         zone,
         remainsInCluster,
         isHealthy: eligible.has(id),
+        isUnreachable: !this.#isReachable(id),
         isPartiallyPartitioned: multiRaft.hasBrokenLink(id),
       };
     });

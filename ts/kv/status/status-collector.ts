@@ -72,6 +72,7 @@ export class StatusCollector {
     const { logBytes, storeBytes, diskFull } = multiRaft.progress;
     const snapshot = this.#isStorageClosed ? null : multiRaft.snapshots.latest;
     const { statusNote } = multiRaft;
+    const labels = multiRaft.labelsOf(nodeId);
     // The note is a warning for the operator, or the progress of an incoming snapshot.
     const problem = statusNote === '' ? {} : { problem: statusNote };
     return {
@@ -100,6 +101,7 @@ export class StatusCollector {
       version,
       // A feature level is a version of the replicated behaviour, like etcd's cluster version.
       featureLevelMax: highestLevel(multiRaft.membership.build.levels).number,
+      ...(Object.keys(labels).length > 0 && { labels }),
       ...problem,
       ...mergeTlsStatus(this.#options.certificates),
       ...(this.#options.users.auth && { auth: true }),

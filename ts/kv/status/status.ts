@@ -54,6 +54,8 @@ export interface NodeStatus {
   readonly version: string;
   /** The highest feature level (the cluster version, in etcd's terms) that the node supports. */
   readonly featureLevelMax: number;
+  /** The node's labels, such as its zone. Absent if it has none. */
+  readonly labels?: Readonly<Record<string, string>>;
   /** Absent without TLS. */
   readonly tls?: TlsStatus;
   /** True if access control is enabled, and absent otherwise. */

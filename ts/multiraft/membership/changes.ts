@@ -7,11 +7,13 @@
 // id. In the meta group, member ids are node ids. In a shard, an id combines a node id with an *ordinal* that grows
 // with each addition, so that a node which returns to the shard gets a new id.
 import { EraftError } from '../../base/errors.js';
+import { describeToleranceLoss, faultToleranceOf } from '../../base/fault-tolerance.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
 import { type Labels, mayVote } from '../../base/labels.js';
 import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
 import type { MembershipChange } from '../../proto/members.js';
+import type { Forceable } from '../../proto/placement.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
 import { pickSplitLimits, type SplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -42,16 +44,17 @@ export interface MemberView {
  * null if the change has to wait.
  *
  * @throws EraftError `ERAFT_BAD_REQUEST` if the change is invalid, `ERAFT_VERSION` if the joining node's version is
- *   incompatible, or `ERAFT_UNAVAILABLE` if the change is not possible now.
+ *   incompatible, `ERAFT_NEEDS_FORCE` if it would reduce fault tolerance, or `ERAFT_UNAVAILABLE` if it is not possible
+ *   now.
  */
 export function applyChange(conf: GroupConf, change: RequestedChange, view: MemberView): GroupConf | null {
   switch (change.type) {
     case 'join':
       return applyJoin(conf, change, view);
     case 'remove':
-      return applyRemove(conf, change.id, view);
+      return checkTolerance(conf, applyRemove(conf, change.id, view), change, view);
     case 'replace':
-      return applyReplace(conf, change.id, change.by, view);
+      return checkTolerance(conf, applyReplace(conf, change.id, change.by, view), change, view);
     case 'moveVote':
       return applyVoteMove(conf, change.from, change.to, view);
     case 'voters':
@@ -63,6 +66,26 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
     case 'drop':
       return applyDrop(conf, change.replica);
   }
+}
+
+/** Returns `next`, unless its voters survive fewer failures than those of `conf` and the change is not forced. */
+function checkTolerance(
+  conf: GroupConf,
+  next: GroupConf | null,
+  { force }: Forceable,
+  view: MemberView,
+): GroupConf | null {
+  if (next === null || force === true) return next;
+  const toleranceOf = (of: GroupConf) =>
+    faultToleranceOf(
+      membersWithRole(of, ROLE.voter).map((id) => ({ ...view.labelsOf(id), isUp: view.isConnected(id) })),
+    );
+  const loss = describeToleranceLoss(toleranceOf(conf), toleranceOf(next));
+  if (loss === undefined) return next;
+  throw new EraftError(
+    'ERAFT_NEEDS_FORCE',
+    `with the voters ${membersWithRole(next, ROLE.voter).join(', ')}, the cluster ${loss}`,
+  );
 }
 
 /** Receives the resulting configuration, or the error that prevented the change. */
