@@ -106,24 +106,21 @@ test('when the leader is killed, each INCR applies once, and messages reach anot
   assert.match(String(await switched), new RegExp(`^\\+switch-master m .* (${target.ports.join('|')})$`));
 });
 
-test('node-redis leaves a leader that hangs, even if that was its first sentinel', async (t) => {
+test('node-redis leaves a leader that hangs, and needs time limits only if that is also its first sentinel', async (t) => {
   const { cluster, leader, redisAddresses, target } = await startCluster(t, /* useSentinel */ true);
   const leaderFirst = [...redisAddresses.splice(leader - 1, 1), ...redisAddresses];
-  const client = createSentinel({ name: 'm', sentinelRootNodes: leaderFirst }).on('error', () => undefined);
-  target.addCleanup(() => client.destroy());
-  const movedToFollower = (type: string) =>
-    new Promise<void>((resolve) => {
-      client.on('topology-change', (event) => {
-        if (event.type === type && 'node' in event && target.ports.includes(event.node.port)) resolve();
-      });
-    });
-  const [listensAtFollower, hasNewMaster] = [movedToFollower('SENTINEL_CHANGE'), movedToFollower('MASTER_CHANGE')];
-  await client.connect();
-  await listensAtFollower;
-  // The client runs this command only when it has finished moving.
-  await client.set('k', '1');
+  // These options are those of docs/redis.md.
+  const sentinelClientOptions = { pingInterval: 1_000, socket: { socketTimeout: 2_000 } };
+  const clients = [
+    createSentinel({ name: 'm', sentinelRootNodes: leaderFirst, sentinelClientOptions }),
+    createSentinel({ name: 'm', sentinelRootNodes: leaderFirst.toReversed() }),
+  ];
+  for (const client of clients) {
+    target.addCleanup(() => client.destroy());
+    await client.on('error', () => undefined).connect();
+    await client.set('k', '1');
+  }
   cluster.signal(leader, 'SIGSTOP');
   target.addCleanup(() => cluster.signal(leader, 'SIGCONT'));
-  await hasNewMaster;
-  assert.equal(await client.get('k'), '1');
+  assert.deepEqual(await Promise.all(clients.map((client) => client.get('k'))), ['1', '1']);
 });

@@ -93,10 +93,6 @@ export class Broker {
     return [...this.#subscribers[kind].keys()];
   }
 
-  subscribersOf(kind: SubscriptionKind, name: string): Session[] {
-    return [...(this.#subscribers[kind].get(name)?.keys() ?? [])];
-  }
-
   /** Returns the number of subscriptions on this node that match `channel`. */
   async countReceivers(channel: string): Promise<number> {
     let count = this.#subscribers.channel.get(channel)?.size ?? 0;

@@ -9,7 +9,6 @@ import { mayMatchKeyspaceEvents, SENTINEL_CHANNELS, type SubscriptionKind } from
 import { argAt, type Command, type Commands, requireReadAll } from './command.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { array, bulk, integer, nil, push, type Reply, throwRedisError, toByteString } from './replies.js';
-import { NEW_REPLICA_CHANNEL } from './sentinel.js';
 
 const KEYSPACE_PREFIX = '__keyspace@0__:';
 /** The longest channel that can receive a message: the keyspace channel of a key of maximum size. */
@@ -45,7 +44,6 @@ function subscribeCommand(commandName: string, kind: SubscriptionKind): Command 
       session.lastSubscribe = subscribed.catch(() => undefined);
       // The connection's number of subscriptions after each name was added.
       const counts = await subscribed;
-      if (names.includes(NEW_REPLICA_CHANNEL)) session.context.sentinel.moveListenersOffMaster();
       return names
         .map((name, i) => push(session.resp3, [bulk(commandName), bulk(name), integer(counts[i] ?? 0)]))
         .join('');

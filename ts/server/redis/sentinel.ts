@@ -1,8 +1,6 @@
 // Every node also acts as a Redis Sentinel, which lets clients find another node when theirs fails. The Raft leader is
 // reported as the master. Any node serves every command, so reporting a stale master costs an extra hop but loses no
 // data.
-import type { Clock } from '../../base/clock.js';
-import type { Logger } from '../../base/logger.js';
 import type { Broker } from './broker.js';
 import type { Command, Commands } from './command.js';
 import { discoverRedisNodes, type RedisNode } from './discovery.js';
@@ -16,9 +14,7 @@ const NAME_BYTES_MAX = 128;
  * After a failover, Redis Sentinel announces on this channel that the old master is now a replica. node-redis does not
  * receive `+switch-master`, and relies on this event.
  */
-export const NEW_REPLICA_CHANNEL = '+slave';
-/** The time for which a client may listen at the master. node-redis does not reconnect before it has started up. */
-const LISTENER_GRACE_MS = 1_000;
+const NEW_REPLICA_CHANNEL = '+slave';
 
 interface Topology {
   readonly name: string;
@@ -30,8 +26,6 @@ interface Topology {
 export interface SentinelDeps {
   readonly service: RedisService;
   readonly broker: Broker;
-  readonly clock: Clock;
-  readonly logger: Logger;
   /** The name that SENTINEL MASTERS reports. */
   readonly masterName: string;
 }
@@ -43,7 +37,6 @@ export class Sentinel {
    * because a client may listen on this node after it has asked another one.
    */
   readonly #reportedMasters = new Map<string, RedisNode | undefined>();
-  #isMovingListeners = false;
 
   constructor(deps: SentinelDeps) {
     this.#deps = deps;
@@ -61,44 +54,22 @@ export class Sentinel {
     const master = chooseMaster(nodes) ?? throwRedisError('TRYAGAIN this node has no known leader');
     const hasRoom = this.#reportedMasters.has(name) || this.#reportedMasters.size < MASTER_NAMES_MAX;
     if (hasRoom && this.#reportedMasters.get(name) === undefined) this.#reportedMasters.set(name, master);
-    return { name, master, others: nodes.filter(({ isSelf }) => !isSelf) };
+    // Clients try the sentinels in order, and the master is the one that they must be able to do without.
+    const others = nodes.filter(({ isSelf }) => !isSelf).sort((a, b) => Number(a === master) - Number(b === master));
+    return { name, master, others };
   }
 
   /** Tells this node's subscribers about the new master, if there is one. */
-  onLeaderChange(): void {
-    this.#logFailure(this.#announceMaster().then(() => this.moveListenersOffMaster()));
-  }
-
-  /**
-   * If this node is the master, disconnects the clients that listen here for failovers, so that they listen at another
-   * node. Unlike a Redis Sentinel, this one hangs when the master hangs. node-redis listens to only one sentinel, and
-   * would never learn of that failover. Clients that listen to all sentinels do not use this pattern, and stay.
-   */
-  moveListenersOffMaster(): void {
-    const { broker, clock, service } = this.#deps;
-    const listeners = new Set(broker.subscribersOf('pattern', NEW_REPLICA_CHANNEL));
-    if (this.#isMovingListeners || listeners.size === 0) return;
-    this.#isMovingListeners = true;
-    const move = async (): Promise<void> => {
-      const nodes = await discoverRedisNodes(service).finally(() => {
-        this.#isMovingListeners = false;
-      });
-      if (chooseMaster(nodes)?.isSelf === false) return;
-      if (nodes.some(({ isSelf, hasLeader }) => !isSelf && hasLeader))
-        for (const { connection } of listeners) connection.end();
-      // Repeat for clients that have subscribed in the meantime, or until another sentinel is available.
-      this.moveListenersOffMaster();
-    };
-    clock.after(LISTENER_GRACE_MS, () => this.#logFailure(move()));
-  }
-
-  async #announceMaster(): Promise<void> {
+  async onLeaderChange(): Promise<void> {
     const master = chooseMaster(await discoverRedisNodes(this.#deps.service));
+    if (master === undefined) return;
     for (const [name, previous] of this.#reportedMasters) {
-      if (master === undefined || master.nodeId === previous?.nodeId) continue;
       this.#reportedMasters.set(name, master);
       const { host, port } = previous ?? master;
-      await this.#publish('+switch-master', [name, host, port, master.host, master.port]);
+      // This event makes ioredis reconnect, so it is sent only for a change.
+      if (master.nodeId !== previous?.nodeId)
+        await this.#publish('+switch-master', [name, host, port, master.host, master.port]);
+      // This one only makes node-redis ask again, which also removes a node that hangs from its list of sentinels.
       const replica = ['slave', `${host}:${port}`, host, port];
       await this.#publish(NEW_REPLICA_CHANNEL, [...replica, '@', name, master.host, master.port]);
     }
@@ -107,10 +78,6 @@ export class Sentinel {
   /** Pattern subscribers receive the event only if their pattern names it, so `PSUBSCRIBE *` does not. */
   #publish(channel: string, words: readonly (string | number)[]): Promise<void> {
     return this.#deps.broker.deliver(channel, words.join(' '), (pattern) => pattern.includes(channel.slice(1)));
-  }
-
-  #logFailure(work: Promise<void>): void {
-    work.catch((error) => this.#deps.logger.warn('cannot direct Redis clients to the current leader', { error }));
   }
 }
 

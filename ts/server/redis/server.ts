@@ -144,7 +144,7 @@ export class RedisServer {
     // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.
     const timeSlicer = new TimeSlicer(this.#clock);
     const broker = new Broker({ service, store, stats, timeSlicer, logger });
-    const sentinel = new Sentinel({ service, broker, clock: this.#clock, logger, masterName });
+    const sentinel = new Sentinel({ service, broker, masterName });
     const [scripts, cursors] = [new LruCache(SCRIPT_CACHE_BYTES_MAX), new LruCache(CURSOR_CACHE_BYTES_MAX)];
     this.#context = {
       service,
@@ -171,7 +171,11 @@ export class RedisServer {
     service.setExtraStatusFields(
       (): RedisStatusFields => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }),
     );
-    this.#unsubscribeLeaderChange = service.onLeaderChange(() => sentinel.onLeaderChange());
+    this.#unsubscribeLeaderChange = service.onLeaderChange(() => {
+      sentinel
+        .onLeaderChange()
+        .catch((error) => logger.warn('cannot notify Redis clients of the new leader', { error }));
+    });
   }
 
   /** Stops listening, and waits at most `drainMs` for commands in flight. */
