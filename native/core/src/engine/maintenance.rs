@@ -21,7 +21,7 @@ use rustc_hash::FxHashSet;
 use super::cause::Cause;
 use super::core::Core;
 use super::error::{EngineError, ErrorCode};
-use super::reserve;
+use super::{os_error, reserve};
 use crate::store::StoreError;
 
 /// How often maintenance runs without a request. Polling is needed to notice the flushes that
@@ -47,6 +47,8 @@ pub(crate) struct Maintenance {
     written_bytes_at_space_check: AtomicU64,
     /// Serializes writes of the incarnations file, which the JavaScript thread also writes.
     pub incarnations_file_lock: Mutex<()>,
+    /// When to retry a failed write of the incarnations file. Zero if no retry is pending.
+    incarnations_retry_at_ms: AtomicU64,
     /// The store's size on disk at the last maintenance run.
     pub store_bytes: AtomicU64,
 }
@@ -169,7 +171,7 @@ pub(crate) fn run(core: &Core) {
             std::mem::take(&mut *requests)
         };
         if !core.stopped() {
-            if requests.write_incarnations {
+            if requests.write_incarnations || is_incarnations_retry_due(core) {
                 write_incarnations(core);
             }
             let is_emergency_flush = release_reserve_if_low(core);
@@ -184,18 +186,33 @@ pub(crate) fn run(core: &Core) {
 
 /// Writes any pending change of the incarnations file when the engine closes.
 pub(super) fn on_close(core: &Core) {
-    if std::mem::take(&mut core.maintenance.requests.lock().write_incarnations) {
+    let retry_at = &core.maintenance.incarnations_retry_at_ms;
+    let is_requested = std::mem::take(&mut core.maintenance.requests.lock().write_incarnations);
+    if is_requested || retry_at.load(Ordering::Relaxed) != 0 {
         write_incarnations(core);
     }
 }
 
 /// Writes the incarnations file. Besides the random ids of this directory's starts, it holds the
-/// ids that peers have reported for their starts. Errors are ignored, because peers report their
-/// ids again when they reconnect.
+/// ids that peers have reported for their starts. It also holds any suspicion of a rollback, which
+/// a restart must not forget: the peer that reported the rollback may be down by then. A failed
+/// write is therefore retried until it succeeds. Stopping the node instead would lose the
+/// suspicion.
 fn write_incarnations(core: &Core) {
     let _file_lock = core.maintenance.incarnations_file_lock.lock();
     let incarnations = core.incarnations.lock().clone();
-    let _ = incarnations.write(&*core.fs, &core.dir);
+    let retry_at = match incarnations.write(&*core.fs, &core.dir) {
+        Ok(()) => 0,
+        Err(_) => core.clock.ms() + POLL_INTERVAL.as_millis() as u64,
+    };
+    core.maintenance
+        .incarnations_retry_at_ms
+        .store(retry_at, Ordering::Relaxed);
+}
+
+fn is_incarnations_retry_due(core: &Core) -> bool {
+    let retry_at = &core.maintenance.incarnations_retry_at_ms;
+    (1..=core.clock.ms()).contains(&retry_at.load(Ordering::Relaxed))
 }
 
 /// Deletes the reserve file if the disk is running out of space. Returns true if it did, in which
@@ -239,10 +256,11 @@ fn refill_reserve(core: &Core) {
 pub(crate) fn step(core: &Core) -> bool {
     let requests = std::mem::take(&mut *core.maintenance.requests.lock());
     let flush = requests.flush || is_flush_retry_due(core);
-    if requests.write_incarnations {
+    let must_write_incarnations = requests.write_incarnations || is_incarnations_retry_due(core);
+    if must_write_incarnations {
         write_incarnations(core);
     }
-    if flush || requests.compact || requests.write_incarnations {
+    if flush || requests.compact || must_write_incarnations {
         run_once(core, flush);
         return true;
     }
@@ -285,7 +303,7 @@ fn run_once(core: &Core, flush: bool) {
                     ErrorCode::Failed,
                     "cannot flush the store; this node has stopped",
                     &error.to_string(),
-                    "check the disk, then restart the node",
+                    &os_error::restart_remedy(&error.to_string()),
                     "no acknowledged write was lost",
                 )
                 .with_cause(Cause::StoreFlushFailed),
