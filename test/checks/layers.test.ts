@@ -83,9 +83,13 @@ function layerOf(file: string): string {
   return file.startsWith('ts/server/redis/') ? 'server/redis' : (file.split('/')[1] ?? '');
 }
 
-/** Returns whether an import specifier names the native addon. `#native` is its alias in package.json. */
+/** Returns whether an import specifier names the native addon. package.json defines the two aliases. */
 function loadsAddon(specifier: string): boolean {
-  return specifier === '#native' || specifier.endsWith('.node') || /(^|\/)native\/index\.js$/.test(specifier);
+  return (
+    ['#native', '#require-addon'].includes(specifier) ||
+    specifier.endsWith('.node') ||
+    /(^|\/)native\/index\.js$/.test(specifier)
+  );
 }
 
 test('the scan of ts/ finds source files, with both value and type imports', () => {
@@ -222,10 +226,10 @@ test('importing eraft statically loads no package except flatbuffers, and does n
       if (!typeOnly) reached.add(resolveImport(file, specifier) ?? specifier);
     }
   }
-  assert.deepEqual(
-    [...reached].filter((name) => !/^(ts\/|node:)/.test(name)),
-    ['flatbuffers'],
-  );
+  assert.deepEqual([...reached].filter((name) => !/^(ts\/|node:)/.test(name)).sort(), [
+    '#require-addon',
+    'flatbuffers',
+  ]);
   assert.ok(!reached.has('node:tls'), 'node:tls must be loaded only when TLS is used');
 });
 
