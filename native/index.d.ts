@@ -620,6 +620,8 @@ export interface EngineOptions {
   cacheBytes: number
   memtableBytes: number
   compression: 'lz4' | 'zstd' | 'none'
+  /** The number of files that RocksDB may keep open. */
+  storeFilesMax: number
   readThreads: number
   /**
    * The largest RocksDB write that may run on the JavaScript thread instead of the background

@@ -99,10 +99,10 @@ function chooseFeatureLevel(snapshots: readonly InspectedSnapshot[]): FeatureLev
  */
 function explainDiskError(cause: unknown, dir: string): unknown {
   if (!EraftError.is(cause) || (cause.code !== 'ERAFT_DISK_FULL' && cause.code !== 'ERAFT_IO')) return cause;
-  const [reason, advice] =
-    cause.code === 'ERAFT_DISK_FULL'
-      ? ['the disk is full', 'free some space']
-      : [/^\s*why:\s*(.*)/m.exec(cause.message)?.[1] ?? cause.message, 'check free space, permissions and the disk'];
+  // A refusal that changed nothing needs no rewriting.
+  if (cause.message.endsWith('nothing was changed')) return cause;
+  const reason = /^\s*why:\s*(.*)/m.exec(cause.message)?.[1] ?? cause.message;
+  const advice = /^\s*do:\s*(.*)/m.exec(cause.message)?.[1] ?? 'check free space, permissions and the disk';
   const lines = [
     `cannot restore into ${dir}`,
     `  why:  ${reason}`,

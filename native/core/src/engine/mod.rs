@@ -39,6 +39,7 @@ mod maintenance;
 mod memory_disk;
 mod open;
 mod options;
+mod os_error;
 mod reads;
 mod reconcile;
 mod repair;
@@ -238,10 +239,7 @@ fn validate_options(options: &Options) -> Result<(), EngineError> {
         options.stepped || options.read_threads > 0,
         "readThreads must be at least 1",
     )?;
-    require(
-        options.stepped || options.memory_disk.is_none() || options.read_threads <= 64,
-        "readThreads must be at most 64",
-    )?;
+    require(options.read_threads <= 64, "readThreads must be at most 64")?;
     require(
         options.queue_bytes_max > 0,
         "queueBytesMax must be positive",

@@ -9,7 +9,7 @@ use super::queue::{ExecuteJob, PendingWrite};
 use crate::engine::cause::Cause;
 use crate::engine::core::{Core, Group};
 use crate::engine::error::{EngineError, ErrorCode};
-use crate::engine::split;
+use crate::engine::{os_error, split};
 use crate::panics::catch_panic;
 use crate::record::{self, RecordView};
 use crate::store::{AppliedPosition, ApplyMode, StoreError};
@@ -254,7 +254,7 @@ pub(super) fn write_failed(groups: &[u32], reason: &str) -> EngineError {
             ids.join(", ")
         ),
         reason,
-        "check the disk, then restart the node",
+        &os_error::restart_remedy(reason),
         "no acknowledged write was lost",
     )
     .with_cause(Cause::StoreWriteFailed)

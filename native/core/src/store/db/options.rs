@@ -126,6 +126,10 @@ impl StoreOptions {
             );
         }
         options.set_max_open_files(self.max_open_files);
+        // Each shard of the cache of open files rounds its share up, so a small limit holds only
+        // with few shards.
+        let shards = self.max_open_files.clamp(16, 1024) / 16;
+        options.set_table_cache_num_shard_bits(shards.ilog2() as i32);
         // A store has few table files to load when it opens, so starting RocksDB's default of 16
         // threads would take longer than the loading itself.
         options.set_max_file_opening_threads(2);
