@@ -60,6 +60,7 @@ const REQUIREMENTS = {
   'checks/workflows': ['actionlint'],
   'cli/error-advice': ['Linux', 'gcc'],
   'cli/polling': ['Linux', 'taskset'],
+  'cli/process-limits': ['Linux', 'prlimit'],
   'cluster/disk': ['Linux', 'gcc'],
   'cluster/kill': ['Linux', 'gcc'],
   'docs/commands': [

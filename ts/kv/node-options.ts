@@ -5,6 +5,7 @@ import type { Build } from '../base/feature-level.js';
 import { assertValidLabels, type Labels } from '../base/labels.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { checkMemoryLimit, checkOpenFilesLimit, fitToMemory } from '../base/process-limits.js';
 import { ROOT_TOKEN_LENGTH_MIN, validateToken } from '../base/token.js';
 import { BUILD } from '../base/version.js';
 import { BusyPoller } from '../multiraft/busy-poll.js';
@@ -187,6 +188,22 @@ export async function resolveTls(
 ): Promise<TlsContext> {
   const hasPeers = peerListen !== undefined || Object.keys(peers).length > 0;
   return 'credentials' in tls ? tls : await loadTls(tls, { hasPeers, logger });
+}
+
+/**
+ * Fills in defaults that fit the memory of this process, and checks its limits. A node with an injected environment is
+ * simulated, and must not depend on the machine.
+ *
+ * @throws EraftError ERAFT_CONFIG if a limit is too low.
+ */
+export function fitToProcessLimits(options: KvNodeOptions): KvNodeOptions {
+  if (options.environment !== undefined) return options;
+  checkOpenFilesLimit();
+  const storage = { ...fitToMemory(STORAGE_DEFAULTS), ...withoutUndefined(options.storage ?? {}) };
+  const limits = { ...fitToMemory(DEFAULT_NODE_LIMITS), ...withoutUndefined(options.limits ?? {}) };
+  const warning = checkMemoryLimit(storage);
+  if (warning !== undefined) options.logger?.warn(warning);
+  return { ...options, storage, limits };
 }
 
 /** Validates the options and fills in their defaults. @throws EraftError ERAFT_CONFIG */

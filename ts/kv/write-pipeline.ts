@@ -1,4 +1,5 @@
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
+import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/proposals.js';
 import type { Replica } from '../multiraft/replica.js';
@@ -238,6 +239,8 @@ export class WritePipeline {
 
 function diskFullError(replicaIds: readonly ReplicaId[]): EraftError | null {
   if (replicaIds.length === 0) return null;
+  if (isOutOfDescriptors())
+    return new EraftError('ERAFT_DISK_FULL', 'the leader has too many open files. Close some, or raise its ulimit -n');
   const fullNodes = replicaIds.map(nodeOf);
   const subject =
     fullNodes.length === 1 ? `the disk of node ${fullNodes[0]} is` : `the disks of nodes ${fullNodes.join(', ')} are`;

@@ -10,6 +10,7 @@
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { descriptorShares, fitToMemory, openFilesLimit } from '../base/process-limits.js';
 import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { LocalTransport } from '../client/local-transport.js';
@@ -20,7 +21,6 @@ import type { BackendHandlers, BackendOptions, HttpBackend } from './backends/ba
 import { listenError } from './backends/errors.js';
 import type { BackendChoice } from './backends/open-backend.js';
 import { type ServerEnvironment, SYSTEM_ENVIRONMENT } from './environment.js';
-import { clampToDescriptorLimit } from './file-descriptor-limit.js';
 import { HttpApi } from './http/api.js';
 import { IdempotentWriter } from './http/idempotent-writer.js';
 import { keyValueWriter } from './http/writes.js';
@@ -99,18 +99,14 @@ export class Server implements AsyncDisposable {
    *   load.
    */
   static async listen(options: ServerOptions = {}): Promise<Server> {
-    const limits: ServerLimits = { ...DEFAULT_SERVER_LIMITS, ...options.limits };
-    validateServerLimits(limits);
     const { host = '127.0.0.1', port = 0, server: backendChoice = 'auto', logger = SILENT_LOGGER } = options;
     const { environment = SYSTEM_ENVIRONMENT } = options;
+    const limits = resolveLimits(options, logger);
     const hub = new ConnectionHub(limits, logger, environment);
     const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host), environment.keepAliveClock);
-    const listenerCount = options.redis === undefined ? 1 : 2;
-    // The listeners share the file descriptors that the process can spare for clients.
-    const socketsMax = clampToDescriptorLimit(limits.socketsMax, listenerCount);
     const backend = await environment.openBackend(
       backendChoice,
-      { ...backendOptions(host, port, { ...limits, socketsMax }, hub.requestMemory), tls: options.tls },
+      { ...backendOptions(host, port, limits, hub.requestMemory), tls: options.tls },
       backendHandlers(hub, http),
       logger,
     );
@@ -213,6 +209,28 @@ export class Server implements AsyncDisposable {
   }
 }
 
+/** Fills in the default limits, and validates them. The limits of a simulated server do not depend on the machine. */
+function resolveLimits({ limits: given, redis, environment }: ServerOptions, logger: Logger): ServerLimits {
+  const isSimulated = environment !== undefined;
+  const limits = { ...(isSimulated ? DEFAULT_SERVER_LIMITS : fitToMemory(DEFAULT_SERVER_LIMITS)), ...given };
+  validateServerLimits(limits);
+  return isSimulated ? limits : fitToDescriptors(limits, redis === undefined ? 1 : 2, logger);
+}
+
+/** Lowers the limits on connections, so that the listeners share the file descriptors that are left for clients. */
+function fitToDescriptors(limits: ServerLimits, listenerCount: number, logger: Logger): ServerLimits {
+  const share = Math.floor(descriptorShares().clients / listenerCount);
+  const redisConnectionsMax = Math.min(limits.redisConnectionsMax, share);
+  if (share >= limits.socketsMax) return { ...limits, redisConnectionsMax };
+  if (share < limits.connectionsMax)
+    logger.warn(
+      `the limit of ${openFilesLimit()} open files allows only ${share} connections per port; raise ulimit -n`,
+    );
+  // WebSocket clients must leave some sockets for HTTP health checks.
+  const connectionsMax = Math.min(limits.connectionsMax, Math.floor(share * 0.9));
+  return { ...limits, socketsMax: share, connectionsMax, redisConnectionsMax };
+}
+
 async function openRedis(
   addresses: RedisAddresses,
   limits: ServerLimits,
@@ -221,11 +239,10 @@ async function openRedis(
   tls?: TlsContext,
 ): Promise<RedisServer> {
   const { RedisServer } = await import('./redis/server.js');
-  const connectionsMax = clampToDescriptorLimit(limits.redisConnectionsMax, /* listenerCount */ 2);
   const redisServer = new RedisServer({
     ...addresses,
     tls,
-    connectionsMax,
+    connectionsMax: limits.redisConnectionsMax,
     memoryBytesMax: limits.redisBytesTotalMax,
     drainMs: limits.drainMs,
     handshakeMs: limits.handshakeMs,

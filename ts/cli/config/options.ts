@@ -264,7 +264,7 @@ export const OPTIONS: readonly ServeOption[] = [
     'Maximum size of one WAL segment file; at least 8.125 MiB. The first segments are smaller.',
   ),
   storageOption('tailBytes', byteSize, 'Bytes of the most recent log entries to keep in memory for lagging followers.'),
-  storageOption('readThreads', positiveInteger, 'Number of threads for reads that go to disk.'),
+  storageOption('readThreads', positiveInteger, 'Number of threads for reads that go to disk, at most 64.'),
   storageOption('directIo', flag, 'Write the WAL with direct I/O, bypassing the page cache.'),
   defineOption(
     'storage',
@@ -407,7 +407,7 @@ export const OPTIONS: readonly ServeOption[] = [
   serverOption(
     'socketsMax',
     positiveInteger,
-    'Maximum open connections of all kinds. Further connections are closed immediately. eraft reserves a quarter of the file descriptor limit for its own use.',
+    'Maximum open connections of all kinds. Further connections are closed immediately. A low limit on open files lowers this limit too.',
   ),
   serverOption('handshakeMs', milliseconds, 'A new connection must complete its handshake within this time.'),
   serverOption(

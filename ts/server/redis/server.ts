@@ -32,10 +32,10 @@ const SCRIPT_CACHE_BYTES_MAX = 16 * MiB;
 const CURSOR_CACHE_BYTES_MAX = 8 * MiB;
 const TCP_KEEP_ALIVE_MS = 60_000;
 /**
- * With TLS, this many connections beyond `connectionsMax` may complete the handshake, so that they can be told that the
- * limit is reached.
+ * This many connections beyond `connectionsMax` are accepted, so that they can be told that the limit is reached.
+ * Further ones are closed at once.
  */
-const TLS_EXTRA_CONNECTIONS = 16;
+const EXTRA_CONNECTIONS = 16;
 
 export interface RedisAddresses {
   readonly listen: HostPort;
@@ -108,7 +108,7 @@ export class RedisServer {
       keepAlive: true,
       keepAliveInitialDelay: TCP_KEEP_ALIVE_MS,
     });
-    if (options.tls !== undefined) this.#server.maxConnections = options.connectionsMax + TLS_EXTRA_CONNECTIONS;
+    this.#server.maxConnections = options.connectionsMax + EXTRA_CONNECTIONS;
   }
 
   /**
