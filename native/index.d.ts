@@ -236,6 +236,20 @@ export declare class Engine {
    */
   createSnapshot(group: number, tag: number): void
   /**
+   * Writes the applied state to a snapshot file that is kept for the operator. The response with
+   * `tag` is the file's path within the data directory.
+   */
+  archiveState(group: number, tag: number): void
+  /** Starts a digest of the group's applied state. Returns the applied index that it describes. */
+  startDigest(group: number): number
+  /**
+   * Performs one step of the group's digest in the background. The response with `tag` is the
+   * digest, or is empty if more steps remain.
+   */
+  advanceDigest(group: number, tag: number): void
+  /** Ends the group's digest, which keeps RocksDB from discarding overwritten data until then. */
+  stopDigest(group: number): void
+  /**
    * Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
    * cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
    * that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
@@ -416,6 +430,11 @@ export declare class Engine {
    * and may wait for the disk.
    */
   digest(group: number): EngineDigest
+  /**
+   * Fault injection: flips a bit of a key's value, without a log entry. Returns false if the
+   * group has no such key, or its value is empty. Waits for the disk.
+   */
+  alterValue(group: number, key: string): boolean
   /**
    * Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts
    * completed flushes.

@@ -78,6 +78,33 @@ impl Engine {
         self.handle.create_snapshot(group, tag).map_err(to_js_error)
     }
 
+    /// Writes the applied state to a snapshot file that is kept for the operator. The response with
+    /// `tag` is the file's path within the data directory.
+    #[napi(catch_unwind)]
+    pub fn archive_state(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle.archive_state(group, tag).map_err(to_js_error)
+    }
+
+    /// Starts a digest of the group's applied state. Returns the applied index that it describes.
+    #[napi(catch_unwind)]
+    pub fn start_digest(&self, group: u32) -> Result<f64, ErrorCode> {
+        let index = self.handle.start_digest(group).map_err(to_js_error)?;
+        Ok(to_js_number(index))
+    }
+
+    /// Performs one step of the group's digest in the background. The response with `tag` is the
+    /// digest, or is empty if more steps remain.
+    #[napi(catch_unwind)]
+    pub fn advance_digest(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle.advance_digest(group, tag).map_err(to_js_error)
+    }
+
+    /// Ends the group's digest, which keeps RocksDB from discarding overwritten data until then.
+    #[napi(catch_unwind)]
+    pub fn stop_digest(&self, group: u32) -> Result<(), ErrorCode> {
+        self.handle.stop_digest(group).map_err(to_js_error)
+    }
+
     /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
     /// cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
     /// that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a

@@ -279,6 +279,15 @@ impl Engine {
         })
     }
 
+    /// Fault injection: flips a bit of a key's value, without a log entry. Returns false if the
+    /// group has no such key, or its value is empty. Waits for the disk.
+    #[napi(catch_unwind)]
+    pub fn alter_value(&self, group: u32, key: String) -> Result<bool, ErrorCode> {
+        self.handle
+            .alter_value(group, key.as_bytes())
+            .map_err(to_js_error)
+    }
+
     /// Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts
     /// completed flushes.
     #[napi(catch_unwind)]

@@ -50,6 +50,7 @@ pub use error::StoreError;
 pub use read::point::{CachedRead, ReadTier};
 pub use read::read_snapshot::ReadSnapshot;
 pub use shard::descriptor::KeyRange;
+pub use shard::digest::IncrementalDigest;
 pub use shard::export::Export;
 pub use shard::log_base::LogBase;
 pub use shard::replace::StagedState;

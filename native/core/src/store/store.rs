@@ -43,7 +43,7 @@ use super::read::cross_shard_snapshots::CrossShardSnapshots;
 use super::read::row_cache::RowCache;
 use super::read::scan_snapshots::ScanSnapshots;
 use super::shard::descriptor::RangeDescriptor;
-use super::shard::digest::CachedDigest;
+use super::shard::digest::{CachedDigest, IncrementalDigest};
 use super::shard::group_state::{read_group_states, read_tombstones};
 use super::shard::published::{PublishedGroup, PublishedState};
 use super::txn::TxnLocks;
@@ -95,6 +95,8 @@ pub struct Store {
     pub(super) row_cache: RowCache,
     /// The last result of `digest`, a hash of a group's state for comparing replicas.
     pub(super) cached_digest: Mutex<Option<CachedDigest>>,
+    /// The digests that consistency checks are computing, by group.
+    pub(super) started_digests: Mutex<FxHashMap<u32, IncrementalDigest>>,
     pub(super) deletions_since_flush: AtomicU32,
     pub(super) bytes_since_flush: AtomicU64,
     /// RocksDB's super version number as of the last `reload_flushed_indexes_if_stale`. Each flush
@@ -177,6 +179,7 @@ impl Store {
             // random for each open, so a token from before a restart never matches a new one.
             row_cache: RowCache::new(options.row_cache_bytes(), options.snapshot_id_seed),
             cached_digest: Mutex::default(),
+            started_digests: Mutex::default(),
             deletions_since_flush: AtomicU32::new(0),
             bytes_since_flush: AtomicU64::new(0),
             checked_super_version: AtomicU64::new(0),

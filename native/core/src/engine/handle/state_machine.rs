@@ -370,6 +370,14 @@ impl EngineHandle {
         })
     }
 
+    /// Fault injection; see `Store::alter_value`.
+    pub fn alter_value(&self, group: u32, key: &[u8]) -> Result<bool, EngineError> {
+        self.with_healthy_core(|core| {
+            let altered = core.store.alter_value(group, key);
+            altered.map_err(|e| store_error(&e))
+        })
+    }
+
     /// Starts a flush of the store in the background.
     pub fn flush(&self) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
