@@ -414,6 +414,24 @@ export class RaftNode {
   }
 
   /**
+   * Sends a follower no more entries until it has installed a snapshot that ends after the current log. The caller must
+   * propose an entry, so that there can be such a snapshot.
+   */
+  forceSnapshot(id: ReplicaId): void {
+    this.#leaderState?.forceSnapshot(id);
+  }
+
+  /** Undoes `forceSnapshot`. Replication resumes with the follower's next response. */
+  cancelForcedSnapshot(id: ReplicaId): void {
+    this.#leaderState?.cancelForcedSnapshot(id);
+  }
+
+  /** Returns the lowest index of a snapshot that satisfies `forceSnapshot`, or zero if none is forced. */
+  forcedSnapshotIndex(id: ReplicaId): number {
+    return this.#leaderState?.forcedSnapshotIndex(id) ?? 0;
+  }
+
+  /**
    * Sends a snapshot message to `id`, whose node has already received the complete snapshot file. Returns false if the
    * follower no longer needs a snapshot, or if the log has been compacted past this one.
    */
