@@ -38,7 +38,7 @@ const GROUPS = {
       'scenarios/shards/partial-availability',
     ],
     'scenarios/shards/rolling-restart',
-    ...['scenarios/shards/unreliable', 'simulation/linearizability-random'],
+    ...['scenarios/shards/unreliable', 'scenarios/consistency', 'simulation/linearizability-random'],
   ],
   manySeeds: ['simulation/seeds'],
   // Real time, sockets and processes.

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Diagnosis, diagnose, EMPTY_STATUS } from '../../ts/doctor/diagnose.js';
 import { appendTrendPoints, computeTrendPoint, type TrendPoint } from '../../ts/doctor/trend.js';
-import type { ClusterStatus, NodeStatus, ShardStatus } from '../../ts/proto/status.js';
+import type { ClusterStatus, ConsistencyStatus, NodeStatus, ShardStatus } from '../../ts/proto/status.js';
 import type { Vitals } from '../../ts/proto/vitals.js';
 import { listFiles, readText } from '../support/sources.js';
 
@@ -37,6 +37,11 @@ function clusterStatus(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
 }
 
 const diagnoseWith = (...nodeOverrides: Partial<NodeStatus>[]) => diagnose(clusterStatus(...nodeOverrides));
+const diagnoseConsistency = (overrides: Partial<ConsistencyStatus>) =>
+  diagnose({
+    ...clusterStatus(),
+    consistency: { checkedAtMs: 1, ageMs: 1, intervalMs: 1_000, mismatches: [], ...overrides },
+  });
 const vitals = (overrides: Partial<Vitals>) => ({ vitals: { ...VITALS, ...overrides } });
 /**
  * Returns the status fields of a node that, unless overridden, is not connected to node 1. The override `refused` gives
@@ -149,6 +154,11 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
     'critical other-cluster',
     diagnose(clusterStatus(), [{ address: 'x:1', status: { ...clusterStatus(), clusterId: 'd' } }]),
   ],
+  ['ok', diagnoseConsistency({ checkedAtMs: null, ageMs: null })],
+  ['ok', diagnoseConsistency({ ageMs: 2_000, intervalMs: 0 })],
+  ['warning check-overdue', diagnoseConsistency({ ageMs: 2_000 })],
+  ['critical replica-diverged', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [3], isDisputed: false }] })],
+  ['critical replicas-disputed', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [], isDisputed: true }] })],
   ['critical certificate-expiry', diagnoseWith(tls(-1), VALID_TLS, VALID_TLS)],
   [
     'warning certificate-expiry certificate-reload-failed tls-partial',

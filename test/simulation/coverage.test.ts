@@ -23,13 +23,16 @@ interface Run {
 async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
   const lines: string[] = [];
   const events: RunEvent[] = [];
-  const result = await runSeed(applySettings(drawOptions(seed), ['placementEveryMs=0', ...settings]), {
-    write: (line) => {
-      lines.push(line);
-      for (const [code] of line.matchAll(/ERAFT_\w+/g)) events.push({ event: 'error', code });
+  const result = await runSeed(
+    applySettings(drawOptions(seed), ['placementEveryMs=0', 'checkIntervalMs=0', ...settings]),
+    {
+      write: (line) => {
+        lines.push(line);
+        for (const [code] of line.matchAll(/ERAFT_\w+/g)) events.push({ event: 'error', code });
+      },
+      onEvent: (event) => events.push(event),
     },
-    onEvent: (event) => events.push(event),
-  });
+  );
   assert.equal(result.violation, null, `${result.violation}\n${result.details}\n${result.replay}`);
   return { log: lines.join('\n'), events };
 }
@@ -55,6 +58,24 @@ test('with more clients than sessions, some clients get ERAFT_SESSION_EXPIRED', 
     'faultEveryMs=200',
   );
   assertHappened(events, { event: 'error', code: 'ERAFT_SESSION_EXPIRED' });
+});
+
+test('consistency checks complete, and are interrupted, while nodes crash and shards split', async () => {
+  const { log } = await run(
+    4,
+    'nodes=3',
+    'checkIntervalMs=1000',
+    'placementEveryMs=1000',
+    'faults=crash',
+    'safetyMs=5000',
+  );
+  for (const outcome of ['consistent', 'incomplete']) assert.ok(log.includes(`"outcome":"${outcome}"`), outcome);
+});
+
+test('snapshots that are forced on followers are installed, and violate no invariant', async () => {
+  const faults = 'faults=force-snapshot,transfer-leadership';
+  const { log } = await run(4, 'nodes=3', faults, 'faultEveryMs=300', 'safetyMs=5000');
+  assert.match(log, /forces a snapshot.*installed a snapshot/s);
 });
 
 test('writes with a guessed session id violate no invariant', async () => {

@@ -40,6 +40,7 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       applyIdleMs: options.applyIdleMs,
       replaceAfterMs: options.replaceAfterMs,
       autopilotDelayMs: options.autopilotDelayMs,
+      checkIntervalMs: options.checkIntervalMs,
       splitAfterMs: 3_000, // how long high load must last before a shard splits; the default is longer than a whole run
       proposalFramesMax: options.proposalFramesMax,
       readFramesMax: options.readFramesMax,

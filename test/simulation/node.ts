@@ -88,6 +88,8 @@ export class SimulatedNode extends SimulatedDisk {
   startup: Promise<void> | null = null;
   /** Whether the node has ever finished joining the cluster, and so may have voted or acknowledged entries. */
   hasBeenMember = false;
+  /** Set by a test that has changed this node's data (`Storage.alterValue`), so that its replicas may diverge. */
+  hasAlteredData = false;
   readonly logLines: string[] = [];
   /** Follows this node's replicas for the invariant checks. */
   override readonly tracker: ReplicaTracker;
@@ -196,6 +198,7 @@ export class SimulatedNode extends SimulatedDisk {
       environment: {
         clock,
         random,
+        unixMs: () => Date.UTC(2030, 0) + this.#environment.time.now(),
         build: this.build,
         network: (id) => {
           this.#id = id;

@@ -104,6 +104,8 @@ export interface RunOptions {
    */
   readonly replaceAfterMs: number;
   readonly autopilotDelayMs: number;
+  /** The interval of the background consistency checks, or 0 to disable them. */
+  readonly checkIntervalMs: number;
   readonly proposalFramesMax: number;
   readonly readFramesMax: number;
   readonly waitingFramesMax: number;
@@ -135,6 +137,7 @@ export function drawOptions(seed: number): RunOptions {
     splitSize: 0,
     splitLoad: 0,
     coordinationWorkload: new Prng(seed, 'services').chance(0.3),
+    checkIntervalMs: new Prng(seed, 'checks').pick([0, 1_000]),
     recreateCluster: prng.chance(0.15) && membershipEveryMs === 0,
     ...drawAutopilot(new Prng(seed, 'autopilot'), placementEveryMs > 0),
     ...drawClients(prng),

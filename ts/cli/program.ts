@@ -6,6 +6,7 @@ import { separateOptionsFromOperands } from './arguments.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBenchCommand } from './commands/bench.js';
 import { addCertCommand } from './commands/cert.js';
+import { addCheckCommand } from './commands/check.js';
 import { addClusterCommand } from './commands/cluster.js';
 import { addCompletionCommand } from './commands/completion.js';
 import { addDoctorCommand } from './commands/doctor.js';
@@ -53,6 +54,7 @@ export function buildProgram(io: Io, run: (action: CommandAction) => void): Comm
   addWatchCommand(program, io, run);
   addStatusCommand(program, io, run);
   addDoctorCommand(program, io, run);
+  addCheckCommand(program, io, run);
   addNodeCommand(program, io, run);
   addShardCommand(program, io, run);
   addCertCommand(program, io, run);

@@ -8,6 +8,7 @@
 import type { ClusterStatus } from '../proto/status.js';
 import { checkAddresses } from './addresses.js';
 import { checkCertificates } from './certificates.js';
+import { checkConsistency } from './consistency.js';
 import type { Check, CheckInput, Finding, Probe, Severity } from './finding.js';
 import { checkGroups, checkNodes } from './groups.js';
 import { checkClocks, checkDisks, checkOpenFiles, checkVersions } from './machines.js';
@@ -17,6 +18,7 @@ const CHECKS = {
   disks: checkDisks,
   groups: checkGroups,
   nodes: checkNodes,
+  consistency: checkConsistency,
   certificates: checkCertificates,
   addresses: checkAddresses,
   clocks: checkClocks,

@@ -128,6 +128,7 @@ export class KvNode {
         snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
         network,
         clock,
+        unixMs: settings.users.unixMs,
         busyPoller,
         random,
         logger,
@@ -257,6 +258,7 @@ export class KvNode {
       shardsLeaderless: replicas.filter(
         (replica) => replica.groupId !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
       ).length,
+      consistency: this.#multiRaft.consistencyChecker.status,
       logBytes,
       storeBytes,
       queuedBytes,

@@ -96,6 +96,12 @@ export class Shard implements ReplicaListener<PendingRequest> {
     this.expiry.persistLogTime();
   }
 
+  /** Sends the waiting reads and watches to another replica. `WritePipeline` withholds the results of writes. */
+  onDiverged(): void {
+    for (const component of [this.reads, this.#changeFeed]) component?.failAll(() => this.leaderHints.notLeaderError());
+    this.#changeFeed = null;
+  }
+
   onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {
     this.writes.onProposed(index, term, record);
     this.transactions.onProposed(index, record.waiters);

@@ -144,7 +144,10 @@ export class WritePipeline {
    */
   onResults(index: number, term: number, buffer: Uint8Array, start: number, batchCount: number): void {
     const proposed = this.#dequeue(index, term);
-    if (proposed !== undefined) this.#respondToEntry(proposed, buffer, start, batchCount);
+    if (proposed === undefined) return;
+    // The results of a diverged replica may be wrong. The client's retry gets those that the next leader has stored.
+    if (this.#replica.isDiverged) this.#rejectOutcomeUnknown(proposed);
+    else this.#respondToEntry(proposed, buffer, start, batchCount);
   }
 
   /**

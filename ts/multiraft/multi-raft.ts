@@ -18,6 +18,7 @@
 // - ts/multiraft/membership: node admission, membership changes and log repair
 // - ts/multiraft/snapshot: creating, sending, receiving and installing snapshots
 // - ts/multiraft/shards: replica lifecycle, splits, quiescence and shard descriptors
+// - ts/multiraft/consistency: comparing the replicas of a group, and rebuilding those that have diverged
 //
 // Start reading at `MultiRaft.#turn`, which shows the order of all steps.
 import { EraftError } from '../base/errors.js';
@@ -26,6 +27,7 @@ import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import type { ControlMessage } from '../proto/control-messages.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
+import type { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
 import { emptyRecovery } from './empty-recovery.js';
 import { BufferPool } from './log/staging.js';
@@ -187,6 +189,10 @@ export class MultiRaft<Waiter> {
   /** This node's cache of each shard's key range, members and leader. */
   get shardMap(): ShardMapCache {
     return this.#scheduler.shardMap;
+  }
+
+  get consistencyChecker(): ConsistencyChecker<Waiter> {
+    return this.#scheduler.consistencyChecker;
   }
 
   /** The number of quiescent replicas. */

@@ -88,6 +88,11 @@ export interface NodeLimits {
    * split. Default: 60,000 ms.
    */
   readonly splitAfterMs: number;
+  /**
+   * The replicas of each shard that this node leads are compared in the background at least this often. Zero disables
+   * these consistency checks. Default: 604,800,000 ms, one week.
+   */
+  readonly checkIntervalMs: number;
 }
 
 export const DEFAULT_NODE_LIMITS: NodeLimits = {
@@ -116,6 +121,7 @@ export const DEFAULT_NODE_LIMITS: NodeLimits = {
   replaceAfterMs: 600_000,
   autopilotDelayMs: 5_000,
   splitAfterMs: 60_000,
+  checkIntervalMs: 7 * 24 * 3_600_000,
 };
 
 export interface RaftTimeouts {
@@ -137,6 +143,7 @@ const MINIMUM_VALUES: Readonly<Record<string, number>> = {
   maxLogEntries: -1,
   followerDelayMs: 0,
   autopilotDelayMs: -1,
+  checkIntervalMs: 0,
 };
 
 /** Throws if an option is invalid. Values are never adjusted silently, because that would surprise the user. */

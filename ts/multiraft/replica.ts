@@ -1,3 +1,4 @@
+import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
 import type { Labels } from '../base/labels.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
@@ -62,6 +63,8 @@ export interface ReplicaListener<Waiter> {
    * Called just before a leadership transfer starts. Commands proposed during this call still enter this leader's log.
    */
   beforeLeadershipTransfer(): void;
+  /** Called when `Replica.isDiverged` has become true. */
+  onDiverged(): void;
 }
 
 /** The node-wide dependencies that each replica receives. */
@@ -170,6 +173,8 @@ export class Replica<Waiter> implements AppendSource {
   #listener: ReplicaListener<Waiter> | null = null;
   readonly #wantsResults = (from: number, to: number): boolean => this.#listener?.wantsResults(from, to) ?? false;
   #isStopped = false;
+  /** The value of `isDiverged` in the previous turn. */
+  #wasDiverged = false;
   /** The number of `pauseProposing` calls that are still in effect. */
   #pauseCount = 0;
   #blockedReady: Ready | null = null; // A `Ready` that waits for space in the WAL's submission queue.
@@ -243,6 +248,7 @@ export class Replica<Waiter> implements AppendSource {
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       // A thrifty leader sends entries to a quorum at once, and to the other followers slightly later.
       isThrifty: () => limits.followerDelayMs > 0 && this.appliedObserver === null,
+      mayBeTransferee: (member) => !this.#confEntries.isDiverged(member),
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
       needsInitialState: this.groupId !== metaGroupId,
@@ -267,6 +273,24 @@ export class Replica<Waiter> implements AppendSource {
   /** True if the replica was removed from this node, or the node has stopped. */
   get isStopped(): boolean {
     return this.#isStopped;
+  }
+
+  /**
+   * True if a consistency check has found that this replica's data differs from that of a quorum. The replica still
+   * votes and replicates, because its log is intact, but nothing from its state machine may leave the node.
+   */
+  get isDiverged(): boolean {
+    return this.#confEntries.isDiverged(this.#membership.id);
+  }
+
+  /** The error for a request that only this replica's data could serve, while `isDiverged` is true. */
+  divergedError(): EraftError {
+    const { groupId: shard } = this;
+    const { nodeId: node } = this.#context;
+    return new EraftError(
+      'ERAFT_UNAVAILABLE',
+      `the data of shard ${shard} on node ${node} differs from that of the other replicas, and is not served. Rebuild it: eraft shard rebuild ${shard} ${node}`,
+    );
   }
 
   /** A local counter that increases whenever entries in the log are replaced. It is not the Raft term. */
@@ -349,7 +373,7 @@ export class Replica<Waiter> implements AppendSource {
     const { raft, splits, applier, isEstablishedLeader } = this;
     if (!isEstablishedLeader || !this.isSettled || raft.transferee !== 0 || !splits.isComplete(applier.applied))
       return false;
-    if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true) return false;
+    if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true || this.isDiverged) return false;
     const { network } = this.#context;
     const { id: ownReplicaId, conf, lastIndex } = raft;
     const preventsQuiescing = (member: ReplicaId): boolean =>
@@ -450,6 +474,19 @@ export class Replica<Waiter> implements AppendSource {
     const refusal = this.#leaderEntries.proposeSplit(key, childGroupId, origin);
     if (refusal === '') this.schedule();
     return refusal;
+  }
+
+  /**
+   * Makes a follower replace its state machine with a snapshot of this leader's. The follower receives no entries until
+   * then. Returns false, and changes nothing, if the log cannot accept an entry now.
+   */
+  forceSnapshot(follower: ReplicaId): boolean {
+    if (this.isBlocked || !this.isEstablishedLeader) return false;
+    this.raft.forceSnapshot(follower);
+    const isProposed = this.#leaderEntries.proposeNoop();
+    if (!isProposed) this.raft.cancelForcedSnapshot(follower);
+    this.schedule();
+    return isProposed;
   }
 
   // ---- Input from peers, storage and the ticker
@@ -662,10 +699,24 @@ export class Replica<Waiter> implements AppendSource {
   /** Passes committed entries to the state machine. */
   apply(): void {
     const { applier, raft } = this;
+    if (this.isDiverged || this.#wasDiverged) this.#handleDivergence();
     // `run` returns true if the applied index has advanced.
     if (applier.run(this.#wantsResults)) raft.onApplied(applier.applied);
     this.#listener?.onApplied();
     this.appliedObserver?.(applier.applied);
+  }
+
+  /** Reports a change of `isDiverged`, and makes a diverged leader transfer leadership as soon as a follower can lead. */
+  #handleDivergence(): void {
+    const { isDiverged, raft } = this;
+    if (isDiverged && raft.role === 'leader' && raft.transferee === 0) raft.transferLeadership();
+    if (isDiverged === this.#wasDiverged) return;
+    this.#wasDiverged = isDiverged;
+    const { logger, nodeId: node } = this.#context;
+    if (isDiverged) {
+      logger.error(this.divergedError().message, { node, group: this.groupId });
+      this.#listener?.onDiverged();
+    } else logger.info('the replica agrees with a quorum again', { node, group: this.groupId });
   }
 
   /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
@@ -714,6 +765,7 @@ export class Replica<Waiter> implements AppendSource {
         applier: this.applier,
         files,
         confIndex: () => this.confIndex,
+        isDiverged: () => this.isDiverged,
         confForSnapshot,
         onInstalled: (info, conf) => {
           onSnapshotConfSaved(info.index, conf);
@@ -750,6 +802,7 @@ export class Replica<Waiter> implements AppendSource {
    * if the snapshot cannot be created.
    */
   compact(): Promise<SnapshotInfo> {
+    if (this.isDiverged) return Promise.reject(this.divergedError());
     return new Promise((resolve, reject) => {
       this.snapshots.create((error, info) => {
         if (info === null) {

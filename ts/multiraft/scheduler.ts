@@ -1,6 +1,7 @@
 import { ShardMapCache } from '../placement/shard-map-cache.js';
 import type { ControlMessage } from '../proto/control-messages.js';
 import type { SplitChild, StorageProgress } from '../storage/index.js';
+import { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftService } from './dependencies.js';
 import { ControlMessageSender } from './peers/control-messages.js';
 import { PartitionDetector } from './peers/partial-partition.js';
@@ -42,6 +43,7 @@ export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
  * - `controlMessages` sends messages to other nodes outside the Raft protocol.
  * - `placementCommands` executes commands to split a shard, or to move its replicas or leader.
  * - `partitionDetector` gives up this node's leaderships if it reaches fewer peers than other nodes do.
+ * - `consistencyChecker` compares the replicas of each group.
  */
 export class Scheduler<Waiter> {
   /** The replicas that run in the current or next turn. */
@@ -54,6 +56,7 @@ export class Scheduler<Waiter> {
   readonly antiEntropy: AntiEntropy;
   readonly partitionDetector: PartitionDetector<Waiter>;
   readonly lifecycle: ReplicaLifecycle<Waiter>;
+  readonly consistencyChecker: ConsistencyChecker<Waiter>;
   readonly #options: SchedulerOptions<Waiter>;
   readonly #replicas = new Map<number, Replica<Waiter>>();
   /** Replicas with a WAL write or an apply in progress, and those that are blocked because the WAL's queue is full. */
@@ -109,6 +112,7 @@ export class Scheduler<Waiter> {
       nodes,
       replicas,
     });
+    this.consistencyChecker = new ConsistencyChecker({ ...options, controlMessages, shardMap, find, replicas });
     this.lifecycle = new ReplicaLifecycle<Waiter>({
       ...options,
       controlMessages: this.controlMessages,
@@ -238,6 +242,7 @@ export class Scheduler<Waiter> {
     this.descriptorBroadcast.measureSizes(now, activeReplicas);
     this.antiEntropy.tick(now);
     this.partitionDetector.tick(now);
+    this.consistencyChecker.tick(now);
   }
 
   /**
@@ -263,6 +268,7 @@ export class Scheduler<Waiter> {
   }
 
   stop(): void {
+    this.consistencyChecker.stop();
     for (const replica of this.#replicas.values()) replica.stop();
   }
 

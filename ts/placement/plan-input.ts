@@ -32,4 +32,6 @@ export interface PlanShard {
   readonly pinned: readonly number[] | null;
   /** The node that should lead whenever it has a replica and is healthy, regardless of leader balance. */
   readonly preferredLeader?: number | undefined;
+  /** The nodes whose replica has diverged, and so must not lead. */
+  readonly diverged?: readonly number[] | undefined;
 }

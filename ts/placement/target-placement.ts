@@ -125,10 +125,11 @@ export class TargetPlacement {
    */
   chooseLeader(): void {
     if (this.shard.leader === 0) return;
+    const { diverged = [] } = this.shard;
     const kept =
-      this.#nodes === this.currentNodes
+      this.#nodes === this.currentNodes && diverged.length === 0
         ? this.currentNodes
-        : this.currentNodes.filter((node) => this.#nodes.includes(node));
+        : this.currentNodes.filter((node) => this.#nodes.includes(node) && !diverged.includes(node.id));
     this.#eligibleLeaders = kept.every((node) => node.canLead) ? kept : kept.filter((node) => node.canLead);
     const preferred = this.#eligibleLeaders.find((candidate) => candidate.id === this.shard.preferredLeader);
     if (preferred !== undefined) this.#eligibleLeaders = [preferred];

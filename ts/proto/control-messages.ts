@@ -5,6 +5,7 @@
 // idle group quiesces: it stops ticking and sending heartbeats until there is work again.
 
 import { UINT32_MAX } from '../base/limits.js';
+import { isVerdict, type Verdict } from './consistency.js';
 import { isBoolean, isListOf, isNonNegativeInteger, isOptional, isString, type Validator } from './json-validators.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 import { isOrigin, type ShardOrigin } from './splitting.js';
@@ -33,9 +34,42 @@ export interface ShardDescriptor {
   readonly index: number;
   /** The split that created the shard. Absent for the meta group. */
   readonly origin?: ShardOrigin | undefined;
+  /** The result of the shard's consistency checks, with node ids. Absent until there is one. */
+  readonly verdict?: Verdict | undefined;
 }
 
+/**
+ * A leader asks a member to digest its state at log index `index`, or to archive its current state. The leader repeats
+ * the request until the result arrives. An urgent digest is throttled less.
+ */
+export interface ReplicaTaskRequest {
+  readonly type: 'replicaTask';
+  readonly group: number;
+  readonly term: number;
+  /** Identifies the task among those of the group in `term`. */
+  readonly id: number;
+  readonly task: 'digest' | 'archive';
+  readonly index: number;
+  readonly isUrgent: boolean;
+}
+
+/** The response to a `ReplicaTaskRequest`. While the task is in progress, it has neither a result nor a problem. */
+export interface ReplicaTaskReport {
+  readonly type: 'replicaTaskReport';
+  readonly group: number;
+  readonly term: number;
+  readonly id: number;
+  /** The digest, or the path of the archive. */
+  readonly result?: string | undefined;
+  /** The reason why the task has failed. */
+  readonly problem?: string | undefined;
+}
+
+export const TASK_TEXT_LENGTH_MAX = 1_024;
+
 export type ControlMessage =
+  | ReplicaTaskRequest
+  | ReplicaTaskReport
   /** To a leader: the sender received a Raft message for a replica that it does not have. */
   | { readonly type: 'replicaMissing'; readonly group: number }
   /** To a leader: the sender has created the replica, which is still empty. */
@@ -149,6 +183,19 @@ const isNodeList = isListOf(isUint32Id, NODES_MAX);
 const isSumList = isListOf(isNonNegativeInteger, SUMS_MAX);
 
 const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<string, Validator>>>> = {
+  replicaTask: {
+    term: isNonNegativeInteger,
+    id: isId,
+    task: (value) => value === 'digest' || value === 'archive',
+    index: isNonNegativeInteger,
+    isUrgent: isBoolean,
+  },
+  replicaTaskReport: {
+    term: isNonNegativeInteger,
+    id: isId,
+    result: isOptional(isString(TASK_TEXT_LENGTH_MAX)),
+    problem: isOptional(isString(TASK_TEXT_LENGTH_MAX)),
+  },
   replicaMissing: {},
   replicaCreated: {},
   createReplica: {
@@ -176,6 +223,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
       confIndex: isNonNegativeInteger,
     },
     origin: isOptional(isOrigin),
+    verdict: isOptional(isVerdict),
   },
   digest: { sums: isSumList },
   unreachableCount: { confIndex: isNonNegativeInteger, count: isNonNegativeInteger },

@@ -37,6 +37,7 @@ export const FRAME = {
   watch: 13, // ChangeRequest
   users: 14, // JsonBody
   crossShardSnapshot: 15, // JsonBody
+  consistency: 20, // JsonBody
   welcome: 129, // Welcome
   writeReply: 130, // ResultBatch
   readReply: 131, // ReadResult
@@ -52,6 +53,7 @@ export const FRAME = {
   changes: 141, // ChangePage
   usersReply: 142, // JsonBody
   crossShardSnapshotReply: 143, // JsonBody
+  consistencyReply: 148, // JsonBody
   error: 255, // ErrorReply
 } as const;
 

@@ -151,6 +151,31 @@ export interface ShardStatus {
   readonly wantedLeader?: number | null;
 }
 
+/** A shard whose replicas were found to have different data. */
+export interface Mismatch {
+  /** The shard's id. Shard 1 is the meta group, which holds all keys until the first split. */
+  readonly shard: number;
+  /** The ids of the nodes whose replica disagrees with a quorum. Such a replica serves nothing until it is rebuilt. */
+  readonly diverged: readonly number[];
+  /** True if no quorum agrees, so that it is unknown which data is right. */
+  readonly isDisputed: boolean;
+}
+
+/** The results of the consistency checks, which compare the replicas of each shard. See docs/consistency-check.md. */
+export interface ConsistencyStatus {
+  /**
+   * The last complete check: all replicas of all shards have been compared since this time, in milliseconds since the
+   * Unix epoch. Null until every shard has been checked once.
+   */
+  readonly checkedAtMs: number | null;
+  /** The time that has passed since `checkedAtMs`, by the clock of the node that collected the status. */
+  readonly ageMs: number | null;
+  /** That node's `checkIntervalMs`. Zero if background checks are disabled. */
+  readonly intervalMs: number;
+  /** The shards whose replicas disagree. */
+  readonly mismatches: readonly Mismatch[];
+}
+
 /**
  * The status of a cluster, as one node collected it from all nodes.
  *
@@ -177,6 +202,8 @@ export interface ClusterStatus {
   readonly shardCount?: number;
   /** The active limits above which shards split automatically. */
   readonly splitLimits?: SplitLimits;
+  /** The results of the consistency checks. */
+  readonly consistency?: ConsistencyStatus;
 }
 
 /**

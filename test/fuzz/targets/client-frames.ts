@@ -26,6 +26,7 @@ import {
   encodeCloseReadSnapshot,
   encodeHello,
 } from '../../../ts/proto/connection-frames.js';
+import { decodeConsistencyRequest } from '../../../ts/proto/consistency.js';
 import { decodeCrossShardSnapshot, decodeCrossShardSnapshotRequest } from '../../../ts/proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeJson } from '../../../ts/proto/json-frames.js';
@@ -165,6 +166,14 @@ export const CLIENT_FRAMES: Target = {
       { type: 'remove', id: 1 },
       { type: 'lead', id: 1 },
       { type: 'voters', count: 3 },
+    ),
+    encode: jsonOf,
+  },
+  'consistency-request': {
+    ...jsonInTable(
+      decodeConsistencyRequest,
+      { type: 'check', id: 1 },
+      { type: 'rebuild', id: 1, node: 3, force: true },
     ),
     encode: jsonOf,
   },

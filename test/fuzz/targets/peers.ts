@@ -75,6 +75,8 @@ const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'place', group: 2, nodes: [1, 2], confIndex: 3 },
   { type: 'digest', group: 1, sums: [5] },
   { type: 'unreachableCount', group: 1, confIndex: 2, count: 1 },
+  { type: 'replicaTask', group: 2, term: 1, id: 1, task: 'digest', index: 2, isUrgent: false },
+  { type: 'replicaTaskReport', group: 2, term: 1, id: 1, result: 'ab' },
   { type: 'quiesce', group: 2, term: 1, index: 2 },
   { type: 'split', group: 2, id: 3, key: 'm' },
 ];
@@ -223,6 +225,7 @@ export const PEERS: Target = {
     members: new Map([[2 ** 32 + 1, { directoryId: DIRECTORY_ID, role: ROLE.voter, address: 'a:1' }]]),
     nextId: 2 ** 33,
     parent: 2,
+    verdict: { checkedAtMs: 2 ** 41, diverged: [2 ** 32 + 1], isDisputed: true },
   }),
   'split-record': payloadDecoder(decodeSplit, encodeSplit, { group: 2, key: KEY_M, conf: Buffer.from(DIRECTORY_ID) }),
   'ipc-stream': {

@@ -12,6 +12,7 @@ import {
   slowDisk,
   wipeDisk,
 } from './disk.js';
+import { forceSnapshot } from './force-snapshot.js';
 import { isolateSuccessiveLeaders, strandLeader, transferLeadership } from './leaders.js';
 import type { FaultName } from './names.js';
 import {
@@ -59,4 +60,5 @@ export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   'bit-rot': bitRot,
   'rollback-data-dir': rollBackDirectory,
   'guess-session': guessSession,
+  'force-snapshot': forceSnapshot,
 };

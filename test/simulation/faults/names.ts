@@ -33,9 +33,10 @@ export const FAULTS = [
   'wipe-disk', // a node's disk is replaced with an empty one, so the node is permanently lost
 ] as const;
 
-/** Deliberate attacks, which are never drawn. Enable them with `--set faults=…`. */
+/** Deliberate attacks and interventions, which are never drawn. Enable them with `--set faults=…`. */
 export const OPT_IN_FAULTS = [
   'guess-session', // an attacker guesses a client's session id and writes into the session
+  'force-snapshot', // a leader makes a follower install a snapshot, as when it rebuilds a diverged replica
 ] as const;
 
 export type FaultName = (typeof FAULTS)[number] | (typeof OPT_IN_FAULTS)[number];

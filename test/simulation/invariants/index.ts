@@ -15,6 +15,7 @@ import { LeaderCompleteness } from './leader-completeness.js';
 import { LogMatching } from './log-matching.js';
 import { LogRepairComplete } from './log-repair-complete.js';
 import { Monotone } from './monotone.js';
+import { NoFalseDivergence } from './no-false-divergence.js';
 import { NoTruncationOfCommitted } from './no-truncation-of-committed.js';
 import { OneCluster } from './one-cluster.js';
 import { OneVote } from './one-vote.js';
@@ -51,6 +52,7 @@ export const GROUP_INVARIANTS: readonly ((context: GroupContext) => Invariant)[]
   (context) => new CommitsOwnTerm(context),
   (context) => new StateMachineSafety(context),
   (context) => new AppliedStateMatches(context),
+  (context) => new NoFalseDivergence(context),
   (context) => new RangeMatchesSplits(context),
   (context) => new Monotone(context),
   (context) => new IndexOrder(context),

@@ -13,6 +13,7 @@ import { EXIT } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
+import { addRebuildCommand } from './check.js';
 import {
   addClientFlags,
   type ClientFlags,
@@ -119,4 +120,5 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
   addSubcommand('release <shard>', 'return the nodes and the leader of a shard to automatic placement', release).option(
     ...FORCE_FLAG,
   );
+  addRebuildCommand(shardCommand, io, run);
 }

@@ -391,6 +391,11 @@ export const OPTIONS: readonly ServeOption[] = [
     'A learner must be healthy and caught up for this long before it takes over the vote of another node. -1 disables that, and the removal of learners that never caught up. Use the same value on all nodes.',
   ),
   replicationOption('splitAfterMs', milliseconds, 'A shard splits when its load has exceeded the limit for this long.'),
+  replicationOption(
+    'checkIntervalMs',
+    milliseconds,
+    'The replicas of each shard are compared in the background at least this often. 0 disables these checks. Use the same value on all nodes.',
+  ),
 
   defineOption(
     'server',

@@ -6,6 +6,7 @@
 import { assertBytes, type Bytes, byteLength, copyBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import type { ShardCheck } from '../../proto/consistency.js';
 import { FRAME } from '../../proto/frame.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import {
@@ -27,11 +28,14 @@ import {
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { keyEmpty, keyTooLarge } from '../size-errors.js';
+import { checkShards, type Rebuild, rebuildReplica } from './consistency.js';
 import { type AdminDeps, createAdminSender } from './maintenance.js';
 import { type Configuration, configurationFromWire } from './placement.js';
 
+export type { ReplicaCheck, ShardCheck } from '../../proto/consistency.js';
 export type { NodeInfo } from '../../proto/members.js';
 export type { ShardOrigin, SplitLimits } from '../../proto/splitting.js';
+export type { Rebuild } from './consistency.js';
 export type { Configuration, ShardInfo } from './placement.js';
 
 /** Options for {@link Cluster.lead}. */
@@ -193,6 +197,42 @@ export interface Cluster {
    * await client.cluster.setSplitLimits({ size: 2 ** 30, load: null });
    */
   setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits>;
+  /**
+   * Compares the replicas of every shard, and of the meta group, while the cluster keeps serving. Each replica hashes
+   * its whole state at the same log index. A replica that disagrees with a quorum serves nothing from then on, until a
+   * check finds that it agrees again; see `rebuild`.
+   *
+   * The cluster also runs this check in the background. This call is much faster, and uses up to half a core on each
+   * node. It stops if it is aborted.
+   *
+   * @param options.shard - Checks only this shard.
+   * @param options.timeoutMs - Limits the wait for each response, not the whole check.
+   * @returns One result for each shard. A mismatch or an unavailable shard is a result, not an error.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the shard does not exist.
+   * @example
+   * for (const { shard, outcome, diverged } of await client.cluster.check()) console.log(shard, outcome, diverged);
+   */
+  check(options?: CallOptions & { readonly shard?: number | undefined }): Promise<readonly ShardCheck[]>;
+  /**
+   * Rebuilds a diverged replica: saves its data to a file on its node, replaces it with the data of the shard's leader,
+   * and checks the shard again. A replica that has not diverged is left as it is. The shard stays available, but the
+   * replica acknowledges no writes while it receives the data. The rebuild stops if the call is aborted.
+   *
+   * @param shard - The shard's id; 1 for a cluster that has never been split.
+   * @param node - The id of the node that has the replica.
+   * @param options.force - Allows the rebuild although no quorum agrees, so that the leader's data may be wrong.
+   * @param options.timeoutMs - Limits the wait for each response, not the whole rebuild.
+   * @returns The file with the old data, and the result of the check.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the node has no such replica or is unreachable, the old data
+   *   cannot be saved, or the shard has no quorum without the replica.
+   * @example
+   * const { archive, check } = await client.cluster.rebuild(7, 3);
+   */
+  rebuild(
+    shard: number,
+    node: number,
+    options?: CallOptions & { readonly force?: boolean | undefined },
+  ): Promise<Rebuild>;
 
   /** @internal */
   join: ClusterAdmin['join'];
@@ -304,6 +344,21 @@ export class ClusterAdmin implements Cluster {
     // The reply has only the limits that an operator has set. `effectiveSplitLimits` fills in the defaults of the
     // others.
     return effectiveSplitLimits((await awaitAdminChange(request, options)).splitLimits);
+  }
+
+  async check(options?: Parameters<Cluster['check']>[0]): Promise<readonly ShardCheck[]> {
+    validateOptionNames('check', options, ['shard', ...CALL_OPTION_NAMES]);
+    const { shard, ...callOptions } = options ?? {};
+    if (shard !== undefined) validatePositiveInteger(shard, 'shard');
+    return await checkShards(this.#deps, shard, callOptions);
+  }
+
+  async rebuild(shard: number, node: number, options?: Parameters<Cluster['rebuild']>[2]): Promise<Rebuild> {
+    validateOptionNames('rebuild', options, ['force', ...CALL_OPTION_NAMES]);
+    const { force = false, ...callOptions } = options ?? {};
+    if (typeof force !== 'boolean') throw new TypeError('force must be a boolean');
+    const replica = { shard: validatePositiveInteger(shard, 'shard'), node: validatePositiveInteger(node, 'node') };
+    return await awaitAdminChange(rebuildReplica(this.#deps, { ...replica, force }, callOptions), callOptions);
   }
 
   async #changeMembers(request: MembersRequest, options: CallOptions | undefined): Promise<readonly NodeInfo[]> {

@@ -85,6 +85,11 @@ export class PlacementHandler {
     const { shard } = request;
     if (this.#context.multiRaft.shardMap.find(shard)?.leader === 0)
       return `${TIMEOUT_PREFIX}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
+    if (
+      request.type === 'lead' &&
+      this.#context.multiRaft.shardMap.find(shard)?.verdict?.diverged.includes(request.node)
+    )
+      return `${TIMEOUT_PREFIX}: shard ${shard} has diverged on node ${request.node}. Run eraft shard rebuild ${shard} ${request.node}`;
     if (request.type === 'lead' && this.#context.multiRaft.hasBrokenLink(request.node))
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];

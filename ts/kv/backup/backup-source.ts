@@ -59,6 +59,10 @@ export class BackupSource {
    * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST if a node becomes unreachable before its shards have been read.
    */
   async *streamAll(shouldRetry: () => boolean, onShard: (group: number) => void = () => undefined): ByteStream {
+    if (this.#context.multiRaft.metaReplica.isDiverged) {
+      yield* this.#streamWithRetry(() => this.#streamFromLeader(), shouldRetry);
+      return;
+    }
     // No data has been sent yet, so an overload is reported to the client instead of being retried.
     const mayRetryMetaGroup = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
     const firstChunk = yield* this.#streamWithRetry(() => this.#streamMetaGroup(), mayRetryMetaGroup);
@@ -88,6 +92,14 @@ export class BackupSource {
    */
   streamLocalShard(snapshotId: number, group: number): ByteStream {
     return this.#raftSnapshots.streamSnapshot(group, snapshotId);
+  }
+
+  /** Relays a whole backup from the leader of the meta group, because the local replica of that group has diverged. */
+  #streamFromLeader(): ByteStream {
+    const { metaReplica } = this.#context.multiRaft;
+    const { leader, role } = metaReplica.raft;
+    if (leader === 0 || role === 'leader') throw metaReplica.divergedError();
+    return this.#streamRemoteShard(/* snapshotId */ 0, metaReplica.groupId, leader);
   }
 
   /**

@@ -171,6 +171,11 @@ export class CrossShardSnapshotHandler {
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
+    if (shards.byGroup.get(pending.group)?.replica.isDiverged)
+      throw new EraftError(
+        'ERAFT_SNAPSHOT_LOST',
+        `the replica on node ${node}, which holds part of this cross-shard snapshot, has diverged. Start the read again`,
+      );
     // The storage engine finds the data by snapshot id and key, and ignores the group. So queue the read on the meta
     // group (cluster metadata), which every node has. A minimum revision of -1 means that the read does not wait for
     // any write.

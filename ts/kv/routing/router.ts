@@ -4,6 +4,7 @@ import type { MultiRaft } from '../../multiraft/multi-raft.js';
 import { decodeBackupRequest, decodeCompactRequest, encodeCompactReply } from '../../proto/backup-frames.js';
 import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { encodeError, encodeStatusReply } from '../../proto/connection-frames.js';
+import { decodeConsistencyRequest, encodeConsistencyReply } from '../../proto/consistency.js';
 import { decodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, type FrameHeader, frameBody, readFrameHeader, readRequestId } from '../../proto/frame.js';
 import { decodeMembersRequest } from '../../proto/members.js';
@@ -52,6 +53,9 @@ export interface RouterDeps extends ScanHandlerDeps {
 const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
   ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users],
 ]);
+
+/** The frame kinds that any replica may serve from its own data, unless that has diverged. */
+const LOCAL_READ_FRAME_KINDS: ReadonlySet<number> = new Set([FRAME.read, FRAME.scan, FRAME.watch]);
 
 /** A frame that is shorter than this has no complete request id. */
 const REQUEST_ID_END_OFFSET = 12;
@@ -205,7 +209,10 @@ export class Router {
       const shard = shards.get(CLUSTER_FRAME_KINDS.has(header.kind) ? metaGroup : header.group);
       // A replica that is still waiting for its initial data cannot serve requests.
       const isLocal = shard !== undefined && (shard.replica.groupId === metaGroup || shard.replica.applier.applied > 0);
-      if (header.kind === FRAME.backup) this.#onBackup(frame, pending);
+      // The dispatcher never handles a request on a diverged replica, so it needs no callback for that.
+      if (isLocal && shard.replica.isDiverged && LOCAL_READ_FRAME_KINDS.has(header.kind))
+        this.#leaderDispatcher.dispatch(frame, pending, shard, () => undefined);
+      else if (header.kind === FRAME.backup) this.#onBackup(frame, pending);
       else if (header.kind === FRAME.watch) this.#onWatch(frame, pending, isLocal ? shard : undefined);
       else if (header.kind === FRAME.crossShardSnapshot)
         this.#onCrossShardSnapshot(frame, pending, isLocal ? shard : undefined);
@@ -265,6 +272,9 @@ export class Router {
         break;
       case FRAME.compact:
         this.#onCompact(frame, pending);
+        break;
+      case FRAME.consistency:
+        this.#leaderDispatcher.dispatch(frame, pending, shard, () => this.#onConsistency(frame, pending, shard));
         break;
       case FRAME.users:
         this.#deps.users.handle(frameBody(frame), pending);
@@ -351,6 +361,12 @@ export class Router {
         .pollAllNodes(jobId, this.#peerTimeoutMs(pending))
         .then((results) => pending.reply(encodeCompactReply(results, group, requestId)));
     }
+  }
+
+  /** Starts or polls a consistency check, or the rebuild of a replica, on the shard's leader. */
+  #onConsistency(frame: Uint8Array, pending: PendingRequest, { replica }: Shard): void {
+    const reply = this.#deps.multiRaft.consistencyChecker.poll(replica, decodeConsistencyRequest(frameBody(frame)));
+    pending.reply(encodeConsistencyReply(reply, pending.group, pending.requestId));
   }
 
   /** Returns half of the request's remaining time, so that this node can still respond if a peer times out. */

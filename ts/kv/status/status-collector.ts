@@ -167,6 +167,7 @@ export class StatusCollector {
       learners,
       ...shards,
       splitLimits: effectiveSplitLimits(conf.splitLimits),
+      consistency: multiRaft.consistencyChecker.status,
     };
   }
 

@@ -1,5 +1,5 @@
 import type { BlockedSplit, SplitLimits } from '../../proto/splitting.js';
-import type { NodeRole, PeerStatus, ShardStatus } from '../../proto/status.js';
+import type { ConsistencyStatus, NodeRole, PeerStatus, ShardStatus } from '../../proto/status.js';
 import type { Vitals } from '../../proto/vitals.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsStatus } from '../../tls/status.js';
@@ -88,6 +88,7 @@ export interface ClusterStatus {
   readonly shardCount?: number;
   /** The size and the load above which a shard splits automatically. */
   readonly splitLimits?: SplitLimits;
+  readonly consistency?: ConsistencyStatus;
 }
 
 export function unreachableNodeStatus(id: ReplicaId, address: string, peerAddress: string): NodeStatus {

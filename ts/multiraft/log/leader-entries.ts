@@ -94,6 +94,15 @@ export class LeaderEntries {
     this.#seal(proposed.index, RECORD_KINDS.conf, record);
   }
 
+  /** Proposes an entry that only advances the log index. Returns false if it was rejected. */
+  proposeNoop(): boolean {
+    const record = this.#replica.proposals.internalRecord(this.#membership.noopPayload);
+    const proposed = this.#replica.raft.propose(paddedSizeOf(record));
+    if ('rejected' in proposed) return false;
+    this.#seal(proposed.index, RECORD_KINDS.noop, record);
+    return true;
+  }
+
   /** Returns the reason why the group cannot split now, or an empty string if it can. */
   splitBlocker(): string {
     return this.#areSplitsComplete()

@@ -6,12 +6,14 @@
 // all members of a shard. `conf.voters` is the desired number of voters, and `conf.nextId` is the next unused member
 // id. In the meta group, member ids are node ids. In a shard, an id combines a node id with an *ordinal* that grows
 // with each addition, so that a node which returns to the shard gets a new id.
+import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { describeToleranceLoss, faultToleranceOf } from '../../base/fault-tolerance.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
 import { type Labels, mayVote } from '../../base/labels.js';
 import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
-import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
+import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
+import { type GroupConf, isDiverged, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
 import type { MembershipChange } from '../../proto/members.js';
 import type { Forceable } from '../../proto/placement.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
@@ -27,7 +29,15 @@ export type PlacementChange =
 /** A join request. `hostsShards` returns whether a node has any shard replica. */
 type JoinChange = Extract<MembershipChange, { type: 'join' }> & { readonly hostsShards: (node: number) => boolean };
 
-type RequestedChange = Exclude<MembershipChange, { type: 'join' }> | JoinChange | PlacementChange | MemberStep;
+/** Records the result of a consistency check, in any group. */
+type VerdictChange = { readonly type: 'verdict'; readonly verdict: Verdict };
+
+type RequestedChange =
+  | Exclude<MembershipChange, { type: 'join' }>
+  | JoinChange
+  | PlacementChange
+  | MemberStep
+  | VerdictChange;
 
 /** The leader's view of the members. */
 export interface MemberView {
@@ -65,6 +75,10 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
       return applyPlacement(conf, change.nodes, view);
     case 'drop':
       return applyDrop(conf, change.replica);
+    case 'verdict':
+      return isDeepStrictEqual(conf.verdict ?? NO_VERDICT, change.verdict)
+        ? conf
+        : { ...conf, verdict: change.verdict };
   }
 }
 
@@ -215,6 +229,7 @@ function tryChange(
 ): GroupConf | null {
   try {
     const wanted = applyChange(conf, change, view);
+    if (wanted !== null) assertKeepsGoodData(wanted);
     if (isDryRun && wanted !== null && wanted !== conf && !mayBegin(wanted)) return null;
     const result = isDryRun ? conf : wanted;
     if (result === conf) done(conf);
@@ -224,6 +239,16 @@ function tryChange(
     done(error);
     return conf;
   }
+}
+
+/** Refuses a configuration whose voters have all diverged. It would discard the right data, and serve nothing. */
+function assertKeepsGoodData(conf: GroupConf): void {
+  const voters = membersWithRole(conf, ROLE.voter);
+  if (voters.length === 0 || !voters.every((id) => isDiverged(conf, id))) return;
+  throw new EraftError(
+    'ERAFT_BAD_REQUEST',
+    `nothing was changed, because only diverged replicas would vote (node ${voters.map(nodeOf).join(', ')}). Run eraft doctor, and rebuild them first`,
+  );
 }
 
 /** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */

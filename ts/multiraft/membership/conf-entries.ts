@@ -1,5 +1,12 @@
 import type { FeatureLevel } from '../../base/feature-level.js';
-import { confStateOf, decodeGroupConf, encodeGroupConf, type GroupConf, withRoles } from '../../proto/group-conf.js';
+import {
+  confStateOf,
+  decodeGroupConf,
+  encodeGroupConf,
+  type GroupConf,
+  isDiverged,
+  withRoles,
+} from '../../proto/group-conf.js';
 import type { Configuration } from '../../raft/configuration.js';
 import type { ConfState, ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
@@ -89,6 +96,15 @@ export class ConfEntries {
    */
   get level(): FeatureLevel {
     return (this.#pending.at(-1)?.conf ?? this.#options.membership.conf).level;
+  }
+
+  /**
+   * Returns whether the adopted configuration, or a later one in the log, marks the member as diverged. A mark counts
+   * before it is known to be committed, because a replica that has restarted may not learn that for a long time.
+   */
+  isDiverged(id: ReplicaId): boolean {
+    if (isDiverged(this.#options.membership.conf, id)) return true;
+    return this.#pending.length > 0 && this.#pending.some(({ conf }) => isDiverged(conf, id));
   }
 
   /** Called after a snapshot has replaced the log. */

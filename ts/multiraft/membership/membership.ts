@@ -362,8 +362,8 @@ export class Membership {
       return [id, { ...member, directoryId }];
     });
     // Cluster-wide settings come from the snapshot. Here `voters` is a count: how many voters the cluster should have.
-    const { voters, level, splitLimits } = conf;
-    return { ...this.#conf, members: new Map(members), voters, level, splitLimits };
+    const { voters, level, splitLimits, verdict } = conf;
+    return { ...this.#conf, members: new Map(members), voters, level, splitLimits, verdict };
   }
 
   #setMember(id: ReplicaId, member: Member): void {

@@ -153,6 +153,8 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       else if (message.type === 'unreachableCount' || message.type === 'reconnect')
         partitionDetector.onControlMessage(from, message, this.#options.clock.now());
       else if (!isParticipating) continue;
+      else if (message.type === 'replicaTask' || message.type === 'replicaTaskReport')
+        this.#options.scheduler.consistencyChecker.onControlMessage(from, message);
       else if (message.type === 'quiesce' || message.type === 'quiesced' || message.type === 'unquiesce')
         this.#onQuiesceMessage(from, message);
       else if (message.type === 'split' || message.type === 'place' || message.type === 'transferLeadership')

@@ -29,8 +29,10 @@ export async function listShards({ request, deps, signal }: RequestContext): Pro
  * - `release` returns shard `id` to automatic placement.
  * - `replicas` sets the number of replicas per shard to `count`.
  * - `limits` sets the `size` (bytes) and `load` (operations per second) at which shards split automatically.
+ * - `check` compares the replicas of shard `id`, or of all shards.
+ * - `rebuild` replaces the data of the diverged replica of shard `id` on `node`.
  *
- * `force` confirms a change that reduces fault tolerance.
+ * `force` confirms a change that reduces fault tolerance, or the rebuild of a shard in which no quorum agrees.
  */
 export async function changeShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, [
@@ -69,8 +71,16 @@ export async function changeShards({ request, deps, signal }: RequestContext): P
       );
     case 'limits':
       return jsonResponse(200, await cluster.setSplitLimits(parseSplitLimits(query), options));
+    case 'check':
+      return jsonResponse(200, {
+        shards: await cluster.check({ ...options, shard: query.integer('id', 1, UINT32_MAX) }),
+      });
+    case 'rebuild': {
+      const [id, node] = [query.requiredInteger('id', UINT32_MAX), query.requiredInteger('node', UINT32_MAX)];
+      return jsonResponse(200, await cluster.rebuild(id, node, { ...options, force: query.flag('force') }));
+    }
     default:
-      throw badRequest('op must be split, move, lead, release, replicas or limits');
+      throw badRequest('op must be split, move, lead, release, replicas, limits, check or rebuild');
   }
 }
 
