@@ -74,8 +74,8 @@ groups:
       - alert: EraftConsistencyCheckOverdue
         expr: >-
           min by (job) ((time() - eraft_consistency_checked_timestamp_seconds)
-          > (eraft_consistency_check_interval_seconds > 0))
-        for: 24h
+          > (eraft_consistency_check_interval_seconds > 0) and time() - process_start_time_seconds > 3600)
+        for: 12h
         labels: { severity: warning }
         annotations:
           summary: "The replicas of some shards have not been compared within the check interval."

@@ -54,6 +54,7 @@ test('a replica with altered data is named by every tool, and one command rebuil
       assert.ok(findings.some(({ code }) => code === 'replica-diverged'));
       const metrics = await (await fetch(`http://${address}/metrics`)).text();
       assert.match(metrics, /^eraft_replica_diverged\{shard="1",replica_node="3",node="1"\} 1$/m);
+      assert.match(metrics, /^# TYPE eraft_shard_disputed gauge$/m);
 
       const rebuild = await run('shard', 'rebuild', '1', '3');
       assert.equal(rebuild.code, EXIT.ok, rebuild.stderr);

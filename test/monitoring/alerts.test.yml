@@ -361,19 +361,22 @@ tests:
         eval_time: 6m
         exp_samples: [{ labels: '{shard="7"}', value: 1 }]
 
-  - name: "EraftConsistencyCheckOverdue: fires a day after the interval, unless checks are disabled"
+  - name: "EraftConsistencyCheckOverdue: fires twelve hours after the interval, unless checks are disabled"
     interval: 5m
     input_series:
       - { series: 'eraft_consistency_checked_timestamp_seconds{job="bad", instance="a"}', values: "0x320" }
+      - { series: 'process_start_time_seconds{job="bad", instance="a"}', values: "0x320" }
       - { series: 'eraft_consistency_check_interval_seconds{job="bad", instance="a"}', values: "3600x320" }
       - { series: 'eraft_consistency_checked_timestamp_seconds{job="good", instance="a"}', values: "0+300x320" }
+      - { series: 'process_start_time_seconds{job="good", instance="a"}', values: "0x320" }
       - { series: 'eraft_consistency_check_interval_seconds{job="good", instance="a"}', values: "3600x320" }
       - { series: 'eraft_consistency_checked_timestamp_seconds{job="disabled", instance="a"}', values: "0x320" }
+      - { series: 'process_start_time_seconds{job="disabled", instance="a"}', values: "0x320" }
       - { series: 'eraft_consistency_check_interval_seconds{job="disabled", instance="a"}', values: "0x320" }
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="EraftConsistencyCheckOverdue", alertstate="firing"})
-        eval_time: 24h
+        eval_time: 12h
         exp_samples: []
       - expr: count by (job) (ALERTS{alertname="EraftConsistencyCheckOverdue", alertstate="firing"})
-        eval_time: 26h
+        eval_time: 14h
         exp_samples: [{ labels: '{job="bad"}', value: 1 }]

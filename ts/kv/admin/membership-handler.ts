@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { type GroupConf, ROLE } from '../../proto/group-conf.js';
+import { type GroupConf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import {
   decodeMembersRequest,
   encodeMembersReply,
@@ -169,6 +169,11 @@ export class MembershipHandler {
       throw new EraftError(
         'ERAFT_BAD_REQUEST',
         `cannot transfer leadership to node ${id}: it is not a voter in this cluster`,
+      );
+    if (isDiverged(multiRaft.membership.conf, id))
+      throw new EraftError(
+        'ERAFT_BAD_REQUEST',
+        `cannot transfer leadership to node ${id}: its data has diverged. Rebuild it first: eraft shard rebuild 1 ${id}`,
       );
     if (!multiRaft.metaReplica.transferLeadership(id))
       throw new EraftError(
