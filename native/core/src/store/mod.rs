@@ -35,6 +35,7 @@ mod error;
 mod expiry;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod keyed_hash;
 mod read;
 mod shard;
 #[allow(clippy::module_inception)]

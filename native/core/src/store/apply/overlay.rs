@@ -11,12 +11,12 @@
 //! few bytes.
 
 use std::collections::BTreeSet;
-use std::hash::BuildHasher;
 use std::ops::Bound;
 
-use rustc_hash::{FxBuildHasher, FxHashMap};
+use rustc_hash::FxHashMap;
 
 use crate::store::db::keys::{NEVER, StoredValue};
+use crate::store::keyed_hash::PROCESS_HASHER;
 
 /// Ends a chain of writes with the same key hash.
 const NO_WRITE: u32 = u32::MAX;
@@ -335,8 +335,10 @@ impl Overlay {
     }
 }
 
+/// The hash must be keyed. A lookup walks all writes with the same hash, and that walk is not
+/// charged to any cost budget.
 fn hash(key: &[u8]) -> u64 {
-    FxBuildHasher.hash_one(key)
+    PROCESS_HASHER.hash(key)
 }
 
 /// Read-only access to an overlay whose writes are all indexed.
@@ -360,9 +362,12 @@ impl Lookup<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::hash::BuildHasher;
     use std::ops::Bound;
 
-    use super::Overlay;
+    use rustc_hash::FxBuildHasher;
+
+    use super::{Overlay, hash};
 
     /// Returns the overlay's keys in order, with their current values.
     fn contents(overlay: &mut Overlay) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
@@ -376,6 +381,15 @@ mod tests {
                 (key, value)
             })
             .collect()
+    }
+
+    #[test]
+    fn keys_that_collide_in_fxhash_have_different_hashes() {
+        // This constant of FxHash makes it ignore the eight bytes that follow.
+        const CANCELLING: [u8; 8] = 0x1319_8a2e_0370_7344_u64.to_le_bytes();
+        let [a, b] = [1, 2].map(|last| [&[0; 16][..], &CANCELLING, &[last; 8]].concat());
+        assert_eq!(FxBuildHasher.hash_one(&a), FxBuildHasher.hash_one(&b));
+        assert_ne!(hash(&a), hash(&b));
     }
 
     #[test]

@@ -203,7 +203,7 @@ impl Store {
         });
         // Invalidates the cached rows of the keys that `batch` writes.
         self.row_cache
-            .record_writes(batch.key_hashes(), visible_from);
+            .record_writes(batch.overlay_keys(), visible_from);
         let result = self.database.write(batch.finish(), no_slowdown);
         if result.is_err() {
             self.published.lock().pending_write = None;

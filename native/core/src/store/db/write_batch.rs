@@ -13,11 +13,12 @@
 //! Most writes come from an `Overlay`: the list of writes that were executed in memory, but are not
 //! in RocksDB yet.
 
+use std::ops::Range;
+
 use rocksdb::WriteBatch;
 
 use super::keys::{PREFIX_BYTES, Prefix, StoredValue};
 use crate::store::apply::overlay::Overlay;
-use crate::store::read::row_cache::hash;
 
 const COUNT_OFFSET: usize = 8;
 const HEADER_BYTES: usize = 12;
@@ -34,8 +35,10 @@ pub(in crate::store) struct WriteBatchBuilder {
     deletions: u32,
     /// The overlay's writes in key order. It is a field so that its allocation is reused.
     sort_order: Vec<SortEntry>,
-    /// The hashes of the full RocksDB keys that `add_overlay` added.
-    key_hashes: Vec<u64>,
+    /// The positions in `bytes` of the full RocksDB keys that `add_overlay` added.
+    overlay_keys: Vec<Range<usize>>,
+    /// The position in `bytes` at which the key of the last record ends.
+    last_key_end: usize,
 }
 
 /// A reference to one write of an `Overlay`, for sorting by key.
@@ -54,7 +57,7 @@ impl WriteBatchBuilder {
         self.bytes.shrink_to(RETAINED_BYTES_MAX);
         self.bytes.resize(HEADER_BYTES, 0);
         (self.count, self.deletions) = (0, 0);
-        self.key_hashes.clear();
+        self.overlay_keys.clear();
     }
 
     /// Returns the number of writes. Each one consumes a RocksDB sequence number.
@@ -72,10 +75,10 @@ impl WriteBatchBuilder {
         self.deletions
     }
 
-    /// Returns the hashes of the keys that `add_overlay` added, so that the caller can evict those
-    /// keys from its read cache.
-    pub(in crate::store) fn key_hashes(&self) -> &[u64] {
-        &self.key_hashes
+    /// Returns the full RocksDB keys that `add_overlay` added, so that the caller can evict them
+    /// from its read cache.
+    pub(in crate::store) fn overlay_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.overlay_keys.iter().map(|key| &self.bytes[key.clone()])
     }
 
     /// Adds a row whose key is `prefix` followed by `key`, and whose value is `header` followed by
@@ -129,6 +132,7 @@ impl WriteBatchBuilder {
         push_varint(&mut self.bytes, prefix.len() + key.len());
         self.bytes.extend_from_slice(prefix);
         self.bytes.extend_from_slice(key);
+        self.last_key_end = self.bytes.len();
     }
 
     /// Adds the last write of each key in `overlay`, in key order. RocksDB inserts a sorted batch
@@ -143,7 +147,6 @@ impl WriteBatchBuilder {
             panic!("cannot allocate {bytes} bytes for a write batch: {error}");
         }
         let sort_order = std::mem::take(&mut self.sort_order);
-        let mut stored_key = prefix.to_vec();
         for (position, entry) in sort_order.iter().enumerate() {
             let write = &writes[entry.write_index as usize];
             let key = overlay.key(write);
@@ -154,13 +157,12 @@ impl WriteBatchBuilder {
             }) {
                 continue; // superseded by a later write of the same key
             }
-            stored_key.truncate(PREFIX_BYTES);
-            stored_key.extend_from_slice(key);
-            self.key_hashes.push(hash(&stored_key));
             match overlay.stored_value(write) {
                 None => self.delete(prefix, key),
                 Some(value) => self.put_value(prefix, key, value),
             }
+            let key_start = self.last_key_end - key.len() - PREFIX_BYTES;
+            self.overlay_keys.push(key_start..self.last_key_end);
         }
         self.sort_order = sort_order;
     }

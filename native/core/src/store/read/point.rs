@@ -10,12 +10,12 @@
 use std::borrow::Cow;
 
 use rocksdb::{DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind};
-use rustc_hash::FxHashMap;
 
-use super::row_cache::{RowCache, hash};
+use super::row_cache::RowCache;
 use crate::command::{ReadRequest, parse_read};
 use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_prefix};
 use crate::store::encode::{ReadResultWriter, WrittenEntry};
+use crate::store::keyed_hash::KeyedHashMap;
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::{ReadSnapshot, Store, StoreError};
 
@@ -142,7 +142,8 @@ impl Store {
             return Ok(CachedRead::NotInMemory);
         };
         if let (Some(row), Some(mut row_cache)) = (&row, self.row_cache().try_lock()) {
-            row_cache.insert(&key, hash(&key), snapshot.sequence_number(), row);
+            let hash = self.row_cache().hash(&key);
+            row_cache.insert(&key, hash, snapshot.sequence_number(), row);
         }
         append_cached_value(row.as_deref(), snapshot.applied().time, out)
     }
@@ -180,7 +181,7 @@ impl Store {
         let Some(row_cache) = self.row_cache().try_lock() else {
             return Ok(None);
         };
-        let row = row_cache.find(&key, hash(&key), sequence);
+        let row = row_cache.find(&key, self.row_cache().hash(&key), sequence);
         row.map(|row| append_cached_value(Some(row), time, out))
             .transpose()
     }
@@ -221,12 +222,12 @@ fn read_from_memory(
 ) -> Result<bool, StoreError> {
     let sequence = snapshot.sequence_number();
     let mut response = ReadResponse::new(snapshot, row_cache, request, out);
-    let mut row_cache = row_cache.try_lock();
     let mut stored_key = data_prefix(snapshot.descriptor().data_keyspace.id()).to_vec();
     let hashes: Vec<u64> = request
         .keys()
-        .map(|key| hash(replace_client_key(&mut stored_key, key)))
+        .map(|key| row_cache.hash(replace_client_key(&mut stored_key, key)))
         .collect();
+    let mut row_cache = row_cache.try_lock();
     for (index, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
         let is_batch_start = index % BATCH_KEYS == 0;
         if is_batch_start && let Some(row_cache) = &row_cache {
@@ -295,7 +296,7 @@ fn read_from_disk(
     let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
     let mut response = ReadResponse::new(snapshot, row_cache, request, out);
     // Where each large value was written in the response, so that a repeated key can copy it.
-    let mut large_values: FxHashMap<&[u8], WrittenEntry> = FxHashMap::default();
+    let mut large_values: KeyedHashMap<&[u8], WrittenEntry> = KeyedHashMap::default();
     let mut fetched_bytes = 0;
     let mut keys = request.keys().peekable();
     while keys.peek().is_some() {
