@@ -10,6 +10,8 @@ use super::commands::is_write;
 use super::lua::{self, ScriptHost, VALUE_COST, Value};
 use super::{RedisError, RedisResult, Reply, Request, command_error};
 
+/// The length of the longest number in a reply, which is printed without an exponent.
+const DOUBLE_BYTES_MAX: usize = 330;
 /// The flags accepted in a first line such as `#!lua flags=no-writes`. Only `no-writes` has an
 /// effect. The empty string allows `flags=` with no value.
 const SHEBANG_FLAGS: [&str; 6] = [
@@ -201,7 +203,10 @@ impl Script<'_, '_> {
         match ["err", "ok", "double", "map", "set"].map(field) {
             [Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Error),
             [_, Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Status),
-            [_, _, Some(Value::Number(number)), ..] => Ok(Reply::Double(*number)),
+            [_, _, Some(Value::Number(number)), ..] => {
+                self.charge(DOUBLE_BYTES_MAX)?;
+                Ok(Reply::Double(*number))
+            }
             [.., Some(Value::Table(map)), _] => self
                 .lua_to_replies(map.iter().flat_map(|(key, value)| [key, value]))
                 .map(Reply::Map),
