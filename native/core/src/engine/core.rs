@@ -369,7 +369,7 @@ impl Core {
     }
 
     fn wake_all_threads(&self) {
-        self.apply_queue.wake_thread();
+        self.apply_queue.wake_all_threads();
         self.read_queue.wake_threads();
         self.maintenance.wake_thread();
         self.snapshots.wake_thread();

@@ -34,8 +34,8 @@ pub(crate) struct Maintenance {
     wake: Condvar,
     /// Groups whose logs have not yet been compacted as far as the Raft layer allows.
     groups_to_compact: Mutex<FxHashSet<u32>>,
-    /// The size of the log entries that the store has executed since this counter last triggered a
-    /// flush.
+    /// The log entries that the store has executed since this counter last triggered a flush: their
+    /// size, plus their cost divided by `COST_PER_LOG_BYTE`.
     unflushed_log_bytes: AtomicU64,
     /// When to retry a flush that failed on a full disk, on the engine's clock. Zero if no retry is
     /// pending.
@@ -63,6 +63,10 @@ struct Requests {
 
 /// Free space is checked again after this many bytes have been written to the store.
 const SPACE_CHECK_BYTES: u64 = 1024 * 1024;
+
+/// This much work (see `store/apply/cost.rs`) takes about as long to replay as one byte of plain
+/// puts.
+const COST_PER_LOG_BYTE: usize = 16;
 
 impl Maintenance {
     pub fn wake_thread(&self) {
@@ -129,9 +133,11 @@ impl Maintenance {
         max - hasher.finish() % (max / 2).max(1)
     }
 
-    /// Counts the bytes of log entries that the store has executed (applied in memory), and
-    /// requests a flush when they reach the threshold.
-    pub fn on_executed(&self, core: &Core, bytes: usize) {
+    /// Counts the log entries that the store has executed (applied in memory), and requests a flush
+    /// when they reach the threshold. All entries since the last flush are replayed after a crash,
+    /// and a small entry can be expensive, so their cost counts as well as their size.
+    pub fn on_executed(&self, core: &Core, log_bytes: usize, cost: usize) {
+        let bytes = log_bytes + cost / COST_PER_LOG_BYTE;
         let unflushed = self
             .unflushed_log_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed)

@@ -43,6 +43,7 @@ mod store;
 mod txn;
 mod watch;
 
+pub use apply::cost::CallLimits;
 pub use db::inspect::{StoredGroup, inspect_store};
 pub use db::memory_disk::MemoryDisk;
 pub use db::options::{Compression, StoreLimits, StoreOptions};

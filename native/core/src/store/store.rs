@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use super::apply::apply_state::{ApplyState, ApplyStates};
+use super::apply::cost::CallLimits;
 use super::apply::executor::{ExecutionContext, Executor};
 use super::apply::writer::Writer;
 use super::db::database::Database;
@@ -233,6 +234,25 @@ impl Store {
         mode: ApplyMode,
         results: &mut Vec<u8>,
     ) -> Result<AppliedPosition, StoreError> {
+        let limits = match mode.no_slowdown {
+            true => CallLimits::NONBLOCKING,
+            false => CallLimits::RELAXED,
+        };
+        Ok(self
+            .execute_within(limits, group, records, mode, results)?
+            .0)
+    }
+
+    /// Like `execute`, with the given limits on the work of the call. Also returns the cost of that
+    /// work (see `cost.rs`).
+    pub fn execute_within<'r>(
+        &self,
+        limits: CallLimits,
+        group: u32,
+        records: &mut dyn Iterator<Item = RecordView<'r>>,
+        mode: ApplyMode,
+        results: &mut Vec<u8>,
+    ) -> Result<(AppliedPosition, usize), StoreError> {
         let group_entry = self.apply_states.find_or_create(group, || {
             let descriptor = self.published.lock().create_group(group);
             ApplyState::new(descriptor, AppliedPosition::default(), ChangeLog::default())
@@ -253,7 +273,7 @@ impl Store {
         let results_start = results.len();
         let savepoint = state.apply_batch.begin();
         let timers_start = state.apply_batch.timers.writes().len();
-        let mut executor = Executor::new(context, &mut state.apply_batch);
+        let mut executor = Executor::new(context, &mut state.apply_batch, limits);
         let result = catch_panic(|| {
             while !executor.is_full(results.len() - results_start) {
                 let Some(record) = records.next() else { break };
@@ -261,6 +281,7 @@ impl Store {
             }
             Ok(())
         });
+        let cost = executor.budget.call_cost();
         let index = state.apply_batch.applied.index + 1;
         let result = result.unwrap_or_else(|panic| {
             Err(StoreError::invalid_entry(
@@ -283,7 +304,7 @@ impl Store {
             .expiry_index
             .lock()
             .on_executed(&state.apply_batch.timers.writes()[timers_start..]);
-        Ok(state.apply_batch.applied)
+        Ok((state.apply_batch.applied, cost))
     }
 
     /// Returns the approximate memory use of the group's open apply batch.

@@ -29,20 +29,51 @@ const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
 /// cannot be charged because they differ between replicas.
 const RANGE_SCANS_MAX: usize = 64;
-/// The budget of a `Store::execute` call on a thread that must not block, such as the JavaScript
-/// thread. More expensive work fails with `Busy`, and is retried on a background thread. It rejects
-/// no command, so it may differ between replicas.
-const NONBLOCKING_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Like `NONBLOCKING_BYTES_MAX`, for Redis requests. It is lower because running a Lua script takes
-/// longer than copying the number of bytes that it is charged.
-const NONBLOCKING_REDIS_BYTES_MAX: usize = 512 * 1024;
-/// A `Store::execute` call runs several records. It ends at the next record boundary once it has
-/// cost this much.
-const CALL_BYTES_MAX: usize = 4 * COST_BYTES_MAX;
+
+/// Limits on the work of one `Store::execute` call, so that a thread that others wait for is not
+/// busy for long. They reject no command, so they may differ between replicas.
+#[derive(Clone, Copy)]
+pub struct CallLimits {
+    /// The call ends at the next record boundary once it has cost this much.
+    end_at: usize,
+    /// Above this cost, the call fails with `Busy`. The caller retries it on another thread.
+    busy_above: usize,
+    /// Like `busy_above`, during a Redis request. Running a Lua script takes longer than copying
+    /// the number of bytes that it is charged.
+    redis_busy_above: usize,
+}
+
+const MIB: usize = 1024 * 1024;
+
+impl CallLimits {
+    /// For a caller that has a thread to itself.
+    pub const RELAXED: CallLimits = CallLimits {
+        end_at: 4 * COST_BYTES_MAX,
+        busy_above: usize::MAX,
+        redis_busy_above: usize::MAX,
+    };
+    /// For a thread that must not block, such as the JavaScript thread: about a millisecond.
+    pub const NONBLOCKING: CallLimits = CallLimits {
+        busy_above: 4 * MIB,
+        redis_busy_above: MIB / 2,
+        ..CallLimits::RELAXED
+    };
+    /// For a thread that all groups share: a few milliseconds.
+    pub const SHORT: CallLimits = CallLimits {
+        end_at: 2 * MIB,
+        busy_above: 4 * MIB,
+        redis_busy_above: 4 * MIB,
+    };
+    /// Allows any record, but ends the call after the first expensive one.
+    pub const ONE_EXPENSIVE_RECORD: CallLimits = CallLimits {
+        end_at: CallLimits::SHORT.busy_above,
+        ..CallLimits::RELAXED
+    };
+}
 
 /// The costs so far, in bytes, of the current `Store::execute` call, record and command.
-#[derive(Default)]
 pub(in crate::store) struct CostBudget {
+    call_limits: CallLimits,
     call_cost: usize,
     record_cost: usize,
     command_cost: usize,
@@ -52,6 +83,27 @@ pub(in crate::store) struct CostBudget {
 }
 
 impl CostBudget {
+    pub(in crate::store) fn new(call_limits: CallLimits) -> CostBudget {
+        CostBudget {
+            call_limits,
+            call_cost: 0,
+            record_cost: 0,
+            command_cost: 0,
+            range_scan_count: 0,
+            is_record_exhausted: false,
+        }
+    }
+
+    pub(in crate::store) fn call_cost(&self) -> usize {
+        self.call_cost
+    }
+
+    /// Returns the cost of the current command. The excess over its budget is left out, because it
+    /// differs between replicas: a script is charged for compiling in one step only if it is cached.
+    pub(in crate::store) fn command_cost(&self) -> usize {
+        self.command_cost.min(COST_BYTES_MAX)
+    }
+
     pub(in crate::store) fn begin_record(&mut self) {
         (self.record_cost, self.range_scan_count) = (0, 0);
     }
@@ -103,14 +155,15 @@ impl CostBudget {
         self.call_cost += key.len() + RANGE_KEY_COST;
     }
 
-    /// Fails with `Busy` if the call has cost more than a thread that must not block may spend.
-    pub(in crate::store) fn check_nonblocking_limit(&self) -> Result<(), StoreError> {
-        self.check_below(NONBLOCKING_BYTES_MAX)
+    /// Fails with `Busy` if the call has cost more than its thread may spend.
+    #[inline]
+    pub(in crate::store) fn check_call_limit(&self) -> Result<(), StoreError> {
+        self.check_below(self.call_limits.busy_above)
     }
 
-    /// Like `check_nonblocking_limit`, with the lower limit for Redis requests.
-    pub(in crate::store) fn check_nonblocking_redis_limit(&self) -> Result<(), StoreError> {
-        self.check_below(NONBLOCKING_REDIS_BYTES_MAX)
+    /// Like `check_call_limit`, with the limit for Redis requests.
+    pub(in crate::store) fn check_redis_call_limit(&self) -> Result<(), StoreError> {
+        self.check_below(self.call_limits.redis_busy_above)
     }
 
     fn check_below(&self, bytes_max: usize) -> Result<(), StoreError> {
@@ -122,6 +175,6 @@ impl CostBudget {
 
     /// Returns true if the call should end after the current record.
     pub(in crate::store) fn is_call_exhausted(&self) -> bool {
-        self.call_cost >= CALL_BYTES_MAX
+        self.call_cost >= self.call_limits.end_at
     }
 }

@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use super::apply_batch::ApplyBatch;
-use super::cost::CostBudget;
+use super::cost::{CallLimits, CostBudget};
 use super::responses::{
     STATUS_APPLIED, STATUS_BLOCKED, STATUS_RESULTS_DISCARDED, STATUS_SEQUENCE_GAP,
     STATUS_UNKNOWN_SESSION, STATUS_WRONG_SECRET, STATUS_WRONG_SHARD,
@@ -83,12 +83,13 @@ impl<'a> Executor<'a> {
     pub(in crate::store) fn new(
         context: ExecutionContext<'a>,
         apply_batch: &'a mut ApplyBatch,
+        call_limits: CallLimits,
     ) -> Executor<'a> {
         Executor {
             context,
             apply_batch,
             result_builder: ResultBuilder::default(),
-            budget: CostBudget::default(),
+            budget: CostBudget::new(call_limits),
             first_write_of_record: 0,
             first_imported_write: usize::MAX,
             time: 0,

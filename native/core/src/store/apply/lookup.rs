@@ -94,11 +94,7 @@ impl<'a> Executor<'a> {
         prefix: Prefix,
         key: &[u8],
     ) -> Result<CurrentValue<'a>, StoreError> {
-        if self.context.mode.no_slowdown {
-            // A thread that must not block may do only a small amount of work. Beyond that, fail
-            // with `Busy`.
-            self.budget.check_nonblocking_limit()?;
-        }
+        self.budget.check_call_limit()?;
         if let Some(position) = overlay_position {
             return Ok(CurrentValue::InOverlay(position));
         }

@@ -143,6 +143,9 @@ impl Executor<'_> {
         };
         self.result_builder
             .push_entry(Some((status as u64, &bytes)));
+        // The node that received the request charges this work to its user.
+        self.result_builder
+            .set_last_number(self.budget.command_cost() as i64);
         Ok(())
     }
 }
@@ -366,11 +369,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
 
     fn charge(&mut self, bytes: usize) -> RedisResult<()> {
         self.executor.budget.charge(bytes);
-        // `no_slowdown` marks a thread that must not block, such as the JavaScript thread. There,
-        // expensive work fails with `StoreError::Busy`, and is retried on another thread.
-        if self.executor.context.mode.no_slowdown {
-            self.with_executor(|executor| executor.budget.check_nonblocking_redis_limit())?;
-        }
+        self.with_executor(|executor| executor.budget.check_redis_call_limit())?;
         self.executor
             .budget
             .rejection()

@@ -154,12 +154,7 @@ impl Executor<'_> {
         // `budget` limits the work that one log entry may cause.
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
-        // `no_slowdown` means that this thread must not block. Fail with `Busy` if the work was too
-        // expensive for it. The entry is then retried on another thread.
-        match self.context.mode.no_slowdown {
-            true => self.budget.check_nonblocking_limit(),
-            false => Ok(()),
-        }
+        self.budget.check_call_limit()
     }
 
     /// Returns true if the current command may use `key`: it is either local and unlocked, or
