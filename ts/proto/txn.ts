@@ -4,7 +4,9 @@
 //
 // Both sets travel as payloads that Rust encodes (native/core/src/store/txn/payload.rs), and only their header is
 // decoded here. Keys and lock names are latin1 strings, which compare in the same order as their bytes.
+
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
+import { KeyedMap } from '../base/keyed-hash.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, decodeCommands } from './command-batch.js';
 import { malformed, TableReader } from './table-reader.js';
 
@@ -41,8 +43,8 @@ export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' 
  *
  * @throws ERAFT_BAD_REQUEST
  */
-export function decodeBatchKeys(body: Uint8Array): Map<string, boolean> {
-  const keys = new Map<string, boolean>();
+export function decodeBatchKeys(body: Uint8Array): KeyedMap<string, boolean> {
+  const keys = new KeyedMap<string, boolean>();
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.length);
   for (const { kind, flags, key } of decodeCommands(body)) {
     if (key.length === 0) continue;

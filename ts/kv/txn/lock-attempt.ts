@@ -15,7 +15,9 @@
 //          decide step in this term goes through `requestAbort`, which either rejects the step or causes the read set
 //          to be dropped.
 // Tested:  test/scenarios/shards/transactions.test.ts
+
 import type { Timer } from '../../base/clock.js';
+import type { KeyedMap } from '../../base/keyed-hash.js';
 import { MiB } from '../../base/limits.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { encodeLockRequests, PREPARE_MODE } from '../../proto/txn.js';
@@ -55,7 +57,7 @@ export interface LockAttemptListener {
 
 export class LockAttempt {
   readonly #deps: TxnDeps;
-  readonly #needsValueByKey: ReadonlyMap<string, boolean>;
+  readonly #needsValueByKey: KeyedMap<string, boolean>;
   readonly #listener: LockAttemptListener;
   readonly #term: number;
   readonly #shards: ShardKeys[] = [];
@@ -66,7 +68,7 @@ export class LockAttempt {
   #isFinished = false;
 
   /** @param keys - Maps each key to whether the transaction needs its current value. */
-  constructor(deps: TxnDeps, keys: ReadonlyMap<string, boolean>, listener: LockAttemptListener) {
+  constructor(deps: TxnDeps, keys: KeyedMap<string, boolean>, listener: LockAttemptListener) {
     this.#deps = deps;
     this.#needsValueByKey = keys;
     this.#listener = listener;

@@ -1,4 +1,5 @@
 import { toLatin1 } from '../../base/bytes.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import { CHANGE, ChangeReader, type ChangeRequest } from '../../proto/change-frames.js';
 import type { PendingRequest } from '../pending-request.js';
 import { PrefixFilter } from './prefix-filter.js';
@@ -32,7 +33,7 @@ interface Cohort {
  */
 export class WatcherSet {
   /** Keyed by position. */
-  readonly #cohorts = new Map<number, Cohort>();
+  readonly #cohorts = new KeyedMap<number, Cohort>();
   readonly #index = new RangeIndex<Watcher>();
   /** A fast check that rules out most unwatched keys before `#index` is searched. */
   readonly #prefixFilter = new PrefixFilter();
@@ -43,7 +44,7 @@ export class WatcherSet {
   }
 
   get all(): Watcher[] {
-    return [...this.#cohorts.values()].flatMap(({ members }) => [...members]);
+    return [...this.#cohorts].flatMap(([, { members }]) => [...members]);
   }
 
   /** The positions at which watchers are waiting. */
@@ -115,7 +116,8 @@ export class WatcherSet {
    * cohort.
    */
   #mergeCohortAt(advancing: Cohort, position: number): Cohort {
-    const waiting = this.#cohorts.get(position);
+    // This runs for each change. Usually all watchers have already joined the advancing cohort.
+    const waiting = this.#cohorts.size === 0 ? undefined : this.#cohorts.get(position);
     if (waiting === undefined) return advancing;
     this.#cohorts.delete(position);
     const [smaller, larger] =

@@ -1,7 +1,9 @@
 // The pub/sub subscriptions of this node. PUBLISH goes through the Raft log, and the message then appears in a shard's
 // change log, the list of recent changes from which watches are served. Every node with subscribers follows the change
 // logs. Subscribers therefore receive each message once and in order, even across leader changes.
+
 import { equalBytes } from '../../base/bytes.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Logger } from '../../base/logger.js';
 import type { RawChange } from '../../client/watch/change-log.js';
 import { CHANGE } from '../../proto/change-frames.js';
@@ -54,7 +56,10 @@ export class Broker {
   /** A feed follows the change logs of all shards. It is reference-counted by `retain` and `release`. */
   readonly #messageFeed: ChangeFeed;
   readonly #keyChangeFeed: ChangeFeed;
-  readonly #subscribers = { channel: new Map<string, Subscribers>(), pattern: new Map<string, Subscribers>() };
+  readonly #subscribers = {
+    channel: new KeyedMap<string, Subscribers>(),
+    pattern: new KeyedMap<string, Subscribers>(),
+  };
 
   constructor({
     service,
@@ -90,13 +95,13 @@ export class Broker {
   }
 
   names(kind: SubscriptionKind): string[] {
-    return [...this.#subscribers[kind].keys()];
+    return this.#subscribers[kind].keys();
   }
 
   /** Returns the number of subscriptions on this node that match `channel`. */
   async countReceivers(channel: string): Promise<number> {
     let count = this.#subscribers.channel.get(channel)?.size ?? 0;
-    await this.#timeSlicer.forEach(this.#subscribers.pattern.entries(), ([pattern, { size }]) => {
+    await this.#timeSlicer.forEach(this.#subscribers.pattern[Symbol.iterator](), ([pattern, { size }]) => {
       if (matchesGlob(pattern, channel)) count += size;
     });
     return count;
@@ -142,7 +147,7 @@ export class Broker {
     if (!session.subscribed[kind].has(name) && !session.connection.isClosed) {
       const byName = this.#subscribers[kind];
       byName.set(name, (byName.get(name) ?? new Map()).set(session, sinceRevision));
-      session.subscribed[kind].add(name);
+      session.subscribed[kind].set(name, true);
       for (const feed of this.#feedsFor(kind, name)) feed.retain();
       this.#stats.subscriptions++;
       session.caller?.setWatchCount(session.subscriptions);
@@ -164,7 +169,7 @@ export class Broker {
 
   unsubscribeAll(session: Session): void {
     for (const kind of ['channel', 'pattern'] as const)
-      for (const name of session.subscribed[kind]) this.unsubscribe(session, kind, name);
+      for (const [name] of session.subscribed[kind]) this.unsubscribe(session, kind, name);
   }
 
   /**

@@ -2,6 +2,7 @@
 
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Logger } from '../../base/logger.js';
 import type { Caller, Credentials } from '../../kv/auth/access-control.js';
 import type { Broker } from './broker.js';
@@ -62,7 +63,7 @@ export class Session {
   readonly transaction = new Transaction(this);
   readonly reads: PipelinedReads;
   /** The channel names and patterns to which the client has subscribed. */
-  readonly subscribed = { channel: new Set<string>(), pattern: new Set<string>() };
+  readonly subscribed = { channel: new KeyedMap<string, true>(), pattern: new KeyedMap<string, true>() };
   readonly clientInfo = { name: '', 'lib-name': '', 'lib-ver': '' };
   /** Resolves when the most recent SUBSCRIBE has completed. It never rejects. */
   lastSubscribe: Promise<unknown> = Promise.resolve();

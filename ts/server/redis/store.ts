@@ -4,6 +4,7 @@
 // A request declares its keys in advance, because they determine which shards take part. A script may also use
 // undeclared keys. If one of them is in another shard, the request changes nothing, reports that key, and is retried
 // with that key declared.
+import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { createCodec } from '../../client/codec.js';
@@ -107,7 +108,7 @@ export class RedisStore extends KeyValueClient {
   readonly deps: TypedHandleDeps = KeyValueClient.depsOf(this);
   /** True once a script has been retried because it used an undeclared key. */
   hasSeenUndeclaredKeys = false;
-  /** The most recent pending retry of each script, by source. */
+  /** The most recent pending retry of each script, by the SHA-1 of its source. */
   readonly #retriesByScript = new Map<string, Promise<RedisResult>>();
   /** This node's wall clock, in milliseconds since 1970. */
   readonly unixMs: () => number;
@@ -132,7 +133,8 @@ export class RedisStore extends KeyValueClient {
     // keep changing the keys that it needs.
     const { clock, timeoutMs } = this.deps;
     const deadline = clock.now() + timeoutMs;
-    const script = toByteString(request.commands[0]?.[1]); // the first argument of EVAL
+    const source = request.commands[0]?.[1] ?? ''; // the first argument of EVAL
+    const script = createHash('sha1').update(source).digest('hex');
     const run = (): Promise<RedisResult> => this.#retryWithDiscoveredKeys(request, [missingKey], timeMs, deadline);
     const retry = this.#retriesByScript.get(script)?.then(run, run) ?? run();
     this.#retriesByScript.set(script, retry);
@@ -166,7 +168,7 @@ export class RedisStore extends KeyValueClient {
   #validateKeyCount({ keys }: RedisRequest): void {
     if (keys.length <= DECLARED_KEYS_MAX) return;
     const groups = new Set(keys.filter(isValidKey).map((key) => this.deps.shardMap.shardForKey(key).group));
-    if (groups.size > 1 && new Set(keys.map(toByteString)).size > DECLARED_KEYS_MAX)
+    if (groups.size > 1 && distinctKeysDescending(keys).length > DECLARED_KEYS_MAX)
       throwRedisError(
         `CROSSSLOT more than ${DECLARED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer keys per command`,
       );
@@ -222,12 +224,16 @@ function encodeRequest(
  * the least. Those two suffice if they are in the same shard, because all keys between them are then in that shard too.
  */
 function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number): Args {
-  const sorted = keys.filter(isValidKey).sort((a, b) => Buffer.compare(b, a));
-  const unique = sorted.filter((key, i) => sorted[i + 1]?.equals(key) !== true);
+  const unique = distinctKeysDescending(keys);
   const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
   // The 64 KiB are a margin for the rest of the batch.
   const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.batchBytesMax - 64 * KiB;
   return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
+}
+
+function distinctKeysDescending(keys: Args): Args {
+  const sorted = keys.filter(isValidKey).sort((a, b) => Buffer.compare(b, a));
+  return sorted.filter((key, i) => sorted[i + 1]?.equals(key) !== true);
 }
 
 /** Concatenates the items, each preceded by its length as a u32. */

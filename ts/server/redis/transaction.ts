@@ -9,7 +9,9 @@
 //          while it exists, that command sees a different stamp and invalidates the transaction.
 // Assumes: while keys are watched, the connection's commands run one at a time (dispatch.ts).
 // Tested:  test/redis/commands.test.ts
+
 import { fromLatin1 } from '../../base/bytes.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
 import { type Command, type Commands, postProcessReply, type ReplicatedCommand } from './command.js';
 import { array, catchToReply, OK, type Reply, type ReplyOrPromise, throwRedisError, toByteString } from './replies.js';
@@ -25,7 +27,7 @@ type QueuedCommand = readonly [command: Command, args: Args];
 export class Transaction {
   readonly #session: Session;
   /** Maps each watched key to its version stamp. */
-  readonly #watched = new Map<string, string>();
+  readonly #watched = new KeyedMap<string, string>();
   /** The commands queued since MULTI, or undefined outside a transaction. */
   #queue: QueuedCommand[] | undefined;
   /** The size that the queued commands will have in the Raft log. */
