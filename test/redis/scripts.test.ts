@@ -1,6 +1,7 @@
 // Tests Lua scripts: the available libraries, the cost budget, and determinism across replicas. Every replica runs each
 // script, so a script is limited by a deterministic count of its work, the cost budget, instead of a timeout.
 import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
@@ -120,6 +121,19 @@ redisTest(
     assert.equal(await redis.eval('for i = 1, 1e6 do end return #ARGV[1]', 0, 'x'.repeat(1e6)), 1e6);
   },
 );
+
+redisTest('limits count the source of a script, not the few bytes of its EVALSHA', async ({ redis }) => {
+  const tooLarge = 'return 1 --'.padEnd(65 * 1024, 'x');
+  await assert.rejects(redis.script('LOAD', tooLarge));
+  assert.deepEqual(await redis.script('EXISTS', createHash('sha1').update(tooLarge).digest('hex')), [0]);
+  const sha1 = String(await redis.script('LOAD', 'return redis.call("incr", "n") --'.padEnd(64 * 1024, 'x')));
+  const transaction = redis.multi();
+  for (let i = 0; i < 100; i++) transaction.evalsha(sha1, 0);
+  await assert.rejects(transaction.exec(), /EXECABORT/);
+  // A pipeline of that size waits for its earlier commands instead.
+  const counts = await Promise.all(Array.from({ length: 100 }, () => redis.evalsha(sha1, 0)));
+  assert.equal(counts.at(-1), 100);
+});
 
 redisTest('a cached script costs as much as a newly compiled one', async ({ redis }) => {
   // The budget covers compiling this script once, but not twice.

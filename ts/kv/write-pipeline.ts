@@ -8,7 +8,8 @@ import { u32At } from '../proto/integers.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { KvContext } from './context.js';
-import type { PendingRequest, RequestBudget } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
+import type { RequestBudget } from './request-budget.js';
 import type { LoadMeter } from './split/load-meter.js';
 
 /** Finished proposals leave empty slots in `#proposed`. They are removed only if there are more than this. */
@@ -84,7 +85,7 @@ export class WritePipeline {
    */
   admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number {
     // `blockingFullDisks` lists the voters with full disks, but only if they prevent the group from committing.
-    const error = diskFullError(this.#replica.raft.blockingFullDisks) ?? overloadError(budget, frame);
+    const error = diskFullError(this.#replica.raft.blockingFullDisks) ?? overloadError(budget, pending, frame);
     if (error !== null) {
       this.#context.reject(pending, error);
       return 0;
@@ -250,8 +251,8 @@ function diskFullError(replicaIds: readonly ReplicaId[]): EraftError | null {
   return new EraftError('ERAFT_DISK_FULL', `${subject} full. Writes are rejected until disk space is freed`);
 }
 
-function overloadError(budget: RequestBudget, frame: Uint8Array): EraftError | null {
-  if (budget.hasCapacityFor(frame.length)) return null;
+function overloadError(budget: RequestBudget, pending: PendingRequest, frame: Uint8Array): EraftError | null {
+  if (budget.hasCapacityFor(pending, frame.length)) return null;
   const { frames, bytes } = budget;
   return new EraftError(
     'ERAFT_OVERLOADED',

@@ -8,7 +8,10 @@ import { decodeJson } from './json-frames.js';
 
 /** A user's quotas. Each node enforces them separately. An absent field means no limit. */
 export interface UserLimits {
-  /** The maximum number of requests per second. Each key or range that is read or written counts as one request. */
+  /**
+   * The maximum number of requests per second. Each key or range that is read or written counts as one request. An
+   * expensive Redis command or script counts as one more for each 64 KiB of its work.
+   */
   readonly requestsPerSecond?: number;
   /** The maximum number of bytes per second, counting both requests and responses. */
   readonly bytesPerSecond?: number;

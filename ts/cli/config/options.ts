@@ -476,7 +476,7 @@ export const OPTIONS: readonly ServeOption[] = [
   serverOption(
     'redisBytesTotalMax',
     byteSize,
-    'Maximum memory for the requests, unread replies and subscriptions of all Redis clients. Above it, the connection that uses the most is closed.',
+    'Maximum memory for the requests, unread replies and subscriptions of all Redis clients. Above it, a connection of the user that uses the most is closed.',
   ),
   serverOption('drainMs', milliseconds, 'How long shutdown waits for requests that are in progress.'),
 ];

@@ -12,7 +12,7 @@ import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';
-import type { FairShare, Quota } from './quota.js';
+import { type FairShare, type Quota, WORK_PER_REQUEST } from './quota.js';
 
 /**
  * The protocol over which a caller connected. `peer` is a joining node on the peer port. `ipc` is another local process
@@ -299,9 +299,19 @@ export class Caller {
     return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${missing.right} the key ${key}${batchNote}`);
   }
 
-  /** Charges response bytes to the caller's quota. */
+  /** Charges bytes that the node sends for the caller, such as a response, to the caller's quota. */
   recordBytesSent(bytes: number): void {
     this.#identity.quota?.charge(/* requests */ 0, bytes);
+  }
+
+  /**
+   * Charges the work that a request has caused (see `WORK_PER_REQUEST`). It is known only afterwards, so it delays or
+   * rejects later requests.
+   */
+  chargeWork(work: number): void {
+    if (work < WORK_PER_REQUEST) return;
+    this.#identity.quota?.charge(Math.floor(work / WORK_PER_REQUEST), /* bytes */ 0);
+    this.#identity.fairShare?.chargeWork(work);
   }
 
   /** Returns ERAFT_OVERLOADED if `additional` more watches would exceed the caller's quota. */

@@ -156,7 +156,7 @@ function createAccount(name: string, rights: Rights, clock: Clock): Account {
     aclScope,
     quota,
     // Limits the user's share of the node's resources, so that some are left for other users.
-    fairShare: admin ? undefined : new FairShare(),
+    fairShare: admin ? undefined : new FairShare(clock),
   };
 }
 

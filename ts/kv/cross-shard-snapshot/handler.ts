@@ -16,7 +16,7 @@ import { malformed } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
 import type { LocalShards } from '../local-shards.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { Requester } from '../requester.js';
+import { holderOf, type Requester } from '../requester.js';
 import { asEraftError } from '../responses.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
@@ -135,7 +135,7 @@ export class CrossShardSnapshotHandler {
     const { readSnapshotsMax } = this.#deps;
     const sameKind = [...this.#clientRefs].filter(({ isShortLived }) => isShortLived === ref.isShortLived);
     const openCount = new Set(sameKind.map(({ id }) => id)).size;
-    const heldByClient = sameKind.filter(({ requester }) => requester === ref.requester).length;
+    const heldByClient = sameKind.filter(({ requester }) => holderOf(requester) === holderOf(ref.requester)).length;
     if (heldByClient >= readSnapshotsMax - openCount || this.#clientRefs.size >= CLIENT_REFS_MAX) {
       const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${heldByClient}, and the limit is ${readSnapshotsMax} (readSnapshotsMax)`;
       throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);

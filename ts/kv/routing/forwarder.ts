@@ -7,6 +7,7 @@ import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
+import { RequestBudget } from '../request-budget.js';
 
 /** The lower limit of `#sweepThreshold`. */
 const SWEEP_THRESHOLD_MIN = 1024;
@@ -43,6 +44,8 @@ export class Forwarder {
   readonly #inFlight = new NumberMap<ForwardedRequest>();
   /** The ids in `#inFlight` that belong to watches. */
   readonly #watchIds = new Set<number>();
+  readonly #requestBudget: RequestBudget;
+  readonly #watchBudget: RequestBudget;
   #nextId: number;
   // With this many requests in flight, `forward` first removes the abandoned ones.
   #sweepThreshold = SWEEP_THRESHOLD_MIN;
@@ -50,6 +53,9 @@ export class Forwarder {
   constructor(context: KvContext) {
     this.#context = context;
     this.#nextId = randomInitialId(context.random);
+    // These budgets count no bytes, because the frame of a forwarded request is not kept here.
+    this.#requestBudget = new RequestBudget(context.limits.forwardFramesMax, Number.POSITIVE_INFINITY);
+    this.#watchBudget = new RequestBudget(Math.ceil(context.limits.forwardFramesMax / 2), Number.POSITIVE_INFINITY);
   }
 
   /** The number of forwarded requests in flight. Watches are excluded, because shutdown must not wait for them. */
@@ -59,15 +65,16 @@ export class Forwarder {
 
   /**
    * Forwards a copy of `frame`, or rejects the request if `forwardFramesMax` requests are in flight. A watch is
-   * rejected at half that number.
+   * rejected at half that number, and a user at its fair share.
    *
    * @returns True if the request was forwarded or rejected. False if `target` is unreachable or its queue is full, in
    *   which case the caller still owns the request.
    */
   forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
-    const { network, multiRaft, clock, limits, counters } = this.#context;
+    const { network, multiRaft, clock, counters } = this.#context;
     if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
-    if (this.#inFlight.size >= limits.forwardFramesMax / (pending.isWatch ? 2 : 1)) {
+    const budget = pending.isWatch ? this.#watchBudget : this.#requestBudget;
+    if (this.#inFlight.size >= budget.framesMax || !budget.hasCapacityFor(pending, /* bytes */ 0)) {
       const message = `too many forwarded requests are waiting for a response (${this.#inFlight.size}). Retry later`;
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return true;
@@ -86,8 +93,7 @@ export class Forwarder {
     this.#inFlight.add(forwardId, { pending, target });
     if (pending.isWatch) this.#watchIds.add(forwardId);
     pending.dispatchState = 'dispatched';
-    // Stop counting the request against this node's memory limit for requests. Its frame is no longer kept here.
-    pending.releaseBudget();
+    pending.charge(budget, /* bytes */ 0);
     // The metrics do not count status queries.
     if (pending.kind !== FRAME.status) counters.forwarded++;
     multiRaft.requestNetworkFlush();

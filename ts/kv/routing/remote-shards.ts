@@ -1,6 +1,7 @@
 import { encodeLeader } from '../../proto/connection-frames.js';
 import type { KvContext } from '../context.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { RequestBudget } from '../request-budget.js';
 import type { Requester } from '../requester.js';
 import type { Forwarder } from './forwarder.js';
 import { LeaderWaitQueue } from './leader-wait-queue.js';

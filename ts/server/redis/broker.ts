@@ -6,6 +6,7 @@ import { equalBytes } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Logger } from '../../base/logger.js';
 import type { RawChange } from '../../client/watch/change-log.js';
+import { requiredReserveFor } from '../../kv/auth/quota.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
 import { ChangeFeed } from './change-feed.js';
@@ -128,9 +129,7 @@ export class Broker {
       // A feed that has failed and restarted returns a different promise.
       if (feeds.some((feed, i) => feed.whenStarted() !== started[i]))
         throwRedisError('TRYAGAIN this node missed messages while subscribing');
-      const { pattern: patterns } = this.#subscribers;
-      if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
-        throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
+      if (kind === 'pattern') this.#checkPatternLimit(session, names);
       // Subscriptions count against the quota of eraft watches of the authenticated user (`caller`). These watches are
       // unrelated to the WATCH command.
       const rejection = session.caller?.checkWatchLimit(
@@ -141,6 +140,22 @@ export class Broker {
     } finally {
       for (const feed of feeds) feed.release();
     }
+  }
+
+  /** Throws if the new patterns among `names` exceed the node's limit, or the user's fair share of it. */
+  #checkPatternLimit({ caller }: Session, names: readonly string[]): void {
+    const { pattern: patterns } = this.#subscribers;
+    const added = names.filter((name) => !patterns.has(name)).length;
+    const free = PATTERNS_MAX - patterns.size - added;
+    if (free < 0)
+      throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
+    if (added === 0 || caller?.fairShare === undefined || free >= requiredReserveFor(PATTERNS_MAX - free)) return;
+    const isOwn = ([session]: [Session, number]): boolean => session.caller?.name === caller.name;
+    const held = [...patterns].filter(([, subscribers]) => [...subscribers].some(isOwn)).length;
+    if (free < requiredReserveFor(held + added))
+      throwRedisError(
+        `ERR ${caller.name} has its share of the ${PATTERNS_MAX} distinct patterns of this node; subscribe to channels instead`,
+      );
   }
 
   #add(session: Session, kind: SubscriptionKind, name: string, sinceRevision: number): number {

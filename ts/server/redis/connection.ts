@@ -19,7 +19,7 @@ import { type RedisContext, Session, type SessionConnection } from './session.js
 
 /** The limit on queued commands, and separately on unsent replies. */
 const PIPELINE_COMMANDS_MAX = 1_024;
-/** The limit on the memory of queued and running commands together. */
+/** The limit on the memory of queued and running commands together, and separately on their size in the Raft log. */
 const PIPELINE_BYTES_MAX = 4 * MiB;
 /** The limit on reads in flight. It is low, because each read can return a megabyte. */
 const CONCURRENT_READS_MAX = 128;
@@ -71,6 +71,7 @@ export class RedisConnection implements SessionConnection {
   /** True once no more commands are started. The connection closes after the pending replies. */
   #isEnding = false;
   #isPumpScheduled = false;
+  #isWaitingForFairShare = false;
 
   /** @param onMemoryGrowth - Called whenever `memoryBytes` increases. */
   constructor(socket: Socket, context: RedisContext, onMemoryGrowth: () => void) {
@@ -89,6 +90,11 @@ export class RedisConnection implements SessionConnection {
     });
     socket.on('end', () => this.#schedulePump());
     socket.on('close', () => this.destroy());
+  }
+
+  /** Identifies whose memory this connection uses: that of its user, if the user has a fair share, or else its own. */
+  get owner(): object {
+    return this.#session.caller?.fairShare ?? this;
   }
 
   /** Sends a pub/sub message after the replies that are already pending. */
@@ -204,12 +210,14 @@ export class RedisConnection implements SessionConnection {
   #startQueued(): void {
     // Concurrent reads must start together, so none may join those already in flight (see the SAFETY note).
     if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
+    if (this.#queued.length === 0 || this.#waitForFairShare()) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {
       if (
         this.#isEnding ||
         this.#replySlots.length >= PIPELINE_COMMANDS_MAX ||
-        this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES
+        this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES ||
+        this.#session.replicatingBytes >= PIPELINE_BYTES_MAX
       )
         break;
       // The last argument is true between writes. A GET is then ordered as a write, so that it does not stall the
@@ -226,6 +234,19 @@ export class RedisConnection implements SessionConnection {
       if (this.#context.timeSlicer.isExhausted) break;
     }
     this.#queued.splice(0, startedCount);
+  }
+
+  /** Returns true if the user has done more than its share of work. `#pump` then runs again when it may continue. */
+  #waitForFairShare(): boolean {
+    const delayMs = this.#session.caller?.fairShare?.workDelayMs ?? 0;
+    if (delayMs > 0 && !this.#isWaitingForFairShare) {
+      this.#isWaitingForFairShare = true;
+      this.#context.clock.after(delayMs, () => {
+        this.#isWaitingForFairShare = false;
+        this.#pump();
+      });
+    }
+    return delayMs > 0;
   }
 
   #canStart(ordering: OrderingClass | undefined): boolean {

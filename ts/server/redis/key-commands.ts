@@ -67,12 +67,14 @@ function readCommand(arity: number, run: (session: Session, args: Args) => Reply
 }
 
 function singleKeyReadCommand(reply: (value: Uint8Array | undefined, resp3: boolean) => Reply): Command {
-  return readCommand(2, ({ reads, resp3 }, args) => {
+  return readCommand(2, ({ reads, resp3, caller }, args) => {
     const key = argAt(args, 1);
     if (!isValidKey(key)) return reply(undefined, resp3);
     let found: Uint8Array | undefined;
     const onValue = (_: Buffer, value: Uint8Array): void => {
       found = value;
+      // STRLEN and TYPE read a whole value, which the size of their reply does not show.
+      if (reply !== valueReply) caller?.chargeWork(value.length);
     };
     return reads.read([key], onValue).then(() => reply(found, resp3));
   });
@@ -141,7 +143,10 @@ function mget(session: Session, args: Args): Promise<Reply> {
 
 async function exists(session: Session, args: Args): Promise<Reply> {
   let count = 0;
-  await session.reads.read(allArgs(args).filter(isValidKey), () => count++);
+  await session.reads.read(allArgs(args).filter(isValidKey), (_, value) => {
+    session.caller?.chargeWork(value.length);
+    count++;
+  });
   return integer(count);
 }
 

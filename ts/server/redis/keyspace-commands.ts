@@ -24,19 +24,22 @@ import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
 const PAGE_BYTES = 32 * KiB;
+/** The work of scanning one key, as the state machine counts it. */
+const KEY_WORK = 256;
 const COUNT_DEFAULT = 10;
 const COUNT_MAX = 10_000;
 const FLUSH_BATCH_KEYS = 10_000;
 
 /** Yields, in key order, pages of the keys that start with the pattern's literal prefix. */
 async function* scanKeyPages(
-  { context, connection }: Session,
+  { context, connection, caller }: Session,
   pattern: string,
   options: { gt?: Buffer; limit?: number } = {},
 ) {
   const prefix = fromLatin1(literalPrefix(validatePattern(pattern)));
   for await (const page of context.store.scan({ prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...options }).pages()) {
     if (connection.isClosed) return;
+    caller?.chargeWork(KEY_WORK * page.length);
     yield page.map(({ key }) => key);
   }
 }

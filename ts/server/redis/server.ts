@@ -67,7 +67,7 @@ export interface RedisServerOptions extends RedisAddresses {
   readonly connectionsMax: number;
   /**
    * The memory limit for the requests, replies and subscriptions of all connections. When it is exceeded, the
-   * connection that uses the most is closed.
+   * largest connection of the user that uses the most is closed.
    */
   readonly memoryBytesMax: number;
   readonly tls?: TlsContext | undefined;
@@ -217,7 +217,13 @@ export class RedisServer {
 
   #enforceMemoryLimit(): void {
     while (this.stats.memoryBytes > this.#options.memoryBytesMax) {
-      const largest = [...this.#connections].reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a));
+      const bytesByOwner = new Map<object, number>();
+      for (const { owner, memoryBytes } of this.#connections)
+        bytesByOwner.set(owner, (bytesByOwner.get(owner) ?? 0) + memoryBytes);
+      const [largestOwner] = [...bytesByOwner].reduce((a, b) => (b[1] > a[1] ? b : a));
+      const largest = [...this.#connections]
+        .filter(({ owner }) => owner === largestOwner)
+        .reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a));
       largest.evict('the memory limit for all Redis clients is exceeded, and this client uses the most');
     }
   }

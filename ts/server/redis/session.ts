@@ -13,7 +13,7 @@ import type { PreAuthConnections } from './pre-auth.js';
 import type { Reply } from './replies.js';
 import type { Sentinel } from './sentinel.js';
 import type { RedisService, RedisStats } from './service.js';
-import type { RedisStore } from './store.js';
+import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 import { Transaction } from './transaction.js';
 
@@ -75,6 +75,11 @@ export class Session {
   wantsOtherDatabase = false;
   /** The authenticated user, with permissions and quota. Undefined until the client has authenticated. */
   caller: Caller | undefined;
+  /**
+   * The size of the session's requests to the state machine that have no result yet. It can far exceed what the client
+   * has sent, because EVALSHA expands to the script's source, and a script carries its user's key prefixes.
+   */
+  replicatingBytes = 0;
 
   constructor(context: RedisContext, connection: SessionConnection, id: number) {
     this.context = context;
@@ -145,8 +150,23 @@ export class Session {
     // `aclScope` lists the key prefixes that a script may access. `watched` holds the versions that WATCH saw.
     const { args, keys, aclScope } = command;
     const watched = this.transaction.watchedStampsFor(keys);
-    const result = await this.context.store.run({ commands: [args], keys, resp3: this.resp3, watched, aclScope });
+    const result = await this.runInStateMachine({ commands: [args], keys, resp3: this.resp3, watched, aclScope });
     if (result.hasWatchedKeyChanged) this.transaction.invalidateWatch();
     return postProcessReply(command, result.replies()[0]);
+  }
+
+  /** Sends a request through the Raft log. Charges its memory to the connection, and its work to the user. */
+  async runInStateMachine(request: RedisRequest): Promise<RedisResult> {
+    const { caller, connection } = this;
+    const { commands, aclScope } = request;
+    const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
+    this.replicatingBytes += bytes;
+    connection.trackMemory(bytes);
+    try {
+      return await this.context.store.run({ ...request, onWork: (work) => caller?.chargeWork(work) });
+    } finally {
+      this.replicatingBytes -= bytes;
+      connection.trackMemory(-bytes);
+    }
   }
 }

@@ -33,6 +33,15 @@ export interface RedisRequest {
    * key.
    */
   readonly aclScope?: AclScope | undefined;
+  /** Called after each execution of the request, including retries, with the cost of the state machine's work. */
+  readonly onWork?: (work: number) => void;
+}
+
+/** Returns the size that the commands have in the Raft log, where each command and argument has a 4-byte length. */
+export function encodedBytes(commands: readonly Args[]): number {
+  let bytes = 4 * commands.length;
+  for (const args of commands) for (const arg of args) bytes += 4 + arg.length;
+  return bytes;
 }
 
 /** Limited, because a request is retried once for each undeclared key in another shard. */
@@ -43,10 +52,13 @@ const RESULT_STATUS = { done: 0, watchedKeyChanged: 1, rolledBack: 2, keyMissing
 
 export class RedisResult {
   readonly revision: number;
+  /** The cost of the state machine's work, in the unit of its cost budget. */
+  readonly work: number;
   readonly #status: number;
   readonly #bytes: Uint8Array | undefined;
 
-  constructor(revision: number, status: number, bytes: Uint8Array | undefined) {
+  constructor(revision: number, work: number, status: number, bytes: Uint8Array | undefined) {
+    this.work = work;
     this.revision = revision;
     this.#status = status;
     this.#bytes = bytes;
@@ -94,7 +106,12 @@ const RESULT_DECODER: ResultDecoder = {
   decode(_call, result, revision) {
     assertCommandOk(result, 'the command');
     // `revision` is the revision of this write. The `result.revision` field is reused to carry a RESULT_STATUS.
-    return new RedisResult(revision, result.revision, result.isValueOmitted ? undefined : result.copyValue());
+    return new RedisResult(
+      revision,
+      result.number,
+      result.revision,
+      result.isValueOmitted ? undefined : result.copyValue(),
+    );
   },
 };
 
@@ -125,6 +142,7 @@ export class RedisStore extends KeyValueClient {
   async run(request: RedisRequest): Promise<RedisResult> {
     const timeMs = this.unixMs(); // constant across retries, because a script may derive keys from the time
     const result = await this.#runOnce(request, /* discoveredKeys */ [], timeMs);
+    request.onWork?.(result.work);
     const { missingKey } = result;
     if (missingKey === undefined) return result;
     this.#validateKeyCount(request);
@@ -155,6 +173,7 @@ export class RedisStore extends KeyValueClient {
           'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
         );
       const result = await this.#runOnce(request, discoveredKeys, timeMs);
+      request.onWork?.(result.work);
       const { missingKey } = result;
       if (missingKey === undefined) return result;
       discoveredKeys.unshift(missingKey);

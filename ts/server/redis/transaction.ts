@@ -17,7 +17,7 @@ import { type Command, type Commands, postProcessReply, type ReplicatedCommand }
 import { array, catchToReply, OK, type Reply, type ReplyOrPromise, throwRedisError, toByteString } from './replies.js';
 import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-reader.js';
 import type { Session } from './session.js';
-import { isValidKey } from './store.js';
+import { encodedBytes, isValidKey } from './store.js';
 
 const WATCH = fromLatin1('watch');
 const STAMP_BYTES = 16;
@@ -64,8 +64,7 @@ export class Transaction {
   }
 
   add(command: Command, args: Args): Reply {
-    // In the log, the command and each of its arguments have a 4-byte length.
-    this.#queuedBytes += args.reduce((bytes, arg) => bytes + 4 + arg.length, 4);
+    this.#queuedBytes += encodedBytes([args]);
     if (this.#queuedBytes > REQUEST_BYTES_MAX) {
       this.markFailed();
       throwRedisError(
@@ -137,7 +136,7 @@ export class Transaction {
       this.#hasRejectedCommand,
       this.#isWatchInvalid,
     ];
-    const { resp3, context, caller } = this.#session;
+    const { resp3, caller } = this.#session;
     // The nil reply, in RESP3 or RESP2.
     const abortedReply = resp3 ? '_\r\n' : '*-1\r\n';
     this.discard();
@@ -149,7 +148,12 @@ export class Transaction {
     const steps = queue.map((queued) => this.#prepareStep(queued));
     const replicated = steps.filter((step) => typeof step !== 'function');
     const [commands, keys] = [replicated.map(({ args }) => args), replicated.flatMap(({ keys }) => keys)];
-    const result = await context.store.run({
+    // Each EVALSHA has become its script's source. The sources are still shared, but encoding would copy each one.
+    if (encodedBytes(commands) > REQUEST_BYTES_MAX)
+      throwRedisError(
+        `EXECABORT with the sources of its scripts, the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`,
+      );
+    const result = await this.#session.runInStateMachine({
       commands,
       keys,
       resp3,
