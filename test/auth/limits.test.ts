@@ -143,6 +143,20 @@ authNodeTest(
   },
 );
 
+authNodeTest(
+  'a user cannot take all connections of a listener',
+  async (node) => {
+    const token = await createUserWithToken(node.store, 'eve', {});
+    for (let i = 0; i < 6; i++) await node.redis(token).ping();
+    assert.match(await sendInlineCommands(node.redisPort, `auth ${token}`), /^-TRYAGAIN/);
+    assert.equal(await node.redis(ROOT_TOKEN).ping(), 'PONG');
+    for (let i = 0; i < 7; i++) await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
+    assert.equal(await TestWebSocket.rejectedUpgradeStatus(node.port, '/v1/ws', bearerHeader(token)), 503);
+    await node.client(ROOT_TOKEN);
+  },
+  { limits: { redisConnectionsMax: 8, connectionsMax: 9 } },
+);
+
 authNodeTest('a user cannot take all HTTP request slots, so an admin can still remove that user', async (node) => {
   const token = await createUserWithToken(node.store, 'eve', { read: [''] });
   // This read blocks, because it waits for a revision that the store never reaches.

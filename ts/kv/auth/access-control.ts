@@ -106,6 +106,13 @@ export interface ConnectionInfo {
    * Called when the caller's token or rights are no longer valid. The listener must stop sending data to the caller.
    */
   readonly onRevoked?: () => void;
+  /** The listener's connections, of which a user gets a fair share. The same object for all of them. */
+  readonly slots?: ConnectionSlots;
+}
+
+export interface ConnectionSlots {
+  readonly max: number;
+  readonly open: { readonly size: number };
 }
 
 /** The user of a node without access control, where everyone is an administrator. */
@@ -172,7 +179,7 @@ export class AccessControl {
     }
     // A connection that authenticates again as the same user is already counted in the quota.
     const quotaError =
-      previousCaller?.name === identity.name ? undefined : identity.quota?.checkLimit('connections', 1);
+      previousCaller?.name === identity.name ? undefined : checkConnectionLimits(identity, connection.slots);
     if (quotaError !== undefined) return quotaError;
     previousCaller?.close();
     return new Caller(identity, connection, this.#audit, this.#revocableCallers);
@@ -192,6 +199,15 @@ export class AccessControl {
   revalidateCallers(): void {
     for (const caller of this.#revocableCallers) caller.revalidate();
   }
+}
+
+function checkConnectionLimits({ name, quota, fairShare }: Identity, slots?: ConnectionSlots): EraftError | undefined {
+  if (slots !== undefined && fairShare !== undefined && slots.max - slots.open.size < fairShare.requiredReserve(slots))
+    return new EraftError(
+      'ERAFT_OVERLOADED',
+      `${name} has its share of the ${slots.max} connections of this listener; the others are reserved for other users`,
+    );
+  return quota?.checkLimit('connections', 1);
 }
 
 function unauthenticatedError(credentials: Credentials | undefined): EraftError {
@@ -224,7 +240,7 @@ export class Caller {
     this.#connection = connection;
     this.#audit = audit;
     this.#revocableCallers = revocableCallers;
-    identity.quota?.adjustCount('connections', 1);
+    this.#adjustConnectionCount(1);
     if (identity.isStillValid !== undefined) revocableCallers.add(this);
   }
 
@@ -347,8 +363,14 @@ export class Caller {
     if (this.#isClosed) return;
     this.setWatchCount(0);
     this.#isClosed = true;
-    this.#identity.quota?.adjustCount('connections', -1);
+    this.#adjustConnectionCount(-1);
     this.#revocableCallers.delete(this);
+  }
+
+  #adjustConnectionCount(delta: number): void {
+    const { slots } = this.#connection;
+    this.#identity.quota?.adjustCount('connections', delta);
+    if (slots !== undefined) this.#identity.fairShare?.adjustUsage(slots, delta);
   }
 
   get #actor(): AuditActor {

@@ -154,6 +154,7 @@ export class RedisServer {
       scripts,
       cursors,
       sessions: new Set(),
+      slots: { max: this.#options.connectionsMax, open: this.#connections },
       preAuth: new PreAuthConnections(
         this.#clock,
         this.#options.handshakeMs,

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Logger } from '../../base/logger.js';
-import type { Caller, Credentials } from '../../kv/auth/access-control.js';
+import type { Caller, ConnectionSlots, Credentials } from '../../kv/auth/access-control.js';
 import type { Broker } from './broker.js';
 import { postProcessReply, type ReplicatedCommand } from './command.js';
 import type { LruCache } from './lru-cache.js';
@@ -31,6 +31,7 @@ export interface RedisContext {
   /** Maps SCAN cursors to the last key that was returned. */
   readonly cursors: LruCache;
   readonly sessions: Set<Session>;
+  readonly slots: ConnectionSlots;
   /** The connections that have not yet authenticated. */
   readonly preAuth: PreAuthConnections;
   readonly stats: RedisStats;
@@ -126,6 +127,7 @@ export class Session {
       socket: { remote: connection.address },
       credentials,
       onRevoked: () => connection.end(),
+      slots: context.slots,
     } as const;
     // On success, this also closes `previous`.
     const caller = context.service.access.authenticate(authRequest, previous);

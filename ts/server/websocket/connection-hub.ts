@@ -4,7 +4,7 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
-import type { Caller } from '../../kv/auth/access-control.js';
+import type { Caller, ConnectionSlots } from '../../kv/auth/access-control.js';
 import type { Requester } from '../../kv/requester.js';
 import { encodeError, encodeLeader } from '../../proto/connection-frames.js';
 import { META_GROUP, readFrameHeader } from '../../proto/frame.js';
@@ -53,6 +53,7 @@ export class ConnectionHub implements ConnectionDeps {
   readonly #logger: Logger;
   readonly #defer: ServerEnvironment['defer'];
   readonly #connections = new Set<ClientConnection>();
+  readonly #slots: ConnectionSlots;
   #awaitingFlush: ClientConnection[] = [];
   #awaitingTurnEnd: ClientConnection[] = [];
   /** The node's key-value service, which handles the requests. Undefined until the node has recovered its data. */
@@ -70,6 +71,7 @@ export class ConnectionHub implements ConnectionDeps {
     { clock, defer }: Pick<ServerEnvironment, 'clock' | 'defer'> = SYSTEM_ENVIRONMENT,
   ) {
     this.limits = limits;
+    this.#slots = { max: limits.connectionsMax, open: this.#connections };
     this.clock = clock;
     this.responseMemory = new ResponseMemory(limits.unreadBytesTotalMax, clock);
     this.requestMemory = new RequestMemory(limits.bytesInFlightTotalMax);
@@ -153,7 +155,13 @@ export class ConnectionHub implements ConnectionDeps {
     if (this.#service === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this node is still recovering its data');
     const credentials = parseCredentials(source.authorization ?? '', source.certificate);
-    return this.#service.access.authenticate({ protocol: 'websocket', socket: source, credentials, onRevoked });
+    return this.#service.access.authenticate({
+      protocol: 'websocket',
+      socket: source,
+      credentials,
+      onRevoked,
+      slots: this.#slots,
+    });
   }
 
   handle(frame: Uint8Array, requester: Requester): void {
