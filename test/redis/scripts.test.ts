@@ -135,6 +135,19 @@ redisTest('limits count the source of a script, not the few bytes of its EVALSHA
   assert.equal(counts.at(-1), 100);
 });
 
+redisTest(
+  'after a script has used up its budget, only large requests of the same log entry are rejected',
+  async ({ port }) => {
+    const expensive = `eval "local s = ('x'):rep(1e4) while true do s = s .. s end" 0`;
+    // The node runs the commands of one pipeline together, unless its time slice ends between them.
+    for (;;) {
+      const replies = await sendInlineCommands(port, expensive, expensive, 'eval "return 7" 0', 'append a ""');
+      assert.match(replies, / :7 :0$/);
+      if (replies.includes('-TRYAGAIN')) break;
+    }
+  },
+);
+
 redisTest('a cached script costs as much as a newly compiled one', async ({ redis }) => {
   // The budget covers compiling this script once, but not twice.
   const source = `local a return ${'a or '.repeat(4_500)} 1`;

@@ -5,6 +5,10 @@
 //! commands are charged for the bytes that they access, and are rejected once their record has used
 //! up its budget. Plain puts and deletes cost only their own size, and are never rejected.
 //!
+//! A record holds the commands of many users, and a single script can use up a whole budget. So
+//! *large* Redis requests have a second budget per record. Once that is used up, the record still
+//! executes all other commands, including small Redis requests.
+//!
 //! SAFETY: all replicas reject the same commands.
 //! Claim:   whether a command is rejected depends only on the log and the preceding state.
 //! Why:     charges are lengths of keys and values, independent of caching and timing. Reading a
@@ -24,6 +28,8 @@ use crate::store::StoreError;
 /// command that exceeds its own budget is rejected with `OVER_LIMIT`. The last command may start
 /// just below the record's limit, so a record can cost twice this value, about 30 ms of work.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// A Redis request that costs more than this is large.
+const SMALL_REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// The fixed cost of each key that a range scan finds, in addition to its length.
 const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
@@ -75,8 +81,12 @@ impl CallLimits {
 pub(in crate::store) struct CostBudget {
     call_limits: CallLimits,
     call_cost: usize,
+    /// Excludes `large_requests_cost`.
     record_cost: usize,
+    large_requests_cost: usize,
     command_cost: usize,
+    /// The budget of the current command.
+    command_cost_max: usize,
     range_scan_count: usize,
     /// True if the record's budget was already used up when the current command started.
     is_record_exhausted: bool,
@@ -88,7 +98,9 @@ impl CostBudget {
             call_limits,
             call_cost: 0,
             record_cost: 0,
+            large_requests_cost: 0,
             command_cost: 0,
+            command_cost_max: COST_BYTES_MAX,
             range_scan_count: 0,
             is_record_exhausted: false,
         }
@@ -98,20 +110,38 @@ impl CostBudget {
         self.call_cost
     }
 
-    /// Returns the cost of the current command. The excess over its budget is left out, because it
-    /// differs between replicas: a script is charged for compiling in one step only if it is cached.
-    pub(in crate::store) fn command_cost(&self) -> usize {
-        self.command_cost.min(COST_BYTES_MAX)
-    }
-
     pub(in crate::store) fn begin_record(&mut self) {
-        (self.record_cost, self.range_scan_count) = (0, 0);
+        (
+            self.record_cost,
+            self.large_requests_cost,
+            self.range_scan_count,
+        ) = (0, 0, 0);
     }
 
     #[inline]
     pub(in crate::store) fn begin_command(&mut self) {
-        self.command_cost = 0;
+        (self.command_cost, self.command_cost_max) = (0, COST_BYTES_MAX);
         self.is_record_exhausted = self.record_cost >= COST_BYTES_MAX;
+    }
+
+    /// Follows `begin_command` if the command is a Redis request.
+    pub(in crate::store) fn begin_redis_request(&mut self) {
+        if self.large_requests_cost >= COST_BYTES_MAX {
+            self.command_cost_max = SMALL_REQUEST_BYTES_MAX;
+        }
+    }
+
+    /// Ends a Redis request that was executed, and returns its cost.
+    pub(in crate::store) fn end_redis_request(&mut self) -> usize {
+        if self.command_cost > SMALL_REQUEST_BYTES_MAX && !self.is_command_budget_reduced() {
+            self.record_cost -= self.command_cost;
+            self.large_requests_cost += self.command_cost;
+        }
+        self.command_cost
+    }
+
+    fn is_command_budget_reduced(&self) -> bool {
+        self.command_cost_max < COST_BYTES_MAX
     }
 
     /// Returns the rejection for the current command, if a budget is exhausted. Call this before
@@ -121,7 +151,12 @@ impl CostBudget {
         if self.is_record_exhausted {
             return Some(Outcome::rejected(RETRY_LATER));
         }
-        (self.command_cost > COST_BYTES_MAX).then_some(Outcome::rejected(OVER_LIMIT))
+        (self.command_cost > self.command_cost_max).then(|| {
+            match self.is_command_budget_reduced() {
+                true => Outcome::rejected(RETRY_LATER),
+                false => Outcome::rejected(OVER_LIMIT),
+            }
+        })
     }
 
     /// Counts one range scan, and returns a rejection if the scan must not run.
@@ -140,11 +175,18 @@ impl CostBudget {
         self.call_cost += bytes;
     }
 
+    /// Charges for work that stops as soon as the command exceeds its budget. The excess is left
+    /// out, because it differs between replicas: compiling a script is charged in small steps, but
+    /// in one step if the script is cached.
+    pub(in crate::store) fn charge_until_exceeded(&mut self, bytes: usize) {
+        self.charge(bytes.min((self.command_cost_max + 1).saturating_sub(self.command_cost)));
+    }
+
     /// Charges for a key that a range scan found. Returns false if the command has exceeded its
     /// budget.
     pub(in crate::store) fn charge_range_key(&mut self, key: &[u8]) -> bool {
         self.charge(key.len() + RANGE_KEY_COST);
-        self.command_cost <= COST_BYTES_MAX
+        self.command_cost <= self.command_cost_max
     }
 
     /// Charges for a key that an earlier command of this record deleted, and that a range scan now

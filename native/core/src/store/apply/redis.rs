@@ -11,6 +11,7 @@
 //! Tested:  test/redis/scripts.test.ts
 
 use super::executor::Executor;
+use super::results::RETRY_LATER;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Command, Commands, flag, kind};
 use crate::redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
@@ -79,6 +80,7 @@ impl Executor<'_> {
         let watched: Vec<_> = sub_commands
             .filter(|sub_command| sub_command.kind == kind::UNCHANGED)
             .collect();
+        self.budget.begin_redis_request();
         if let Some(rejection) = self.budget.rejection() {
             self.result_builder.push_outcome(rejection);
             return Ok(());
@@ -118,6 +120,7 @@ impl Executor<'_> {
             ..
         } = key_access;
         store_error.map_or(Ok(()), Err)?;
+        let cost = self.budget.end_redis_request();
         let (status, bytes) = match result {
             Ok(result) => {
                 let key_range = &self.context.descriptor.key_range;
@@ -136,6 +139,12 @@ impl Executor<'_> {
             }
             Err(reason) => {
                 self.apply_batch.undo_data_and_timers(savepoint);
+                // A request that was limited by the earlier ones of its record may succeed later.
+                let rejection = self.budget.rejection();
+                if let Some(rejection) = rejection.filter(|outcome| outcome.status == RETRY_LATER) {
+                    self.result_builder.push_outcome(rejection);
+                    return Ok(());
+                }
                 inaccessible_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
                     (RedisStatus::KeyInaccessible, key)
                 })
@@ -144,8 +153,7 @@ impl Executor<'_> {
         self.result_builder
             .push_entry(Some((status as u64, &bytes)));
         // The node that received the request charges this work to its user.
-        self.result_builder
-            .set_last_number(self.budget.command_cost() as i64);
+        self.result_builder.set_last_number(cost as i64);
         Ok(())
     }
 }
@@ -368,7 +376,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
     }
 
     fn charge(&mut self, bytes: usize) -> RedisResult<()> {
-        self.executor.budget.charge(bytes);
+        self.executor.budget.charge_until_exceeded(bytes);
         self.with_executor(|executor| executor.budget.check_redis_call_limit())?;
         self.executor
             .budget
