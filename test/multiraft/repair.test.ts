@@ -269,6 +269,16 @@ test('damaged peers do not count unless the intact ones are a quorum of the old 
   assert.equal(advances([1, 2, 3], [1, 2, 5]), false);
 });
 
+test('a lagging peer with an obsolete configuration is left out of the intact quorum, and cannot be part of it', () => {
+  const hasHeard = (voters: number[]): boolean => {
+    const { raft, repair, hear } = oneOfFive(voters);
+    hear(4, 6, { voters: [6] });
+    for (const peer of [2, 3]) hear(peer, 6);
+    return repair.helloFields(raft.term).hasHeardIntactQuorum;
+  };
+  assert.deepEqual([hasHeard([1, 2, 3]), hasHeard([1, 2, 4])], [true, false]);
+});
+
 test('after a membership change, the recovery quorum consists of all current members and no removed ones', () => {
   const recoveryQuorum = initialQuorumOf(3);
   const repair = new LogRepair({ ...CORRUPTION, known: true }, recoveryQuorum);

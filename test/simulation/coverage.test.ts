@@ -131,6 +131,15 @@ test('in a sharded cluster a node with a wiped disk is replaced, both with and w
   assertHappened(events, { event: 'membership-changed', what: 'replace' });
 });
 
+test('votes move to learners while nodes crash and members change', async () => {
+  const { events } = await run(
+    1,
+    ...['nodes=3', 'faults=crash', 'faultEveryMs=1000', 'safetyMs=6000', 'membershipEveryMs=400'],
+    ...['zones=3', 'replaceAfterMs=200', 'autopilotDelayMs=0', 'thinkMs=500'],
+  );
+  assertHappened(events, { event: 'vote-moved' });
+});
+
 test('a recreated sharded cluster rejects old clients and splits again', async () => {
   const settings = [
     'nodes=3',

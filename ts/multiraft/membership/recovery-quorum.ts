@@ -12,6 +12,8 @@ export interface KnownMembers {
   readonly nextId: number;
 }
 
+type Voters = Pick<PeerHello, 'voters' | 'outgoing'>;
+
 // SAFETY: this node has lost data and may have forgotten a vote. It must learn the term of every possible recipient of
 // that vote, although it may also have forgotten who the members are.
 // Claim:   once `allResponded` is true, every node that may still count such a vote has responded or been removed.
@@ -59,7 +61,7 @@ export class RecoveryQuorum {
   /** The highest term of each peer that has responded. */
   readonly #terms = new Map<ReplicaId, number>();
   /** The latest configuration that each peer has reported while its log was intact. */
-  readonly #confOfIntactPeer = new Map<ReplicaId, Pick<PeerHello, 'voters' | 'outgoing'>>();
+  readonly #confOfIntactPeer = new Map<ReplicaId, Voters>();
   #hasHeardIntactQuorum = false;
   readonly #members = new Set<ReplicaId>();
   readonly #removed = new Set<ReplicaId>();
@@ -85,14 +87,7 @@ export class RecoveryQuorum {
     this.#terms.set(node, Math.max(term, this.#terms.get(node) ?? 0));
     if (isLogDamaged) return;
     this.#confOfIntactPeer.set(node, { voters, outgoing });
-    this.#hasHeardIntactQuorum ||= [...this.#confOfIntactPeer.values()].every(
-      (conf) =>
-        this.#isMostlyIntact(conf.voters) && (conf.outgoing.length === 0 || this.#isMostlyIntact(conf.outgoing)),
-    );
-  }
-
-  #isMostlyIntact(voters: readonly ReplicaId[]): boolean {
-    return 2 * voters.filter((id) => this.#confOfIntactPeer.has(id)).length > voters.length;
+    this.#hasHeardIntactQuorum ||= containsIntactQuorum(this.#confOfIntactPeer);
   }
 
   /** True once `highestTerm` includes the terms of an intact quorum (see the SAFETY comment). */
@@ -137,4 +132,17 @@ export class RecoveryQuorum {
     const responded = this.#hasHeardIntactQuorum ? this.#terms : this.#confOfIntactPeer;
     return others.filter((id) => !responded.has(id)).sort((a, b) => a - b);
   }
+}
+
+/**
+ * Returns whether some of these peers form an intact quorum. Peers whose configuration lacks a quorum are left out, so
+ * that a lagging peer with an obsolete configuration does not block the repair.
+ */
+function containsIntactQuorum(confOfPeer: ReadonlyMap<ReplicaId, Voters>): boolean {
+  const hasMajority = (ids: readonly ReplicaId[]): boolean =>
+    2 * ids.filter((id) => confOfPeer.has(id)).length > ids.length;
+  const kept = [...confOfPeer].filter(
+    ([, { voters, outgoing }]) => hasMajority(voters) && (outgoing.length === 0 || hasMajority(outgoing)),
+  );
+  return kept.length > 0 && (kept.length === confOfPeer.size || containsIntactQuorum(new Map(kept)));
 }
