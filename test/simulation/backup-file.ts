@@ -29,8 +29,11 @@ const VALUE_OFFSET = 9; // within a row's value, after a format version byte and
 export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   const entries = new Map<string, BackupEntry>();
   let nextStartKey = '';
+  // If there are users, the meta group's snapshot comes first. It holds no client keys.
+  const hasSystemKeys = file.readUInt32LE(KEY_LENGTHS_OFFSET) >>> 31 === 1;
+  const firstOffset = hasSystemKeys ? readSnapshotFile(file, 0, new Map()) : 0;
   // `nextStartKey` is empty both before the first snapshot and after the last one.
-  for (let offset = 0; offset === 0 || nextStartKey !== ''; ) {
+  for (let offset = firstOffset; offset === firstOffset || nextStartKey !== ''; ) {
     const { start, end } = readKeyRange(file, offset);
     assert.equal(
       start,

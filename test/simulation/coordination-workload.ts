@@ -6,13 +6,16 @@
 // - LockExclusive: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 //
 // Log time is the clock that the leader stores in each log entry. It decides expiry.
-import { EraftError } from '../../ts/base/errors.js';
-import type { Lock } from '../../ts/client/key-value.js';
+import type { ChangeBatch, Lock } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
+import { ignoreExpectedError } from './client-loops.js';
+import type { ClientNetwork, ClientProcess } from './client-network.js';
+import { watchOverHttp } from './http-watch.js';
 import { Violation } from './invariant-checker.js';
+import { clientAddressOf, type SimulatedNode } from './node.js';
 import type { RunOptions } from './options.js';
 import type { AppliedCommand } from './outcome-resolver.js';
 import type { TimeStepper } from './time-stepper.js';
@@ -47,6 +50,12 @@ export interface CoordinationWorkloadDeps {
  */
 type ChangesByKey = Map<string, string>;
 
+/** Opens a watch of all keys. Without a cursor, it starts with the existing keys. */
+type OpenWatch = (options: {
+  readonly cursor: string | undefined;
+  readonly signal: AbortSignal;
+}) => AsyncIterable<ChangeBatch<string, string>>;
+
 export class CoordinationWorkload {
   /**
    * The number of injected clock jumps. A jump on the leader can expire a lock early, so after one only the order of
@@ -59,7 +68,7 @@ export class CoordinationWorkload {
   #isWriting = true;
   readonly #allWatches: ChangesByKey[] = [];
   /** The changes that each client's current watch has received. */
-  readonly #activeWatches = new Map<Store, ChangesByKey>();
+  readonly #activeWatches = new Map<OpenWatch, ChangesByKey>();
   /**
    * The completed reads. Each read follows a write to the neighboring key, so the log time of that write is a lower
    * bound for the time of the read.
@@ -75,34 +84,41 @@ export class CoordinationWorkload {
 
   /** Starts three loops on one client: writing and reading, locking, and watching. */
   start(store: Store, clock: ProcessClock): void {
+    const isWriting = (): boolean => this.#isWriting;
+    this.#repeat(clock, /* meanPauseMs */ 300, isWriting, () => this.#writeOrRead(store));
+    this.#repeat(clock, /* meanPauseMs */ 500, isWriting, () => this.#lock(store, () => this.#sleep(clock, 200)));
+    this.#startWatcher(clock, (options) => store.watch({ initial: true, ...options }).batches());
+  }
+
+  /**
+   * Starts a loop that watches over HTTP. Unlike the client library, it does not connect to the shards' leaders, so the
+   * node has to fetch the changes of the shards that it does not hold.
+   */
+  startHttpWatcher(network: ClientNetwork, client: ClientProcess, nodes: () => readonly SimulatedNode[]): void {
+    this.#startWatcher(client.clock, (options) => {
+      // Of two random nodes, use the one with fewer replicas.
+      const [first, second] = [this.#prng.pick(nodes()), this.#prng.pick(nodes())];
+      const node = (second.multiRaft?.replicas.length ?? 0) < (first.multiRaft?.replicas.length ?? 0) ? second : first;
+      return watchOverHttp(network, client, clientAddressOf(node.machineId), options);
+    });
+  }
+
+  #startWatcher(clock: ProcessClock, open: OpenWatch): void {
+    const isWatching = (): boolean => !this.#abort.signal.aborted;
+    this.#repeat(clock, /* meanPauseMs */ 100, isWatching, () => this.#watch(open, () => this.#sleep(clock, 100)));
+  }
+
+  #repeat(clock: ProcessClock, meanPauseMs: number, shouldContinue: () => boolean, work: () => Promise<void>): void {
     if (!this.#deps.options.coordinationWorkload || !this.#isWriting) return;
-    const sleepRandom = (meanMs: number): Promise<void> =>
-      new Promise((resolve) => clock.after(this.#prng.exponential(meanMs), resolve));
-    const repeat = async (
-      meanPauseMs: number,
-      shouldContinue: () => boolean,
-      work: () => Promise<void>,
-    ): Promise<void> => {
-      for (await sleepRandom(meanPauseMs); shouldContinue(); await sleepRandom(meanPauseMs))
+    const loop = async (): Promise<void> => {
+      for (await this.#sleep(clock, meanPauseMs); shouldContinue(); await this.#sleep(clock, meanPauseMs))
         await work().catch(ignoreExpectedError);
     };
-    Promise.all([
-      repeat(
-        /* meanPauseMs */ 300,
-        () => this.#isWriting,
-        () => this.#writeOrRead(store),
-      ),
-      repeat(
-        /* meanPauseMs */ 500,
-        () => this.#isWriting,
-        () => this.#lock(store, () => sleepRandom(200)),
-      ),
-      repeat(
-        /* meanPauseMs */ 100,
-        () => !this.#abort.signal.aborted,
-        () => this.#watch(store, () => sleepRandom(100)),
-      ),
-    ]).catch(this.#deps.onUnexpectedError);
+    loop().catch(this.#deps.onUnexpectedError);
+  }
+
+  #sleep(clock: ProcessClock, meanMs: number): Promise<void> {
+    return new Promise((resolve) => clock.after(this.#prng.exponential(meanMs), resolve));
   }
 
   /**
@@ -121,8 +137,6 @@ export class CoordinationWorkload {
       await stepper.runFor(1_000);
     }
     this.stop();
-    // Let the aborted calls settle before virtual time advances.
-    stepper.requestMicrotaskDrain();
   }
 
   stop(): void {
@@ -177,14 +191,14 @@ export class CoordinationWorkload {
    * Watches all keys. At random, it pauses between batches, closes the watch and reopens it from its cursor (its last
    * position), or ends.
    */
-  async #watch(store: Store, pause: () => Promise<void>): Promise<void> {
+  async #watch(open: OpenWatch, pause: () => Promise<void>): Promise<void> {
     const changesByKey: ChangesByKey = new Map();
     this.#allWatches.push(changesByKey);
-    this.#activeWatches.set(store, changesByKey);
+    this.#activeWatches.set(open, changesByKey);
     let cursor: string | undefined;
     do {
-      // With `initial`, the watch starts with the existing keys. A `reset` means that it has skipped changes.
-      for await (const batch of store.watch({ initial: true, cursor, signal: this.#abort.signal }).batches()) {
+      // A `reset` means that the watch has skipped changes.
+      for await (const batch of open({ cursor, signal: this.#abort.signal })) {
         for (const change of batch.changes) {
           if (change.type === 'reset')
             throw new Violation('WatchMatchesLog', 'a watcher received a reset instead of its changes');
@@ -230,11 +244,6 @@ export class CoordinationWorkload {
     );
     return allUpToDate && [...liveKeys.values()].every(({ expiresAt }) => expiresAt === Number.POSITIVE_INFINITY);
   }
-}
-
-/** Faults may cause any EraftError except ERAFT_BAD_REQUEST. Rethrows all other errors. */
-function ignoreExpectedError(error: unknown): void {
-  if (!EraftError.is(error) || error.code === 'ERAFT_BAD_REQUEST') throw error;
 }
 
 function recordChange(changesByKey: ChangesByKey, key: string, revision: number, change: string): void {

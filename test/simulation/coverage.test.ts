@@ -172,6 +172,22 @@ test('automatic splits occur under faults and are deterministic', async () => {
   assert.ok(log === (await runOnce()).log);
 });
 
+test('Redis, users, backups and HTTP watches work during a rolling restart, and are deterministic', async () => {
+  const workloads = ['redisClients=3', 'accessControl=true', 'backupWorkload=true', 'coordinationWorkload=true'];
+  const settings = ['nodes=3', 'faults=rolling-restart', 'faultEveryMs=1500', 'safetyMs=4000', 'thinkMs=500'];
+  const runOnce = () =>
+    run(4, ...workloads, ...settings, 'membershipEveryMs=0', 'placementEveryMs=1000', 'recreateCluster=false');
+  const { log, events } = await runOnce();
+  assertHappened(events, { event: 'rolling-restart-finished' });
+  assertHappened(events, { event: 'backup-taken' });
+  for (const command of ['GET', 'MGET', 'EXEC', 'EVAL']) assertHappened(events, { event: 'redis-reply', command });
+  for (const result of ['served', 'ERAFT_FORBIDDEN']) assertHappened(events, { event: 'user-request', result });
+  assertHappened(events, { event: 'user-request', token: 'revoked' });
+  for (const listener of ['WebSocket', 'HTTP', 'Redis', 'embedded'])
+    assertHappened(events, { event: 'ready-node-served', listener });
+  assert.ok(log === (await runOnce()).log);
+});
+
 test('a failed store write or flush stops the node, which then restarts', async () => {
   const settings = ['nodes=3', 'faults=store-write,store-flush', 'flushLogBytes=4096', 'faultEveryMs=300'];
   const { events } = await run(2, ...settings);

@@ -15,6 +15,7 @@ import type { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { TransactionLockInfo } from '../../ts/storage/index.js';
+import type { ClientLoops } from './client-loops.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
 import type { CoordinationWorkload } from './coordination-workload.js';
@@ -28,6 +29,7 @@ import type { PlacementChanger } from './members/placement-changer.js';
 import type { SimulatedNode } from './node.js';
 import type { RunOptions } from './options.js';
 import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
+import type { ReadinessCheck } from './readiness-check.js';
 import type { TimeStepper } from './time-stepper.js';
 import type { WorkloadRunner } from './workload-runner.js';
 
@@ -48,13 +50,15 @@ export interface LivenessPhaseDeps {
   readonly stepper: TimeStepper;
   /** The workload that exercises key expiry and watches. */
   readonly coordination: CoordinationWorkload;
+  /** The loops of the Redis, access control and backup workloads. */
+  readonly loops: ClientLoops;
+  readonly readiness: ReadinessCheck;
   readonly trace: Trace;
   /** Returns the fault budget of the current cluster. */
   readonly faultBudget: () => FaultBudget;
   readonly checker: () => InvariantChecker;
   /** The keys that the workload writes. */
   readonly keys: readonly string[];
-  readonly onUnexpectedError: (error: unknown) => void;
 }
 
 export class LivenessPhase {
@@ -123,7 +127,8 @@ export class LivenessPhase {
     if (keys.some(this.#isServed))
       await stepper.runUntil('any call to succeed', () => workloadRunner.succeeded > succeededBefore);
     workloadRunner.stopped = true;
-    await stepper.runUntil('all calls to finish', () => workloadRunner.inFlight === 0);
+    this.#deps.loops.stop();
+    await stepper.runUntil('all calls to finish', () => workloadRunner.inFlight === 0 && this.#deps.loops.isIdle);
     await this.#deps.coordination.finish(
       stepper,
       /* noShardLost */ this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
@@ -152,14 +157,27 @@ export class LivenessPhase {
     await stepper.runUntil('all nodes to have no pending requests', () => this.#healthyMembers.every(isIdle));
     // The invariant checks that are too expensive to run after every event.
     this.#deps.checker().runDeepChecks(this.#healthyMembers);
-    let readsDone = false;
-    workloadRunner.readAll(this.#isServed).then(
-      () => {
-        readsDone = true;
-      },
-      (error: unknown) => this.#deps.onUnexpectedError(error),
-    );
-    await stepper.runUntil('the final reads', () => readsDone);
+    await stepper.runUntilSettled('the final reads', workloadRunner.readAll(this.#isServed));
+    await this.#deps.readiness.run();
+    if (this.#hasShards) await this.#checkReadinessDuringOutage();
+  }
+
+  /**
+   * Stops some nodes for good, and checks that the others serve every shard that still has a quorum. The meta group may
+   * lose its quorum too.
+   */
+  async #checkReadinessDuringOutage(): Promise<void> {
+    const { cluster, supervisor, stepper, prng, trace, readiness } = this.#deps;
+    const victims = prng.subset(cluster.nodes, 0.35);
+    if (victims.length === 0 || victims.length === cluster.nodes.length) return;
+    trace.recordEvent(`nodes ${victims.map(({ id }) => id)} stop for good`);
+    supervisor.keptDown = victims;
+    for (const node of victims) {
+      if (prng.chance(0.5)) supervisor.shutDownAndRestart(node, RESTART_MS);
+      else supervisor.killAndRestart(node, 'power', RESTART_MS);
+    }
+    await stepper.runUntil('the nodes to stop', () => victims.every(({ kvNode }) => kvNode === null));
+    await readiness.run();
   }
 
   /** Returns whether the key's shard is not lost, and the key is not locked for a transaction of a lost shard. */

@@ -4,9 +4,13 @@ import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { SPARE_MACHINES } from './members/membership-changer.js';
 import type { RunOptions } from './options.js';
 
+/** The token with which clients authenticate, unless they act as a user. Without access control, nodes ignore it. */
+export const ROOT_TOKEN = 'the-root-token-of-the-simulated-cluster';
+
 /** Converts the options of a simulator run to the options with which its nodes are opened. */
 export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
   return {
+    ...(options.accessControl && { auth: true, rootToken: ROOT_TOKEN }),
     electionTimeoutMs: options.electionTimeoutMs,
     heartbeatIntervalMs: options.heartbeatIntervalMs,
     inflightBatchesMax: options.inflightBatchesMax,

@@ -64,6 +64,7 @@ export interface NodeObserver extends ReplicaObserver {
 }
 
 const LOG_LINES_MAX = 200;
+const START_UNIX_MS = Date.UTC(2030, 0);
 
 export class SimulatedNode extends SimulatedDisk {
   /** The simulated host that the node runs on, which determines its addresses. A later node may reuse the host. */
@@ -125,6 +126,9 @@ export class SimulatedNode extends SimulatedDisk {
   get labels(): Labels {
     return this.#environment.labelsOf(this.machineId);
   }
+
+  /** The node's wall clock, in milliseconds since 1970. */
+  readonly unixMs = (): number => START_UNIX_MS + Math.floor(this.#environment.time.now());
 
   get isJoiningNode(): boolean {
     return this.#join !== undefined;
@@ -198,7 +202,7 @@ export class SimulatedNode extends SimulatedDisk {
       environment: {
         clock,
         random,
-        unixMs: () => Date.UTC(2030, 0) + this.#environment.time.now(),
+        unixMs: this.unixMs,
         build: this.build,
         network: (id) => {
           this.#id = id;

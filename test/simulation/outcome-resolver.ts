@@ -154,8 +154,10 @@ function* replayRecord(
     if (commands[0]?.kind === COMMAND.register) sessions.register(revision, decodeSecret(body));
     for (let commandIndex = 0; commandIndex < commands.length; revision++) {
       const command = commands[commandIndex] as DecodedCommand;
-      const partCount = command.kind === COMMAND.transact ? command.parts : 0;
-      if (isAccepted && locks.apply(command, revision, context))
+      const isRedis = command.kind === COMMAND.redis;
+      const partCount = command.kind === COMMAND.transact || isRedis ? command.parts : 0;
+      // The log does not show whether a Redis command took effect, because a script may use undeclared keys.
+      if (isAccepted && !isRedis && locks.apply(command, revision, context))
         yield* commands
           .slice(commandIndex, commandIndex + 1 + partCount)
           .map((part) => ({ ...part, revision, batch, time: u64(view, 32) }));

@@ -74,7 +74,7 @@ export class ProcessSupervisor {
     } finally {
       node.startup = null;
     }
-    clientNetwork().onNodeStarted(node);
+    await clientNetwork().onNodeStarted(node);
     trace.recordEvent(`node ${node.id} is up`);
     if (node.hasMissedBitRot)
       fail('BitRotDetected', `node ${node.id} started without detecting bit rot: ${node.bitRot}`);
@@ -113,6 +113,22 @@ export class ProcessSupervisor {
       }
     });
     this.#schedule(restartAfterMs, () => this.start(node));
+  }
+
+  /**
+   * Shuts the node down as `eraft serve` does on SIGTERM, and restarts it later. That takes virtual time, in which other
+   * faults may end the process first.
+   */
+  shutDownAndRestart(node: SimulatedNode, restartAfterMs: number): void {
+    const { kvNode, clock } = node;
+    if (kvNode === null) return;
+    const listeners = this.#deps.clientNetwork().listenersOf(node);
+    clock?.poll(async () => {
+      await listeners?.transferAndClose();
+      // `KvNode.close` starts with this step. Its other steps close the storage, and so must run in a task.
+      await kvNode.transferLeadership();
+      if (node.kvNode === kvNode) this.killAndRestart(node, 'process', restartAfterMs);
+    });
   }
 
   /** Stops the node permanently. */

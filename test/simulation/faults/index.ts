@@ -28,6 +28,7 @@ import {
 import { clockJump, crash, crashWhenBusy, lagPastCompaction, pause } from './process.js';
 import { restartForwarder } from './restart-forwarder.js';
 import { guessSession } from './session-attack.js';
+import { rollingRestart, shutdown } from './shutdown.js';
 import { failedFlush, failedStoreWrite } from './store.js';
 
 export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
@@ -59,6 +60,8 @@ export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   'wipe-disk': wipeDisk,
   'bit-rot': bitRot,
   'rollback-data-dir': rollBackDirectory,
+  shutdown,
+  'rolling-restart': rollingRestart,
   'guess-session': guessSession,
   'force-snapshot': forceSnapshot,
 };

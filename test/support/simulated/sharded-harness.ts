@@ -53,7 +53,6 @@ export class ShardedHarness implements AsyncDisposable {
       nodes: () => this.sim.nodes,
       checker: { onRequest: () => undefined, onResponse: () => undefined },
       latencyMs: () => 0.2 + 0.3 * random(),
-      requestMicrotaskDrain: () => undefined, // not needed: `runUntil` runs pending promise callbacks every millisecond
     });
   }
 
@@ -179,7 +178,7 @@ export class ShardedHarness implements AsyncDisposable {
   async start(...ids: readonly number[]): Promise<void> {
     for (const id of ids) {
       await this.sim.start(id);
-      this.#network.onNodeStarted(this.sim.node(id));
+      await this.#network.onNodeStarted(this.sim.node(id));
     }
   }
 
@@ -193,7 +192,7 @@ export class ShardedHarness implements AsyncDisposable {
     const id = await joinNodeWith(this.sim, (joiningNode) =>
       this.runUntilDone(this.cluster.join(joiningNode), 'the join response'),
     );
-    this.#network.onNodeStarted(this.sim.node(id));
+    await this.#network.onNodeStarted(this.sim.node(id));
     return id;
   }
 

@@ -1,0 +1,128 @@
+// The liveness invariant ReadyNodeServes: a node that reports ready, and can reach a shard's quorum, serves that shard
+// within a bounded time through every listener.
+//
+// The main workload cannot show this, because its clients leave a node that fails them. This check runs while the
+// network is healed, so a node can reach every node that is running.
+import { EraftError } from '../../ts/base/errors.js';
+import { Prng } from '../../ts/simulation/prng.js';
+import { ignoreExpectedError, type WorkloadDeps } from './client-loops.js';
+import { sendOnce } from './http-client.js';
+import { buildRequest } from './http-requests.js';
+import { type InvariantChecker, Violation } from './invariant-checker.js';
+import { clientAddressOf, type SimulatedNode } from './node.js';
+import { createNodeClient, type Listener } from './node-client.js';
+import type { TimeStepper } from './time-stepper.js';
+
+const LISTENERS: readonly Listener[] = ['WebSocket', 'HTTP', 'Redis', 'embedded'];
+/** The bound is this time plus `BOUND_ELECTIONS` election timeouts. */
+const BOUND_MS = 5_000;
+const BOUND_ELECTIONS = 10;
+const ATTEMPT_TIMEOUT_MS = 2_000;
+const RETRY_MS = 100;
+
+export interface ReadinessCheckDeps extends WorkloadDeps {
+  readonly stepper: TimeStepper;
+  readonly checker: () => InvariantChecker;
+  /** Returns whether the node's disk lacks data that the node has acknowledged. */
+  readonly isLost: (node: SimulatedNode) => boolean;
+  /** The keys at which shards may have been split. */
+  readonly splitKeys: readonly string[];
+  /** Returns a token that may read and write all keys. */
+  readonly token: () => string;
+}
+
+export class ReadinessCheck {
+  readonly #deps: ReadinessCheckDeps;
+  readonly #prng: Prng;
+
+  constructor(deps: ReadinessCheckDeps) {
+    this.#deps = deps;
+    this.#prng = new Prng(deps.options.seed, 'readiness');
+  }
+
+  /**
+   * Checks every listener of every node, and rejects with a `Violation` if one fails. The listeners take turns, because
+   * each needs a session, and a run may allow only a few.
+   */
+  async run(): Promise<void> {
+    const { nodes, stepper } = this.#deps;
+    for (const node of nodes()) {
+      for (const listener of LISTENERS)
+        if (node.running) await stepper.runUntilSettled('the readiness check', this.#checkListener(node, listener));
+    }
+  }
+
+  async #checkListener(node: SimulatedNode, listener: Listener): Promise<void> {
+    const { options, loops, report } = this.#deps;
+    const { clock } = loops.processOf(1);
+    const boundMs = BOUND_MS + BOUND_ELECTIONS * options.electionTimeoutMs;
+    const deadline = clock.now() + boundMs;
+    let keys = this.#oneKeyPerShard();
+    while ((await this.#isReady(node)) && node.running) {
+      keys = keys.filter((key) => this.#hasQuorum(key));
+      const failure = await this.#use(node, listener, keys);
+      if (failure === undefined) return report({ event: 'ready-node-served', listener, shards: keys.length });
+      keys = keys.slice(keys.indexOf(failure.key));
+      if (clock.now() > deadline && this.#hasQuorum(failure.key))
+        throw new Violation(
+          'ReadyNodeServes',
+          `node ${node.id} is ready, but its ${listener} listener has not served ${failure.key} for ${boundMs} ms: ` +
+            `${failure.error.code} ${failure.error.message}`,
+        );
+      await loops.sleep(RETRY_MS);
+    }
+  }
+
+  /** Writes and reads each key over a new connection. Returns the first failure. */
+  async #use(node: SimulatedNode, listener: Listener, keys: readonly string[]) {
+    const { network, loops, token } = this.#deps;
+    if (keys.length === 0) return undefined;
+    const options = { network, node, token: token(), random: this.#prng.next, timeoutMs: ATTEMPT_TIMEOUT_MS };
+    const client = createNodeClient(listener, { ...options, client: loops.processOf(1) });
+    try {
+      for (const key of keys) {
+        try {
+          await client.write(key);
+          await client.read(key);
+        } catch (error) {
+          ignoreExpectedError(error);
+          if (EraftError.is(error)) return { key, error };
+        }
+      }
+      return undefined;
+    } finally {
+      client.close();
+    }
+  }
+
+  async #isReady({ machineId }: SimulatedNode): Promise<boolean> {
+    const { network, loops } = this.#deps;
+    const request = buildRequest('GET', '/ready', {});
+    const response = await sendOnce(
+      network,
+      loops.processOf(1),
+      clientAddressOf(machineId),
+      request,
+      ATTEMPT_TIMEOUT_MS,
+    );
+    return response?.status === 200;
+  }
+
+  /** The key of the first shard lies outside all ranges that the main workload deletes. */
+  #oneKeyPerShard(): string[] {
+    const checker = this.#deps.checker();
+    const keys = ['a', ...this.#deps.splitKeys].map((key) => `${key}~ready`);
+    return keys.filter((key, i) => i === keys.findIndex((other) => checker.groupOf(other) === checker.groupOf(key)));
+  }
+
+  /** Returns whether a quorum of the key's shard is running and has its data, by the configuration in the latest log. */
+  #hasQuorum(key: string): boolean {
+    const checker = this.#deps.checker();
+    const replicas = checker.groups.find(({ group }) => group === checker.groupOf(key))?.replicas ?? [];
+    const rafts = replicas
+      .filter(({ node, runningReplica }) => node.running && !this.#deps.isLost(node) && runningReplica?.applier.applied)
+      .flatMap(({ raft }) => raft ?? []);
+    const [latest] = rafts.toSorted((a, b) => b.lastIndex - a.lastIndex);
+    return latest?.conf.voteResult((voter) => rafts.some(({ id }) => id === voter)) === 'won';
+  }
+}
