@@ -163,20 +163,26 @@ export class LivenessPhase {
   }
 
   /**
-   * Stops some nodes for good, and checks that the others serve every shard that still has a quorum. The meta group may
-   * lose its quorum too.
+   * Stops a shard's leader and possibly other nodes for good, and checks that the rest serve every shard that still has
+   * a quorum. The meta group may lose its quorum too.
    */
   async #checkReadinessDuringOutage(): Promise<void> {
     const { cluster, supervisor, stepper, prng, trace, readiness } = this.#deps;
-    const victims = prng.subset(cluster.nodes, 0.35);
-    if (victims.length === 0 || victims.length === cluster.nodes.length) return;
+    const shards = this.#deps.checker().groups.filter(({ group }) => group !== META_GROUP);
+    const leaders = shards.flatMap(({ replicas }) => replicas.filter(({ raft }) => raft?.role === 'leader'));
+    if (leaders.length === 0) return;
+    const victims = [...new Set([prng.pick(leaders).node, ...prng.subset(cluster.nodes, 0.2)])];
+    if (victims.length === cluster.nodes.length) return;
     trace.recordEvent(`nodes ${victims.map(({ id }) => id)} stop for good`);
-    supervisor.keptDown = victims;
-    for (const node of victims) {
-      if (prng.chance(0.5)) supervisor.shutDownAndRestart(node, RESTART_MS);
-      else supervisor.killAndRestart(node, 'power', RESTART_MS);
-    }
-    await stepper.runUntil('the nodes to stop', () => victims.every(({ kvNode }) => kvNode === null));
+    const survivors = cluster.nodes.filter((node) => !victims.includes(node));
+    await readiness.whileWatching(survivors, async () => {
+      supervisor.keptDown = victims;
+      for (const node of victims) {
+        if (prng.chance(0.7)) supervisor.shutDownAndRestart(node, RESTART_MS);
+        else supervisor.killAndRestart(node, 'power', RESTART_MS);
+      }
+      await stepper.runUntil('the nodes to stop', () => victims.every(({ kvNode }) => kvNode === null));
+    });
     await readiness.run();
   }
 

@@ -19,6 +19,7 @@ const BOUND_MS = 5_000;
 const BOUND_ELECTIONS = 10;
 const ATTEMPT_TIMEOUT_MS = 2_000;
 const RETRY_MS = 100;
+const WATCH_START_MS = 300;
 
 export interface ReadinessCheckDeps extends WorkloadDeps {
   readonly stepper: TimeStepper;
@@ -50,6 +51,21 @@ export class ReadinessCheck {
       for (const listener of LISTENERS)
         if (node.running) await stepper.runUntilSettled('the readiness check', this.#checkListener(node, listener));
     }
+  }
+
+  /**
+   * Keeps an idle watch open through each of `nodes` while `during` runs. A node forwards such a watch to the shards'
+   * leaders, and so has requests pending on them if they stop.
+   */
+  async whileWatching(nodes: readonly SimulatedNode[], during: () => Promise<void>): Promise<void> {
+    const { network, loops, stepper } = this.#deps;
+    const request = buildRequest('GET', '/v1/watch', {});
+    const disconnects = nodes.map(({ machineId }) =>
+      network.request(loops.processOf(1), clientAddressOf(machineId), request, () => undefined),
+    );
+    await stepper.runFor(WATCH_START_MS);
+    await during();
+    for (const disconnect of disconnects) disconnect();
   }
 
   async #checkListener(node: SimulatedNode, listener: Listener): Promise<void> {
