@@ -11,6 +11,8 @@ import type { SimulatedNode } from './node.js';
 
 /** The typical delay before a failed process restarts. */
 export const RESTART_MS = 200;
+/** After a graceful stop, the node's last responses reach its peers for this long. It exceeds the usual latencies. */
+const LINGER_MS = 30;
 
 export interface ProcessSupervisorDeps {
   readonly cluster: Cluster;
@@ -105,8 +107,10 @@ export class ProcessSupervisor {
   killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void {
     if (node.kvNode === null) return;
     this.#deps.enqueueTask(async () => {
-      if (mode === 'process' && !this.expectedFailures.needsCrash(node)) await node.stop();
-      else {
+      if (mode === 'process' && !this.expectedFailures.needsCrash(node)) {
+        if (node.endpoint !== null) node.endpoint.lingerMs = LINGER_MS;
+        await node.stop();
+      } else {
         this.expectedFailures.onCrashed(node);
         node.failStore(/* writes */ 0, /* flushes */ 0); // cancels pending RocksDB failures
         await node.crash();
