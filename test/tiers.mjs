@@ -37,7 +37,7 @@ const GROUPS = {
       'scenarios/shards/cross-shard-snapshot-sharing',
       'scenarios/shards/partial-availability',
     ],
-    'scenarios/shards/rolling-restart',
+    ...['scenarios/shards/rolling-restart', 'scenarios/shards/slow-network'],
     ...['scenarios/shards/unreliable', 'scenarios/consistency', 'simulation/linearizability-random'],
   ],
   manySeeds: ['simulation/seeds'],

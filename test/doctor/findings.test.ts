@@ -67,6 +67,7 @@ const diagnoseShard = (overrides: Partial<ShardStatus>, ...nodeOverrides: Partia
   });
 const UNREACHABLE = { reachable: false, role: 'unreachable' } as const;
 const zone = (name: string) => ({ labels: { zone: name } });
+const SLOW_LINK_TO_1 = peer({ connected: true, slowRoundTripMs: 600 });
 const DISK_FULL = { diskFull: true };
 const MANY_ELECTIONS = vitals({ elections: 9 });
 const VALID_TLS = tls(300);
@@ -137,6 +138,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['critical tls-failed', diagnose(clusterStatus(), [{ address: '127.0.0.1:1', failure: 'no', isTlsFailure: true }])],
   ['warning node-unhealthy', diagnoseWith({ role: 'identityMismatch' }, peer({ refused: 'no' }))],
   ['ok versions-differ', diagnoseWith({ version: '2' })],
+  ['warning network-slow', diagnoseWith(peer({ id: 2, connected: true }), SLOW_LINK_TO_1, SLOW_LINK_TO_1)],
   ['warning link-broken', diagnoseWith({}, peer({}), peer({}))],
   [
     'ok tls-off address-local',

@@ -455,9 +455,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
       this.#forwarder.onResponse(peer, head, frame);
       return;
     }
-    const { requestId: forwardId, deadlineMs } = decodeForward(head);
+    const { requestId: forwardId, deadlineMs, relayTo } = decodeForward(head);
     if (frame[0] !== FRAME.status) this.#options.counters.forwardsReceived++;
-    this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, forwardId), deadlineMs);
+    const requester = this.#peerRequesters.create(peer, forwardId);
+    if (relayTo === undefined) this.#router.handleForwarded(frame, requester, deadlineMs);
+    else this.#router.relay(frame, requester, relayTo, deadlineMs);
   }
 
   /** Handles a new node's request to be added to the cluster. */

@@ -36,6 +36,7 @@ import type { MembershipChanges } from './membership/changes.js';
 import type { Membership, MembershipState } from './membership/membership.js';
 import { TICKS_PER_HEARTBEAT } from './options.js';
 import { PeerEvents } from './peers/events.js';
+import type { LinkMonitor } from './peers/link-monitor.js';
 import { Outbox } from './peers/outbox.js';
 import type { PeerInfo, PeerTable } from './peers/peer-table.js';
 import { type EntryCounts, type NodeContext, Replica } from './replica.js';
@@ -206,6 +207,11 @@ export class MultiRaft<Waiter> {
    */
   hasBrokenLink(node: number): boolean {
     return this.#scheduler.partitionDetector.hasBrokenLink(node);
+  }
+
+  /** The state and the round-trip times of the links between nodes. */
+  get links(): LinkMonitor {
+    return this.#scheduler.links;
   }
 
   /** The numbers of entries that all replicas have committed and applied since the process started. */

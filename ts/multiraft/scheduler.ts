@@ -4,7 +4,9 @@ import type { SplitChild, StorageProgress } from '../storage/index.js';
 import { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftService } from './dependencies.js';
 import { ControlMessageSender } from './peers/control-messages.js';
+import { LinkMonitor } from './peers/link-monitor.js';
 import { PartitionDetector } from './peers/partial-partition.js';
+import { SlowLeaderDetector } from './peers/slow-leader.js';
 import type { EntryCounts, NodeContext, Replica } from './replica.js';
 import { AntiEntropy } from './shards/anti-entropy.js';
 import { DescriptorBroadcast } from './shards/descriptor-broadcast.js';
@@ -44,6 +46,7 @@ export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
  * - `placementCommands` executes commands to split a shard, or to move its replicas or leader.
  * - `partitionDetector` gives up this node's leaderships if it reaches fewer peers than other nodes do.
  * - `consistencyChecker` compares the replicas of each group.
+ * - `links` measures the links between nodes, and `#slowLeaderDetector` gives up leaderships if they are slow.
  */
 export class Scheduler<Waiter> {
   /** The replicas that run in the current or next turn. */
@@ -55,8 +58,10 @@ export class Scheduler<Waiter> {
   readonly descriptorBroadcast: DescriptorBroadcast<Waiter>;
   readonly antiEntropy: AntiEntropy;
   readonly partitionDetector: PartitionDetector<Waiter>;
+  readonly links: LinkMonitor;
   readonly lifecycle: ReplicaLifecycle<Waiter>;
   readonly consistencyChecker: ConsistencyChecker<Waiter>;
+  readonly #slowLeaderDetector: SlowLeaderDetector<Waiter>;
   readonly #options: SchedulerOptions<Waiter>;
   readonly #replicas = new Map<number, Replica<Waiter>>();
   /** Replicas with a WAL write or an apply in progress, and those that are blocked because the WAL's queue is full. */
@@ -113,6 +118,16 @@ export class Scheduler<Waiter> {
       replicas,
     });
     this.consistencyChecker = new ConsistencyChecker({ ...options, controlMessages, shardMap, find, replicas });
+    const onRelayChange = (node: number, hasRelay: boolean): void =>
+      hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node);
+    this.links = new LinkMonitor({ nodeId, controlMessages, nodes, isConnected, onRelayChange });
+    this.#slowLeaderDetector = new SlowLeaderDetector({
+      nodeId,
+      logger: options.logger,
+      links: this.links,
+      hasBrokenLink: (node) => this.partitionDetector.hasBrokenLink(node),
+      replicas,
+    });
     this.lifecycle = new ReplicaLifecycle<Waiter>({
       ...options,
       controlMessages: this.controlMessages,
@@ -243,6 +258,8 @@ export class Scheduler<Waiter> {
     this.antiEntropy.tick(now);
     this.partitionDetector.tick(now);
     this.consistencyChecker.tick(now);
+    this.links.tick(now);
+    this.#slowLeaderDetector.tick(now);
   }
 
   /**

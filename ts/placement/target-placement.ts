@@ -123,14 +123,16 @@ export class TargetPlacement {
    * Chooses the preferred leader if it is eligible, else the current leader if its node keeps the shard, else the
    * eligible node that leads the fewest shards.
    */
-  chooseLeader(): void {
+  chooseLeader(usableNodes: CandidateNodes): void {
     if (this.shard.leader === 0) return;
     const { diverged = [] } = this.shard;
     const kept =
       this.#nodes === this.currentNodes && diverged.length === 0
         ? this.currentNodes
         : this.currentNodes.filter((node) => this.#nodes.includes(node) && !diverged.includes(node.id));
-    this.#eligibleLeaders = kept.every((node) => node.canLead) ? kept : kept.filter((node) => node.canLead);
+    const canLead = (node: CandidateNode): boolean =>
+      node.canLead && !usableNodes.isSlowLeader(node.id, this.shard.nodes);
+    this.#eligibleLeaders = kept.every(canLead) ? kept : kept.filter(canLead);
     const preferred = this.#eligibleLeaders.find((candidate) => candidate.id === this.shard.preferredLeader);
     if (preferred !== undefined) this.#eligibleLeaders = [preferred];
     let chosen = preferred ?? kept.find((node) => node.id === this.shard.leader);

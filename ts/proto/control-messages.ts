@@ -6,7 +6,7 @@
 
 import { UINT32_MAX } from '../base/limits.js';
 import { isVerdict, type Verdict } from './consistency.js';
-import { isBoolean, isListOf, isNonNegativeInteger, isOptional, isString, type Validator } from './json-validators.js';
+import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString, type Validator } from './json-validators.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 import { isOrigin, type ShardOrigin } from './splitting.js';
 import { malformed } from './table-reader.js';
@@ -67,6 +67,12 @@ export interface ReplicaTaskReport {
 
 export const TASK_TEXT_LENGTH_MAX = 1_024;
 
+/** A working link from the sender to `node`. `roundTripMs` is absent until it has been measured for long enough. */
+export interface LinkReport {
+  readonly node: number;
+  readonly roundTripMs?: number | undefined;
+}
+
 export type ControlMessage =
   | ReplicaTaskRequest
   | ReplicaTaskReport
@@ -109,6 +115,12 @@ export type ControlMessage =
    * (ts/multiraft/peers/partial-partition.ts). `group` is the meta group.
    */
   | { readonly type: 'unreachableCount'; readonly group: number; readonly confIndex: number; readonly count: number }
+  /**
+   * Measures a link, and lists the sender's working links (ts/multiraft/peers/link-monitor.ts). The receiver returns
+   * `sentAt`, a reading of the sender's clock, in a `pong`. `group` is the meta group.
+   */
+  | { readonly type: 'ping'; readonly group: number; readonly sentAt: number; readonly links: readonly LinkReport[] }
+  | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
   /** The sender no longer receives any frames from the receiver, so the receiver must open a new connection. */
   | { readonly type: 'reconnect'; readonly group: number }
   /**
@@ -212,6 +224,11 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   quiesced: { term: isNonNegativeInteger, index: isNonNegativeInteger },
   unquiesce: {},
   reconnect: {},
+  ping: {
+    sentAt: isNonNegativeInteger,
+    links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
+  },
+  pong: { sentAt: isNonNegativeInteger },
   descriptor: {
     ...{ term: isNonNegativeInteger, index: isNonNegativeInteger, start: isKey, end: isKey, system: isBoolean },
     ...{

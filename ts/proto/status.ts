@@ -44,6 +44,8 @@ export interface PeerStatus {
   readonly refused?: string;
   /** The reason why the last connection attempt failed. */
   readonly unreachable?: string;
+  /** The lowest round-trip time to the peer in the last ten seconds. Present only if it is at least 250 ms. */
+  readonly slowRoundTripMs?: number;
   /** The highest log index that is known to be durable on the peer. Only a leader reports it. */
   readonly match?: number;
   /** How the leader replicates to the peer: `'probe'`, `'replicate'` or `'snapshot'`. Only a leader reports it. */

@@ -74,6 +74,8 @@ const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'createReplica', group: 2, replica: 3, isVoter: true, index: 4, conf: 'AA==', start: 'é' },
   { type: 'place', group: 2, nodes: [1, 2], confIndex: 3 },
   { type: 'digest', group: 1, sums: [5] },
+  { type: 'ping', group: 1, sentAt: 5, links: [{ node: 2, roundTripMs: 3 }, { node: 3 }] },
+  { type: 'pong', group: 1, sentAt: 5 },
   { type: 'unreachableCount', group: 1, confIndex: 2, count: 1 },
   { type: 'replicaTask', group: 2, term: 1, id: 1, task: 'digest', index: 2, isUrgent: false },
   { type: 'replicaTaskReport', group: 2, term: 1, id: 1, result: 'ab' },

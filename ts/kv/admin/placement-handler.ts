@@ -92,6 +92,9 @@ export class PlacementHandler {
       return `${TIMEOUT_PREFIX}: shard ${shard} has diverged on node ${request.node}. Run eraft shard rebuild ${shard} ${request.node}`;
     if (request.type === 'lead' && this.#context.multiRaft.hasBrokenLink(request.node))
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
+    const { links, shardMap } = this.#context.multiRaft;
+    if (request.type === 'lead' && links.fasterLeaders(request.node, shardMap.find(shard)?.nodes ?? []).length > 0)
+      return `${TIMEOUT_PREFIX}: the network of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== '');
     return obstacle === undefined
@@ -172,6 +175,7 @@ export class PlacementHandler {
   /** Describes each node, as input to the placement controller. */
   #describeNodes(): PlanNode[] {
     const { multiRaft, limits } = this.#context;
+    const { links } = multiRaft;
     const { ids } = multiRaft.membership;
     const eligible = new Set(ids.filter((id) => this.isEligible(id)));
     // The replicas of a node that stays unreachable or must not vote are replaced, but only if enough eligible nodes
@@ -190,6 +194,9 @@ export class PlacementHandler {
         isHealthy: eligible.has(id),
         isUnreachable: !this.#isReachable(id),
         isPartiallyPartitioned: multiRaft.hasBrokenLink(id),
+        roundTripsMs: links.hasSlowLink
+          ? Object.fromEntries(ids.map((peer) => [peer, links.roundTripMs(id, peer)]))
+          : undefined,
       };
     });
   }

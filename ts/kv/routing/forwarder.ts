@@ -23,13 +23,16 @@ const NODE_FAILURE_CODES: ReadonlySet<ErrorCode> = new Set([
 
 interface ForwardedRequest {
   readonly pending: PendingRequest;
-  /** The id of the node that received the request. Every `ReplicaId` in this file is a plain node id. */
-  readonly target: ReplicaId;
+  /** The id of the node that received the request, which may be a relay. */
+  readonly nextHop: number;
 }
 
 /**
  * Forwards requests unchanged to another node, usually the leader, and relays the responses. A request is forwarded at
  * most once. If no response arrives, its outcome is unknown, and sending it again could apply a write twice.
+ *
+ * If the target is disconnected but a peer can reach it, the request goes through that peer, the *relay*. Only the node
+ * at which a request started uses a relay, so relays add one hop at most and cannot form a cycle.
  *
  * SAFETY: responses to requests that this node forwarded before a restart.
  * Claim:   a response reaches the request that it belongs to, or is dropped.
@@ -79,18 +82,16 @@ export class Forwarder {
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return true;
     }
-    if (!network.connected(target)) return false;
+    const nextHop = network.connected(target) || pending.isLeaderOnly ? target : multiRaft.links.relayTo(target);
+    if (nextHop === undefined || !network.connected(nextHop)) return false;
+    const relayTo = nextHop === target ? undefined : target;
     const forwardId = this.#nextId;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
     const frameCopy = copySlice(frame, 0, frame.length);
-    if (
-      !network.send(target, encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs }, frameCopy), [
-        frameCopy,
-      ])
-    )
-      return false;
+    const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs, relayTo }, frameCopy);
+    if (!network.send(nextHop, head, [frameCopy])) return false;
     this.#nextId += 1;
-    this.#inFlight.add(forwardId, { pending, target });
+    this.#inFlight.add(forwardId, { pending, nextHop });
     if (pending.isWatch) this.#watchIds.add(forwardId);
     pending.dispatchState = 'dispatched';
     pending.charge(budget, /* bytes */ 0);
@@ -107,7 +108,7 @@ export class Forwarder {
   onResponse(peer: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
     const { requestId: forwardId } = decodeForward(head);
     const forwarded = this.#inFlight.get(forwardId);
-    if (forwarded?.target !== peer) return; // the request has already failed or was abandoned
+    if (forwarded?.nextHop !== peer) return; // the request has already failed or was abandoned
     this.#remove(forwardId);
     const { pending } = forwarded;
     pending.reply(frame[0] === FRAME.error ? translatePeerError(frame, peer, pending) : frame);
@@ -115,8 +116,8 @@ export class Forwarder {
 
   /** Fails the requests that were forwarded to node `id`, because they or their responses may be lost. */
   onDisconnected(id: ReplicaId): void {
-    for (const [forwardId, { pending, target }] of this.#inFlight.entries()) {
-      if (target !== id || !this.#inFlight.has(forwardId)) continue;
+    for (const [forwardId, { pending, nextHop }] of this.#inFlight.entries()) {
+      if (nextHop !== id || !this.#inFlight.has(forwardId)) continue;
       this.#remove(forwardId);
       const message = `the connection to node ${id} was lost while the request was in flight`;
       this.#context.reject(

@@ -10,6 +10,7 @@ import { FRAME, type FrameHeader, frameBody, readFrameHeader, readRequestId } fr
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
 import { decodeReadSummary } from '../../proto/read-batch.js';
+import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { encodeShardMap } from '../../proto/shard-map.js';
 import { malformed } from '../../proto/table-reader.js';
 import { decodeBatchKind } from '../../proto/txn.js';
@@ -28,7 +29,7 @@ import type { Shard } from '../shard.js';
 import type { StatusCollector } from '../status/status-collector.js';
 import type { HandshakeHandler } from './handshake.js';
 import { LeaderDispatcher } from './leader-dispatcher.js';
-import type { RemoteShardRouter } from './remote-shards.js';
+import { isCutOffFromLeader, type RemoteShardRouter } from './remote-shards.js';
 import { rejectIfStaleRoute } from './stale-route.js';
 
 /** The handlers to which the router dispatches frames. */
@@ -144,6 +145,18 @@ export class Router {
     this.#route(frame, header, pending);
   }
 
+  /** Passes a peer's request on to node `to`, which that peer cannot reach, and returns the response. */
+  relay(frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number): void {
+    const { forwarder, context } = this.#deps;
+    const pending = this.#createPending(requester, readFrameHeader(frame), deadlineMs);
+    pending.isLeaderOnly = true;
+    // The body is not decoded here, so any administrative request counts as a change whose outcome can be unknown.
+    pending.isAdminChange = CLUSTER_FRAME_KINDS.has(pending.kind);
+    if (forwarder.forward(frame, pending, to)) return;
+    const message = `node ${to} is unreachable, also through node ${context.multiRaft.membership.id}`;
+    context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
+  }
+
   /** Routes a request again after it has waited on this node. */
   reroute(frame: Uint8Array, pending: PendingRequest): void {
     pending.timeoutReason = null;
@@ -176,7 +189,8 @@ export class Router {
   releaseWaiting({ replica, leaderWaitQueue }: Shard): void {
     const { leader, transferee } = replica.raft;
     // Zero means none. `transferee` is the target of a leadership transfer in progress.
-    if (leaderWaitQueue.isEmpty || leader === 0 || transferee !== 0) return;
+    if (leaderWaitQueue.isEmpty || transferee !== 0) return;
+    if (leader === 0 && !isCutOffFromLeader(this.#deps.multiRaft, replica)) return;
     leaderWaitQueue.release((frame, pending) => this.#route(frame, readFrameHeader(frame), pending));
   }
 
@@ -206,9 +220,9 @@ export class Router {
       // If this is a read from an open cross-shard snapshot, that snapshot's handler serves it.
       if (this.#deps.crossShardSnapshots.tryHandleRead(frame, pending)) return;
       const metaGroup = multiRaft.metaReplica.groupId;
-      const shard = shards.get(CLUSTER_FRAME_KINDS.has(header.kind) ? metaGroup : header.group);
-      // A replica that is still waiting for its initial data cannot serve requests.
-      const isLocal = shard !== undefined && (shard.replica.groupId === metaGroup || shard.replica.applier.applied > 0);
+      const isClusterRequest = CLUSTER_FRAME_KINDS.has(header.kind);
+      const shard = shards.get(isClusterRequest ? metaGroup : header.group);
+      const isLocal = shard !== undefined && (isClusterRequest || this.#canServe(shard, frame));
       // The dispatcher never handles a request on a diverged replica, so it needs no callback for that.
       if (isLocal && shard.replica.isDiverged && LOCAL_READ_FRAME_KINDS.has(header.kind))
         this.#leaderDispatcher.dispatch(frame, pending, shard, () => undefined);
@@ -221,6 +235,16 @@ export class Router {
     } catch (error) {
       this.#deps.context.reject(pending, asEraftError(error));
     }
+  }
+
+  /**
+   * Returns false for a replica that is still waiting for its initial data, or that its leader cannot reach. Stale
+   * reads of the meta group always stay on this node: backups and access control use them to examine the local replica.
+   */
+  #canServe({ replica }: Shard, frame: Uint8Array): boolean {
+    const { multiRaft } = this.#deps;
+    const isCutOff = isCutOffFromLeader(multiRaft, replica);
+    return replica === multiRaft.metaReplica ? !isCutOff || isStaleRead(frame) : !isCutOff && replica.applier.applied > 0;
   }
 
   /**
@@ -382,4 +406,9 @@ export class Router {
     if (pending.isLeaderOnly) respond(this.#deps.statusCollector.detailedStatus());
     else void this.#deps.statusCollector.clusterStatus(this.#peerTimeoutMs(pending)).then(respond);
   }
+}
+
+function isStaleRead(frame: Uint8Array): boolean {
+  if (frame[0] === FRAME.read) return !decodeReadSummary(frameBody(frame)).linearizable;
+  return frame[0] === FRAME.scan && !decodeScanRequest(frameBody(frame)).linearizable;
 }

@@ -179,11 +179,13 @@ export class StatusCollector {
       .map((id) => {
         const peerError = multiRaft.peers.get(id)?.error ?? null;
         const peerProgress = progress.get(id);
+        const slowRoundTripMs = multiRaft.links.slowRoundTripMs(id);
         return {
           id,
           address: multiRaft.membership.addressOf(id),
           connected: network.connected(id),
           directoryId: multiRaft.membership.directoryIdOf(id) ?? null,
+          ...(slowRoundTripMs === undefined ? {} : { slowRoundTripMs }),
           ...(peerError === null ? {} : peerErrorFields(peerError)),
           ...(peerProgress === undefined
             ? {}
@@ -213,7 +215,7 @@ export class StatusCollector {
   }
 
   #fetchStatus(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
-    const { multiRaft } = this.#options;
+    const { multiRaft, network } = this.#options;
     const unreachableStatus = unreachableNodeStatus(
       id,
       multiRaft.clientAddressOf(id),
@@ -222,7 +224,8 @@ export class StatusCollector {
     return new Promise((resolve) => {
       const reply = (frame: Uint8Array): void =>
         resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
-      const isSent = this.#sendToPeer(
+      // The status shows what this node reaches directly, so the request must not go through a relay.
+      const isSent = network.connected(id) && this.#sendToPeer(
         // The zeros are placeholders: `#sendToPeer` sends its own request id and `timeoutMs`.
         encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES),
         { alive: true, reply },

@@ -142,7 +142,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
   /** Dispatches control messages, which concern a group but are not Raft messages (ts/proto/control-messages.ts). */
   #onControlMessages(from: number, head: Uint8Array): void {
     const { isParticipating } = this.#options.admission;
-    const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector } = this.#options.scheduler;
+    const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector, links } = this.#options.scheduler;
     for (const message of decodeControlMessages(head)) {
       // The cases before the `isParticipating` check also apply while this node does not participate in Raft, for
       // example during log repair. The node still routes client requests then, and so needs the shard descriptors (key
@@ -152,6 +152,8 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       else if (message.type === 'digest') antiEntropy.onDigest(from, message.sums);
       else if (message.type === 'unreachableCount' || message.type === 'reconnect')
         partitionDetector.onControlMessage(from, message, this.#options.clock.now());
+      else if (message.type === 'ping' || message.type === 'pong')
+        links.onControlMessage(from, message, this.#options.clock.now());
       else if (!isParticipating) continue;
       else if (message.type === 'replicaTask' || message.type === 'replicaTaskReport')
         this.#options.scheduler.consistencyChecker.onControlMessage(from, message);
