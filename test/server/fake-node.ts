@@ -95,8 +95,8 @@ export class FakeNode implements ServedNode, ServedService {
   readonly shardCount = 1;
   readonly isStopped = false;
 
-  get canReachLeader(): boolean {
-    return this.leader.id !== 0;
+  get notReadyReason(): string | undefined {
+    return this.leader.id === 0 ? 'no leader' : undefined;
   }
 
   isShardLeaderless(): boolean {

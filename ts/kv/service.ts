@@ -62,6 +62,7 @@ import { RemoteShardRouter } from './routing/remote-shards.js';
 import { Router } from './routing/router.js';
 import { AutoSplitter } from './split/splitter.js';
 import type { Gauges } from './status/metrics.js';
+import { Readiness } from './status/readiness.js';
 import type { ClusterStatus, NodeStatus } from './status/status.js';
 import { StatusCollector } from './status/status-collector.js';
 import type { VitalSigns } from './status/vital-signs.js';
@@ -124,6 +125,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   /** Times out the pending requests. */
   readonly #deadlines: DeadlineWheel;
   readonly #statusCollector: StatusCollector;
+  readonly #readiness: Readiness;
   readonly #handshakes: HandshakeHandler;
   readonly #router: Router;
   readonly #placement: PlacementHandler;
@@ -196,6 +198,12 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#autopilot = new Autopilot(this.#context, this.#placement);
     this.#users = new UserHandler(this.#context, options.users, sendToPeer);
     this.access = this.#users.access;
+    this.#readiness = new Readiness({
+      multiRaft: options.multiRaft,
+      clock: options.clock,
+      role: () => this.role,
+      canServeUsers: () => this.#users.canServeUsers,
+    });
     this.#router = new Router({
       multiRaft: options.multiRaft,
       context: this.#context,
@@ -292,6 +300,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
   /** True if this node can reach the leader of any group. Shards keep serving while the meta group has no leader. */
   get canReachLeader(): boolean {
     return this.#leaderTracker.canReachAnyLeader;
+  }
+
+  /** The reason why this node cannot serve its users, for the readiness probe. Undefined if it can. */
+  get notReadyReason(): string | undefined {
+    return this.#readiness.check();
   }
 
   get shardCount(): number {
@@ -433,6 +446,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
       if (code !== null) this.#options.counters.countRejection(code);
     });
     this.#leaderTracker.tick();
+    this.#readiness.tick();
     this.#forwarder.tick();
     this.#handshakes.sweep();
     this.#router.sweepReadSnapshots();

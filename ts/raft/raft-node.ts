@@ -90,6 +90,11 @@ export class RaftNode {
     return this.#followerState.installing;
   }
 
+  /** The highest index that is known to be committed, even if the local log does not reach it yet. */
+  get leaderCommit(): number {
+    return Math.max(this.#followerState.leaderCommit, this.#log.commit);
+  }
+
   /** The latest configuration in the log, which may be uncommitted. */
   get conf(): Configuration {
     return this.#log.confs.current;

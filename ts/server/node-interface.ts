@@ -37,8 +37,8 @@ export interface ServedService {
   readonly leader: LeaderInfo;
   /** True once the node has closed or failed. */
   readonly isStopped: boolean;
-  /** True if the leader of the meta group or of any shard is reachable. */
-  readonly canReachLeader: boolean;
+  /** The reason why the node cannot serve its users. Undefined if it can. */
+  readonly notReadyReason: string | undefined;
   readonly shardCount: number;
   /** The client addresses of all members, as a comma-separated list of host:port. */
   readonly endpoints: string;

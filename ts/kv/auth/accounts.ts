@@ -63,6 +63,11 @@ export class Accounts {
     this.#unixMs = unixMs;
   }
 
+  /** True if the user table is loaded, and recent enough to serve users. */
+  get isUsable(): boolean {
+    return this.#byName !== undefined && !this.#mayBeOutdated();
+  }
+
   get hasAdministrator(): boolean {
     return this.#rootHash !== undefined || [...(this.#byName?.values() ?? [])].some(({ rights }) => rights.admin);
   }

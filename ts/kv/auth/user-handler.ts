@@ -48,6 +48,7 @@ export class UserHandler {
   readonly access: AccessControl;
   readonly #context: KvContext;
   readonly #userStore: UserStore;
+  readonly #accounts: Accounts | undefined;
   /** Keeps this node's copy of the user table up to date. Undefined if access control is disabled. */
   readonly #refresher: UserRefresher | undefined;
   readonly #unixMs: () => number;
@@ -65,8 +66,14 @@ export class UserHandler {
     this.#context = context;
     this.#userStore = new UserStore(context);
     this.#refresher = accounts && new UserRefresher(context, accounts, this.access);
+    this.#accounts = accounts;
     this.#unixMs = unixMs;
     this.#sendToPeer = sendToPeer;
+  }
+
+  /** False while users are turned away because this node has no usable copy of the user table. */
+  get canServeUsers(): boolean {
+    return this.#accounts?.isUsable ?? true;
   }
 
   tick(now: number): void {
