@@ -6,7 +6,15 @@
 
 import { UINT32_MAX } from '../base/limits.js';
 import { isVerdict, type Verdict } from './consistency.js';
-import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString, type Validator } from './json-validators.js';
+import {
+  hasFields,
+  isBoolean,
+  isListOf,
+  isNonNegativeInteger,
+  isOptional,
+  isString,
+  type Validator,
+} from './json-validators.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 import { isOrigin, type ShardOrigin } from './splitting.js';
 import { malformed } from './table-reader.js';

@@ -244,7 +244,9 @@ export class Router {
   #canServe({ replica }: Shard, frame: Uint8Array): boolean {
     const { multiRaft } = this.#deps;
     const isCutOff = isCutOffFromLeader(multiRaft, replica);
-    return replica === multiRaft.metaReplica ? !isCutOff || isStaleRead(frame) : !isCutOff && replica.applier.applied > 0;
+    return replica === multiRaft.metaReplica
+      ? !isCutOff || isStaleRead(frame)
+      : !isCutOff && replica.applier.applied > 0;
   }
 
   /**

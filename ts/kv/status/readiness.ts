@@ -60,7 +60,8 @@ export class Readiness {
     if (multiRaft.isStopped) return 'this node is closed';
     if (!this.#reachesShardLeader()) return 'this node cannot reach the leader of any shard';
     this.tick();
-    if (this.#laggingGroup !== undefined) return `this node is catching up with the leader of group ${this.#laggingGroup}`;
+    if (this.#laggingGroup !== undefined)
+      return `this node is catching up with the leader of group ${this.#laggingGroup}`;
     return canServeUsers() ? undefined : 'this node has no current copy of the user accounts';
   }
 

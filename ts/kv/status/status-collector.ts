@@ -225,13 +225,15 @@ export class StatusCollector {
       const reply = (frame: Uint8Array): void =>
         resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
       // The status shows what this node reaches directly, so the request must not go through a relay.
-      const isSent = network.connected(id) && this.#sendToPeer(
-        // The zeros are placeholders: `#sendToPeer` sends its own request id and `timeoutMs`.
-        encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES),
-        { alive: true, reply },
-        id,
-        timeoutMs,
-      );
+      const isSent =
+        network.connected(id) &&
+        this.#sendToPeer(
+          // The zeros are placeholders: `#sendToPeer` sends its own request id and `timeoutMs`.
+          encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES),
+          { alive: true, reply },
+          id,
+          timeoutMs,
+        );
       if (!isSent) resolve(unreachableStatus);
     });
   }
