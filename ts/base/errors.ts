@@ -94,6 +94,8 @@ export const ERRORS = {
   ERAFT_UNAUTHENTICATED: { wire: 35, retryable: false, outcome: 'not-applied' },
   /** The user lacks the required permission. */
   ERAFT_FORBIDDEN: { wire: 36, retryable: false, outcome: 'not-applied' },
+  /** Access was revoked, but some nodes have not confirmed it and may still grant it. */
+  ERAFT_UNCONFIRMED: { wire: 37, retryable: false, outcome: 'none' },
   /** A bad certificate, or TLS on only one side. */
   ERAFT_TLS: { wire: 60, retryable: false, outcome: 'not-applied' },
 

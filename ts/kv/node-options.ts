@@ -88,6 +88,11 @@ export interface KvNodeOptions {
   readonly auth?: boolean | undefined;
   /** A token that grants full access on this node. Requires `auth`. */
   readonly rootToken?: string | undefined;
+  /**
+   * With `auth`, how long the node serves users with a user table that no quorum has confirmed, in milliseconds. After
+   * that, and after a restart, they get only stale reads. At least 5,000. Default: no limit.
+   */
+  readonly usersMaxAgeMs?: number | undefined;
   /** A custom access policy, used only without `auth`. Default: every caller may do everything. */
   readonly access?: AccessPolicy | undefined;
   readonly logger?: Logger | undefined;
@@ -273,7 +278,11 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
  * Returns the access control settings. Rejects a root token without `auth`, because the token would suggest that the
  * node is protected when it is not.
  */
-function resolveUserOptions({ auth = false, rootToken, access, environment }: Partial<KvNodeOptions>): UserOptions {
+function resolveUserOptions(options: Partial<KvNodeOptions>): UserOptions {
+  const { auth = false, rootToken, usersMaxAgeMs: maxAgeMs, access, environment } = options;
+  // A node asks for a confirmation every two seconds, and an election may delay it.
+  if (maxAgeMs !== undefined && !(Number.isSafeInteger(maxAgeMs) && maxAgeMs >= 5_000))
+    throw new EraftError('ERAFT_CONFIG', `usersMaxAgeMs must be an integer of at least 5000, not ${maxAgeMs}`);
   if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
   if (rootToken !== undefined) validateToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
   if (rootToken !== undefined && !auth)
@@ -281,7 +290,7 @@ function resolveUserOptions({ auth = false, rootToken, access, environment }: Pa
       'ERAFT_CONFIG',
       'a root token is set, but access control is disabled. Add --auth (option: auth)',
     );
-  return { auth, rootToken, policy: access, unixMs: environment?.unixMs ?? Date.now };
+  return { auth, rootToken, maxAgeMs, policy: access, unixMs: environment?.unixMs ?? Date.now };
 }
 
 function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {

@@ -123,6 +123,13 @@ export const OPTIONS: readonly ServeOption[] = [
   defineOption('node', 'rootToken', secret, undefined, 'The root token itself, as an alternative to `rootTokenFile`.'),
   defineOption(
     'node',
+    'usersMaxAgeMs',
+    milliseconds,
+    undefined,
+    'With `auth`, users get only stale reads from a node whose user table no quorum has confirmed for this long. At least 5000. Default: no limit.',
+  ),
+  defineOption(
+    'node',
     'joinTokenFile',
     path,
     undefined,

@@ -30,6 +30,7 @@ export interface ServeConfig {
   readonly join: string | undefined;
   readonly auth: boolean;
   readonly rootToken: string | undefined;
+  readonly usersMaxAgeMs: number | undefined;
   readonly joinToken: string | undefined;
   readonly clusterName: string;
   readonly listen: HostPort;
@@ -71,6 +72,7 @@ export function buildServeConfig(settings: Settings): ServeConfig {
     join: settingValue('join') as string | undefined,
     auth: settingValue('auth') === true,
     rootToken,
+    usersMaxAgeMs: settingValue('usersMaxAgeMs') as number | undefined,
     joinToken: readSecret('joinToken') ?? rootToken,
     clusterName: String(settingValue('clusterName')),
     listen: parseHostPort(String(settingValue('listen'))),

@@ -139,6 +139,7 @@ async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNo
       labels: config.labels,
       auth: config.auth,
       rootToken: config.rootToken,
+      usersMaxAgeMs: config.usersMaxAgeMs,
       logger,
       storage: config.storage,
       limits: config.limits,

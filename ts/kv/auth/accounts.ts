@@ -5,9 +5,9 @@
 // Claim:   a node with the `auth` option accepts only its root token, or the token or certificate of a user.
 // Why:     `auth` is an option of the node, not part of the replicated data. A user table that is not loaded yet,
 //          unreadable, or missing from a backup is treated as empty.
-// Limits:  a partitioned node may miss a revocation. So while the table is unconfirmed, users are allowed only stale
-//          reads and status requests. That is the case after startup, and once the last confirmation is
-//          `CONFIRMATION_VALID_MS` old.
+// Limits:  a partitioned node may miss a revocation, which then does not report success (see user-refresher.ts). With
+//          `maxAgeMs`, users are allowed only stale reads and status requests unless a quorum has confirmed the table
+//          that recently.
 // Tested:  test/auth
 import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
@@ -30,11 +30,6 @@ interface Account extends Identity {
   readonly rights: Rights;
 }
 
-/**
- * How long a quorum's confirmation of the user table is trusted. Longer than an election, so that an election alone
- * does not cause requests to be rejected.
- */
-const CONFIRMATION_VALID_MS = 10_000;
 const NEVER = Number.POSITIVE_INFINITY;
 const ROOT_IDENTITY: Identity = {
   name: ROOT,
@@ -55,9 +50,13 @@ export class Accounts {
   /** The expiry times of all tokens, in descending order. */
   #expiryTimes: number[] = [];
   #confirmedAt = Number.NEGATIVE_INFINITY;
-  readonly #mayBeOutdated = (): boolean => this.#clock.now() - this.#confirmedAt > CONFIRMATION_VALID_MS;
+  /** How long a quorum's confirmation of the user table is trusted. Undefined if the table needs none. */
+  readonly #maxAgeMs: number | undefined;
+  readonly #mayBeOutdated = (): boolean =>
+    this.#maxAgeMs !== undefined && this.#clock.now() - this.#confirmedAt > this.#maxAgeMs;
 
-  constructor(rootToken: string | undefined, clock: Clock, unixMs: () => number) {
+  constructor(rootToken: string | undefined, clock: Clock, unixMs: () => number, maxAgeMs?: number) {
+    this.#maxAgeMs = maxAgeMs;
     this.#rootHash = rootToken === undefined ? undefined : hashToken(rootToken);
     this.#clock = clock;
     this.#unixMs = unixMs;

@@ -60,7 +60,8 @@ async function applyUserChange(users: Users, { request, body, signal }: RequestC
   }
   if (op === 'remove') await users.remove(name, options);
   else if (op === 'revoke') await users.revoke(name, query.text('id') ?? '', options);
-  else throw badRequest('op must be add, update, remove, issue or revoke');
+  else if (op === 'confirm') await users.confirm(options);
+  else throw badRequest('op must be add, update, remove, issue, revoke or confirm');
   return jsonResponse(200, { ok: true });
 }
 
