@@ -2,8 +2,8 @@
 // their access, while the users' tokens are tried on every listener of random nodes. It checks two invariants:
 //
 // - PermissionsEnforced: a request outside the user's rights never succeeds, and one within them is never forbidden.
-// - RevocationHolds: once a revocation has reported success, the node that reported it never serves the token again,
-//   not even on a connection that is still open or after a restart. The other nodes follow within a bounded time.
+// - RevocationHolds: once a revocation has reported success, no node serves the token again, not even on a connection
+//   that is still open or after a restart.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Users } from '../../ts/client/admin/users.js';
 import { Prng } from '../../ts/simulation/prng.js';
@@ -30,8 +30,6 @@ const REQUESTS = [
 ] as const;
 const ADMIN_PAUSE_MS = 700;
 const USER_PAUSE_MS = 400;
-/** How long a node that missed a revocation may trust its old user table: 10 s by the slowest clock. */
-const REVOCATION_DELAY_MS_MAX = 15_000;
 
 /** A user with one token. A revocation that has not reported success leaves the state `revoking`. */
 interface Grant {
@@ -39,7 +37,6 @@ interface Grant {
   readonly token: string;
   readonly tokenId: string;
   state: 'valid' | 'revoking' | 'revoked';
-  revocation?: { readonly node: SimulatedNode; readonly timeMs: number };
 }
 
 interface UserConnection {
@@ -89,7 +86,7 @@ export class AccessWorkload {
       const { users } = client;
       this.applicationToken ??= (await this.#createUser(users, { write: [''] })).token;
       const latest = this.#grants.at(-1);
-      if (latest?.state === 'valid') await this.#revoke(users, latest, node);
+      if (latest?.state === 'valid') await this.#revoke(users, latest);
       else this.#grants.push(await this.#createUser(users, RIGHTS));
     } finally {
       await client.close({ timeoutMs: 1 });
@@ -103,7 +100,7 @@ export class AccessWorkload {
     return { user, token, tokenId: id, state: 'valid' };
   }
 
-  async #revoke(users: Users, grant: Grant, node: SimulatedNode): Promise<void> {
+  async #revoke(users: Users, grant: Grant): Promise<void> {
     grant.state = 'revoking';
     await this.#prng.pick<() => Promise<unknown>>([
       () => users.revoke(grant.user, grant.tokenId),
@@ -111,13 +108,6 @@ export class AccessWorkload {
       () => users.update(grant.user, { read: [], write: [] }),
     ])();
     grant.state = 'revoked';
-    grant.revocation = { node, timeMs: this.#deps.network.options.time.now() };
-  }
-
-  #mustRefuse(node: SimulatedNode, { revocation }: Grant): boolean {
-    if (revocation === undefined) return false;
-    const elapsedMs = this.#deps.network.options.time.now() - revocation.timeMs;
-    return node === revocation.node || elapsedMs > REVOCATION_DELAY_MS_MAX;
   }
 
   /** Sends one request as a user, and checks whether it should have been served. */
@@ -125,7 +115,7 @@ export class AccessWorkload {
     if (this.#grants.length === 0) return;
     const { grant, node, client } = this.#connectionTo(listener);
     const { action, key, isPermitted } = this.#prng.pick(REQUESTS);
-    const [stateBefore, mustRefuse] = [grant.state, this.#mustRefuse(node, grant)];
+    const stateBefore = grant.state;
     const error = await client[action](key).then(
       () => undefined,
       (cause: unknown) => (EraftError.is(cause) ? cause : Promise.reject(cause)),
@@ -134,7 +124,7 @@ export class AccessWorkload {
     if (error === undefined && !isPermitted) throw new Violation('PermissionsEnforced', `${request} was served`);
     if (error?.code === 'ERAFT_FORBIDDEN' && isPermitted && grant.state === 'valid')
       throw new Violation('PermissionsEnforced', `${request} was refused: ${error.message}`);
-    if (error === undefined && mustRefuse && !this.#deps.hasLostData(node))
+    if (error === undefined && stateBefore === 'revoked' && !this.#deps.hasLostData(node))
       throw new Violation('RevocationHolds', `${request} was served after the revocation had succeeded`);
     this.#deps.report({ event: 'user-request', listener, token: stateBefore, result: error?.code ?? 'served' });
     if (error === undefined || (error.code === 'ERAFT_FORBIDDEN' && grant.state === 'valid')) return;
