@@ -22,7 +22,6 @@ use parking_lot::Mutex;
 use super::group_state::encode_applied;
 use crate::store::db::keys::{StoredValue, data_prefix};
 use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::read::row_cache::hash;
 use crate::store::{AppliedPosition, Export, KeyRange, Store, StoreError};
 
 /// The work of one `IncrementalDigest::advance`, which takes a few milliseconds. Each row counts
@@ -177,7 +176,7 @@ impl Store {
         batch.put(&prefix, key, /* value_header */ &[], &row);
         let visible_from = self.database.db.latest_sequence_number() + 1;
         self.row_cache
-            .record_writes(&[hash(&[&prefix[..], key].concat())], visible_from);
+            .record_writes([&[&prefix[..], key].concat()[..]], visible_from);
         self.database
             .write(batch.finish(), /* no_slowdown */ false)?;
         self.flush_memtables()?;
