@@ -233,6 +233,13 @@ test('importing eraft statically loads no package except flatbuffers, and does n
   assert.ok(!reached.has('node:tls'), 'node:tls must be loaded only when TLS is used');
 });
 
+test('the library has no `new URL(path, import.meta.url)`, which bundlers try to resolve as an import', () => {
+  const offenders = files.filter(
+    (file) => layerOf(file) !== 'cli' && /^[^/\n]*new URL\(.*import\.meta\.url/m.test(readText(file)),
+  );
+  assert.deepEqual(offenders, []);
+});
+
 test('native/core does not refer to napi', () => {
   const offenders = listFiles('native/core', ['.rs', 'Cargo.toml']).filter((file) => {
     // Ignores lines that start with `//` or `#`. The core crate must stay independent of Node.js, whose bindings use

@@ -71,7 +71,7 @@ export class ConsoleFiles {
       this.#cache.delete(path);
       const reason =
         error.syscall === undefined || error.code === 'ENOENT'
-          ? '; if your program is bundled, exclude eraft from the bundle'
+          ? '; a bundler may have left out node_modules/eraft/build/ts/console'
           : ` (${error.code})`;
       const message = `cannot read the files of the web console${reason}`;
       throw new HttpProblem(404, 'PATH_NOT_FOUND', /* outcome */ null, message);
