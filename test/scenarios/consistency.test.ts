@@ -9,6 +9,7 @@ import { META_GROUP } from '../../ts/proto/frame.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
 import { ShardedHarness, type ShardedHarnessOptions } from '../support/simulated/sharded-harness.js';
 import { FrameClient } from '../support/simulated/simulation.js';
+import { SMALL_LOG } from './shards/small-log.js';
 
 const NO_KEY = new Uint8Array(0);
 
@@ -172,18 +173,20 @@ test('a diverged replica keeps voting, and when it has to be elected it only bri
 });
 
 test('a diverged leader sends no snapshot, even to a follower that needs one', async () => {
-  await using harness = await open(7105, { options: { limits: { trailingLogBytes: 1 } } });
+  await using harness = await open(7105, { options: SMALL_LOG });
   const { sim, cluster, textKv } = harness;
   await harness.runUntilDone(cluster.lead(1));
   alter(harness, 3, '2');
   await check(harness);
   await harness.crash(2);
-  await harness.runUntilDone(textKv.put('only-on-1-and-3', 'v'));
+  const { lastIndex } = replicaOf(harness, 1).raft;
+  while (replicaOf(harness, 3).raft.firstIndex <= lastIndex + 1) {
+    await harness.runUntilDone(textKv.put('k', 'v'.repeat(8_000)));
+    await harness.runFor(100);
+  }
   await harness.crash(1);
   await harness.start(2);
-  while (sim.node(3).raft?.role !== 'leader') sim.time.step();
-  // This has the same effect on the leader as a log that is compacted past the follower's.
-  replicaOf(harness, 3).raft.forceSnapshot(2);
+  await harness.runUntil(() => replicaOf(harness, 3).raft.needsSnapshot(2), 'node 2 to need a snapshot');
   await harness.runFor(2_000);
   assert.equal(sim.kvNode(2).metrics().snapshotReceivedBytes, 0);
   await harness.start(1);
@@ -261,6 +264,33 @@ test('a rebuild is cancelled when the shard needs the replica for its quorum', a
   sim.node(2).isDiskStalled = true;
   await assert.rejects(harness.runUntilDone(cluster.rebuild(1, 3)), { code: 'ERAFT_BAD_REQUEST' });
   await harness.runUntilDone(harness.textKv.put('k', 'v', { timeoutMs: 2_000 }));
+});
+
+test('a replica that learns of a check after it has passed the index is not compared', async () => {
+  await using harness = await open(7113);
+  await harness.runUntilDone(harness.cluster.lead(1));
+  const checker = harness.sim.node(3).multiRaft?.consistencyChecker ?? assert.fail();
+  const lostRequests = mock.method(checker, 'onControlMessage', () => undefined, { times: 1 });
+  const checking = harness.cluster.check();
+  await harness.runUntil(() => lostRequests.mock.callCount() > 0, 'the first request');
+  await harness.runUntilDone(harness.textKv.put('k', 'v'));
+  assert.deepEqual((await harness.runUntilDone(checking)).map(summarize), ['1 incomplete']);
+});
+
+test('a replica that receives the index of a check together with later entries stops at the index', async () => {
+  await using harness = await open(7114);
+  await harness.runUntilDone(harness.cluster.lead(1));
+  // A follower applies only durable entries, so this one lags, and then learns of several at once.
+  const slowNode = harness.sim.node(3);
+  slowNode.isDiskStalled = true;
+  await harness.runUntilDone(harness.textKv.put('before', 'v'));
+  const stops = mock.method(replicaOf(harness, 3).applier, 'stopAt');
+  const checking = harness.cluster.check();
+  await harness.runUntil(() => stops.mock.callCount() > 0, 'the request');
+  await harness.runUntilDone(harness.textKv.put('after', 'v'));
+  await harness.runFor(200);
+  slowNode.isDiskStalled = false;
+  assert.deepEqual((await harness.runUntilDone(checking)).map(summarize), ['1 consistent']);
 });
 
 test('a node that is down makes the check incomplete, and is not marked', async () => {
