@@ -295,12 +295,13 @@ export declare class Engine {
   installSnapshot(group: number, index: number, term: number, confIndex: number, conf: Uint8Array, tag: number): void
   /**
    * Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
-   * cluster with the configuration `conf`.
+   * cluster with the configuration `conf`. Keys keep their deadlines, or with
+   * `keepRemainingTtls` the time that they had left.
    *
    * Rejects with ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for an unusable file, ERAFT_CONFIG for
    * a directory that is not empty, ERAFT_IO or ERAFT_DISK_FULL.
    */
-  static restore(file: string, conf: Uint8Array, options: EngineOptions): Promise<void>
+  static restore(file: string, conf: Uint8Array, options: EngineOptions, keepRemainingTtls: boolean): Promise<void>
   /**
    * Unsafe recovery, for a cluster that has lost its quorum permanently: builds the data
    * directory of a new cluster, with the Raft configuration `conf`, from all data of a surviving

@@ -39,6 +39,7 @@ const GROUPS = {
     ],
     ...['scenarios/shards/rolling-restart', 'scenarios/shards/slow-network'],
     ...['scenarios/shards/unreliable', 'scenarios/consistency', 'simulation/linearizability-random'],
+    'scenarios/downtime',
   ],
   manySeeds: ['simulation/seeds'],
   // Real time, sockets and processes.

@@ -115,6 +115,8 @@ export class FakeNode implements ServedNode, ServedService {
 
   setExtraStatusFields(): void {}
 
+  unixMs(): undefined {}
+
   status(): ReturnType<ServedService['status']> {
     return { id: 7, role: 'leader' } as ReturnType<ServedService['status']>;
   }

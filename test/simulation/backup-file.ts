@@ -14,7 +14,7 @@ export interface BackupEntry {
 const HEADER_SIZE_OFFSET = 12;
 const CONF_LENGTH_OFFSET = 120; // "conf" is the encoded Raft configuration; the start and end keys come after it
 const KEY_LENGTHS_OFFSET = 124;
-const CONF_OFFSET = 128;
+const CONF_OFFSET = 144;
 const CHUNK_HEADER_BYTES = 32;
 const TRAILER_BYTES = 40;
 /** The first byte of a row's key gives its kind. This kind holds a client's key and value. */

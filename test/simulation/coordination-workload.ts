@@ -1,11 +1,11 @@
-// A workload of watches, keys with a TTL, and locks, which runs alongside the main one. It checks three invariants:
+// A workload of watches, keys with a TTL, and locks, which runs alongside the main one. It checks these invariants:
 //
 // - WatchMatchesLog: for each key, a watcher receives a gapless run of the changes in the log, and eventually the last
 //   change.
 // - NoExpiredRead: a read never returns a key that had expired by the log time of an earlier, completed write.
 // - LockExclusive: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 //
-// Log time is the clock that the leader stores in each log entry. It decides expiry.
+// ttl-time.ts compares the clock that decides expiry, which is called log time here, with real time.
 import type { ChangeBatch, Lock } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { Prng } from '../../ts/simulation/prng.js';
@@ -19,6 +19,7 @@ import { clientAddressOf, type SimulatedNode } from './node.js';
 import type { RunOptions } from './options.js';
 import type { AppliedCommand } from './outcome-resolver.js';
 import type { TimeStepper } from './time-stepper.js';
+import { checkTtlTime, type TimedWrite } from './ttl-time.js';
 import type { Store } from './workload.js';
 
 /**
@@ -41,6 +42,9 @@ export interface CoordinationWorkloadDeps {
    */
   readonly appliedCommands: () => readonly AppliedCommand[];
   readonly trace: Trace;
+  /** Returns the virtual time in ms. */
+  readonly now: () => number;
+  readonly nodes: () => readonly Pick<SimulatedNode, 'wallClock'>[];
   readonly onUnexpectedError: (error: unknown) => void;
 }
 
@@ -74,6 +78,10 @@ export class CoordinationWorkload {
    * bound for the time of the read.
    */
   readonly #reads: { readonly key: string; readonly foundRevision: number; readonly neighborRevision: number }[] = [];
+  /** The completed writes to the neighboring keys. */
+  readonly #timedWrites: TimedWrite[] = [];
+  /** Kept because a node may be removed from the cluster. */
+  readonly #wallClocks = new Set<SimulatedNode['wallClock']>();
   /** The latest lock holder, and the value of `clockJumps` when it requested the lock. */
   #holder: { readonly lock: Lock; readonly clockJumps: number } | undefined;
 
@@ -162,7 +170,16 @@ export class CoordinationWorkload {
       await store.touch(key, prng.chance(0.8) ? ttlMs : null); // null removes the TTL
     else if (prng.chance(0.6))
       await store.put(key, `${prng.below(1e6)}`, prng.chance(0.8) ? { ttlMs: prng.pick([1, ttlMs]) } : {});
-    const { revision: neighborRevision } = await store.put(key + NEIGHBOR_SUFFIX, '');
+    const { now, nodes } = this.#deps;
+    const call = { key: key + NEIGHBOR_SUFFIX, calledAt: now(), jumpsBeforeCall: this.clockJumps };
+    for (const { wallClock } of nodes()) this.#wallClocks.add(wallClock);
+    const { revision: neighborRevision } = await store.put(call.key, '');
+    this.#timedWrites.push({
+      ...call,
+      revision: neighborRevision,
+      returnedAt: now(),
+      jumpsBeforeReturn: this.clockJumps,
+    });
     const entry = await store.getEntry(key);
     if (entry !== undefined) this.#reads.push({ key, foundRevision: entry.revision, neighborRevision });
   }
@@ -217,7 +234,9 @@ export class CoordinationWorkload {
    * pending TTL and all watchers are up to date.
    */
   #checkAgainstLog(): boolean {
-    const { changesByKey, putTimes, expiryTimes, liveKeys } = replayLog(this.#deps.appliedCommands());
+    const log = this.#deps.appliedCommands();
+    checkTtlTime(this.#timedWrites, log, this.#deps.options.drift, [...this.#wallClocks]);
+    const { changesByKey, putTimes, expiryTimes, liveKeys } = replayLog(log);
     for (const { key, foundRevision, neighborRevision } of this.#reads) {
       const [time = 0, expiresAt = 0] = [
         putTimes.get(`${key}${NEIGHBOR_SUFFIX} ${neighborRevision}`),

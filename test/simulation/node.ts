@@ -26,6 +26,7 @@ import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network
 import { parseBitRot, SimulatedDisk } from './disk.js';
 import { ObservedStorage } from './observed-storage.js';
 import { type ReplicaObserver, ReplicaTracker } from './replica-tracker.js';
+import { WallClock } from './wall-clock.js';
 
 /** The environment that all nodes of a cluster share. */
 export interface NodeEnvironment {
@@ -64,7 +65,6 @@ export interface NodeObserver extends ReplicaObserver {
 }
 
 const LOG_LINES_MAX = 200;
-const START_UNIX_MS = Date.UTC(2030, 0);
 
 export class SimulatedNode extends SimulatedDisk {
   /** The simulated host that the node runs on, which determines its addresses. A later node may reuse the host. */
@@ -99,6 +99,10 @@ export class SimulatedNode extends SimulatedDisk {
   readonly #environment: NodeEnvironment;
   readonly #join: KvNodeOptions['join'];
   #id: number;
+  /** Survives restarts. */
+  readonly wallClock = new WallClock(
+    () => this.multiRaft?.replicas.some(({ raft }) => raft.conf.allVoters.length === 1) ?? false,
+  );
   #isDiskStalled = false;
   #storageDriver: StorageDriver | null = null;
 
@@ -128,7 +132,7 @@ export class SimulatedNode extends SimulatedDisk {
   }
 
   /** The node's wall clock, in milliseconds since 1970. */
-  readonly unixMs = (): number => START_UNIX_MS + Math.floor(this.#environment.time.now());
+  readonly unixMs = (): number => this.wallClock.read(this.#environment.time);
 
   get isJoiningNode(): boolean {
     return this.#join !== undefined;

@@ -235,6 +235,8 @@ export class Simulation implements SimulationContext {
       options,
       appliedCommands,
       trace,
+      now: () => this.now(),
+      nodes: () => this.nodes,
       onUnexpectedError: this.#onUnexpectedError,
     });
     this.workloadRunner = this.#createWorkloadRunner(ids);

@@ -128,7 +128,7 @@ export class KvNode {
         snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
         network,
         clock,
-        unixMs: settings.users.unixMs,
+        unixMs: settings.unixMs,
         busyPoller,
         random,
         logger,

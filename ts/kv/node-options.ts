@@ -6,6 +6,7 @@ import { assertValidLabels, type Labels } from '../base/labels.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
 import { checkMemoryLimit, checkOpenFilesLimit, fitToMemory } from '../base/process-limits.js';
+import { unixMs } from '../base/timers.js';
 import { ROOT_TOKEN_LENGTH_MIN, validateToken } from '../base/token.js';
 import { BUILD } from '../base/version.js';
 import { BusyPoller } from '../multiraft/busy-poll.js';
@@ -46,7 +47,7 @@ import type { DataDirOptions, JoinRequest, JoinResult } from './data-dir.js';
 export interface Environment {
   readonly clock: Clock;
   readonly random: Random;
-  /** The wall clock, in milliseconds since 1970. It decides when authentication tokens expire. */
+  /** The wall clock, in milliseconds since 1970. It measures downtime, and decides when tokens expire. */
   readonly unixMs: () => number;
   readonly openStorage: (options: StorageOptions) => Promise<Storage>;
   readonly network: (id: ReplicaId) => Network;
@@ -130,6 +131,7 @@ export interface NodeSettings {
   readonly clientAddress: string;
   readonly labels: Labels;
   readonly clock: Clock;
+  readonly unixMs: () => number;
   readonly random: Random;
   readonly network: (id: ReplicaId) => Network;
   readonly build: Build;
@@ -267,6 +269,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     clientAddress,
     labels,
     clock,
+    unixMs: options.environment?.unixMs ?? unixMs,
     random,
     network,
     build,
@@ -279,7 +282,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
  * node is protected when it is not.
  */
 function resolveUserOptions(options: Partial<KvNodeOptions>): UserOptions {
-  const { auth = false, rootToken, usersMaxAgeMs: maxAgeMs, access, environment } = options;
+  const { auth = false, rootToken, usersMaxAgeMs: maxAgeMs, access } = options;
   // A node asks for a confirmation every two seconds, and an election may delay it.
   if (maxAgeMs !== undefined && !(Number.isSafeInteger(maxAgeMs) && maxAgeMs >= 5_000))
     throw new EraftError('ERAFT_CONFIG', `usersMaxAgeMs must be an integer of at least 5000, not ${maxAgeMs}`);
@@ -290,7 +293,7 @@ function resolveUserOptions(options: Partial<KvNodeOptions>): UserOptions {
       'ERAFT_CONFIG',
       'a root token is set, but access control is disabled. Add --auth (option: auth)',
     );
-  return { auth, rootToken, maxAgeMs, policy: access, unixMs: environment?.unixMs ?? Date.now };
+  return { auth, rootToken, maxAgeMs, policy: access };
 }
 
 function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {

@@ -311,9 +311,13 @@ export class KvService implements MultiRaftService<PendingRequest> {
     return this.#multiRaft.shardMap.shards.length;
   }
 
-  /** The groups that this node leads and that have keys with a TTL. */
-  get groupsWithTtls(): number[] {
-    return [...this.#shards.byGroup].filter(([, { expiry }]) => expiry.hasRunningTtls).map(([group]) => group);
+  /**
+   * Returns the current Unix time in milliseconds, as far as the nodes agree on it. Undefined if this node is not alone
+   * in its cluster, but has not heard the clock of any other.
+   */
+  unixMs(): number | undefined {
+    const { wallClocks, membership } = this.#multiRaft;
+    return wallClocks.knowsAnyPeer || membership.ids.length === 1 ? wallClocks.now().earliest : undefined;
   }
 
   /** Returns whether the shard of `key` has no known leader. Always false before the first split. */
@@ -455,6 +459,8 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#autopilot.tick(now);
     this.#splitter.tick(now);
     this.#users.tick(now);
+    if (this.#multiRaft.wallClocks.hasJumped)
+      for (const { expiry } of this.#shards.byGroup.values()) expiry.onWallClockJump();
     // `releaseWaiting` routes the requests that were waiting for a leader, if the shard now has one.
     this.#shards.tick((shard) => this.#router.releaseWaiting(shard));
   }

@@ -91,12 +91,6 @@ export class Shard implements ReplicaListener<PendingRequest> {
     this.#changeFeed?.onApplied();
   }
 
-  beforeLeadershipTransfer(): void {
-    // Keys expire by log time, a clock stamped on log entries. The next leader resumes that clock from the last entry,
-    // so log the current time first. Otherwise the time since the last entry would not count toward TTLs.
-    this.expiry.persistLogTime();
-  }
-
   /** Sends the waiting reads and watches to another replica. `WritePipeline` withholds the results of writes. */
   onDiverged(): void {
     for (const component of [this.reads, this.#changeFeed]) component?.failAll(() => this.leaderHints.notLeaderError());

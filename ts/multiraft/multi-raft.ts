@@ -39,6 +39,7 @@ import { PeerEvents } from './peers/events.js';
 import type { LinkMonitor } from './peers/link-monitor.js';
 import { Outbox } from './peers/outbox.js';
 import type { PeerInfo, PeerTable } from './peers/peer-table.js';
+import { WallClocks } from './peers/wall-clocks.js';
 import { type EntryCounts, type NodeContext, Replica } from './replica.js';
 import { RequestTags } from './request-tags.js';
 import { Scheduler } from './scheduler.js';
@@ -56,6 +57,7 @@ export class MultiRaft<Waiter> {
   readonly tags = new RequestTags();
   readonly storageResponses: StorageResponses;
   readonly bufferPool = new BufferPool();
+  readonly wallClocks: WallClocks;
   /** The fatal error that stopped this node, or null. */
   failure: EraftError | null = null;
   readonly #options: MultiRaftOptions;
@@ -109,10 +111,16 @@ export class MultiRaft<Waiter> {
       },
       recovery,
     );
+    this.wallClocks = new WallClocks({
+      ...options,
+      connectedPeers: () => this.membership.ids.filter((node) => options.network.connected(node)),
+      send: (node, message) => this.#scheduler.controlMessages.send(node, message),
+    });
     this.#context = {
       ...options,
       ...createSharedResources(options),
       tags: this.tags,
+      wallClocks: this.wallClocks,
       outbox: this.#outbox,
       bufferPool: this.bufferPool,
       // The highest feature level that a peer supports, or zero if it is disconnected.
@@ -454,6 +462,7 @@ export class MultiRaft<Waiter> {
       this.#context.groupCommit.reset();
       this.#admission.retryAdmission();
       this.#scheduler.tick(now, afterPause, this.#progress, this.#admission.isAdmitted);
+      this.wallClocks.tick();
       this.#service?.onTick(now);
     } catch (error) {
       this.fail(error);

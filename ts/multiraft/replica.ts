@@ -17,7 +17,7 @@ import { DiskHealthMonitor, isUnhealthy } from './disk-health.js';
 import { Applier } from './log/applier.js';
 import { LogCompactor } from './log/compaction.js';
 import { InboundAppends } from './log/inbound.js';
-import { LeaderEntries } from './log/leader-entries.js';
+import { LeaderEntries, NOOP_ENTRY_BYTES } from './log/leader-entries.js';
 import { LogTail } from './log/log-tail.js';
 import { PendingWrites } from './log/pending-writes.js';
 import type { PendingRecord } from './log/proposals.js';
@@ -33,6 +33,7 @@ import { TICKS_PER_HEARTBEAT } from './options.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
 import type { AppendSource, Outbox } from './peers/outbox.js';
 import { TermGuard } from './peers/term-guard.js';
+import type { WallClocks } from './peers/wall-clocks.js';
 import { initialRaftState, raiseCommitToSnapshot } from './raft-recovery.js';
 import type { RequestTags } from './request-tags.js';
 import { SplitTracker } from './shards/splits.js';
@@ -59,10 +60,6 @@ export interface ReplicaListener<Waiter> {
   wantsResults(from: number, to: number): boolean;
   /** Called in each turn of the replica, at the end of `Replica.apply`. */
   onApplied(): void;
-  /**
-   * Called just before a leadership transfer starts. Commands proposed during this call still enter this leader's log.
-   */
-  beforeLeadershipTransfer(): void;
   /** Called when `Replica.isDiverged` has become true. */
   onDiverged(): void;
 }
@@ -73,6 +70,7 @@ export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
   readonly tags: RequestTags;
   readonly outbox: Outbox;
   readonly bufferPool: BufferPool;
+  readonly wallClocks: WallClocks;
   /**
    * Returns the highest feature level (version of replicated behaviour) that a peer supports, or zero if the peer is
    * disconnected.
@@ -214,7 +212,7 @@ export class Replica<Waiter> implements AppendSource {
       context.applyTimer,
     );
     this.#logTail = new LogTail(storage.log, clock, recovery, this.raft.termAt(recovery.lastIndex));
-    this.#leaderEntries = new LeaderEntries(this, this.#logTail, this.#confEntries, membership);
+    this.#leaderEntries = new LeaderEntries(this, this.#logTail, this.#confEntries, membership, context.wallClocks);
     this.#writer = new LogWriter(groupId, storage.log, this.#logTail, this.#confEntries, this.splits);
     this.#inboundAppends = new InboundAppends(
       storage.log,
@@ -252,7 +250,7 @@ export class Replica<Waiter> implements AppendSource {
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
       needsInitialState: this.groupId !== metaGroupId,
-      noopEntryBytes: recordBytes(this.#membership.noopPayload.length),
+      noopEntryBytes: NOOP_ENTRY_BYTES,
     };
   }
 
@@ -454,7 +452,6 @@ export class Replica<Waiter> implements AppendSource {
 
   /** Starts a leadership transfer. Returns false if `transferee` cannot take over now. */
   transferLeadership(transferee: ReplicaId): boolean {
-    if (this.raft.canTransferLeadershipTo(transferee)) this.#listener?.beforeLeadershipTransfer();
     return this.raft.transferLeadershipTo(transferee);
   }
 
@@ -511,6 +508,10 @@ export class Replica<Waiter> implements AppendSource {
     const problem = this.raft.validateMessage(message);
     if (problem !== '')
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
+    // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if the voter's clock is known.
+    // A clock is read as soon as the node connects, so a vote is dropped only if that reading was lost.
+    if (message.type === 'voteReply' && message.granted && !this.#context.wallClocks.knows(nodeOf(message.from)))
+      return null;
     return message;
   }
 
@@ -580,8 +581,11 @@ export class Replica<Waiter> implements AppendSource {
     // A new leader's no-op entry must precede the commands. `processReady` creates its record.
     if (this.raft.role === 'leader' && this.#leaderEntries.noopEntry.term !== this.raft.term) this.processReady();
     if (this.shouldDelayProposals) return;
-    // The commands below cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
-    if (!this.proposals.isEmpty) this.#context.groupCommit.add(this);
+    if (!this.proposals.isEmpty) {
+      this.#leaderEntries.renewUnixTime();
+      // The commands below cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
+      this.#context.groupCommit.add(this);
+    }
     for (const record of this.proposals.drain()) {
       const bytes = recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
       const proposed = this.raft.propose(bytes);

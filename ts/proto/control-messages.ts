@@ -81,6 +81,12 @@ export interface LinkReport {
   readonly roundTripMs?: number | undefined;
 }
 
+interface ClockRequest {
+  readonly group: number;
+  readonly sentAtMonotonicMs: number;
+  readonly sentAtUnixMs: number;
+}
+
 export type ControlMessage =
   | ReplicaTaskRequest
   | ReplicaTaskReport
@@ -129,6 +135,12 @@ export type ControlMessage =
    */
   | { readonly type: 'ping'; readonly group: number; readonly sentAt: number; readonly links: readonly LinkReport[] }
   | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
+  /**
+   * Asks for a reading of the receiver's wall clock (ts/multiraft/peers/wall-clocks.ts). The reply adds it as `unixMs`,
+   * and repeats the sender's own two clock readings. `group` is the meta group.
+   */
+  | ({ readonly type: 'readClock' } & ClockRequest)
+  | ({ readonly type: 'clock'; readonly unixMs: number } & ClockRequest)
   /** The sender no longer receives any frames from the receiver, so the receiver must open a new connection. */
   | { readonly type: 'reconnect'; readonly group: number }
   /**
@@ -201,6 +213,7 @@ const isId: Validator = (value) => isNonNegativeInteger(value) && value !== 0;
 const isKey: Validator = (value) => isString(KEY_LENGTH_MAX)(value) && !/[^\0-\xff]/.test(value as string);
 const isNodeList = isListOf(isUint32Id, NODES_MAX);
 const isSumList = isListOf(isNonNegativeInteger, SUMS_MAX);
+const CLOCK_REQUEST_FIELDS = { sentAtMonotonicMs: isNonNegativeInteger, sentAtUnixMs: isNonNegativeInteger };
 
 const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<string, Validator>>>> = {
   replicaTask: {
@@ -237,6 +250,8 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
   },
   pong: { sentAt: isNonNegativeInteger },
+  readClock: CLOCK_REQUEST_FIELDS,
+  clock: { ...CLOCK_REQUEST_FIELDS, unixMs: isNonNegativeInteger },
   descriptor: {
     ...{ term: isNonNegativeInteger, index: isNonNegativeInteger, start: isKey, end: isKey, system: isBoolean },
     ...{

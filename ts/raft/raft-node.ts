@@ -476,13 +476,6 @@ export class RaftNode {
     );
   }
 
-  /** Returns whether `transferLeadershipTo(id)` would start a transfer now. */
-  canTransferLeadershipTo(id: ReplicaId): boolean {
-    return (
-      this.transferee === 0 && (this.#leaderState?.chooseTransferee('full', /* ignoreBackoff */ false, id) ?? 0) !== 0
-    );
-  }
-
   /**
    * The target of the leadership transfer in progress, or zero if there is none. The caller holds new requests until
    * the transfer ends.

@@ -51,6 +51,8 @@ export interface ServedService {
   /** Returns a function that unsubscribes `listener`. */
   onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
   status(): NodeStatus;
+  /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
+  unixMs(): number | undefined;
   /** Registers a function that returns additional fields for the node's status. A later call replaces the function. */
   setExtraStatusFields(fields: () => object): void;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use eraft_core::engine::{ErrorCode, SnapshotInfo, parse_id};
 use eraft_core::snapshot::{Announcement, SnapshotId};
+use eraft_core::store::Deadlines;
 use napi::Result;
 use napi::bindgen_prelude::{AsyncTask, Uint8Array, Uint8ArraySlice};
 use napi_derive::napi;
@@ -235,7 +236,8 @@ impl Engine {
     }
 
     /// Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
-    /// cluster with the configuration `conf`.
+    /// cluster with the configuration `conf`. Keys keep their deadlines, or with
+    /// `keepRemainingTtls` the time that they had left.
     ///
     /// Rejects with ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for an unusable file, ERAFT_CONFIG for
     /// a directory that is not empty, ERAFT_IO or ERAFT_DISK_FULL.
@@ -244,10 +246,15 @@ impl Engine {
         file: String,
         conf: Uint8ArraySlice<'_>,
         options: EngineOptions,
+        keep_remaining_ttls: bool,
     ) -> Result<AsyncTask<RestoreTask>, ErrorCode> {
         Ok(AsyncTask::new(RestoreTask {
             file: PathBuf::from(file),
             conf: conf.to_vec(),
+            deadlines: match keep_remaining_ttls {
+                true => Deadlines::Remaining,
+                false => Deadlines::Absolute,
+            },
             options: Some(options.into_core()?),
         }))
     }

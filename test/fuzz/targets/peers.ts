@@ -79,6 +79,7 @@ const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'unreachableCount', group: 1, confIndex: 2, count: 1 },
   { type: 'replicaTask', group: 2, term: 1, id: 1, task: 'digest', index: 2, isUrgent: false },
   { type: 'replicaTaskReport', group: 2, term: 1, id: 1, result: 'ab' },
+  { type: 'clock', group: 1, sentAtMonotonicMs: 2, sentAtUnixMs: 3, unixMs: 4 },
   { type: 'quiesce', group: 2, term: 1, index: 2 },
   { type: 'split', group: 2, id: 3, key: 'm' },
 ];

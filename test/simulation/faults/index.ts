@@ -25,7 +25,7 @@ import {
   partitionInTwo,
   resetPeerConnection,
 } from './network.js';
-import { clockJump, crash, crashWhenBusy, lagPastCompaction, pause } from './process.js';
+import { clockJump, crash, crashWhenBusy, lagPastCompaction, pause, setWallClock } from './process.js';
 import { restartForwarder } from './restart-forwarder.js';
 import { guessSession } from './session-attack.js';
 import { rollingRestart, shutdown } from './shutdown.js';
@@ -49,6 +49,7 @@ export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   'client-reset': clientReset,
   pause,
   'clock-jump': clockJump,
+  'wall-clock': setWallClock,
   'slow-disk': slowDisk,
   'hung-disk': hungDisk,
   'failed-write': failedWrite,

@@ -19,7 +19,8 @@ export const FAULTS = [
   'client-partition', // clients are partitioned from a node
   'client-reset', // a client's connections break
   'pause', // a process is paused, often for longer than an election timeout
-  'clock-jump', // a clock jumps forward
+  'clock-jump', // a monotonic clock jumps forward
+  'wall-clock', // one node's wall clock is set forward or back, or is corrected
   'slow-disk',
   'hung-disk',
   'failed-write', // a disk operation fails, which stops the node until it is restarted

@@ -413,11 +413,11 @@ export class RaftHarness implements AsyncDisposable {
   }
 }
 
-/** Returns whether a frame has only pings and pongs. Nodes send those at a fixed rate, so they are not counted. */
+/** Returns whether a frame has only pings and clock readings. Nodes send those at a fixed rate, uncounted. */
 function isLinkMeasurement(frame: Uint8Array): boolean {
   if (frame[12] !== PEER_FRAME.controlMessages) return false;
   const messages = decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES));
-  return messages.length > 0 && messages.every(({ type }) => type === 'ping' || type === 'pong');
+  return messages.length > 0 && messages.every(({ type }) => ['ping', 'pong', 'readClock', 'clock'].includes(type));
 }
 
 /**

@@ -184,12 +184,12 @@ async function waitForLeader(
   printLine: (text: string) => void,
   cancellation: AbortSignal,
 ): Promise<number | undefined> {
-  let lastNoticeAt = Date.now();
+  let lastNoticeAt = performance.now();
   while (!cancellation.aborted) {
     const leader = await queryLeader(endpointsOf(plans), token);
     if (leader !== null) return leader;
-    if (Date.now() - lastNoticeAt >= LEADER_WAIT_NOTICE_MS) {
-      lastNoticeAt = Date.now();
+    if (performance.now() - lastNoticeAt >= LEADER_WAIT_NOTICE_MS) {
+      lastNoticeAt = performance.now();
       printLine('eraft: still waiting for a leader');
     }
     await new Promise((resolve) => setTimeout(resolve, LEADER_POLL_MS));

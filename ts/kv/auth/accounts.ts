@@ -40,7 +40,7 @@ const ROOT_IDENTITY: Identity = {
 export class Accounts {
   /** The hash of the root token, which is set in the node's options and grants all rights. */
   readonly #rootHash: string | undefined;
-  /** A monotonic clock. `#unixMs` is the wall clock, by which tokens expire. */
+  /** A monotonic clock. `#unixMs` is the time on which the nodes agree, by which tokens expire. */
   readonly #clock: Clock;
   readonly #unixMs: () => number;
   /** The accounts by user name. Undefined until the user table has been loaded. */

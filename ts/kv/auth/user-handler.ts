@@ -22,8 +22,6 @@ export interface UserOptions {
   readonly maxAgeMs: number | undefined;
   /** The access policy to use if `auth` is false. Default: every caller may do everything. */
   readonly policy: AccessPolicy | undefined;
-  /** The wall clock that decides token expiry. */
-  readonly unixMs: () => number;
 }
 
 /** Sends a request to the node `to`. `requester` receives the response. Returns false if the node is unreachable. */
@@ -63,14 +61,14 @@ export class UserHandler {
   readonly #accounts: Accounts | undefined;
   /** Keeps this node's copy of the user table up to date. Undefined if access control is disabled. */
   readonly #refresher: UserRefresher | undefined;
-  readonly #unixMs: () => number;
   readonly #sendToPeer: SendToPeer;
   /** The tail of the queue that serializes user changes on this node. Never rejects. */
   #queueTail: Promise<unknown> = Promise.resolve();
   #queuedCount = 0;
 
   constructor(context: KvContext, options: UserOptions, sendToPeer: SendToPeer) {
-    const { auth, rootToken, policy, unixMs, maxAgeMs } = options;
+    const { auth, rootToken, policy, maxAgeMs } = options;
+    const unixMs = (): number => context.multiRaft.wallClocks.now().earliest;
     const accounts = auth ? new Accounts(rootToken, context.clock, unixMs, maxAgeMs) : undefined;
     this.access = new AccessControl(
       accounts?.policy ?? policy ?? ALLOW_ALL_POLICY,
@@ -80,7 +78,6 @@ export class UserHandler {
     this.#userStore = new UserStore(context);
     this.#refresher = accounts && new UserRefresher(context, accounts, this.access);
     this.#accounts = accounts;
-    this.#unixMs = unixMs;
     this.#sendToPeer = sendToPeer;
   }
 
@@ -157,7 +154,7 @@ export class UserHandler {
           'ERAFT_FORBIDDEN',
           'the token or the rights of the caller changed while the request was waiting',
         );
-      const updatedTable = applyUserChange(table, request, this.#unixMs());
+      const updatedTable = applyUserChange(table, request, this.#context.multiRaft.wallClocks.now().latest);
       if (await this.#userStore.compareAndSwap(revision, updatedTable))
         return { table: updatedTable, isRevocation: mayRevokeAccess(request, table) };
     }

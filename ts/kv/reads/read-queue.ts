@@ -240,8 +240,9 @@ export class ReadQueue {
   #serveStale(): void {
     this.#revisionWaits.resumeReady();
     const round = this.#openStaleRound;
+    if (round === null || this.#expiry.isDowntimePending) return;
     this.#openStaleRound = null;
-    if (round !== null) this.#shared.executor.add(round);
+    this.#shared.executor.add(round);
   }
 
   #linearizableRound(): ReadRound {

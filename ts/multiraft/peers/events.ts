@@ -96,6 +96,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       scheduler.shardMap.onNodeReachable(node);
       // Compare shard maps with the peer, to receive missed updates.
       scheduler.antiEntropy.onConnected(node);
+      this.#options.wallClocks.requestReading(node);
     } else {
       scheduler.shardMap.onNodeUnreachable(node);
       scheduler.partitionDetector.flapDetector.onDisconnected(node, this.#options.clock.now());
@@ -150,6 +151,8 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       // detected.
       if (message.type === 'descriptor') descriptorBroadcast.onDescriptor(message);
       else if (message.type === 'digest') antiEntropy.onDigest(from, message.sums);
+      else if (message.type === 'readClock' || message.type === 'clock')
+        this.#options.wallClocks.onMessage(from, message);
       else if (message.type === 'unreachableCount' || message.type === 'reconnect')
         partitionDetector.onControlMessage(from, message, this.#options.clock.now());
       else if (message.type === 'ping' || message.type === 'pong')

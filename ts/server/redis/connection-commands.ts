@@ -187,7 +187,7 @@ function reset(session: Session): Reply {
 
 /** Replies with the Unix time as seconds and microseconds. */
 function time({ context }: Session): Reply {
-  const now = context.store.unixMs();
+  const now = context.service.unixMs() ?? context.store.unixMs();
   return array([Math.floor(now / 1000), (now % 1000) * 1000].map(String).map(bulk));
 }
 

@@ -139,7 +139,7 @@ export class RedisServer {
   attach(service: RedisService): void {
     const { logger, listen, advertise, environment, masterName = 'mymaster' } = this.#options;
     const { stats } = this;
-    const store = new RedisStore({ ...environment, transport: new LocalTransport(service) });
+    const store = new RedisStore({ ...environment, transport: new LocalTransport(service) }, service);
     // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
     // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.
     const timeSlicer = new TimeSlicer(this.#clock);

@@ -17,6 +17,7 @@ import type { AclScope } from '../../kv/auth/access-control.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
+import type { RedisService } from './service.js';
 
 /** Commands that the state machine executes atomically. */
 export interface RedisRequest {
@@ -129,9 +130,11 @@ export class RedisStore extends KeyValueClient {
   readonly #retriesByScript = new Map<string, Promise<RedisResult>>();
   /** This node's wall clock, in milliseconds since 1970. */
   readonly unixMs: () => number;
+  readonly #service: RedisService;
 
-  constructor(options: KeyValueClientOptions & { readonly unixMs: () => number }) {
+  constructor(options: KeyValueClientOptions & { readonly unixMs: () => number }, service: RedisService) {
     super(options);
+    this.#service = service;
     this.unixMs = options.unixMs;
   }
 
@@ -140,7 +143,8 @@ export class RedisStore extends KeyValueClient {
    * script needs undeclared keys in other shards, it is retried with those keys added.
    */
   async run(request: RedisRequest): Promise<RedisResult> {
-    const timeMs = this.unixMs(); // constant across retries, because a script may derive keys from the time
+    // The time is constant across retries, because a script may derive keys from it. Zero selects the shard's own time.
+    const timeMs = this.#service.unixMs() ?? 0;
     const result = await this.#runOnce(request, /* discoveredKeys */ [], timeMs);
     request.onWork?.(result.work);
     const { missingKey } = result;

@@ -49,7 +49,7 @@ use super::shard::group_state::{read_group_states, read_tombstones};
 use super::shard::published::{PublishedGroup, PublishedState};
 use super::txn::TxnLocks;
 use super::watch::change_log::ChangeLog;
-use super::{StoreError, StoreOptions};
+use super::{RealTime, StoreError, StoreOptions};
 use crate::panics::catch_panic;
 use crate::record::RecordView;
 
@@ -60,6 +60,7 @@ pub struct AppliedPosition {
     pub term: u64,
     /// Log time: a replicated clock in ms, which the leader stores in each record.
     pub time: u64,
+    pub real_time: RealTime,
     /// Counts the group's commands, as in etcd.
     pub revision: u64,
     /// All zeros until the log's first no-op entry, which carries the id, is applied.

@@ -13,6 +13,7 @@ use eraft_core::engine::{
 };
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::snapshot::{Reader, snapshot_name};
+use eraft_core::store::Deadlines;
 use eraft_core::sys::{self, FileSystem, OpenMode, RealFileSystem};
 
 use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME};
@@ -118,7 +119,12 @@ fn restore(name: &str, bytes: &[u8]) -> Result<(), EngineError> {
     let file = fs.open(&path, OpenMode::Create).unwrap();
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
     // "alone" stands for the new cluster's Raft configuration, which the engine treats as opaque.
-    restore_data_dir(&path, b"alone".to_vec(), memory_options(name))
+    restore_data_dir(
+        &path,
+        b"alone".to_vec(),
+        Deadlines::Absolute,
+        memory_options(name),
+    )
 }
 
 #[test]

@@ -18,7 +18,7 @@ const PAGE_BYTES: u32 = 1_000;
 ///
 /// `LOCK` and `RENEW` return the fencing token or `NOT_HELD`. A `LOCK` that fails joins the queue.
 /// `UNLOCK` returns 1 on success, and otherwise 0.
-fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ttl_ms: i64) -> i64 {
+pub fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ttl_ms: i64) -> i64 {
     // After a split, the lock is in the newest group.
     let group = *shards.store().groups().last().unwrap_or(&GROUP);
     shards

@@ -6,6 +6,7 @@ mod commands;
 mod compactions;
 mod concurrent;
 mod digest;
+mod downtime;
 mod execute;
 mod expiry;
 mod layout;

@@ -176,6 +176,8 @@ pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u
         index: applied.index,
         term: applied.term,
         time: applied.time,
+        downtime: applied.real_time.downtime,
+        unix_time: applied.real_time.unix_time,
         revision: applied.revision,
         next_revision: applied.revision + 1,
         conf_index,

@@ -21,6 +21,7 @@ use crate::command::{Command, flag};
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_prefix};
+use crate::store::expiry::clock::ExpiryClock;
 
 impl Executor<'_> {
     pub(in crate::store) fn delete_range(
@@ -121,7 +122,7 @@ impl Executor<'_> {
             },
             limit: limit.unwrap_or(keys_max_without_limit + 1), // one extra key detects an overflow
             first_write_of_record: self.first_write_of_record,
-            time: self.time,
+            clock: self.clock,
             budget: &mut self.budget,
         };
         let keys = if from_end {
@@ -145,8 +146,8 @@ struct KeyMerger<'m, 'o> {
     /// The overlay numbers its writes in order. This is the position of the first write of the
     /// current record (Raft log entry).
     first_write_of_record: usize,
-    /// The current log time (the replicated clock). Keys that have expired by then are skipped.
-    time: u64,
+    /// The current time. Keys that have expired by then are skipped.
+    clock: ExpiryClock,
     budget: &'m mut CostBudget,
 }
 
@@ -174,7 +175,7 @@ impl<'o> KeyMerger<'_, 'o> {
             let found = if advance_overlay {
                 let key = overlay_keys.next().expect("peeked");
                 // A write in the overlay takes precedence over the row in RocksDB.
-                let (position, is_live) = self.lookup.last_write(key, self.time);
+                let (position, is_live) = self.lookup.last_write(key, self.clock);
                 // Charge for skipping a deleted key only if this record deleted it. All replicas
                 // must charge the same, and on some of them older deletions have already left the
                 // overlay.
@@ -183,7 +184,7 @@ impl<'o> KeyMerger<'_, 'o> {
                 }
                 is_live.then_some(key)
             } else {
-                self.stored.live_key(self.time)?
+                self.stored.live_key(self.clock)?
             };
             if let Some(key) = found {
                 if !self.budget.charge_range_key(key) {
@@ -235,12 +236,12 @@ impl<'d> StoredKeyIterator<'d> {
         Some(&key[PREFIX_BYTES..])
     }
 
-    /// Returns the current key, unless it has expired by `time`.
-    fn live_key(&self, time: u64) -> Result<Option<&[u8]>, StoreError> {
+    /// Returns the current key, unless it has expired by `clock`.
+    fn live_key(&self, clock: ExpiryClock) -> Result<Option<&[u8]>, StoreError> {
         let Some(row) = self.iterator.as_ref().and_then(|rows| rows.value()) else {
             return Ok(None);
         };
-        Ok(StoredValue::parse_if_live(row, time)?.and(self.key()))
+        Ok(StoredValue::parse_if_live(row, clock)?.and(self.key()))
     }
 
     fn advance(&mut self) {

@@ -51,7 +51,7 @@ impl<'a> Executor<'a> {
     pub(in crate::store) fn current(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current_including_expired(key)?;
         match current.stored(&self.apply_batch.overlay) {
-            Some(stored) if stored.expires_at <= self.time => {
+            Some(stored) if self.clock.has_passed(stored.expires_at) => {
                 // The caller will not see the expired value, so charge for reading it here.
                 self.budget.charge(stored.bytes.len());
                 Ok(CurrentValue::Absent)

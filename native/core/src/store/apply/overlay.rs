@@ -16,6 +16,7 @@ use std::ops::Bound;
 use rustc_hash::FxHashMap;
 
 use crate::store::db::keys::{NEVER, StoredValue};
+use crate::store::expiry::clock::ExpiryClock;
 use crate::store::keyed_hash::PROCESS_HASHER;
 
 /// Ends a chain of writes with the same key hash.
@@ -53,7 +54,7 @@ pub(in crate::store) struct Write {
     /// The revision of the command that made this write. As in etcd, it grows with each command.
     pub(in crate::store) revision: u64,
     pub(in crate::store) value: Value,
-    /// The log time (replicated clock) at which the key expires, or `NEVER`.
+    /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
     pub(in crate::store) expires_at: u64,
     /// Why the key changed, as reported to watchers: `ORDINARY_WRITE`, or a code for expiry or for
     /// a Redis command (see `change_log::cause`).
@@ -346,8 +347,8 @@ pub(in crate::store) struct Lookup<'o>(&'o Overlay);
 
 impl Lookup<'_> {
     /// Returns `(position, is_live)` for the last write of `key`. The key is live if it is neither
-    /// deleted nor expired at `time`. Panics if `key` has no write.
-    pub(in crate::store) fn last_write(&self, key: &[u8], time: u64) -> (usize, bool) {
+    /// deleted nor expired by `clock`. Panics if `key` has no write.
+    pub(in crate::store) fn last_write(&self, key: &[u8], clock: ExpiryClock) -> (usize, bool) {
         let position = self
             .0
             .find_indexed(key)
@@ -355,7 +356,7 @@ impl Lookup<'_> {
         let stored = self.0.stored_value(&self.0.writes[position]);
         (
             position,
-            stored.is_some_and(|stored| stored.expires_at > time),
+            stored.is_some_and(|stored| !clock.has_passed(stored.expires_at)),
         )
     }
 }

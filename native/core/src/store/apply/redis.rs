@@ -92,6 +92,12 @@ impl Executor<'_> {
         let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
         let mut next_acl_scope =
             || AclScope(has_acl_scopes.then(|| list.next().unwrap_or_default()));
+        // For this kind of command, `number` is the Unix time at which a node received the request.
+        // It is zero if that node could not check its clock against any other.
+        let received_at_ms = match command.number {
+            0 => self.unix_time as i64,
+            received_at_ms => received_at_ms,
+        };
         let mut key_access = ExecutorKeyAccess {
             executor: self,
             readable: next_acl_scope(),
@@ -105,9 +111,7 @@ impl Executor<'_> {
         let result = run_commands(
             Request {
                 keys: &mut key_access,
-                // For this kind of command, `number` is the Unix time at which a node received the
-                // request.
-                received_at_ms: command.number,
+                received_at_ms,
             },
             command,
             list,
@@ -256,12 +260,12 @@ impl<'a> ExecutorKeyAccess<'_, 'a> {
 }
 
 impl KeyAccess for ExecutorKeyAccess<'_, '_> {
-    /// The log time: the replicated clock by which keys expire.
+    /// The TTL time: the replicated clock by which keys expire.
     fn now(&self) -> u64 {
-        self.executor.time
+        self.executor.clock.ttl_time()
     }
 
-    /// Each shard has its own log time. Converts `time` from this shard's clock to that of the
+    /// Each shard has its own TTL time. Converts `time` from this shard's clock to that of the
     /// shard that owns `key`. The two differ only if the owner is a participant in a cross-shard
     /// transaction.
     fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
@@ -281,7 +285,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
             .map(|stored| Entry {
                 value: stored.bytes.to_vec(),
                 revision: stored.revision,
-                expires: (stored.expires_at != NEVER).then_some(stored.expires_at),
+                expires: (stored.expires_at != NEVER)
+                    .then(|| self.executor.clock.deadline(stored.expires_at)),
             });
         self.executor
             .budget

@@ -5,7 +5,7 @@
 //! A *stored key* is a client's key with its RocksDB prefix, and a *row* is the stored value with
 //! its header. The *row cache* keeps recently read rows in front of RocksDB.
 //!
-//! TTLs are checked against `applied.time`, the timestamp of the last applied log entry.
+//! TTLs are checked against the time of the last applied log entry.
 
 use std::borrow::Cow;
 
@@ -15,6 +15,7 @@ use super::row_cache::RowCache;
 use crate::command::{ReadRequest, parse_read};
 use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_prefix};
 use crate::store::encode::{ReadResultWriter, WrittenEntry};
+use crate::store::expiry::clock::ExpiryClock;
 use crate::store::keyed_hash::KeyedHashMap;
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::{ReadSnapshot, Store, StoreError};
@@ -145,7 +146,7 @@ impl Store {
             let hash = self.row_cache().hash(&key);
             row_cache.insert(&key, hash, snapshot.sequence_number(), row);
         }
-        append_cached_value(row.as_deref(), snapshot.applied().time, out)
+        append_cached_value(row.as_deref(), snapshot.applied().clock(), out)
     }
 
     /// Reads `key` from the row cache. Returns `None` on a miss.
@@ -164,7 +165,7 @@ impl Store {
         key: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<Option<CachedRead>, StoreError> {
-        let (key, time, sequence) = {
+        let (key, clock, sequence) = {
             let published = self.published.lock();
             let state = published.group_with_state(group);
             let state = state.filter(|state| is_readable(&state.descriptor, key));
@@ -174,7 +175,7 @@ impl Store {
             let sequence = self.database().db.latest_sequence_number();
             (
                 stored_key(&state.descriptor, key),
-                state.applied.time,
+                state.applied.clock(),
                 sequence,
             )
         };
@@ -182,7 +183,7 @@ impl Store {
             return Ok(None);
         };
         let row = row_cache.find(&key, self.row_cache().hash(&key), sequence);
-        row.map(|row| append_cached_value(Some(row), time, out))
+        row.map(|row| append_cached_value(Some(row), clock, out))
             .transpose()
     }
 }
@@ -197,10 +198,10 @@ fn stored_key(descriptor: &RangeDescriptor, key: &[u8]) -> Vec<u8> {
 
 fn append_cached_value(
     row: Option<&[u8]>,
-    time: u64,
+    clock: ExpiryClock,
     out: &mut Vec<u8>,
 ) -> Result<CachedRead, StoreError> {
-    let Some(stored) = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, time))? else {
+    let Some(stored) = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, clock))? else {
         return Ok(CachedRead::Absent);
     };
     out.extend_from_slice(stored.bytes);
@@ -347,7 +348,7 @@ fn read_from_disk(
 struct ReadResponse<'o> {
     writer: ReadResultWriter<'o>,
     no_values: bool,
-    time: u64,
+    clock: ExpiryClock,
     snapshot: &'o ReadSnapshot,
     /// The row cache tracks writes to keys, so it issues the tokens of `absence_token`. `None` if
     /// the request does not want them.
@@ -364,7 +365,7 @@ impl<'o> ReadResponse<'o> {
         ReadResponse {
             writer: ReadResultWriter::new(out, snapshot.revision(), request.count()),
             no_values: request.no_values,
-            time: snapshot.applied().time,
+            clock: snapshot.applied().clock(),
             snapshot,
             token_source: request.wants_absence_tokens.then_some(row_cache),
         }
@@ -392,7 +393,7 @@ impl<'o> ReadResponse<'o> {
     /// Adds the entry for the next key, given its row in RocksDB. Returns the written entry, or
     /// `None` if the key is absent or has expired.
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<WrittenEntry>, StoreError> {
-        let stored = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, self.time))?;
+        let stored = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, self.clock))?;
         let Some(stored) = stored else {
             self.writer.push_absent(self.absence_token(key));
             return Ok(None);

@@ -145,7 +145,7 @@ fn read_page(
     }
     while let Some((key, row)) = entries.item() {
         // Skip the keys that have expired by the time of the last applied log entry.
-        if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().time)? {
+        if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().clock())? {
             let key = &key[PREFIX_BYTES..];
             let value = if scan_request.keys_only {
                 &[]

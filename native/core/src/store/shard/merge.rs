@@ -13,9 +13,19 @@ use crate::store::db::keys::{
     data_and_timer_row_ranges, data_prefix, group_prefix, log_base_key, state_key,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::{AppliedPosition, KeyRange, StagedState, Store, StoreError};
+use crate::store::expiry::clock::is_lock_expiry;
+use crate::store::{AppliedPosition, KeyRange, RealTime, StagedState, Store, StoreError};
 
 const BATCH_BYTES: usize = 1024 * 1024;
+
+/// What a merge preserves of each key's TTL. Locks always keep their remaining time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deadlines {
+    /// The Unix time at which the key expires.
+    Absolute,
+    /// The time that the key had left at its shard's last record.
+    Remaining,
+}
 
 impl AppliedPosition {
     /// Returns the field-wise maximum of two positions. A log that continues from it reuses no
@@ -25,6 +35,10 @@ impl AppliedPosition {
             index: self.index.max(other.index),
             term: self.term.max(other.term),
             time: self.time.max(other.time),
+            real_time: RealTime {
+                downtime: self.real_time.downtime.max(other.real_time.downtime),
+                unix_time: self.real_time.unix_time.max(other.real_time.unix_time),
+            },
             revision: self.revision.max(other.revision),
             cluster_id: self.cluster_id,
         }
@@ -69,25 +83,24 @@ impl Store {
         })
     }
 
-    /// Each shard measures expiry by its own clock, which its log entries advance. The merged group
-    /// continues from the latest of these clocks, `merged_time`. This shifts a shard's expiry times
-    /// by the difference, so that the remaining TTLs stay the same. Only keys for which `owns_key`
-    /// is true are changed.
+    /// Each shard measures expiry by its own clocks, and the merged group continues from the latest
+    /// of them. This moves the expiry times of a shard's keys and locks to the merged clocks. Only
+    /// keys for which `owns_key` is true are changed.
     fn rebase_expiry_times(
         &self,
         group: u32,
-        merged_time: u64,
+        ttl_shift_ms: u64,
+        lock_shift_ms: u64,
         owns_key: impl Fn(&[u8]) -> bool,
     ) -> Result<(), StoreError> {
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-        let shift_ms = merged_time - snapshot.applied().time;
         let keyspace = snapshot.descriptor().data_keyspace.id();
         // Find the keys with a TTL through their timer rows, which schedule their expiry.
         let [.., timer_rows] = snapshot.descriptor().row_ranges();
         let mut timers = snapshot.iterator(timer_rows);
         timers.seek_to_first();
         let mut batch = WriteBatchBuilder::default();
-        while shift_ms > 0 && timers.valid() {
+        while ttl_shift_ms.max(lock_shift_ms) > 0 && timers.valid() {
             batch.start();
             while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
                 let key = &key[PREFIX_BYTES..];
@@ -98,6 +111,11 @@ impl Store {
                     .filter(|_| owns_key(key))
                 {
                     let stored = StoredValue::parse(&row)?;
+                    let shift_ms = match is_lock_expiry(stored.expires_at) {
+                        _ if snapshot.applied().clock().has_passed(stored.expires_at) => 0,
+                        true => lock_shift_ms,
+                        false => ttl_shift_ms,
+                    };
                     let expires_at = stored.expires_at.saturating_add(shift_ms);
                     batch.put_value(
                         &data_prefix(keyspace),
@@ -148,12 +166,31 @@ impl Store {
     /// Makes `merged` the state of `group`, which then serves all keys, and deletes the state of
     /// all other groups. Afterwards, call `override_applied_position` to store where the new Raft
     /// log starts, and close the store.
-    pub fn merge_shards(&self, group: u32, merged: &StagedState) -> Result<(), StoreError> {
+    pub fn merge_shards(
+        &self,
+        group: u32,
+        merged: &StagedState,
+        deadlines: Deadlines,
+    ) -> Result<(), StoreError> {
         let groups = self.groups();
         let applied = groups.iter().map(|group| self.applied(*group));
-        let applied = applied
+        let mut applied = applied
             .reduce(AppliedPosition::max_with)
             .unwrap_or_default();
+        // The merged group starts at the earliest Unix time of any shard with TTLs, and its first
+        // leader credits the time since then. With a Unix time of zero, it credits nothing.
+        let latest_unix_time = applied.real_time.unix_time;
+        let with_ttls = groups
+            .iter()
+            .filter(|group| self.earliest_expiry(**group).is_some());
+        let unix_times = with_ttls.map(|group| self.applied(*group).real_time.unix_time);
+        applied.real_time.unix_time = match deadlines {
+            Deadlines::Absolute => unix_times
+                .filter(|time| *time != 0)
+                .min()
+                .unwrap_or(latest_unix_time),
+            Deadlines::Remaining => 0,
+        };
         let shards = self.shards_in_order();
         for (index, (shard, key_range)) in shards.iter().enumerate() {
             // The loaded state of a shard may predate one of its splits. Its range then still
@@ -170,7 +207,18 @@ impl Store {
             };
             // Finish the cross-shard transactions that have locked this shard's keys.
             self.resolve_txn_locks_offline(*shard, owns_key)?;
-            self.rebase_expiry_times(*shard, applied.time, owns_key)?;
+            let position = self.applied(*shard);
+            // A shard whose last record is later has already counted a part of that credit.
+            let counted_ms = match (deadlines, position.real_time.unix_time) {
+                (Deadlines::Remaining, _) => 0,
+                (Deadlines::Absolute, 0) => latest_unix_time - applied.real_time.unix_time,
+                (Deadlines::Absolute, unix_time) => {
+                    unix_time.saturating_sub(applied.real_time.unix_time)
+                }
+            };
+            let ttl_shift_ms =
+                applied.clock().ttl_time() - position.clock().ttl_time() + counted_ms;
+            self.rebase_expiry_times(*shard, ttl_shift_ms, applied.time - position.time, owns_key)?;
         }
         if groups.len() > 1 {
             self.delete_sessions(merged)?;
