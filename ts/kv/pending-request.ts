@@ -43,6 +43,8 @@ export class PendingRequest {
    * timeout, or if the requester has disconnected.
    */
   onReply: ((frame: Uint8Array, isDelivered: boolean) => void) | null = null;
+  /** Set while a watch waits. Makes it receive its response now, because its client has cancelled it. */
+  onCancel: (() => void) | null = null;
   /**
    * Intercepts the next response, once. If it returns true, the response is discarded and the request stays pending.
    */

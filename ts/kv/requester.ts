@@ -13,6 +13,8 @@ export interface Requester extends ResponseSink {
    * requester is its own sink.
    */
   readonly sink?: ResponseSink;
+  /** The id that a forwarding peer gave to the request. Unlike the client's request id, it is unique for the sink. */
+  readonly forwardId?: number;
   /** The authenticated identity and permissions of the client. */
   readonly caller?: Caller | undefined;
 }

@@ -38,6 +38,7 @@ export const FRAME = {
   users: 14, // JsonBody
   crossShardSnapshot: 15, // JsonBody
   consistency: 20, // JsonBody
+  cancelWatch: 27, // empty; has the request id of the watch, and no response of its own
   welcome: 129, // Welcome
   writeReply: 130, // ResultBatch
   readReply: 131, // ReadResult

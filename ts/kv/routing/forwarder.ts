@@ -1,7 +1,7 @@
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
 import { decodeError, encodeError } from '../../proto/connection-frames.js';
-import { FRAME, frameBody } from '../../proto/frame.js';
+import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -92,7 +92,10 @@ export class Forwarder {
     if (!network.send(nextHop, head, [frameCopy])) return false;
     this.#nextId += 1;
     this.#inFlight.add(forwardId, { pending, nextHop });
-    if (pending.isWatch) this.#watchIds.add(forwardId);
+    if (pending.isWatch) {
+      this.#watchIds.add(forwardId);
+      pending.onCancel = () => this.#cancelWatch(pending, nextHop, forwardId);
+    }
     pending.dispatchState = 'dispatched';
     pending.charge(budget, /* bytes */ 0);
     // The metrics do not count status queries.
@@ -129,6 +132,14 @@ export class Forwarder {
 
   tick(): void {
     if (this.#inFlight.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
+  }
+
+  /** Passes a cancellation on to `target`, which then responds to the watch. */
+  #cancelWatch({ group, requestId }: PendingRequest, target: ReplicaId, forwardId: number): void {
+    const frame = encodeFrame(FRAME.cancelWatch, group, requestId, /* deadlineMs */ 0, new Uint8Array(0));
+    const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs: 0 }, frame);
+    this.#context.network.send(target, head, [frame]);
+    this.#context.multiRaft.requestNetworkFlush();
   }
 
   #remove(forwardId: number): void {

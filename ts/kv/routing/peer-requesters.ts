@@ -68,11 +68,11 @@ class PeerSink implements ResponseSink {
 /** The requester of one forwarded request. */
 export class PeerRequester implements Requester {
   readonly sink: PeerSink;
-  readonly #forwardId: number;
+  readonly forwardId: number;
 
   constructor(sink: PeerSink, forwardId: number) {
     this.sink = sink;
-    this.#forwardId = forwardId;
+    this.forwardId = forwardId;
   }
 
   get alive(): boolean {
@@ -80,6 +80,6 @@ export class PeerRequester implements Requester {
   }
 
   reply(frame: Uint8Array): void {
-    this.sink.sendResponse(this.#forwardId, frame);
+    this.sink.sendResponse(this.forwardId, frame);
   }
 }

@@ -27,6 +27,7 @@ import { DISCARD_RESPONSE, type Requester } from '../requester.js';
 import { asEraftError } from '../responses.js';
 import type { Shard } from '../shard.js';
 import type { StatusCollector } from '../status/status-collector.js';
+import { CancellableWatches } from '../watch/cancellable-watches.js';
 import type { HandshakeHandler } from './handshake.js';
 import { LeaderDispatcher } from './leader-dispatcher.js';
 import { isCutOffFromLeader, type RemoteShardRouter } from './remote-shards.js';
@@ -74,6 +75,7 @@ export class Router {
   readonly #leaderDispatcher: LeaderDispatcher;
   readonly #scans: ScanHandler;
   readonly #directRequesters = new WeakSet<Requester>(); // clients that send only to leaders and do not want forwarding
+  readonly #watches = new CancellableWatches();
   #makeClosedError: ((inDoubt: boolean) => EraftError) | null = null;
 
   constructor(deps: RouterDeps) {
@@ -122,6 +124,10 @@ export class Router {
       requester.reply(encodeError(asEraftError(error), this.#deps.multiRaft.metaReplica.groupId, requestId));
       return;
     }
+    if (header.kind === FRAME.cancelWatch) {
+      this.#watches.cancel(requester, header.request);
+      return;
+    }
     const pending = this.#createPending(requester, header, header.deadlineMs);
     pending.isLeaderOnly = this.#directRequesters.has(requester);
     this.#route(frame, header, pending);
@@ -138,6 +144,10 @@ export class Router {
   /** Handles a frame that a peer has forwarded. */
   handleForwarded(frame: Uint8Array, requester: Requester, deadlineMs: number): void {
     const header = readFrameHeader(frame);
+    if (header.kind === FRAME.cancelWatch) {
+      this.#watches.cancel(requester, header.request);
+      return;
+    }
     const pending = this.#createPending(requester, header, deadlineMs);
     // The peer expects this node to be the leader. If it is not, the request is normally rejected rather than forwarded
     // again. `LeaderDispatcher` documents the two exceptions.
@@ -152,6 +162,7 @@ export class Router {
     pending.isLeaderOnly = true;
     // The body is not decoded here, so any administrative request counts as a change whose outcome can be unknown.
     pending.isAdminChange = CLUSTER_FRAME_KINDS.has(pending.kind);
+    if (pending.isWatch) this.#watches.add(pending);
     if (forwarder.forward(frame, pending, to)) return;
     const message = `node ${to} is unreachable, also through node ${context.multiRaft.membership.id}`;
     context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
@@ -354,6 +365,7 @@ export class Router {
         'ERAFT_HISTORY_LOST',
         'the cursor belongs to another cluster, or predates a restore. Start a new watch',
       );
+    this.#watches.add(pending);
     if (shard === undefined) this.#routeToRemoteShard(frame, pending);
     else if (shard.changeFeed.isStalled)
       this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.changeFeed.handle(request, pending));

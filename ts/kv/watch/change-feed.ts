@@ -105,8 +105,11 @@ export class ChangeFeed {
       throw new EraftError('ERAFT_OVERLOADED', `too many watchers on this node (${this.#budget.frames}). Retry later`);
     pending.charge(this.#budget, bytes);
     // `nextUnsentKey` is non-empty while the watch is still sending the keys' initial values, which needs no waiting.
-    if (request.longPoll && request.nextUnsentKey.length === 0) this.#watchers.add(request, pending);
-    else this.#servePage(request, pending);
+    if (request.longPoll && request.nextUnsentKey.length === 0) {
+      const watcher = this.#watchers.add(request, pending);
+      // A watcher that has left its cohort is already being served.
+      pending.onCancel = () => watcher.cohort.members.has(watcher) && this.#endWait(watcher);
+    } else this.#servePage(request, pending);
     this.#renewRetention();
     this.#requestApply();
     this.#scanChanges();
@@ -265,9 +268,14 @@ export class ChangeFeed {
         cohort.position - request.position < PROGRESS_NOTIFY_BYTES
       )
         continue;
-      this.#watchers.delete(watcher);
-      pending.reply(encodeNoChanges(cohort.position, pending.group, pending.requestId));
+      this.#endWait(watcher);
     }
+  }
+
+  #endWait(watcher: Watcher): void {
+    const { pending, cohort } = watcher;
+    this.#watchers.delete(watcher);
+    pending.reply(encodeNoChanges(cohort.position, pending.group, pending.requestId));
   }
 
   #fail(watchers: readonly Watcher[], error: EraftError): void {

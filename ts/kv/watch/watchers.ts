@@ -56,7 +56,7 @@ export class WatcherSet {
     return [...(this.#cohorts.get(position)?.members ?? [])];
   }
 
-  add(request: ChangeRequest, pending: PendingRequest): void {
+  add(request: ChangeRequest, pending: PendingRequest): Watcher {
     const { position } = request;
     const cohort = this.#cohorts.get(position) ?? { position, members: new Set() };
     // Latin-1 strings sort like their bytes. An empty `end` means that the range has no upper bound.
@@ -66,6 +66,7 @@ export class WatcherSet {
     cohort.members.add(watcher);
     this.#index.add(watcher);
     this.#prefixFilter.add(watcher);
+    return watcher;
   }
 
   delete(watcher: Watcher): void {

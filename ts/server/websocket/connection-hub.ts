@@ -175,6 +175,11 @@ export class ConnectionHub implements ConnectionDeps {
     }
   }
 
+  /** Passes on a `cancelWatch` frame, which must never get a response of its own. */
+  cancelWatch(frame: Uint8Array, requester: Requester): void {
+    this.#service?.handle(frame, requester);
+  }
+
   leaderFrame(): Uint8Array {
     return this.#leaderFrame;
   }
