@@ -107,9 +107,11 @@ for (const errorMs of [HOUR_MS, -HOUR_MS]) {
   });
 }
 
-test('the time that a shard was idle before a write is not charged to its TTL', async () => {
+test('idle time counts toward the TTLs of earlier writes, but not of later ones', async () => {
   await using harness = await ShardedHarness.open({ seed: 6, nodes: 1, splits: 'm' });
-  harness.sim.run(100_000);
+  await putKeys(harness, 'a70');
+  harness.sim.run(90_000);
+  assert.deepEqual(await liveKeys(harness, 'a70'), []);
   await putKeys(harness, 'z20');
   await restartAll(harness, 1_000);
   assert.deepEqual(await liveKeys(harness, 'z20'), ['z20']);
