@@ -493,7 +493,10 @@ export class KvService implements MultiRaftService<PendingRequest> {
 
   /** Called when the connection to peer `id` is established or lost. */
   onConnected(id: ReplicaId, connected: boolean): void {
-    if (!connected) this.#forwarder.onDisconnected(id);
+    if (!connected) {
+      this.#forwarder.onDisconnected(id);
+      this.#peerRequesters.onDisconnected(id);
+    }
     for (const shard of this.#shards.byGroup.values()) {
       this.#leaderTracker.refreshHints(shard);
       if (connected && id === shard.leaderHints.leader.id) this.#router.releaseWaiting(shard);

@@ -113,7 +113,6 @@ export class MultiRaft<Waiter> {
     );
     this.wallClocks = new WallClocks({
       ...options,
-      connectedPeers: () => this.membership.ids.filter((node) => options.network.connected(node)),
       send: (node, message) => this.#scheduler.controlMessages.send(node, message),
     });
     this.#context = {

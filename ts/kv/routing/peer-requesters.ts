@@ -32,6 +32,11 @@ export class PeerRequesters {
     this.#sinks.set(node, sink);
     return new PeerRequester(sink, forwardId);
   }
+
+  /** Drops the peer's sink, and with it the state that other components keep per connection. */
+  onDisconnected(node: number): void {
+    this.#sinks.delete(node);
+  }
 }
 
 /** The destination of all responses to one forwarding peer. They share one connection, and so its backpressure. */

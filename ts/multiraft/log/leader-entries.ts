@@ -84,8 +84,8 @@ export class LeaderEntries {
 
   /**
    * Called before commands are proposed. Appends a no-op entry if the wall clocks and log time have moved apart: after
-   * a long idle period, a suspend, or the correction of a clock. Otherwise the next leader would take the difference for
-   * downtime, and charge it to the TTLs that these commands set.
+   * a long idle period, a suspend, or the correction of a clock. Otherwise the next leader would take the difference
+   * for downtime, and charge it to the TTLs that these commands set.
    */
   renewUnixTime(): void {
     const { raft } = this.#replica;

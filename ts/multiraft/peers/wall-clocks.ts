@@ -18,7 +18,6 @@ export interface WallClocksOptions {
   readonly clock: Clock;
   /** The local wall clock. */
   readonly unixMs: () => number;
-  readonly connectedPeers: () => readonly number[];
   /** Sends a control message, which may be lost. */
   readonly send: (node: number, message: ControlMessage) => void;
 }
@@ -60,6 +59,8 @@ export class WallClocks {
   hasJumped = false;
   readonly #options: WallClocksOptions;
   readonly #readings = new Map<number, Reading>();
+  /** Not derived from the membership, which may lag behind the configuration that needs a peer's vote. */
+  readonly #connected = new Set<number>();
   #lastRequest: Instant;
   /** The Unix time minus the monotonic time, at the last tick. */
   #offsetMs = Number.POSITIVE_INFINITY;
@@ -119,13 +120,20 @@ export class WallClocks {
       if (now.monotonicMs - received.monotonicMs > READING_AGE_MS_MAX) this.#readings.delete(node);
     const isDue = longestBetween(this.#lastRequest, now) >= READ_INTERVAL_MS;
     if (isDue) this.#lastRequest = now;
-    for (const node of this.#options.connectedPeers()) if (isDue || !this.knows(node)) this.requestReading(node);
+    for (const node of this.#connected) if (isDue || !this.knows(node)) this.#requestReading(node);
     const offsetMs = this.now().earliest - now.monotonicMs;
     this.hasJumped = offsetMs - this.#offsetMs >= JUMP_MS_MIN;
     this.#offsetMs = offsetMs;
   }
 
-  requestReading(node: number): void {
+  onConnected(node: number, connected: boolean): void {
+    if (connected) {
+      this.#connected.add(node);
+      this.#requestReading(node);
+    } else this.#connected.delete(node);
+  }
+
+  #requestReading(node: number): void {
     const { monotonicMs: sentAtMonotonicMs, unixMs: sentAtUnixMs } = this.#instant();
     this.#options.send(node, { type: 'readClock', group: this.#options.metaGroupId, sentAtMonotonicMs, sentAtUnixMs });
   }
