@@ -60,8 +60,8 @@ export class OutcomeResolver {
   }
 
   /**
-   * Copies the command and no-op records in `records[start..end)`. A record's header has the checksum at byte 0, the payload
-   * length at 4, the kind at 9, the index at 16 and the term at 24.
+   * Copies the command and no-op records in `records[start..end)`. A record's header has the checksum at byte 0, the
+   * payload length at 4, the kind at 9, the index at 16 and the term at 24.
    */
   addRecords(records: Uint8Array, start: number, end: number): void {
     const view = new DataView(records.buffer, records.byteOffset, records.byteLength);

@@ -131,8 +131,8 @@ export interface WriteOptions extends CallOptions {
 /** The option for writes that make a key expire. */
 export interface TtlOptions {
   /**
-   * The time to live in milliseconds; an integer of at least 1. It counts real time, including the time during which the
-   * store is closed.
+   * The time to live in milliseconds; an integer of at least 1. It counts real time, including the time during which
+   * the store is closed.
    */
   ttlMs?: number | undefined;
 }

@@ -162,8 +162,8 @@ class LockRequest {
 
   /**
    * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `deadline` is
-   * reached. The shard tells the first waiter with a change whose key is its id, and whose revision is the holder's token,
-   * or zero if the lock is free. That waiter then watches the lock's key, so that it also sees an ordinary delete.
+   * reached. The shard tells the first waiter with a change whose key is its id, and whose revision is the holder's
+   * token, or zero if the lock is free. That waiter then watches the lock's key, to also see an ordinary delete.
    */
   async #waitUntilAvailable(position: ChangeLogPosition, deadline: number): Promise<void> {
     const { clock, keepAliveClock } = this.#deps;

@@ -97,15 +97,15 @@ export class KeyExpiry {
     return now < this.#delayReadsUntil;
   }
 
-  /** Writes to the log if any key has a TTL, which makes the leader credit the time that the wall clocks have gained. */
+  /** Writes to the log if any key has a TTL, so that the leader credits the time that the wall clocks gained. */
   onWallClockJump(): void {
     if (this.#nextExpiryAt !== NEVER && this.#replica.isEstablishedLeader)
       this.#context.submit(logTimeFrame(this.#replica.groupId), DISCARD_RESPONSE);
   }
 
   /**
-   * True while the only voter of a group with TTLs is electing itself after a start. Until it has credited the downtime,
-   * its state includes keys that have expired, so even stale reads wait.
+   * True while the only voter of a group with TTLs is electing itself after a start. Until it has credited the
+   * downtime, its state includes keys that have expired, so even stale reads wait.
    */
   get isDowntimePending(): boolean {
     const { raft, isEstablishedLeader, groupId } = this.#replica;

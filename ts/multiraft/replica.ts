@@ -508,7 +508,7 @@ export class Replica<Waiter> implements AppendSource {
     const problem = this.raft.validateMessage(message);
     if (problem !== '')
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
-    // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if the voter's clock is known.
+    // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if that clock is known.
     // A clock is read as soon as the node connects, so a vote is dropped only if that reading was lost.
     if (message.type === 'voteReply' && message.granted && !this.#context.wallClocks.knows(nodeOf(message.from)))
       return null;
