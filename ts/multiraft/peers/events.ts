@@ -96,13 +96,13 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       scheduler.shardMap.onNodeReachable(node);
       // Compare shard maps with the peer, to receive missed updates.
       scheduler.antiEntropy.onConnected(node);
+      this.#options.wallClocks.onConnected(node);
     } else {
       scheduler.shardMap.onNodeUnreachable(node);
       scheduler.partitionDetector.flapDetector.onDisconnected(node, this.#options.clock.now());
       for (const replica of scheduler.all) replica.onDisconnected(node);
     }
     admission.peerTable.onConnected(node, connected);
-    this.#options.wallClocks.onConnected(node, connected);
     service.onConnected(node, connected);
     scheduler.scheduleAll();
   }

@@ -2,6 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Configuration } from '../../raft/configuration.js';
+import type { Network } from '../../transport/network.js';
 
 /** Clocks that differ by at most this much count as equal. It bounds how early a key can expire. */
 export const CLOCK_TOLERANCE_MS = 100;
@@ -18,6 +19,7 @@ export interface WallClocksOptions {
   readonly clock: Clock;
   /** The local wall clock. */
   readonly unixMs: () => number;
+  readonly network: Pick<Network, 'connected'>;
   /** Sends a control message, which may be lost. */
   readonly send: (node: number, message: ControlMessage) => void;
 }
@@ -120,17 +122,18 @@ export class WallClocks {
       if (now.monotonicMs - received.monotonicMs > READING_AGE_MS_MAX) this.#readings.delete(node);
     const isDue = longestBetween(this.#lastRequest, now) >= READ_INTERVAL_MS;
     if (isDue) this.#lastRequest = now;
-    for (const node of this.#connected) if (isDue || !this.knows(node)) this.#requestReading(node);
+    for (const node of this.#connected) {
+      if (!this.#options.network.connected(node)) this.#connected.delete(node);
+      else if (isDue || !this.knows(node)) this.#requestReading(node);
+    }
     const offsetMs = this.now().earliest - now.monotonicMs;
     this.hasJumped = offsetMs - this.#offsetMs >= JUMP_MS_MIN;
     this.#offsetMs = offsetMs;
   }
 
-  onConnected(node: number, connected: boolean): void {
-    if (connected) {
-      this.#connected.add(node);
-      this.#requestReading(node);
-    } else this.#connected.delete(node);
+  onConnected(node: number): void {
+    this.#connected.add(node);
+    this.#requestReading(node);
   }
 
   #requestReading(node: number): void {
