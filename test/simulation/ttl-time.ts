@@ -37,7 +37,6 @@ export const INITIAL_CLOCKS: ShardClocks = {
 
 /** The record has its log time at byte 32. Its payload is a cluster id, and the earliest and the latest Unix time. */
 export function clocksAfterNoop(clocks: ShardClocks, record: Uint8Array): ShardClocks {
-  if (record.length < RECORD_HEADER_BYTES + 32) return clocks; // the entry of a consistency check has no times
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   const u64 = (offset: number): number => Number(view.getBigUint64(offset, true));
   const [time, earliest] = [u64(32), u64(RECORD_HEADER_BYTES + 16)];

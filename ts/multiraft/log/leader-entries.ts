@@ -92,9 +92,7 @@ export class LeaderEntries {
     if (raft.role !== 'leader') return;
     const shiftMs = this.#wallClocks.latest(raft.conf) - this.#logTail.time.now - this.#unixTimeOffset;
     // `shiftMs` is NaN if the time was and still is unknown.
-    if (!(shiftMs > CLOCK_TOLERANCE_MS || shiftMs < -UNIX_TIME_EXCESS_MS_MAX)) return;
-    const proposed = raft.propose(NOOP_ENTRY_BYTES);
-    if (!('rejected' in proposed)) this.#sealNoop({ index: proposed.index, term: raft.term, bytes: NOOP_ENTRY_BYTES });
+    if (shiftMs > CLOCK_TOLERANCE_MS || shiftMs < -UNIX_TIME_EXCESS_MS_MAX) this.proposeNoop();
   }
 
   /**
@@ -140,12 +138,12 @@ export class LeaderEntries {
     this.#seal(proposed.index, RECORD_KINDS.conf, record);
   }
 
-  /** Proposes an entry that only advances the log index. Returns false if it was rejected. */
+  /** Proposes an entry that only advances the log index and the time. Returns false if it was rejected. */
   proposeNoop(): boolean {
-    const record = this.#replica.proposals.internalRecord(this.#membership.clusterIdCandidate);
-    const proposed = this.#replica.raft.propose(paddedSizeOf(record));
+    const { raft } = this.#replica;
+    const proposed = raft.propose(NOOP_ENTRY_BYTES);
     if ('rejected' in proposed) return false;
-    this.#seal(proposed.index, RECORD_KINDS.noop, record);
+    this.#sealNoop({ index: proposed.index, term: raft.term, bytes: NOOP_ENTRY_BYTES });
     return true;
   }
 
