@@ -2,6 +2,7 @@
 // client is of the kind that an embedded store, the HTTP API and the Redis listener use.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../../ts/client/local-transport.js';
 import { IdempotentWriter, parseIdempotencyKey } from '../../../ts/server/http/idempotent-writer.js';
@@ -42,8 +43,17 @@ async function callsThroughNodeOne(harness: ShardedHarness): Promise<Record<stri
   };
 }
 
-const STOPS: Record<string, (harness: ShardedHarness, id: number) => Promise<void>> = {
-  closes: (harness, id) => harness.runUntilDone(harness.sim.kvNode(id).close()),
+/** What happens to a node before its process closes it. */
+const STOPS: Record<string, (harness: ShardedHarness, id: number) => Promise<unknown>> = {
+  closes: async (harness, id) => {
+    const node = harness.sim.kvNode(id);
+    await harness.runUntilDone(node.transferLeadership());
+    // The simulated network drops the frames of a process that has ended, so give the last responses time to arrive.
+    node.service.close(
+      (inDoubt) => new EraftError('ERAFT_CLOSED', 'closed', { outcome: inDoubt ? 'unknown' : 'not-applied' }),
+    );
+    await harness.runFor(100);
+  },
   fails: async (harness, id) => harness.sim.node(id).multiRaft?.fail(new Error('the disk reported an error')),
 };
 
