@@ -208,7 +208,7 @@ test('both halves of a split inherit the mark, and a shard is rebuilt while it i
   // Neither a preference nor a move can make the shard depend on the diverged replica.
   for (const change of [
     () => cluster.lead(3, { shard: 4, timeoutMs: 1_000 }),
-    () => cluster.move(4, [3], { timeoutMs: 1_000 }),
+    () => cluster.move(4, [3], { timeoutMs: 1_000, force: true }),
   ])
     await assert.rejects(harness.runUntilDone<unknown>(change()));
   await harness.runUntilDone(cluster.release(4));
