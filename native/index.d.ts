@@ -389,9 +389,17 @@ export declare class Engine {
   nextExpiry(group: number): number
   /**
    * Pins a read snapshot of the group's applied state, as part of the cross-shard snapshot
-   * `snapshot_id`: a point-in-time view of several shards.
+   * `snapshot_id`: a point-in-time view of several shards. Returns the transaction locks on the
+   * group's keys.
    */
-  pinCrossShardSnapshot(snapshotId: number, group: number): void
+  pinCrossShardSnapshot(snapshotId: number, group: number): Array<EngineTxnLock>
+  /**
+   * Returns one chunk of a lock's write set, from the part of a cross-shard snapshot that
+   * belongs to the lock's coordinator.
+   */
+  pinnedWriteSet(snapshotId: number, coordinator: number, lockId: Uint8Array, chunkIndex: number): Uint8Array
+  /** Makes the group's part of a cross-shard snapshot show a chunk from `pinnedWriteSet`. */
+  resolvePinnedLock(snapshotId: number, group: number, chunk: Uint8Array): void
   /** Releases a cross-shard snapshot. Unknown ids are ignored. */
   closeCrossShardSnapshot(snapshotId: number): void
   /** Releases a scan's read snapshot. Unknown ids are ignored. */

@@ -21,6 +21,8 @@ const TRAILER_BYTES = 40;
 const DATA_ROW_KIND = 3;
 const KEY_OFFSET = 1; // within a row's key, after the row kind
 const VALUE_OFFSET = 9; // within a row's value, after a format version byte and the u64 revision
+/** A value of this format version has a u64 expiry time after its revision. */
+const VERSION_WITH_TTL = 2;
 
 /**
  * Returns a backup's entries by key. The snapshots' ranges must cover all keys without overlap. The last snapshot has
@@ -83,7 +85,7 @@ function readRows(rows: Buffer, entries: Map<string, BackupEntry>): void {
     const keyEnd = offset + 8 + rows.readUInt32LE(offset);
     const end = keyEnd + rows.readUInt32LE(offset + 4);
     if (rows[offset + 8] === DATA_ROW_KIND) {
-      const value = rows.toString('utf8', keyEnd + VALUE_OFFSET, end);
+      const value = rows.toString('utf8', keyEnd + VALUE_OFFSET + (rows[keyEnd] === VERSION_WITH_TTL ? 8 : 0), end);
       entries.set(rows.toString('utf8', offset + 8 + KEY_OFFSET, keyEnd), {
         value,
         revision: Number(rows.readBigUInt64LE(keyEnd + 1)),

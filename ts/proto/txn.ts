@@ -12,7 +12,7 @@ import { malformed, TableReader } from './table-reader.js';
 
 const LOCK_ID_BYTES = 16;
 const COUNT_OFFSET = 24;
-const PAYLOAD_HEADER_BYTES = 28;
+export const PAYLOAD_HEADER_BYTES = 28;
 const LOCK_REQUEST_HEADER_BYTES = 3;
 /** The size limit for the keys of one prepare step. Remaining keys are sent in a further step. */
 const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;

@@ -8,6 +8,7 @@ import {
   EMPTY_SNAPSHOT,
   encodeCrossShardSnapshot,
   type HexKeyRange,
+  type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeReadSummary } from '../../proto/read-batch.js';
@@ -85,18 +86,16 @@ export class CrossShardSnapshotHandler {
     request: CrossShardSnapshotRequest,
     pending: PendingRequest,
     node: number,
-  ): Promise<CrossShardSnapshot> {
+  ): Promise<CrossShardSnapshot | StepReply> {
     if (request.type === 'open') return await this.#open(request.ranges, request.isShortLived, pending);
-    if (request.type === 'probe') return { id: 0, shards: [await this.#participant.probe(pending.group)] };
+    if (request.type === 'probe') return await this.#participant.probe(pending.group);
     if (request.type === 'close') {
       this.#release(
         this.#refsOf(pending.requester, request.id).find(({ isShortLived }) => isShortLived === request.isShortLived),
       );
       return EMPTY_SNAPSHOT;
     }
-    // The reply to a step carries no snapshot. It only tells the coordinator how many nodes have recently coordinated
-    // snapshots on this node.
-    return { ...EMPTY_SNAPSHOT, activeCoordinators: await this.#participant.runStep(request, node) };
+    return await this.#participant.runStep(request, node);
   }
 
   async #open(
@@ -117,10 +116,10 @@ export class CrossShardSnapshotHandler {
     try {
       // `releaseIfAbandoned` returns true if the request was already answered or its client has disconnected. The
       // coordinator then gives up.
-      const snapshot = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onWaitingFor);
-      ref.id = snapshot.id;
+      const { id, shards } = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onWaitingFor);
+      ref.id = id;
       ref.expiresAt = this.#context.clock.now() + SHORT_IDLE_TIMEOUT_MS;
-      return snapshot;
+      return { id, shards };
     } finally {
       if (ref.id === 0 || pending.releaseIfAbandoned()) this.#release(ref);
     }

@@ -373,15 +373,9 @@ impl<'o> ReadResponse<'o> {
 
     /// Returns a token for an absent key, or zero for no token. If two reads return the same token,
     /// the client knows that the key stayed absent in between.
-    ///
-    /// A key that a cross-shard transaction has locked gets no token. It may have expired here,
-    /// while the shard that executes the transaction still works on an unexpired copy.
     fn absence_token(&self, key: &[u8]) -> u64 {
         let descriptor = self.snapshot.descriptor();
-        let Some(row_cache) = self
-            .token_source
-            .filter(|_| !descriptor.txn_locks.is_locked(key))
-        else {
+        let Some(row_cache) = self.token_source else {
             return 0;
         };
         row_cache.absence_token(
@@ -392,7 +386,17 @@ impl<'o> ReadResponse<'o> {
 
     /// Adds the entry for the next key, given its row in RocksDB. Returns the written entry, or
     /// `None` if the key is absent or has expired.
+    ///
+    /// A request for absence tokens is one round of a double collect, and does not wait for locks.
+    /// A locked key may already have a newer value in its transaction's coordinator. It is reported
+    /// as absent and without a token, which matches no other round.
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<WrittenEntry>, StoreError> {
+        let snapshot = self.snapshot;
+        if self.token_source.is_some() && snapshot.descriptor().txn_locks.is_locked(key) {
+            self.writer.push_absent(/* no token */ 0);
+            return Ok(None);
+        }
+        let row = snapshot.visible_row(key, row);
         let stored = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, self.clock))?;
         let Some(stored) = stored else {
             self.writer.push_absent(self.absence_token(key));

@@ -36,6 +36,7 @@ mod cross_shard;
 mod lock_table;
 mod participant;
 mod payload;
+mod pinned;
 
 pub use lock_table::TxnLockInfo;
 pub(super) use lock_table::{
