@@ -63,6 +63,8 @@ export interface LivenessPhaseDeps {
 
 export class LivenessPhase {
   readonly #deps: LivenessPhaseDeps;
+  /** By group, the index that all replicas must apply. See `#targetIndex`. */
+  readonly #targetIndexes = new Map<number, number>();
 
   constructor(deps: LivenessPhaseDeps) {
     this.#deps = deps;
@@ -139,6 +141,7 @@ export class LivenessPhase {
       'the votes to move to healthy learners',
       () => !hasPendingVoteMove(cluster, this.#deps.options),
     );
+    this.#targetIndexes.clear();
     await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
     // The meta group was checked separately above.
     const isLiveShard = ({ group }: GroupChecker): boolean =>
@@ -258,19 +261,30 @@ export class LivenessPhase {
     );
   }
 
+  /**
+   * Returns the end of the leader's log when the wait for this group began. The current end may never be applied
+   * everywhere at once, because periodic consistency checks keep appending entries.
+   */
+  #targetIndex(group: number, lastIndex: number): number {
+    const target = Math.min(lastIndex, this.#targetIndexes.get(group) ?? lastIndex);
+    this.#targetIndexes.set(group, target);
+    return target;
+  }
+
   /** Returns whether the shard has a leader, and all members with intact disks have applied its whole log. */
-  #hasShardConverged({ replicas }: GroupChecker): boolean {
+  #hasShardConverged({ group, replicas }: GroupChecker): boolean {
     const leaders = replicas.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
     const [leader] = leaders.sort((a, b) => b.term - a.term);
     if (leader === undefined) return false;
-    const { conf, lastIndex } = leader;
+    const { conf } = leader;
+    const target = this.#targetIndex(group, leader.lastIndex);
     const lost = new Set(
       this.#deps.cluster.nodes.filter((node) => this.#deps.faultBudget().isLost(node)).map(({ id }) => id),
     );
     const isCaughtUp = (id: number): boolean =>
       // `id` is a replica id, which encodes the id of its node.
       lost.has(nodeOf(id)) ||
-      replicas.some((replica) => replica.id === id && replica.runningReplica?.applier.applied === lastIndex);
+      replicas.some((replica) => replica.id === id && (replica.runningReplica?.applier.applied ?? 0) >= target);
     return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(isCaughtUp);
   }
 
@@ -278,10 +292,8 @@ export class LivenessPhase {
     const { cluster } = this.#deps;
     const leader = cluster.leader();
     if (leader === 0) return false;
-    const last = cluster.node(leader).raft?.lastIndex ?? 0;
-    return this.#healthyMembers.every(
-      ({ multiRaft, raft }) => raft?.commit === last && multiRaft?.metaReplica.applier.applied === last,
-    );
+    const target = this.#targetIndex(META_GROUP, cluster.node(leader).raft?.lastIndex ?? 0);
+    return this.#healthyMembers.every(({ multiRaft }) => (multiRaft?.metaReplica.applier.applied ?? 0) >= target);
   }
 }
 
