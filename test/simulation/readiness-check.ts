@@ -32,6 +32,11 @@ export interface ReadinessCheckDeps extends WorkloadDeps {
   readonly token: () => string;
 }
 
+interface Failure {
+  readonly key: string;
+  readonly error: EraftError;
+}
+
 export class ReadinessCheck {
   readonly #deps: ReadinessCheckDeps;
   readonly #prng: Prng;
@@ -76,10 +81,11 @@ export class ReadinessCheck {
     let keys = this.#oneKeyPerShard();
     while ((await this.#isReady(node)) && node.running) {
       keys = keys.filter((key) => this.#hasQuorum(key));
-      const failure = await this.#use(node, listener, keys);
-      if (failure === undefined) return report({ event: 'ready-node-served', listener, shards: keys.length });
-      keys = keys.slice(keys.indexOf(failure.key));
-      if (clock.now() > deadline && this.#hasQuorum(failure.key))
+      const failures = await this.#use(node, listener, keys);
+      if (failures.length === 0) return report({ event: 'ready-node-served', listener });
+      keys = failures.map(({ key }) => key);
+      const failure = failures.find(({ key }) => this.#hasQuorum(key));
+      if (failure !== undefined && clock.now() > deadline)
         throw new Violation(
           'ReadyNodeServes',
           `node ${node.id} is ready, but its ${listener} listener has not served ${failure.key} for ${boundMs} ms: ` +
@@ -89,26 +95,25 @@ export class ReadinessCheck {
     }
   }
 
-  /** Writes and reads each key over a new connection. Returns the first failure. */
-  async #use(node: SimulatedNode, listener: Listener, keys: readonly string[]) {
+  /** Writes and reads all keys concurrently, over a new connection. */
+  async #use(node: SimulatedNode, listener: Listener, keys: readonly string[]): Promise<Failure[]> {
     const { network, loops, token } = this.#deps;
-    if (keys.length === 0) return undefined;
+    if (keys.length === 0) return [];
     const options = { network, node, token: token(), random: this.#prng.next, timeoutMs: ATTEMPT_TIMEOUT_MS };
     const client = createNodeClient(listener, { ...options, client: loops.processOf(1) });
-    try {
-      for (const key of keys) {
-        try {
-          await client.write(key);
-          await client.read(key);
-        } catch (error) {
-          ignoreExpectedError(error);
-          if (EraftError.is(error)) return { key, error };
-        }
+    const failures: Failure[] = [];
+    const useKey = async (key: string): Promise<void> => {
+      try {
+        await client.write(key);
+        await client.read(key);
+      } catch (error) {
+        ignoreExpectedError(error);
+        if (EraftError.is(error)) failures.push({ key, error });
       }
-      return undefined;
-    } finally {
-      client.close();
-    }
+    };
+    await Promise.all(keys.map(useKey));
+    client.close();
+    return failures;
   }
 
   async #isReady({ machineId }: SimulatedNode): Promise<boolean> {
