@@ -24,7 +24,7 @@ import { encodeLockRequests, PREPARE_MODE } from '../../proto/txn.js';
 import { canPropose, type TxnDeps } from './deps.js';
 import { LockRequest } from './lock-queue.js';
 import { abortLock, type TxnLock } from './resolve.js';
-import { readKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './steps.js';
+import { lockWaitMs, readKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './steps.js';
 
 /**
  * Once the read sets total this size, further keys are locked without returning their values. Commands that need those
@@ -163,7 +163,7 @@ export class LockAttempt {
       onDone();
       return;
     }
-    this.#timer = context.clock.after(stepTimeoutMs(context), onDone);
+    this.#timer = context.clock.after(lockWaitMs(context), onDone);
     shardKeys.lockRequest.onGranted = () => {
       this.#timer?.cancel();
       shardKeys.isLocked = true;
@@ -205,6 +205,7 @@ export class LockAttempt {
         if (shardKeys.isLocked) onDone();
         else this.#prepareRemote(shardKeys, keys.slice(readSet.count), PREPARE_MODE.continuation, onDone);
       },
+      lockMode === PREPARE_MODE.wait ? lockWaitMs(context) : stepTimeoutMs(context),
     );
   }
 
