@@ -43,13 +43,15 @@ fn valid_batches_pass_and_report_their_command_count() {
         ),
         (
             Batch::in_session(
-                /* id */ 7, /* sequence */ 1, /* acknowledged */ 0,
+                /* session id */ 7, /* batch number */ 1,
+                /* last reply received */ 0,
             )
             .increment(b"k", -5)
             .append(b"k", b"x"),
             2,
         ),
         // A batch may be at most 256 ahead of the last reply that the client has acknowledged.
+        // `delete_previous` is a delete with the `PREVIOUS` flag, which returns the old value.
         (Batch::in_session(7, 256, 0).delete_previous(b"k"), 1),
         (
             Batch::new()
@@ -114,8 +116,8 @@ fn each_invalid_batch_is_rejected_with_its_error_code() {
     let long = vec![b'k'; limits::KEY_BYTES_MAX + 1];
     let longer = vec![b'k'; limits::KEY_BYTES_MAX + 2];
     let put = |batch: Batch| batch.put(b"k", b"v");
-    // The arguments of `command` are kind, flags, number of parts, key, value and a numeric
-    // operand, such as the TTL of a put.
+    // The arguments of `command` are kind, flags, number of parts (the commands nested in a
+    // transaction), key, value and a numeric operand, such as the TTL of a put.
     #[rustfmt::skip]
     let cases = [
         ("empty key", Batch::new().put(b"", b"v"), EMPTY_KEY),
@@ -181,6 +183,7 @@ fn each_invalid_batch_is_rejected_with_its_error_code() {
 #[test]
 fn reserved_fields_trailing_bytes_and_bad_sizes_are_rejected() {
     let mut batch = Batch::new().put(b"k", b"v");
+    // Each command has a fixed-size header, whose reserved field must be zero.
     batch.headers[0].set_reserved(1);
     assert_eq!(error_code(&batch), BAD_REQUEST);
     let mut bytes = Batch::new().put(b"k", b"v").encode();
@@ -205,7 +208,7 @@ fn reserved_fields_trailing_bytes_and_bad_sizes_are_rejected() {
 #[test]
 fn invalid_reads_and_scans_are_rejected() {
     let error_code = |keys: &[&[u8]]| {
-        parse_read(&encode_read_batch(keys, /* omit_values */ false))
+        parse_read(&encode_read_batch(keys, /* keys only */ false))
             .map_or_else(BatchError::error_code, |_| VALID)
     };
     assert_eq!(error_code(&[b"a", b"bc"]), VALID);
@@ -238,7 +241,8 @@ fn invalid_reads_and_scans_are_rejected() {
     assert_eq!(scan_error_code(|scan| scan.limit = 0), BAD_REQUEST);
     // A page holds at most 16,384 entries.
     assert_eq!(scan_error_code(|scan| scan.limit = 16_385), BAD_REQUEST);
-    assert!(parse_scan(&encode_read_batch(&[b"x"], /* omit_values */ false)[..16]).is_err());
+    // A truncated request of another type is not a valid scan.
+    assert!(parse_scan(&encode_read_batch(&[b"x"], /* keys only */ false)[..16]).is_err());
 }
 
 fn any_batch() -> impl Strategy<Value = Batch> {
@@ -331,13 +335,14 @@ proptest! {
             bytes.truncate(truncate_at.index(bytes.len()));
         }
         check_invariants(&bytes)?;
+        // The other parsers may reject these bytes, but must not panic.
         let _ = parse_read(&bytes).map(|read| read.keys().map(<[u8]>::len).sum::<usize>());
         let _ = parse_scan(&bytes);
     }
 
     #[test]
     fn mutated_reads_that_pass_satisfy_the_invariants(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4)) {
-        let mut bytes = encode_read_batch(&[b"a", b"bcd", b"ef"], /* omit_values */ false);
+        let mut bytes = encode_read_batch(&[b"a", b"bcd", b"ef"], /* keys only */ false);
         for (position, byte) in changes {
             let position = position.index(bytes.len());
             bytes[position] = byte;

@@ -35,6 +35,7 @@ fn an_entry_is_not_applied_before_it_is_locally_durable() {
         handle.apply(GROUP, index, /* want_results */ true).unwrap(),
         "applying again does nothing"
     );
+    // An entry's *result* holds the replies to its commands, and is queued until it is taken.
     assert_eq!(take_results(&handle).len(), 1);
     assert_eq!(handle.applied(GROUP).unwrap(), 1);
     // The revision counts the applied commands.
@@ -160,6 +161,8 @@ fn apply_pauses_while_the_result_queue_is_full() {
 
 #[test]
 fn the_apply_thread_resumes_when_results_are_taken() {
+    // The engine's threads call `notify` when they make progress. `wait_notified` checks its
+    // condition again after each call.
     let (notify, notifications) = notify_channel();
     let options = Options {
         results_bytes_max: 100,
@@ -223,6 +226,7 @@ fn mixed_inline_and_threaded_applies_keep_log_order() {
         next_index += 1;
     }
     assert_eq!(next_index, 301);
+    // Every entry appended one byte to this key, so its value shows the order of application.
     let (revision, entries) = read(&handle, &[b"all"]);
     // Each of the 300 entries has two commands, and each command takes one revision.
     assert_eq!(revision, 600);

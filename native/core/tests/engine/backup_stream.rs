@@ -20,7 +20,7 @@ const SNAPSHOT_TAG: u32 = 5;
 const OPEN_TAG: u32 = 50;
 const READ_TAG: u32 = 51;
 
-/// Makes `open_stream` read the current state instead of a view that was pinned earlier.
+/// `open_stream` takes the id of an existing point-in-time view to read. 0 means the current state.
 const CURRENT_STATE: u64 = 0;
 
 fn large_segment_options(name: &str) -> Options {
@@ -61,6 +61,8 @@ fn verified_snapshot_index(bytes: &[u8]) -> u64 {
     let path = Path::new("/s/backup.snap");
     let file = fs.open(path, OpenMode::Create).unwrap();
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
+    // The callback says whether a key-value row is valid. Accept all: only the file format and the
+    // checksums matter here.
     let (header, _) = verify(&fs, path, /* is_valid_row */ &mut |_| true).unwrap();
     header.index
 }
@@ -70,6 +72,7 @@ fn a_stream_contains_the_state_at_the_time_it_was_opened() {
     let name = disk_name("stream");
     let handle = open(large_segment_options(&name)).unwrap();
     let mut log = LogBuilder::default();
+    // `fill` submits and applies log entries, each of which writes a value of the given size.
     fill(
         &handle, &mut log, /* first key */ 1, /* entries */ 20,
         /* bytes each */ 50_000,
@@ -115,10 +118,11 @@ fn streams_are_limited_in_number_and_released_when_closed() {
     assert_eq!(expect_error(&handle, OPEN_TAG), ErrorCode::Overloaded);
     handle.close_stream(streams[3]).unwrap();
     open_stream(&handle);
+    // Closing a stream released its RocksDB snapshot, so reading it fails with `SnapshotLost`.
     handle.read_stream(streams[3], READ_TAG).unwrap();
     assert_eq!(expect_error(&handle, READ_TAG), ErrorCode::SnapshotLost);
     // Dropping a handle closes its streams.
-    let other = EngineHandle::new(handle.engine().clone(), None).unwrap();
+    let other = EngineHandle::new(handle.engine().clone(), /* wake-up callback */ None).unwrap();
     handle.close_stream(streams[0]).unwrap();
     let abandoned = open_stream(&other);
     handle.open_stream(GROUP, CURRENT_STATE, OPEN_TAG).unwrap();

@@ -145,6 +145,7 @@ fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
                     observed.durable,
                     /* want_results */ index % 2 == 0,
                 )?;
+                // Discards the replies, so that their queue does not fill up.
                 take_results(&handle);
             }
         }
@@ -179,6 +180,7 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
         !observed.is_initialized || !identity.uninitialized,
         "the node is uninitialized again, seed {seed}"
     );
+    // `recovered` lists the Raft groups that were found on disk at startup.
     let Some(group) = handle.recovered().first().cloned() else {
         assert_eq!(
             (observed.term, observed.durable),
@@ -218,6 +220,7 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
     let mut log = LogBuilder {
         index: last,
         term: group.log.hard_state.term.max(1),
+        // Revisions number the commands, starting at 1.
         next_revision: group.log.next_revision.max(1),
         ..LogBuilder::default()
     };
@@ -241,11 +244,12 @@ fn assert_state_at(handle: &EngineHandle, index: u64, seed: u64) {
     if index == 0 {
         return;
     }
+    // `frame` prefixes the request with its length and its tag.
     let frames = frame(
         READ_TAG,
         &batches::encode_read_batch(
             &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(),
-            /* no_values */ false,
+            /* keys only */ false,
         ),
     );
     let mut buffer = vec![0; MIB];

@@ -14,7 +14,7 @@ fn must_exist_does_not_create_a_missing_directory() {
     let path = dir.path().join("not/there");
     let options_with_must_exist = |exists| Options {
         must_exist: exists,
-        ..options(&path, /* memory_disk */ None)
+        ..options(&path, /* in-memory disk */ None)
     };
     assert_eq!(
         error_code(open(options_with_must_exist(true))),
@@ -34,7 +34,7 @@ fn a_directory_with_unrelated_files_is_rejected_and_left_unchanged() {
         std::fs::create_dir_all(dir.path().join("log")).unwrap();
         std::fs::write(dir.path().join(name), text).unwrap();
     }
-    let code = error_code(open(options(dir.path(), /* memory_disk */ None)));
+    let code = error_code(open(options(dir.path(), /* in-memory disk */ None)));
     assert_eq!(code, ErrorCode::DataDamaged);
     let kept = std::fs::read_to_string(dir.path().join("reserve")).unwrap();
     assert_eq!(kept, "unrelated data");
@@ -45,7 +45,8 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
     for replaced in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data");
-        let handle = open(options(&path, /* memory_disk */ None)).unwrap();
+        let handle = open(options(&path, /* in-memory disk */ None)).unwrap();
+        // Appends one log entry. The engine has no threads here, so `run_until_idle` does its work.
         submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
         handle.flush().unwrap();
         run_until_idle(&handle);
@@ -93,6 +94,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     close(handle);
     for (term, last_index) in (1..20).zip(durable_index..) {
         let handle = open(large_segments()).unwrap();
+        // `recovered` lists the Raft groups that were found on disk at startup.
         assert_eq!(handle.recovered()[0].log.last_index, last_index);
         let mut log = LogBuilder {
             index: last_index,
@@ -148,6 +150,7 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     // all logs as damaged, until `set_repaired` is called.
     handle.set_rollback_suspected("it is an old copy").unwrap();
     run_until_idle(&handle);
+    // Simulates a power loss. The seed decides which unsynced writes are lost.
     handle.engine().crash(/* seed */ 1).unwrap();
     let handle = start_with_entropy(4);
     // An older copy may lack any number of entries, so the extent of the damage is not known
@@ -176,7 +179,7 @@ fn concurrent_updates_of_peer_data_and_repair_state_succeed() {
         stepped: false,
         track_incarnations: true,
         repair: true,
-        ..options(dir.path(), /* memory_disk */ None)
+        ..options(dir.path(), /* in-memory disk */ None)
     })
     .unwrap();
     for round in 0..50 {

@@ -149,6 +149,7 @@ fn a_read_never_misses_a_write_whose_result_was_returned() {
 fn a_failed_store_write_is_retried_without_losing_data() {
     let name = disk_name("refused");
     let handle = open(memory_options(&name)).unwrap();
+    // The in-memory disk under RocksDB, which can be told to fail.
     let store = memory_store(&name).unwrap();
     let mut log = LogBuilder::default();
     for failed_attempts in 1..=4 {
@@ -235,6 +236,7 @@ fn a_store_write_that_keeps_failing_fails_the_engine_without_data_loss() {
     close(handle);
     store.fail_next_writes(0);
     let handle = open(memory_options(&name)).unwrap();
+    // `recovered` lists the Raft groups that were found on disk at startup.
     assert_eq!(handle.recovered()[0].log.last_index, 1);
     handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     run_until_idle(&handle);
@@ -268,6 +270,7 @@ fn the_log_is_not_compacted_before_executed_entries_are_flushed() {
         execute(&handle, &mut log, &[put(n, n).put(b"filler", &[1; 1000])]);
     }
     handle.flush().unwrap();
+    // Permits the engine to delete the log up to this index. It must still keep unflushed entries.
     handle.allow_compaction(GROUP, 200).unwrap();
     run_until_idle(&handle);
     assert_eq!(
@@ -331,6 +334,7 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
                 run_until_idle(&handle);
             }
             if n == crash_at {
+                // Simulates a power loss. The seed decides which unsynced writes are lost.
                 handle.engine().crash(/* seed */ n).unwrap();
                 handle = open(memory_options(&name)).unwrap();
                 let group = &handle.recovered()[0];

@@ -23,8 +23,8 @@ fn an_unknown_record_kind_stops_apply_before_that_record() {
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     handle
         .submit(
-            &log.raw_record(UNKNOWN_KIND, b"", /* commands */ 0),
-            /* hard_states */ Vec::new(),
+            &log.raw_record(UNKNOWN_KIND, b"", /* command count */ 0),
+            /* term and vote updates */ Vec::new(),
         )
         .unwrap();
     submit(&handle, &mut log, &[put(1, 2)]).unwrap();
@@ -72,6 +72,7 @@ fn a_failed_wal_write_fails_the_engine() {
     // Fail the next file operation, which is the WAL write.
     handle.engine().fail_operation(1, Fault::Error).unwrap();
     while handle.step().unwrap() {}
+    // `durable_seq` is the number of the last submission that the WAL has synced.
     assert_eq!(handle.poll().durable_seq, 0, "nothing became durable");
     assert_eq!(handle.poll().failure_code, ErrorCode::Failed.wire_code());
     let failure = handle.failure().unwrap();
@@ -122,7 +123,7 @@ fn a_panic_in_a_thread_fails_the_engine_but_not_the_process() {
             handle
                 .fetch_records(
                     GROUP, /* from */ 1, /* to */ 1, /* bytes_max */ 1000,
-                    /* tag */ 5,
+                    /* request id */ 5,
                 )
                 .unwrap();
         }
@@ -178,7 +179,7 @@ fn invalid_records_are_rejected_and_not_queued() {
         index: 5,
         ..LogBuilder::default()
     };
-    let record = log_with_gap.raw_record(KIND_NOOP, b"", /* commands */ 0);
+    let record = log_with_gap.raw_record(KIND_NOOP, b"", /* command count */ 0);
     assert_eq!(
         error_code(handle.submit(&record, Vec::new())),
         ErrorCode::BadRequest

@@ -13,7 +13,7 @@ use crate::support::engines::*;
 /// choices.
 fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path(), /* memory disk */ None);
+    let mut options = options(dir.path(), /* in-memory disk */ None);
     options.entropy = [entropy; 32];
     configure(&mut options);
     let handle = open(options).unwrap();
@@ -21,6 +21,8 @@ fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
     handle
         .submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))
         .unwrap();
+    // Writes entries until the first flush. The engine has no threads here, so `run_until_idle`
+    // does its work.
     let before = handle.poll().flush_count;
     while handle.poll().flush_count == before {
         let put = Batch::new().put(&log.index.to_be_bytes(), &[7; 24 * 1024]);
@@ -37,7 +39,8 @@ fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
 
 #[test]
 fn flushes_triggered_by_log_size_are_staggered_across_nodes() {
-    let indexes = (1..=3).map(|entropy| first_flush_index(entropy, /* configure */ |_| ()));
+    let indexes =
+        (1..=3).map(|entropy| first_flush_index(entropy, /* no option changes */ |_| ()));
     let indexes: BTreeSet<u64> = indexes.collect();
     assert!(indexes.len() > 1, "{indexes:?}");
     // The test options flush after 1 MiB of applied entries (`flush_log_bytes`), so the threshold

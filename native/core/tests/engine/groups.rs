@@ -3,6 +3,8 @@
 //! The engine has no threads here: `step` runs one unit of its work. `execute` computes entries'
 //! results in memory, and `apply` also writes them to RocksDB. Both return true if they finished,
 //! and false if they queued the work.
+//!
+//! An asynchronous call takes an arbitrary *tag*, which identifies its response.
 
 use eraft_core::engine::{EngineHandle, Options, ReadOutcome, SnapshotInfo, memory_store};
 use eraft_core::record::{self, Header};
@@ -42,9 +44,10 @@ fn write(handle: &EngineHandle, group: u32, log: &mut LogBuilder, keys: std::ops
 fn value_in(handle: &EngineHandle, group: u32, key: u64) -> Option<Vec<u8>> {
     let mut buffer = vec![0; MIB];
     let key_name = format!("key-{key:04}");
+    // `frame` prefixes the request with its length and its id.
     let request = frame(
-        /* tag */ 9,
-        &encode_read_batch(&[key_name.as_bytes()], /* no_values */ false),
+        /* request id */ 9,
+        &encode_read_batch(&[key_name.as_bytes()], /* keys only */ false),
     );
     let outcome = handle.read(group, &request, &mut buffer);
     assert!(matches!(outcome, Ok(ReadOutcome::Written(_))));
@@ -116,6 +119,7 @@ fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
     let handle = open(follower_options(&to)).unwrap();
     // Both transfers run at once. The receiver restarts after the first part of each, and both
     // resume from there.
+    // The receiver responds with the number of the part that it wants next.
     let next_part =
         |handle: &EngineHandle, tag| u32::from_le_bytes(expect_ok(handle, tag).try_into().unwrap());
     for (info, parts) in &sent {
@@ -144,17 +148,18 @@ fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
             requested = next_part(&handle, 6);
         }
     }
-    // Without a `conf`, each group keeps the Raft configuration that its snapshot contains.
+    // `conf` would override the Raft configuration that the snapshot contains.
     for (info, _) in &sent {
         handle
             .install_snapshot(
-                info.group, info.index, info.term, /* conf */ None, /* tag */ 7,
+                info.group, info.index, info.term, /* conf override */ None, /* tag */ 7,
             )
             .unwrap();
     }
     run_until_idle(&handle);
     assert_eq!(take_responses(&handle).len(), 2);
     for group in [MAIN_GROUP, OTHER_GROUP] {
+        // A digest is the applied index and a hash of the group's state.
         assert_eq!(handle.digest(group).unwrap(), leader.digest(group).unwrap());
         let value = format!("value-{}", u64::from(group) * 100 + 4);
         assert_eq!(value_in(&handle, group, 4), Some(value.into_bytes()));
@@ -185,7 +190,7 @@ fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
             OTHER_GROUP,
             info.index,
             info.term,
-            /* conf */ None,
+            /* conf override */ None,
             /* tag */ 5,
         )
         .unwrap();
@@ -268,7 +273,7 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
             OTHER_GROUP,
             info.index,
             info.term,
-            /* conf */ None,
+            /* conf override */ None,
             /* tag */ 5,
         )
         .unwrap();
@@ -291,6 +296,7 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
 fn executed_entries_of_several_groups_are_written_and_retried_together() {
     let name = disk_name("groups-at-once");
     let handle = open(memory_options(&name)).unwrap();
+    // The in-memory disk under RocksDB, which can be told to fail.
     let store = memory_store(&name).unwrap();
     let groups = [MAIN_GROUP, OTHER_GROUP, 8];
     let all_applied = |index| groups.map(|group| handle.applied(group).unwrap()) == [index; 3];

@@ -23,11 +23,12 @@ const NEW_READ_SNAPSHOT: u64 = 1;
 fn an_install_replaces_keys_sessions_and_log() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, log) = leader(&leader_disk);
-    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* of term */ 2);
     // Reading the key first puts it into the row cache, which the installation must invalidate.
     assert_eq!(value(&handle, 101), Some(b"value-1".to_vec()));
     let info = transfer_snapshot(&leader, &handle);
     install_snapshot(&handle, &info);
+    // A digest is the applied index and a hash of the state.
     assert_eq!(digest(&handle), digest(&leader));
     assert_eq!(
         value(&handle, 101),
@@ -52,6 +53,9 @@ fn an_install_replaces_keys_sessions_and_log() {
 
     // The log continues after the snapshot. The leader's session has incremented `counter` twice,
     // and the follower now knows that: a duplicate has no effect, and the next batch is applied.
+    //
+    // The session's id is the revision of the command that registered it. `sequence` numbers its
+    // batches, and `acknowledged` is the last one whose reply the client has received.
     let session = 18;
     let duplicate =
         Batch::in_session(session, /* sequence */ 2, /* acknowledged */ 0).increment(b"counter", 1);
@@ -110,6 +114,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
             }
         }
         handle.engine().crash(seed).unwrap();
+        // Corrupts the WAL at a position that the seed chooses.
         inject_bit_rot(&follower_disk, seed).unwrap();
         let repairing = Options {
             // These two options let a node with peers open a corrupted log and have it repaired.
@@ -157,7 +162,7 @@ fn an_install_on_an_empty_replica_copies_the_whole_state() {
             GROUP,
             info.index,
             info.term,
-            Some((/* index */ 7, b"merged".to_vec())),
+            Some((/* its log index */ 7, b"merged".to_vec())),
             /* tag */ 8,
         )
         .unwrap();
@@ -192,6 +197,7 @@ fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
         .unwrap();
     // The follower has the leader's log plus three more entries, and has applied the first four.
     let mut bytes = vec![0; MIB];
+    // `read_tail` copies encoded entries from the leader's in-memory log.
     let read = leader
         .read_tail(
             GROUP, /* from */ 1, /* to */ 20, /* bytes_max */ MIB, &mut bytes,
@@ -216,7 +222,7 @@ fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
 fn reads_during_an_install_see_the_old_or_the_new_state() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* of term */ 2);
     let info = transfer_snapshot(&leader, &handle);
     let scan = |snapshot: u64| {
         ScanRequest {
@@ -235,7 +241,7 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
     assert_eq!(page.entries[0].key, b"key-0100");
     handle
         .install_snapshot(
-            GROUP, info.index, info.term, /* conf */ None, /* tag */ 31,
+            GROUP, info.index, info.term, /* conf override */ None, /* tag */ 31,
         )
         .unwrap();
     let (mut old, mut new) = (0, 0);
@@ -243,7 +249,7 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
         assert!(handle.step().unwrap());
         let mut buffer = vec![0; 4096];
         let keys =
-            batches::encode_read_batch(&[b"key-0100", b"key-0016"], /* no_values */ false);
+            batches::encode_read_batch(&[b"key-0100", b"key-0016"], /* keys only */ false);
         handle
             .read(GROUP, &frame(/* tag */ 9, &keys), &mut buffer)
             .unwrap();
@@ -274,19 +280,19 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
 fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* of term */ 2);
     let info = transfer_snapshot(&leader, &handle);
     handle.create_snapshot(GROUP, /* tag */ 40).unwrap();
     handle.step().unwrap();
     handle
         .install_snapshot(
-            GROUP, info.index, info.term, /* conf */ None, /* tag */ 41,
+            GROUP, info.index, info.term, /* conf override */ None, /* tag */ 41,
         )
         .unwrap();
     handle.create_snapshot(GROUP, /* tag */ 42).unwrap();
     handle
         .install_snapshot(
-            GROUP, info.index, info.term, /* conf */ None, /* tag */ 43,
+            GROUP, info.index, info.term, /* conf override */ None, /* tag */ 43,
         )
         .unwrap();
     // Run the installation far enough that it supersedes the entries which the `apply` below asks
@@ -353,12 +359,13 @@ fn an_install_works_with_background_threads() {
     }
     handle
         .install_snapshot(
-            GROUP, info.index, info.term, /* conf */ None, /* tag */ 3,
+            GROUP, info.index, info.term, /* conf override */ None, /* tag */ 3,
         )
         .unwrap();
     await_ok(3);
     assert_eq!(digest(&handle), digest(&leader));
     let (seq, index) = submit(&handle, &mut log, &[put(1, 5)]).unwrap();
+    // `submit` only queues the entry. This wakes the WAL thread to write it.
     handle.start_wal_write().unwrap();
     wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
     handle.apply(GROUP, index, /* want_results */ true).unwrap();

@@ -22,9 +22,10 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
     let (leader, _) = leader(&leader_disk);
     let info = create_snapshot(&leader);
     for entries in [20, 21] {
-        let (handle, _) = follower(&follower_disk, entries, /* term */ 3);
+        let (handle, _) = follower(&follower_disk, entries, /* of term */ 3);
         // The digest is the applied index and a hash of the state.
         let before = digest(&handle);
+        // A transfer starts with an announcement of the snapshot's index, term and size.
         handle
             .receive_snapshot(GROUP, announcement(&info), /* tag */ 1)
             .unwrap();
@@ -33,7 +34,8 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
         eraft_core::engine::delete_memory_disk(&follower_disk);
         // The snapshot is newer than the state when it is received, but no longer when it is
         // installed.
-        let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* term */ 3);
+        let (handle, mut log) =
+            follower(&follower_disk, /* entries */ 6, /* of term */ 3);
         send_snapshot(&read_parts(&leader, &info), &info, &handle);
         // Brings this follower to the same state as the deleted one, whose digest is `before`.
         for n in 6..entries {
@@ -41,7 +43,7 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
         }
         handle
             .install_snapshot(
-                GROUP, info.index, info.term, /* conf */ None, /* tag */ 2,
+                GROUP, info.index, info.term, /* conf override */ None, /* tag */ 2,
             )
             .unwrap();
         assert_eq!(expect_error(&handle, 2), ErrorCode::BadRequest);
@@ -56,7 +58,8 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
 fn a_snapshot_overtaken_by_apply_during_verification_is_rejected() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* term */ 3);
+    let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* of term */ 3);
+    // Creates a snapshot on the leader and sends it to the follower, without installing it.
     let info = transfer_snapshot(&leader, &handle);
     for n in 6..20 {
         submit(&handle, &mut log, &[put(100 + n, n)]).unwrap();
@@ -64,7 +67,7 @@ fn a_snapshot_overtaken_by_apply_during_verification_is_rejected() {
     run_until_idle(&handle);
     handle
         .install_snapshot(
-            GROUP, info.index, info.term, /* conf */ None, /* tag */ 2,
+            GROUP, info.index, info.term, /* conf override */ None, /* tag */ 2,
         )
         .unwrap();
     // Runs one unit of work, so that the install has started but not finished.
@@ -81,11 +84,12 @@ fn a_snapshot_overtaken_by_apply_during_verification_is_rejected() {
 fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* of term */ 2);
     let before = digest(&handle);
     handle
         .install_snapshot(
-            GROUP, /* index */ 20, /* term */ 3, /* conf */ None, /* tag */ 1,
+            GROUP, /* index */ 20, /* term */ 3, /* conf override */ None,
+            /* tag */ 1,
         )
         .unwrap();
     assert_eq!(
@@ -110,7 +114,7 @@ fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
         sys::write_all_at(&*file, 0, &mut [std::io::IoSlice::new(&bad)]).unwrap();
         handle
             .install_snapshot(
-                GROUP, /* index */ 20, /* term */ 3, /* conf */ None,
+                GROUP, /* index */ 20, /* term */ 3, /* conf override */ None,
                 /* tag */ 2,
             )
             .unwrap();
@@ -133,7 +137,8 @@ fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
     send_snapshot(&read_parts(&leader, &info), &info, &foreign_node);
     foreign_node
         .install_snapshot(
-            GROUP, /* index */ 20, /* term */ 3, /* conf */ None, /* tag */ 3,
+            GROUP, /* index */ 20, /* term */ 3, /* conf override */ None,
+            /* tag */ 3,
         )
         .unwrap();
     assert_eq!(expect_error(&foreign_node, 3), ErrorCode::DataMismatch);
@@ -144,13 +149,13 @@ fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
 fn an_out_of_order_or_unannounced_part_is_rejected() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* of term */ 2);
     let info = create_snapshot(&leader);
     let parts = read_parts(&leader, &info);
     // `receive_snapshot` announces a snapshot, and `receive_part` delivers one numbered part of its
     // file. Both respond with the number of the next part to send.
     handle
-        .receive_part(GROUP, 0, &parts[0], /* tag */ 1)
+        .receive_part(GROUP, /* part number */ 0, &parts[0], /* tag */ 1)
         .unwrap();
     assert_eq!(
         expect_error(&handle, 1),
@@ -162,11 +167,11 @@ fn an_out_of_order_or_unannounced_part_is_rejected() {
         .unwrap();
     assert_eq!(decode_u32(&expect_ok(&handle, 2)), 0);
     handle
-        .receive_part(GROUP, 1, &parts[1], /* tag */ 3)
+        .receive_part(GROUP, /* part number */ 1, &parts[1], /* tag */ 3)
         .unwrap();
     assert_eq!(expect_error(&handle, 3), ErrorCode::BadRequest);
     handle
-        .receive_part(GROUP, 0, &parts[0], /* tag */ 4)
+        .receive_part(GROUP, /* part number */ 0, &parts[0], /* tag */ 4)
         .unwrap();
     assert_eq!(decode_u32(&expect_ok(&handle, 4)), 1);
     // After a restart, the receiver resumes at the same part.
@@ -207,7 +212,7 @@ fn an_out_of_order_or_unannounced_part_is_rejected() {
 fn an_install_on_a_full_disk_waits_and_the_old_state_stays_readable() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
+    let (handle, _) = follower(&follower_disk, /* entries */ 6, /* of term */ 2);
     let info = transfer_snapshot(&leader, &handle);
     let before = digest(&handle);
     // RocksDB has its own in-memory disk, separate from that of the WAL and the snapshots.
@@ -215,7 +220,7 @@ fn an_install_on_a_full_disk_waits_and_the_old_state_stays_readable() {
     store.set_capacity(Some(1));
     handle
         .install_snapshot(
-            GROUP, info.index, info.term, /* conf */ None, /* tag */ 2,
+            GROUP, info.index, info.term, /* conf override */ None, /* tag */ 2,
         )
         .unwrap();
     run_until_idle(&handle);
@@ -233,14 +238,14 @@ fn an_install_on_a_full_disk_waits_and_the_old_state_stays_readable() {
 fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
+    let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* of term */ 2);
     let info = transfer_snapshot(&leader, &handle);
     let before = digest(&handle);
     let store = eraft_core::engine::memory_store(&follower_disk).unwrap();
     store.fail_next_writes(1);
     handle
         .install_snapshot(
-            GROUP, info.index, info.term, /* conf */ None, /* tag */ 1,
+            GROUP, info.index, info.term, /* conf override */ None, /* tag */ 1,
         )
         .unwrap();
     assert_eq!(expect_error(&handle, 1), ErrorCode::Io);
@@ -249,7 +254,7 @@ fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
 
     handle
         .install_snapshot(
-            GROUP, info.index, info.term, /* conf */ None, /* tag */ 2,
+            GROUP, info.index, info.term, /* conf override */ None, /* tag */ 2,
         )
         .unwrap();
     store.fail_next_flushes(1);
@@ -269,7 +274,7 @@ fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
 fn an_install_waits_for_an_apply_that_is_blocked_by_a_full_disk() {
     let (leader_disk, follower_disk) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&leader_disk);
-    let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* term */ 2);
+    let (handle, mut log) = follower(&follower_disk, /* entries */ 6, /* of term */ 2);
     let info = transfer_snapshot(&leader, &handle);
     let store = eraft_core::engine::memory_store(&follower_disk).unwrap();
     store.set_capacity(Some(1));
@@ -288,7 +293,7 @@ fn an_install_waits_for_an_apply_that_is_blocked_by_a_full_disk() {
     );
     handle
         .install_snapshot(
-            GROUP, info.index, info.term, /* conf */ None, /* tag */ 1,
+            GROUP, info.index, info.term, /* conf override */ None, /* tag */ 1,
         )
         .unwrap();
     run_until_idle(&handle);

@@ -32,6 +32,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
     for seed in 0..60 {
         write_20_entries(&name);
         let before = memory_files(&name).unwrap().operation_count();
+        // Corrupts the WAL, and returns a description of the damage.
         let description = inject_bit_rot(&name, seed).unwrap();
         let files = memory_files(&name).unwrap();
         assert_eq!(
@@ -125,6 +126,7 @@ fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
     let mut log = LogBuilder::default();
     run_until_idle(&handle);
     let engine = handle.engine();
+    // A capacity of 0 bytes makes the disk full, and `None` removes the limit.
     engine.set_capacity(Some(0)).unwrap();
     let mut wal_sequence = 0;
     let big = vec![7; 20_000];
@@ -220,6 +222,7 @@ fn a_crash_preserves_everything_reported_as_durable() {
         }
         let durable = handle.durable_log(GROUP).unwrap();
         assert!(entry_count < 4 || durable.last_index > 0);
+        // Simulates a power loss. The seed decides which unsynced writes are lost.
         handle.engine().crash(seed).unwrap();
         let reopened = open(memory_options(&name)).unwrap();
         let Some(recovered) = reopened.recovered().first() else {

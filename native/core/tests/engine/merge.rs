@@ -34,9 +34,10 @@ fn split(handle: &EngineHandle, log: &mut LogBuilder, group: u32, key: &str) -> 
     let payload = Split {
         group,
         key: key.into(),
+        // The child's Raft configuration, which the engine treats as opaque.
         conf: b"members".to_vec(),
     };
-    let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* commands */ 0);
+    let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* command count */ 0);
     handle.submit(&record, Vec::new()).unwrap();
     run_until_idle(handle);
     LogBuilder { group, ..*log }
@@ -69,7 +70,7 @@ fn read_contents(
             [3, name @ ..] => drop(values.insert(text(name), text(&value[9..]))),
             _ => others += 1,
         }
-        true // The row is valid.
+        true // Tells `verify_all` that the row is valid, so that it continues.
     };
     reader.verify_all(&mut collect_row).unwrap();
     (values, others)
@@ -92,11 +93,12 @@ fn backup() -> Vec<Vec<u8>> {
         &mut first,
         &[put_text("a", "1"), put_text("h", "2"), put_text("p", "3")],
     );
-    let mut second = split(&handle, &mut first, /* group */ 2, "h");
+    let mut second = split(&handle, &mut first, /* new group */ 2, "h");
     apply(&handle, &first);
-    let mut third = split(&handle, &mut second, /* group */ 3, "p");
+    let mut third = split(&handle, &mut second, /* new group */ 3, "p");
     apply(&handle, &second);
     for (log, key) in [(&mut first, "b"), (&mut third, "q")] {
+        // `register` opens a client session.
         write(&handle, log, &[Batch::register(), put_text(key, "4")]);
         apply(&handle, log);
     }
@@ -201,12 +203,13 @@ fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String
     // Different random bytes, so that the new cluster gets new ids.
     let new_options = Options {
         entropy: [9; 32],
-        ..options(dir, /* memory_disk */ None)
+        ..options(dir, /* in-memory disk */ None)
     };
-    // The empty list says that no snapshot is ahead of its group's log.
+    // The list is for snapshots that are newer than their group's log, and this node has none.
+    // "alone" stands for the new cluster's Raft configuration.
     recover_data_dir(handle.engine(), &[], b"alone".to_vec(), new_options).unwrap();
     close(handle);
-    let handle = open(options(dir, /* memory_disk */ None)).unwrap();
+    let handle = open(options(dir, /* in-memory disk */ None)).unwrap();
     let (found, _) = read_contents(&handle, &RealFileSystem, dir);
     close(handle);
     found
@@ -217,8 +220,8 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
     for apply_split in [false, true] {
         let temp_dir = tempfile::tempdir().unwrap();
         let dir = temp_dir.path().join("data");
-        let handle = open(options(&dir, /* memory_disk */ None)).unwrap();
-        // A node does this before it first votes or acknowledges an entry.
+        let handle = open(options(&dir, /* in-memory disk */ None)).unwrap();
+        // Marks the node as having taken part in a cluster, as it does before its first vote.
         handle.mark_initialized().unwrap();
         let mut first = LogBuilder::default();
         write(
@@ -227,7 +230,7 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
             &[put_text("a", "1"), put_text("m", "2")],
         );
         apply(&handle, &first);
-        let mut second = split(&handle, &mut first, /* group */ 2, "m");
+        let mut second = split(&handle, &mut first, /* new group */ 2, "m");
         // The write of "n" will be rejected, because that key has moved to the child.
         write(
             &handle,
@@ -259,7 +262,7 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
     let temp_dir = tempfile::tempdir().unwrap();
     let dir = temp_dir.path().join("data");
     let ahead = open(memory_options(&disk_name("ahead"))).unwrap();
-    let behind = open(options(&dir, /* memory_disk */ None)).unwrap();
+    let behind = open(options(&dir, /* in-memory disk */ None)).unwrap();
     behind.mark_initialized().unwrap();
     let mut log = LogBuilder::default();
     let initial_log = log;
@@ -274,7 +277,7 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
         &[put_text("a", "1"), put_text("m", "2"), put_text("n", "3")],
     );
     apply(&behind, &log);
-    let mut second = split(&ahead, &mut log, /* group */ 2, "m");
+    let mut second = split(&ahead, &mut log, /* new group */ 2, "m");
     apply(&ahead, &log);
     write(
         &ahead,
@@ -299,13 +302,13 @@ fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
     let expiring = Batch::new().command(
         kind::PUT,
         /* flags */ 0,
-        /* parts */ 0,
+        /* nested commands */ 0,
         b"a",
         b"",
         /* TTL in ms */ 10,
     );
     write(&handle, &mut first, &[expiring]);
-    let mut second = split(&handle, &mut first, /* group */ 2, "h");
+    let mut second = split(&handle, &mut first, /* new group */ 2, "h");
     apply(&handle, &first);
     // `LogBuilder` advances the log time, the shard's clock for expiry, by 1 ms per entry.
     for _ in 0..50 {

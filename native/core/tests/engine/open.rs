@@ -15,7 +15,7 @@ use crate::support::engines::*;
 
 /// Options for a directory on the real file system, with node id 1 and bootstrap id `[7; 16]`.
 fn disk_options(dir: &Path) -> Options {
-    options(dir, /* memory_disk */ None)
+    options(dir, /* in-memory disk */ None)
 }
 
 /// Writes, applies and flushes ten entries.
@@ -26,6 +26,8 @@ fn write_ten_entries(handle: &EngineHandle) {
     handle
         .submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))
         .unwrap();
+    // `put(n, n)` writes `value-<n>` to key number n. The engine has no threads here, so
+    // `run_until_idle` does its work.
     for n in 0..10 {
         submit(handle, &mut log, &[put(n, n)]).unwrap();
     }
@@ -47,6 +49,7 @@ fn a_directory_is_initialized_once_and_keeps_its_identity() {
     let path = dir.path().join("new/data");
     let handle = open(disk_options(&path)).unwrap();
     let first = handle.identity().unwrap();
+    // `recovered` lists the Raft groups that were found on disk at startup.
     assert!(first.uninitialized && handle.recovered().is_empty());
     assert_eq!((first.bootstrap_id, first.node_id), ([7; 16], 1));
     write_ten_entries(&handle);
@@ -330,7 +333,7 @@ fn an_engine_is_found_by_its_token_while_it_is_open() {
     let handle = open(memory_options(&disk_name("token"))).unwrap();
     // The token is a number by which other threads can find the engine.
     let token = handle.engine().token();
-    let second = EngineHandle::new(Engine::find(token).unwrap(), /* notify */ None).unwrap();
+    let second = EngineHandle::new(Engine::find(token).unwrap(), /* on progress */ None).unwrap();
     drop(handle); // The second handle keeps the engine open.
     second.identity().unwrap();
     drop(second);

@@ -65,8 +65,8 @@ fn an_uncached_read_completes_later_from_the_same_read_snapshot() {
     run_until_idle(&handle);
     handle.apply(GROUP, 21, /* want_results */ false).unwrap();
     let frames = [
-        frame(1, &encode_read_batch(&[b"key-0003"], /* no_values */ false)),
-        frame(2, &encode_read_batch(&[b"key-0100"], /* no_values */ false)),
+        frame(1, &encode_read_batch(&[b"key-0003"], /* keys only */ false)),
+        frame(2, &encode_read_batch(&[b"key-0100"], /* keys only */ false)),
     ]
     .concat();
     let mut buffer = vec![0; MIB];
@@ -120,7 +120,7 @@ fn a_read_serves_only_the_frames_that_fit_the_buffer() {
     run_until_idle(&handle);
     handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     let frames = [
-        frame(1, &encode_read_batch(&[b"key-0001"], /* no_values */ false)),
+        frame(1, &encode_read_batch(&[b"key-0001"], /* keys only */ false)),
         frame(2, b"garbage."),
     ]
     .concat();
@@ -173,7 +173,7 @@ fn synchronous_reads_are_bounded_by_the_buffer_size() {
     run_until_idle(&handle);
     handle.apply(GROUP, 1, /* want_results */ false).unwrap();
     run_until_idle(&handle);
-    let request = frame(1, &encode_read_batch(&[b"large"], /* no_values */ false));
+    let request = frame(1, &encode_read_batch(&[b"large"], /* keys only */ false));
     let mut buffer = vec![0; 35_000];
     let outcome = handle
         .read(GROUP, &request.repeat(1_000), &mut buffer)
@@ -187,6 +187,7 @@ fn synchronous_reads_are_bounded_by_the_buffer_size() {
 #[test]
 fn a_scan_reads_from_its_pinned_snapshot_until_it_is_closed() {
     let handle = open_with_cold_cache(&disk_name("scan"), 10);
+    // Reads one page. `NEW_SNAPSHOT` pins a RocksDB snapshot, and the page carries its id.
     let scan = |tag, snapshot| {
         handle
             .scan(
@@ -240,6 +241,7 @@ fn a_scan_reads_from_its_pinned_snapshot_until_it_is_closed() {
 #[test]
 fn an_idle_scan_snapshot_expires() {
     let handle = open_with_cold_cache(&disk_name("idle"), 3);
+    // Sets the engine's simulated clock, in ms.
     handle.set_now(10_000).unwrap();
     handle
         .scan(
@@ -300,9 +302,11 @@ fn log_records_are_read_from_memory_or_fetched_from_disk() {
             /* tag */ 7,
         )
         .unwrap();
+    // A fetch returns at least one record, even if it exceeds the byte limit.
     handle
         .fetch_records(GROUP, 5, 30, /* bytes_max */ 1, /* tag */ 8)
         .unwrap();
+    // This range is beyond the end of the log.
     handle
         .fetch_records(GROUP, 31, 40, 100_000, /* tag */ 9)
         .unwrap();
@@ -354,6 +358,7 @@ fn a_full_response_queue_rejects_new_requests() {
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[Batch::new().put(b"k", &[1; 2000])]).unwrap();
     run_until_idle(&handle);
+    // Fetches the log range 1..=1, up to 1 MiB. This one response overfills the queue.
     handle.fetch_records(GROUP, 1, 1, MIB, /* tag */ 1).unwrap();
     run_until_idle(&handle);
     handle.fetch_records(GROUP, 1, 1, MIB, /* tag */ 2).unwrap();
@@ -462,7 +467,7 @@ fn each_handle_gets_only_its_own_responses_and_results() {
     // A second handle to the same engine, which is looked up by its token.
     let two = EngineHandle::new(
         Engine::find(one.engine().token()).unwrap(),
-        /* notify */ None,
+        /* wake-up callback */ None,
     )
     .unwrap();
     let mut log = LogBuilder::default();

@@ -26,6 +26,7 @@ const SUCCESS: u32 = 0;
 
 /// Submits and applies the entries of `scenario` that the engine has not applied yet.
 fn run_to_end(scenario: &mut SplitScenario, handle: &EngineHandle) -> Result<(), EngineError> {
+    // `run` records each group's last durable index here, which these tests do not need.
     let mut durable_indexes = BTreeMap::new();
     scenario.run(handle, &mut durable_indexes)
 }
@@ -54,10 +55,11 @@ fn is_removed(handle: &EngineHandle, group: u32) -> bool {
 #[test]
 fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     let name = disk_name("remove");
-    let mut scenario = SplitScenario::new(/* flushes */ false);
+    let mut scenario = SplitScenario::new(/* with flushes */ false);
     let handle = open_with_three_groups(&name, &mut scenario);
     let info = create_snapshot_of(&handle, 2);
     let parts = read_parts(&handle, &info);
+    // A digest is the applied index and a hash of the group's state.
     let digest = handle.digest(2).unwrap();
     let vote = |term, vote| HardState {
         term,
@@ -81,6 +83,7 @@ fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     handle.submit(&[], vec![(2, vote(3, 8))]).unwrap();
     run_until_idle(&handle);
     assert_eq!(handle.durable_log(2).unwrap().hard_state, vote(3, 8));
+    // Simulates a power loss. The seed decides which unsynced writes are lost.
     handle.engine().crash(/* seed */ 1).unwrap();
     let handle = open(small_options(&name)).unwrap();
     assert_eq!(
@@ -108,9 +111,10 @@ fn a_tombstone_prevents_a_later_split_from_creating_the_group() {
     let name = disk_name("early");
     let handle = open(small_options(&name)).unwrap();
     remove(&handle, 2).unwrap();
-    let mut scenario = SplitScenario::new(/* flushes */ false);
+    let mut scenario = SplitScenario::new(/* with flushes */ false);
     run_to_end(&mut scenario, &handle).unwrap();
     assert_eq!(handle.applied(GROUP).unwrap(), LAST_INDEXES[0]);
+    // `take_split_children` lists the groups that applied splits have created.
     assert!(is_removed(&handle, 2) && handle.take_split_children().unwrap().is_empty());
 }
 
@@ -118,7 +122,7 @@ fn a_tombstone_prevents_a_later_split_from_creating_the_group() {
 #[test]
 fn removing_a_parent_keeps_its_split_children() {
     let name = disk_name("parent");
-    let mut scenario = SplitScenario::new(/* flushes */ false);
+    let mut scenario = SplitScenario::new(/* with flushes */ false);
     let handle = open_with_three_groups(&name, &mut scenario);
     remove(&handle, 2).unwrap();
     handle.engine().crash(/* seed */ 3).unwrap();
@@ -194,18 +198,18 @@ fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
 
 #[test]
 fn removal_is_atomic_under_a_power_loss_at_any_operation() {
-    inject_fault_at_every_operation(/* flushes */ false, Fault::PowerLoss);
-    inject_fault_at_every_operation(/* flushes */ true, Fault::PowerLoss);
+    inject_fault_at_every_operation(/* with flushes */ false, Fault::PowerLoss);
+    inject_fault_at_every_operation(/* with flushes */ true, Fault::PowerLoss);
 }
 
 #[test]
 fn removal_is_atomic_under_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(/* flushes */ true, Fault::Error);
+    inject_fault_at_every_operation(/* with flushes */ true, Fault::Error);
 }
 
 #[test]
 fn removal_is_atomic_under_a_crash_between_any_two_steps() {
-    let mut scenario = SplitScenario::new(/* flushes */ false);
+    let mut scenario = SplitScenario::new(/* with flushes */ false);
     let mut steps = 0;
     loop {
         let name = disk_name("steps");
@@ -236,7 +240,7 @@ fn removal_is_atomic_under_a_crash_between_any_two_steps() {
 
 #[test]
 fn a_removal_resumed_at_startup_survives_another_power_loss() {
-    let mut scenario = SplitScenario::new(/* flushes */ false);
+    let mut scenario = SplitScenario::new(/* with flushes */ false);
     let mut crash_during_removal = || {
         let name = disk_name("again");
         let handle = open_with_three_groups(&name, &mut scenario);
@@ -273,7 +277,7 @@ fn a_removal_resumed_at_startup_survives_another_power_loss() {
 #[test]
 fn requests_for_a_group_that_is_being_removed_are_rejected() {
     let name = disk_name("busy");
-    let mut scenario = SplitScenario::new(/* flushes */ false);
+    let mut scenario = SplitScenario::new(/* with flushes */ false);
     let handle = open_with_three_groups(&name, &mut scenario);
     handle.remove_group(2, REPLICA_ID, REMOVE_TAG).unwrap();
     handle.remove_group(2, REPLICA_ID, /* tag */ 10).unwrap();

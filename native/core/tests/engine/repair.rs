@@ -34,7 +34,7 @@ fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
         handle
             .submit(
                 &record,
-                hard_state(log.term, /* vote */ 2, /* commit */ n - 1),
+                hard_state(log.term, /* voted for */ 2, /* commit */ n - 1),
             )
             .unwrap();
         run_until_idle(&handle);
@@ -45,6 +45,7 @@ fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
             run_until_idle(&handle);
         }
     }
+    // The seed of a crash selects which unsynced writes are lost.
     match shut_down_cleanly {
         true => close(handle),
         false => handle.engine().crash(/* seed */ 1).unwrap(),
@@ -53,8 +54,8 @@ fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
 
 fn repair_options(name: &str) -> Options {
     Options {
-        // Records each start of the node. A repair needs peers, and a node with peers always has
-        // this option set.
+        // Gives each start of the node an id, by which peers detect a rolled-back directory. It is
+        // set because only a node with peers can be repaired, and such a node always sets it.
         track_incarnations: true,
         repair: true,
         ..memory_options(name)
@@ -65,6 +66,7 @@ fn repair_options(name: &str) -> Options {
 fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
     let key = format!("key-{key:04}");
     let mut buffer = vec![0; 4096];
+    // `frame` prefixes the request with its length and its id.
     let request = frame(
         /* request id */ 9,
         &encode_read_batch(&[key.as_bytes()], /* omit_values */ false),
@@ -128,6 +130,7 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         let name = disk_name("repair");
         let flushed = [0, 12, 25, ENTRIES][seed as usize % 4];
         write_entries(&name, flushed, /* shut_down_cleanly */ seed % 3 > 0);
+        // Flips bits in a part of the WAL that the seed selects, and describes the place.
         let corrupted_at = inject_bit_rot(&name, seed).unwrap();
         let context = format!("seed {seed}: {corrupted_at}");
         assert_eq!(
@@ -184,10 +187,10 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         };
         handle
             .submit(
-                &[],
+                /* no entries */ &[],
                 hard_state(
                     /* term */ 9,
-                    /* vote */ 0,
+                    /* no vote */ 0,
                     second.log.hard_state.commit,
                 ),
             )
@@ -278,7 +281,7 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
             while log.index < to {
                 let record = log.record(&[put(log.index, term)]);
                 handle
-                    .submit(&record, hard_state(term, /* vote */ 2, /* commit */ 0))
+                    .submit(&record, hard_state(term, /* voted for */ 2, /* commit */ 0))
                     .unwrap();
                 run_until_idle(&handle);
             }

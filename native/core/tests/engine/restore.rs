@@ -30,6 +30,7 @@ fn write_entries(handle: &EngineHandle) -> LogBuilder {
         ..LogBuilder::default()
     };
     handle
+        // Persists only the hard state, without entries.
         .submit(&[], hard_state(/* term */ 3, /* vote */ 1, /* commit */ 0))
         .unwrap();
     for n in 0..9 {
@@ -48,6 +49,7 @@ fn backup() -> Vec<u8> {
     let handle = open(memory_options(&name)).unwrap();
     write_entries(&handle);
     let info = create_snapshot(&handle);
+    // A snapshot is read in parts: its header, its chunks of rows, and its trailer.
     let bytes = read_parts(&handle, &info).concat();
     drop(handle);
     delete_memory_disk(&name);
@@ -59,9 +61,11 @@ fn backup() -> Vec<u8> {
 fn snapshot_rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let name = disk_name("rows");
     let file = write_backup_file(&name, bytes);
+    // `open_single` expects a file that holds the snapshot of exactly one group.
     let mut reader = Reader::open_single(&*memory_files(&name).unwrap(), &file).unwrap();
     let mut snapshot_rows = Vec::new();
     loop {
+        // Reads the next part of the file. The callback accepts each of its rows as valid.
         let is_last_part = reader
             .verify_next(/* is_valid_row */ &mut |_| true)
             .unwrap();
@@ -157,6 +161,7 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     run_until_idle(&handle);
     handle.apply(GROUP, 11, /* want_results */ false).unwrap();
     run_until_idle(&handle);
+    // `put(1, 77)` has set key number 1 to "value-77".
     assert_eq!(value(&handle, 1), Some(b"value-77".to_vec()));
     // The restored cluster can create snapshots of its own.
     assert_eq!(create_snapshot(&handle).index, 11);
@@ -265,7 +270,7 @@ fn a_failed_restore_can_be_retried_without_cleanup() {
             let retry = restore();
             // The retry may fail only if the first attempt had already restored everything. Then
             // the marker file "restoring" is gone, and the identity file exists.
-            let exists = |path: &str| disk.id(Path::new(path)).is_ok();
+            let exists = |path: &str| disk.id(Path::new(path)).is_ok(); // Like `stat`.
             let complete = !exists("/data/restoring") && exists("/data/identity");
             assert!(
                 retry.is_ok() || complete,
@@ -348,8 +353,9 @@ fn read_all_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn inspect_reports_the_contents_without_changing_any_file() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    let handle = open(options(&data, /* memory disk */ None)).unwrap();
+    let handle = open(options(&data, /* no in-memory disk */ None)).unwrap();
     let mut log = write_entries(&handle);
+    // Persists "AB" as the Raft configuration that log entry 4 established.
     handle.save_conf(GROUP, /* index */ 4, b"AB").unwrap();
     run_until_idle(&handle);
     create_snapshot(&handle);

@@ -83,7 +83,8 @@ fn a_snapshot_records_its_position_and_configuration() {
     for _ in 0..3 {
         write_entry(&handle, &mut log, 10);
     }
-    // Configurations at log indexes 2 and 9. The snapshot at index 3 must contain the first.
+    // Persists Raft configurations for log indexes 2 and 9. The snapshot at index 3 must contain
+    // the first.
     handle.save_conf(GROUP, 2, b"two members").unwrap();
     handle.save_conf(GROUP, 9, b"not yet").unwrap();
     let info = create_snapshot(&handle);
@@ -143,6 +144,7 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
     );
     run_until_idle(&handle);
     assert!(handle.applied(GROUP).unwrap() > 60);
+    // `expect_ok` returns the response's payload, which is empty for a snapshot creation.
     assert!(expect_ok(&handle, /* tag */ 5).is_empty());
     create_snapshot(&other);
     let (header, rows) = verify_single_snapshot(&memory_files(&name).unwrap());
@@ -206,6 +208,7 @@ fn a_new_snapshot_replaces_the_old_one_unless_that_is_held() {
     write_entry(&handle, &mut log, 10);
     let second = create_snapshot(&handle);
     assert_eq!(snapshot_files(&name).len(), 2);
+    // The replaced snapshot is still readable: this call panics otherwise.
     read_part(&handle, &first, /* part */ 1);
     handle.release_snapshot(&first.id).unwrap();
     run_until_idle(&handle);
@@ -219,6 +222,7 @@ fn a_new_snapshot_replaces_the_old_one_unless_that_is_held() {
         .read_snapshot_part(&first.id, /* part */ 1, /* tag */ 9)
         .unwrap();
     assert_eq!(expect_error(&handle, /* tag */ 9), ErrorCode::SnapshotLost);
+    // `hold_snapshot` returns false for a snapshot that no longer exists.
     assert!(!handle.hold_snapshot(&first.id).unwrap());
     write_entry(&handle, &mut log, 10);
     create_snapshot(&handle);
@@ -372,6 +376,7 @@ fn a_snapshot_older_than_the_compacted_log_is_deleted_once_released() {
         }
         handle.flush().unwrap();
         run_until_idle(&handle);
+        // Lets the engine discard the flushed log entries up to this index.
         handle.allow_compaction(GROUP, log.index).unwrap();
         run_until_idle(&handle);
     };
@@ -424,6 +429,7 @@ fn a_corrupted_snapshot_is_detected_on_read_and_discarded() {
 #[test]
 fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     let name = disk_name("threads");
+    // The engine calls `notify` when it makes progress, which wakes `wait_notified`.
     let (notify, notifications) = notify_channel();
     let engine = eraft_core::engine::Engine::open(Options {
         memtable_bytes: 1 << 20,
@@ -437,6 +443,7 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     let mut log = LogBuilder::default();
     let mut wal_seq = 0;
     let persist_and_apply = |handle: &EngineHandle, wal_seq: u64, index: u64| {
+        // Wakes the WAL thread, and waits until the submission numbered `wal_seq` is durable.
         handle.start_wal_write().unwrap();
         wait_notified(handle, &notifications, || {
             handle.poll().durable_seq >= wal_seq
@@ -470,6 +477,7 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     assert_eq!((tag, status), (3, STATUS_OK));
     let info = handle.latest_snapshot(GROUP).unwrap().unwrap();
     assert!(info.index >= 300 && info.part_count > 5);
+    // Checks the file's structure and checksums. The callback accepts every row.
     verify(
         &*memory_files(&name).unwrap(),
         &Path::new(SNAPSHOT_DIR).join(&snapshot_files(&name)[0]),

@@ -38,6 +38,8 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
     handle
         .submit(/* records */ &[], vec![(/* group */ 2, VOTE)])
         .unwrap();
+    // Nothing is applied yet, so group 1 has no key range. `take_split_children` returns the
+    // children created since its last call.
     assert!(
         handle.key_range_and_size(GROUP).unwrap().is_none()
             && handle.take_split_children().unwrap().is_empty()
@@ -81,6 +83,7 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
         ),
         (7, 7)
     );
+    // `durable_log` describes the group's log as it is on disk.
     let state = handle.durable_log(2).unwrap().hard_state;
     assert_eq!(
         (state.term, state.vote),
@@ -90,6 +93,7 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
     let (range, _size) = handle.key_range_and_size(2).unwrap().unwrap();
     assert_eq!((&range.start[..], &range.end[..]), (&b"h"[..], &b""[..]));
 
+    // Runs the rest of the scenario. `LAST_INDEXES` has the final index of groups 1, 2 and 3.
     scenario.run(&handle, &mut acknowledged_indexes).unwrap();
     assert_eq!(handle.take_split_children().unwrap()[0].group, 3);
     assert_eq!(
@@ -236,7 +240,8 @@ fn a_child_log_without_a_matching_split_is_rejected() {
     }
     close(handle);
     let fs = memory_files(&name).unwrap();
-    // Opens the WAL directly, without the engine. The option values do not matter here.
+    // Opens the WAL directly, without the engine. The option values and the progress callback do
+    // not matter here.
     let options = WalOptions {
         segment_bytes: 8 * 1024,
         segment_bytes_first: None,
@@ -252,7 +257,8 @@ fn a_child_log_without_a_matching_split_is_rejected() {
     };
     let dir = Path::new("/data/log");
     let (wal, _) = Wal::open(fs, dir, options, Arc::new(|| ())).unwrap();
-    // Gives group 2 a log that starts after index 5, although the split has not happened.
+    // `rebase` restarts a log after a given entry, as a snapshot install does. Here it gives
+    // group 2 a log that starts after index 5, although the split has not happened.
     let (group, index, term, time, next_revision, conf) = (2, 5, 1, 0, 1, None);
     wal.rebase(group, index, term, time, next_revision, conf)
         .unwrap();
@@ -300,6 +306,7 @@ fn second_node_options(name: &str) -> Options {
 #[test]
 fn a_split_is_written_as_soon_as_it_is_executed() {
     let name = disk_name("soon");
+    // The engine calls `notify` when it makes progress, which wakes `wait_notified`.
     let (notify, notifications) = notify_channel();
     let engine = Engine::open(threaded_options(&name)).unwrap();
     let handle = EngineHandle::new(engine, Some(notify)).unwrap();
@@ -310,6 +317,7 @@ fn a_split_is_written_as_soon_as_it_is_executed() {
         key: b"m".to_vec(),
         conf: Vec::new(),
     };
+    // Builds the next log entry from a kind and a payload. A split holds no client commands.
     let second = log.raw_record(KIND_SPLIT, &split.encode(), /* command count */ 0);
     let third = log.record(&[put(2, 2)]);
     let seq = handle

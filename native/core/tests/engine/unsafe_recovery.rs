@@ -35,16 +35,20 @@ fn surviving_node(dir: &Path) -> EngineHandle {
     // A node is *uninitialized* until it first votes or acknowledges an entry.
     handle.mark_initialized().unwrap();
     handle
+        // Persists only the hard state, without entries.
         .submit(&[], hard_state(/* term */ 3, /* vote */ 1, /* commit */ 0))
         .unwrap();
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     run_until_idle(&handle);
     handle
-        .apply(GROUP, /* to */ 1, /* want_results */ false)
+        .apply(
+            GROUP, /* up to index */ 1, /* want_results */ false,
+        )
         .unwrap();
     handle.flush().unwrap();
     run_until_idle(&handle);
     let key = b"key-0002";
+    // A transaction of two commands: if the key was last written at revision 2, overwrite it.
     let swap = Batch::new()
         .transact(/* commands */ 2)
         .revision_is(key, /* revision */ 2)
@@ -74,6 +78,7 @@ fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
         &[format!("key-{key:04}").as_bytes()],
         /* omit_values */ false,
     );
+    // `frame` prefixes the request with its length and its id.
     handle
         .read(GROUP, &frame(REQUEST_ID, &batch), &mut buffer)
         .unwrap();
@@ -137,6 +142,7 @@ fn recovery_uses_a_received_snapshot() {
     let name = disk_name("leader");
     let (leader, _) = install_fixtures::leader(&name);
     let handle = surviving_node(&dir);
+    // The survivor receives a snapshot of the leader's state, but does not install it.
     let info = install_fixtures::transfer_snapshot(&leader, &handle);
     recover(&handle, &dir, &[info.id]);
     close(handle);
@@ -207,6 +213,7 @@ fn opening_completes_an_interrupted_directory_swap() {
         let handle = surviving_node(&dir);
         let old_data_dir = recover(&handle, &dir, &[]);
         close(handle);
+        // Runs the directory swap that `open` would run, but interrupts it.
         if complete_dir_swap(&CrashingFs(AtomicU32::new(changes_before_crash)), &dir).is_ok() {
             break;
         }
@@ -259,7 +266,7 @@ fn recovery_does_not_overwrite_data_kept_by_an_earlier_recovery() {
     std::fs::create_dir(dir.join("before-recovery")).unwrap();
     let outcome = recover_data_dir(
         handle.engine(),
-        &[],
+        /* snapshots */ &[],
         /* conf */ Vec::new(),
         options(&dir, REAL_DISK),
     );

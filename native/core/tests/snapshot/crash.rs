@@ -40,18 +40,19 @@ fn build_snapshot(entries: u64, bytes: usize) -> SentSnapshot {
         term: 3,
         ..LogBuilder::default()
     };
-    // Opens a session and writes in it. `put_previous` returns the old value, so the session also
-    // has a stored reply.
+    // Opens a client session, which deduplicates retries, and sends its first request.
+    // `put_previous` is a put that returns the old value, so the session also stores a reply.
     submit(&handle, &mut log, &[Batch::register()]).unwrap();
     submit(
         &handle,
         &mut log,
-        &[
-            Batch::in_session(/* id */ 1, /* sequence */ 1, /* acked */ 0)
-                .put_previous(b"of a session", b"x"),
-        ],
+        &[Batch::in_session(
+            /* id */ 1, /* sequence */ 1, /* replies received */ 0,
+        )
+        .put_previous(b"of a session", b"x")],
     )
     .unwrap();
+    // Submits and applies the data entries. Their keys are numbered from 500.
     fill(&handle, &mut log, /* first key */ 500, entries, bytes);
     let info = create_snapshot(&handle);
     let sent = SentSnapshot {
@@ -86,6 +87,7 @@ fn open_receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineErro
         term: 2,
         ..LogBuilder::default()
     };
+    // Persists only the hard state, without entries.
     handle.submit(&[], hard_state(/* term */ 3, /* vote */ 0, /* commit */ 0))?;
     submit(&handle, &mut log, &[Batch::register()])?;
     submit(&handle, &mut log, &[put(2, 2)])?;
@@ -121,7 +123,7 @@ fn install_sent(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), Engine
         GROUP,
         sent.info.index,
         sent.info.term,
-        /* conf */ None,
+        /* override of the Raft configuration */ None,
         INSTALL_TAG,
     )?;
     try_await_response(handle, INSTALL_TAG).map(drop)
@@ -209,7 +211,7 @@ fn inject_fault_at_every_operation(sent: &SentSnapshot, fault: Fault) {
         let (handle, before) = open_receiver(&name).unwrap();
         memory_files(&name).unwrap().fail_at(operation, fault);
         let outcome = receive(&handle, sent).and_then(|()| install_sent(&handle, sent));
-        // The process dies too, so unflushed state is lost.
+        // The process dies too. The seed selects which unsynced writes are lost.
         handle.engine().crash(/* seed */ operation).unwrap();
         check_recovery(
             &name,
@@ -268,7 +270,7 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
                 GROUP,
                 sent.info.index,
                 sent.info.term,
-                /* conf */ None,
+                /* override of the Raft configuration */ None,
                 INSTALL_TAG,
             )
             .unwrap();
@@ -326,7 +328,7 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
             GROUP,
             sent.info.index,
             sent.info.term,
-            /* conf */ None,
+            /* override of the Raft configuration */ None,
             INSTALL_TAG,
         )
         .unwrap();
@@ -359,7 +361,7 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
                 GROUP,
                 sent.info.index,
                 sent.info.term,
-                /* conf */ None,
+                /* override of the Raft configuration */ None,
                 INSTALL_TAG,
             )
             .unwrap();
@@ -385,7 +387,7 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
             // The open succeeded, so the power failed during one of its last operations.
             let _ = handle.engine().crash(/* seed */ operation);
         } else {
-            crash_memory_disk(&name, operation).unwrap();
+            crash_memory_disk(&name, /* seed */ operation).unwrap();
         }
         let handle =
             open(small_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));

@@ -17,6 +17,7 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
     let open_with_snapshot = |name: &str| {
         let handle = open(memory_options(name)).unwrap();
         let mut log = LogBuilder::default();
+        // Submits and applies entries. Each writes a value of `bytes` bytes under a numbered key.
         fill(
             &handle, &mut log, /* first key */ 1, /* entries */ 8, /* bytes */ 200,
         );
@@ -41,8 +42,10 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
         memory_files(&name)
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);
+        // Starts the creation in the background. The tag identifies its response.
         handle.create_snapshot(GROUP, /* tag */ 1).unwrap();
         let acknowledged = try_await_response(&handle, /* tag */ 1).is_ok();
+        // The seed selects which unsynced writes are lost.
         handle.engine().crash(/* seed */ operation).unwrap();
         let handle =
             open(memory_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
@@ -61,6 +64,7 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
         let fs = memory_files(&name).unwrap();
         let names = fs.list(Path::new("/data/snapshots")).unwrap();
         assert_eq!(names.len(), 1, "operation {operation}: {names:?}");
+        // Checks the file's structure and checksums. The callback accepts every key-value pair.
         verify(
             &*fs,
             &Path::new("/data/snapshots").join(&names[0]),

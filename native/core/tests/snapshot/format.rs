@@ -78,6 +78,7 @@ fn write(
     rows_per_chunk: u64,
     filler: usize,
 ) -> Vec<u8> {
+    // The writer fills the temporary file, and `finish` renames it to `FILE`.
     let mut writer = Writer::begin(fs, Path::new(FILE), Path::new("/s/a.tmp"), header).unwrap();
     for i in rows {
         let (key, value) = row(i, filler);
@@ -116,9 +117,10 @@ fn a_written_snapshot_reads_back_unchanged() {
         &header(1),
         0..25,
         /* rows_per_chunk */ 10,
-        /* filler */ 100,
+        /* extra value bytes */ 100,
     );
     let mut rows = Vec::new();
+    // The callback receives each row, and returns whether it is valid.
     let (found, summary) = verify(&fs, Path::new(FILE), &mut |(key, value)| {
         rows.push((key.to_vec(), value.to_vec()));
         true
@@ -127,9 +129,9 @@ fn a_written_snapshot_reads_back_unchanged() {
     assert_eq!(found, header(1));
     assert_eq!(rows, (0..25).map(|i| row(i, 100)).collect::<Vec<_>>());
     assert_eq!((summary.chunks, summary.rows), (3, 25));
+    // `open_single` expects a file with exactly one snapshot.
     let reader = Reader::open_single(&fs, Path::new(FILE)).unwrap();
-    // `open_single` expects a file with exactly one snapshot. The header, 3 chunks and the trailer
-    // are parts 0 to 4.
+    // The header, 3 chunks and the trailer are parts 0 to 4. `read_part` appends to its buffer.
     let mut whole = Vec::new();
     for number in 0..reader.part_count() {
         reader.read_part(number, &mut whole).unwrap();
@@ -157,7 +159,7 @@ fn a_snapshot_without_rows_is_valid() {
         },
         0..0,
         /* rows_per_chunk */ 1,
-        /* filler */ 0,
+        /* extra value bytes */ 0,
     );
     let (_header, summary) = check(&fs).unwrap();
     assert_eq!(summary, Summary::default());
@@ -171,7 +173,7 @@ fn the_bytes_match_the_format_specification() {
         &header(9),
         0..2,
         /* rows_per_chunk */ 10,
-        /* filler */ 0,
+        /* extra value bytes */ 0,
     );
     let u32s = |numbers: &[u32]| {
         numbers
@@ -239,7 +241,7 @@ fn the_bytes_match_the_format_specification() {
     let mut rows = Vec::new();
     verify(&fs, Path::new(FILE), &mut |(key, value)| {
         rows.push((key.to_vec(), value.to_vec()));
-        true
+        true // The row is valid.
     })
     .unwrap();
     assert_eq!(rows, [row(0, 0), row(1, 0)]);
@@ -253,7 +255,7 @@ fn a_flipped_bit_in_any_byte_is_detected() {
         &header(1),
         0..9,
         /* rows_per_chunk */ 3,
-        /* filler */ 10,
+        /* extra value bytes */ 10,
     );
     for i in 0..good.len() {
         for bit in [0x01, 0x80] {
@@ -275,7 +277,7 @@ fn truncation_and_trailing_bytes_are_detected() {
         &header(1),
         0..9,
         /* rows_per_chunk */ 3,
-        /* filler */ 10,
+        /* extra value bytes */ 10,
     );
     for length in 0..good.len() {
         replace_file(&fs, &good[..length]);
@@ -306,14 +308,14 @@ fn missing_reordered_or_foreign_parts_are_detected() {
         &header(1),
         0..9,
         /* rows_per_chunk */ 3,
-        /* filler */ 10,
+        /* extra value bytes */ 10,
     ));
     let other = split_into_parts(&write(
         &fs,
         &header(2),
         0..9,
         /* rows_per_chunk */ 3,
-        /* filler */ 11,
+        /* extra value bytes */ 11,
     ));
     // Part 0 is the header, 1 to 3 are the chunks, and 4 is the trailer.
     let mut wrong = vec![
@@ -345,7 +347,7 @@ fn a_newer_version_is_not_reported_as_corruption() {
         &header(1),
         0..1,
         /* rows_per_chunk */ 1,
-        /* filler */ 0,
+        /* extra value bytes */ 0,
     );
     bytes[VERSION_OFFSET] = 5;
     let checksum = crc32c::crc32c(&bytes[..HEADER_CRC_OFFSET]);
@@ -373,7 +375,7 @@ fn an_out_of_range_length_is_rejected() {
         &header(1),
         0..3,
         /* rows_per_chunk */ 3,
-        /* filler */ 10,
+        /* extra value bytes */ 10,
     );
     // Sets each length field to a huge value, and recomputes the header checksum.
     for i in [
@@ -408,8 +410,9 @@ fn a_duplicate_key_or_an_invalid_row_is_rejected() {
         &header(1),
         0..3,
         /* rows_per_chunk */ 3,
-        /* filler */ 10,
+        /* extra value bytes */ 10,
     );
+    // The callback declares row 1 invalid, and all others valid.
     let outcome = verify(&fs, Path::new(FILE), &mut |(key, _)| key != row(1, 0).0);
     assert_corrupted(outcome, "a row that the callback rejects");
 }

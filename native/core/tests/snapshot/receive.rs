@@ -38,6 +38,7 @@ fn sample_snapshot(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
         writer.end_chunk().unwrap();
     }
     writer.finish(&fs).unwrap();
+    // `open_single` expects a file that holds exactly one snapshot.
     let reader = Reader::open_single(&fs, path).unwrap();
     let parts = (0..reader.part_count()).map(|number| {
         let mut part = Vec::new();
@@ -54,6 +55,8 @@ fn sample_snapshot(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
     (parts.collect(), announcement)
 }
 
+/// Starts or resumes a transfer. The receiver asks a callback whether each row is valid, and this
+/// one accepts them all.
 fn begin(fs: &MemoryFileSystem, announcement: Announcement) -> Result<Receiver, SnapshotError> {
     Receiver::begin(
         fs,
@@ -88,9 +91,9 @@ fn parts_received_in_order_form_the_file() {
     let fs = disk();
     let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
     let mut receiver = begin(&fs, announcement).unwrap();
-    send(&fs, &mut receiver, &parts, /* until */ 6).unwrap();
+    send(&fs, &mut receiver, &parts, /* stop before part */ 6).unwrap();
     assert!(!receiver.is_done() && fs.list(Path::new("/s")).unwrap() == ["b.snap.part"]);
-    send(&fs, &mut receiver, &parts, /* until */ 7).unwrap();
+    send(&fs, &mut receiver, &parts, /* stop before part */ 7).unwrap();
     assert!(receiver.is_done());
     assert_eq!(fs.list(Path::new("/s")).unwrap(), ["b.snap"]);
     assert_eq!(
@@ -164,7 +167,7 @@ fn a_part_with_an_invalid_row_is_rejected() {
     let fs = disk();
     let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 1);
     let mut receiver = begin(&fs, announcement).unwrap();
-    send(&fs, &mut receiver, &parts, /* until */ 1).unwrap();
+    send(&fs, &mut receiver, &parts, /* stop before part */ 1).unwrap();
     let outcome = receiver.receive_part(&fs, 1, &parts[1], /* is_valid_row */ &mut |_| false);
     assert!(
         matches!(outcome, Err(SnapshotError::Damaged { .. })),
@@ -244,7 +247,7 @@ fn a_partial_file_of_another_snapshot_is_discarded() {
     let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
     let (other_parts, other) = sample_snapshot(/* id */ 2, /* rows */ 5);
     let mut receiver = begin(&fs, announcement).unwrap();
-    send(&fs, &mut receiver, &parts, /* until */ 4).unwrap();
+    send(&fs, &mut receiver, &parts, /* stop before part */ 4).unwrap();
     let mut second = begin(&fs, other).unwrap();
     assert_eq!(second.next_part(), 0);
     send(&fs, &mut second, &other_parts, other.part_count).unwrap();
@@ -278,6 +281,7 @@ fn a_transfer_resumes_after_a_power_loss_at_any_operation() {
             fs.fail_at(operation, Fault::PowerLoss);
             // Fails, unless the power was lost at the last operation.
             let _ = receive_with_restart(&fs);
+            // Returns the disk after a reboot. The seed selects which unsynced writes are lost.
             let fs = fs.crash(/* seed */ operation * 100 + seed);
             let names = fs.list(Path::new("/s")).unwrap();
             if names.contains(&"b.snap".to_owned()) {

@@ -16,12 +16,14 @@ use crate::support::stores::{TestStore, WITH_RESULTS, WITHOUT_RESULTS};
 #[test]
 fn noop_and_configuration_records_advance_the_applied_index() {
     let mut db = TestStore::new();
+    // `db.log` builds consecutive records. `raw_record` takes the record's kind and payload.
     let noop = db.log.raw_record(KIND_NOOP, &[], /* command count */ 0);
     let commands = db.log.record(&[Batch::new().put(b"k", b"v")]);
     let conf = db
         .log
         .raw_record(KIND_CONF, b"members", /* command count */ 0);
     db.records = vec![noop, commands, conf];
+    // Applies all of `db.records`, and counts the replies at each log index.
     let replies: Vec<_> = db
         .apply_from(0)
         .iter()
@@ -47,6 +49,7 @@ fn revisions_may_leave_gaps() {
 #[test]
 fn an_empty_apply_batch_changes_nothing() {
     let db = TestStore::new();
+    // `apply` appends the encoded replies to `out`, so it must keep its one byte.
     let mut out = b"x".to_vec();
     let applied = db
         .store()
@@ -64,10 +67,12 @@ fn commands_see_earlier_writes_of_the_same_apply_batch() {
             Batch::new().increment(b"n", 1).append(b"n", b"0"),
         ]),
         db.log.record(&[
+            // A transaction of two commands: if `n` is 20, add 5.
             Batch::new()
                 .transact(/* commands */ 2)
                 .value_is(b"n", b"20")
                 .increment(b"n", 5),
+            // A put that returns the key's previous entry.
             Batch::new().put_previous(b"n", b"x"),
         ]),
     ];
@@ -95,6 +100,8 @@ fn an_apply_batch_is_atomic() {
     // Opens a client session, which deduplicates requests. Its id is the revision of this command.
     let id = db.apply_one(Batch::register()).first_revision;
     let good = db.log.record(&[
+        // The session's first request. `acked` is the last sequence number whose reply the client
+        // has received.
         Batch::in_session(id, /* sequence */ 1, /* acked */ 0).increment(b"n", 1),
         Batch::register(),
     ]);
@@ -201,9 +208,10 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     let mut unknown = single.to_vec();
     push_batches(
         &mut unknown,
+        // A command of the unknown kind 99 on the key "k". Its other fields are zero or empty.
         &[Batch::new().command(
-            /* unknown kind */ 99, /* flags */ 0, /* parts */ 0, b"k", b"",
-            /* number */ 0,
+            /* kind */ 99, /* flags */ 0, /* sub-commands */ 0, b"k", b"",
+            /* numeric argument */ 0,
         )],
     );
     unknown.extend_from_slice(single);

@@ -17,9 +17,11 @@ const MIB: u32 = 1 << 20;
 const ONE_COMMAND: u32 = 0;
 
 /// Makes the group record its changes for the next `CHANGE_LOG_RETENTION_MS`, and returns a watcher
-/// at the end of the change log. The key only selects the shard.
+/// at the end of the change log.
 fn watch(shards: &mut ShardedStore) -> Watcher {
     Watcher {
+        // Returns the end of the change log. Changes to all keys are recorded: the command needs a
+        // key only to be routed to the group.
         position: shards.retain_changes(GROUP, b"a"),
         ..Watcher::default()
     }
@@ -31,8 +33,9 @@ fn row_count(shards: &ShardedStore) -> usize {
     let mut count = 0;
     let mut count_row = |_: &[u8], _: &[u8]| {
         count += 1;
-        false // `true` would pause the iteration.
+        false // The callback returns whether to stop.
     };
+    // `export` opens an iterator over all rows of the group.
     shards
         .store()
         .export(GROUP)
@@ -69,6 +72,7 @@ fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
         GROUP,
         batch.delete_range(b"b", b"", /* no limit */ -1, /* from_end */ false),
     );
+    // Moves the keys from `m` upwards to a new group, 2.
     shards.split(GROUP, /* child_id */ 2, b"m");
     shards.apply_one(/* group */ 2, Batch::new().put(b"z", b"1"));
     let pages = [0; 6].map(|_| {

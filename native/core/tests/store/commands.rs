@@ -33,6 +33,7 @@ fn success(first_revision: u64, count: u32, results: Vec<CommandResult>) -> Repl
 #[test]
 fn a_batch_of_plain_puts_and_deletes_has_no_command_results() {
     let mut db = TestStore::new();
+    // `apply_one` applies one batch of commands as a log entry, and returns its reply.
     assert_eq!(
         db.apply_one(Batch::new().put(b"a", b"1").put(b"b", b"").put(b"a", b"2")),
         success(/* first_revision */ 1, /* count */ 3, vec![])
@@ -51,6 +52,7 @@ fn a_batch_of_plain_puts_and_deletes_has_no_command_results() {
 fn the_previous_flag_returns_the_old_entry() {
     let mut db = TestStore::new();
     db.apply_one(Batch::new().put(b"a", b"old"));
+    // The `_previous` commands return the key's old entry, or an empty result if it had none.
     let reply = db.apply_one(
         Batch::new()
             .put_previous(b"a", b"new")

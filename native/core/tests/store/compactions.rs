@@ -53,6 +53,7 @@ fn a_bloom_filter_larger_than_the_cache_is_not_reread_for_each_key() {
     let store = open(&dir);
     let mut log = LogBuilder::default();
     let mut apply = |batch| {
+        // Encodes the batch as the next Raft log entry, and applies it, discarding the replies.
         let record = log.record(&[batch]);
         store
             .apply(

@@ -107,7 +107,7 @@ fn read_from_snapshot(store: &Store, snapshot: &ReadSnapshot, tier: ReadTier) ->
     let keys: Vec<[u8; 1]> = (0..KEYS).map(|key| [key]).collect();
     let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
     let mut out = Vec::new();
-    let batch = encode_read_batch(&keys, /* no_values */ false);
+    let batch = encode_read_batch(&keys, /* omit_values */ false);
     // `read` returns false if `tier` is `Memory` and a key is not cached. Then retry with disk
     // access.
     let is_served = store.read(snapshot, &batch, tier, &mut out).unwrap()
@@ -124,8 +124,11 @@ fn scan(store: &Store) -> (u64, Vec<Entry>) {
     store
         .scan(
             GROUP,
+            // Scans all keys.
             &ScanRequest::default().encode(),
-            /* now_ms */ 0,
+            // The clock only expires idle multi-page scans, so it does not matter here.
+            /* now_ms */
+            0,
             &mut out,
         )
         .unwrap();

@@ -99,7 +99,7 @@ fn apply_in_batches(specs: &[BatchSpec], steps: &[Step]) -> TestStore {
         let start = db.applied().index as usize;
         let apply_all = Step::Apply(db.records.len());
         match steps.next().copied().unwrap_or(apply_all) {
-            Step::Crash => db.reopen(),
+            Step::Crash => db.reopen(), // Loses everything that was not flushed.
             Step::Flush => db.store().flush().unwrap(),
             Step::Apply(count) => {
                 let end = db.records.len().min(start + count);
@@ -121,7 +121,7 @@ fn apply_in_batches(specs: &[BatchSpec], steps: &[Step]) -> TestStore {
 }
 
 proptest! {
-    #![proptest_config(seeds::config(200))]
+    #![proptest_config(seeds::config(/* cases */ 200))]
 
     #[test]
     fn the_digest_does_not_depend_on_apply_batches_or_crashes(
@@ -180,6 +180,8 @@ fn sessions_and_the_applied_index_affect_the_digest() {
     db.apply_one(Batch::register());
     digests.insert(digest(&db));
     let id = db.applied().revision;
+    // The session's first request. `acked` is the last sequence number whose reply the client has
+    // received.
     db.apply_one(Batch::in_session(id, /* sequence */ 1, /* acked */ 0).put(b"k", b"v"));
     digests.insert(digest(&db));
     // A duplicate, but the applied index advances.

@@ -55,6 +55,7 @@ fn executed_records_become_visible_atomically_when_written() {
     assert_eq!((db.applied(), db.entries().len()), (before, 1));
     assert_eq!(db.get(b"k"), Some((1, b"old".to_vec())));
     let mut value = Vec::new();
+    // A read from memory only does not see the unwritten value either.
     db.store().get_cached(GROUP, b"k", &mut value).unwrap();
     assert_eq!(value, b"old");
     let applied = db.store().write(GROUP, MAY_WAIT).unwrap();
@@ -119,6 +120,8 @@ fn range_deletions_and_duplicates_wait_for_a_pending_write() {
     let mut db = TestStore::new();
     // Opens a client session, which deduplicates requests. Its id is the revision of this command.
     let id = db.apply_one(Batch::register()).first_revision;
+    // The session's first request. `acked` is the last sequence number whose reply the client has
+    // received.
     let first = Batch::in_session(id, /* sequence */ 1, /* acked */ 0).increment(b"n", 5);
     let original_reply = execute(&mut db, std::slice::from_ref(&first));
     fail_to_write(&db);
@@ -165,7 +168,7 @@ fn replay_after_a_crash_produces_the_same_replies() {
     };
     let duplicate_replies: Vec<_> = (9..=12).map(|n| duplicate(&mut db, n)).collect();
     fail_to_write(&db);
-    db.reopen();
+    db.reopen(); // Does not flush, so it acts as a crash.
     assert_eq!(db.applied().index, 7, "only flushed state is recovered");
     // Record 0 is the registration, records 1 to 12 are the originals, and 13 to 16 the duplicates.
     // The first seven were flushed.
@@ -222,6 +225,7 @@ fn a_failed_call_leaves_the_open_apply_batch_unchanged() {
         Batch::in_session(id, /* sequence */ 2, /* acked */ 1).append(b"k", b"b"),
         Batch::register(),
     ]);
+    // A record of an unknown kind, with an empty payload and no commands.
     let bad = db.log.raw_record(/* invalid kind */ 99, b"", 0);
     let mut results = b"kept".to_vec();
     let mode = ApplyMode {
@@ -297,7 +301,7 @@ fn inline_execution_returns_busy_for_expensive_commands() {
         wants_results: true,
         no_slowdown: true,
     };
-    // A transaction of nine parts: eight conditions, and the put that is added below.
+    // A transaction of nine commands: eight conditions, and the put that is added below.
     let conditions = (0..8).fold(Batch::new().transact(9), |batch, _| batch.exists(b"large"));
     let range = Batch::new().delete_range(
         b"a", b"b", /* no limit */ -1, /* from_end */ false,

@@ -23,6 +23,7 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
             batch.put_with_ttl(*key, b"7", 10)
         }),
     );
+    // Expiry follows a clock in the group's Raft log. This advances it by 9 ms.
     shards.advance_time(GROUP, 9);
     assert_eq!(shards.entries(GROUP).len(), 6);
     shards.advance_time(GROUP, 1);
@@ -31,6 +32,7 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
         (vec![], None)
     );
     assert_eq!(
+        // A read from memory only.
         shards.store().get_cached(GROUP, b"a", &mut Vec::new()),
         Ok(CachedRead::Absent)
     );
@@ -41,6 +43,7 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
     let batch = batch
         .put_previous(b"c", b"")
         .key_command(kind::TOUCH, b"d", NO_TTL)
+        // A transaction of two conditions. Revision 0 also means that the key is absent.
         .transact(/* commands */ 2)
         .absent(b"e")
         .revision_is(b"f", 0);
@@ -57,6 +60,7 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
         3,
         "the keys that were written again remain"
     );
+    // No key is left that waits to expire.
     assert_eq!(shards.store().earliest_expiry(GROUP), None);
 }
 

@@ -37,12 +37,13 @@ fn apply_and_dump(path: &Path, records: &[Vec<u8>]) -> RawRows {
                 GROUP,
                 &mut parse_records(record),
                 WITHOUT_RESULTS,
-                &mut Vec::new(),
+                /* results */ &mut Vec::new(),
             )
             .unwrap();
     }
     store.flush().unwrap();
     drop(store);
+    // `false` is RocksDB's `error_if_log_file_exist`.
     let db = rocksdb::DB::open_for_read_only(&rocksdb::Options::default(), path, false).unwrap();
     let entries = db
         .iterator(rocksdb::IteratorMode::Start)
@@ -69,6 +70,7 @@ fn keys_and_values_have_their_documented_form() {
     let records = [
         log.record(&[Batch::register(), Batch::new().put(b"key", b"value")]),
         log.record(&[
+            // Batches 1 and 2 of the session.
             Batch::in_session(SESSION, 1, /* acknowledged */ 0).increment(b"n", 7),
             Batch::in_session(SESSION, 2, /* acknowledged */ 0).put(b"key", b"newer"),
         ]),

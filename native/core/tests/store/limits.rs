@@ -60,10 +60,12 @@ fn appends_to_one_large_value_share_its_bytes() {
             &mut Vec::new(),
         )
         .unwrap();
-    // The memory used by the open apply batch, which is executed but not yet written to RocksDB.
+    // `execute` has left its changes in memory, in the *open* apply batch, until `write` below.
     let open_bytes = db.store().open_batch_bytes(GROUP);
     assert!(open_bytes < 2_000_000, "{open_bytes}");
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store()
+        .write(GROUP, /* fail on write stall */ false)
+        .unwrap();
     assert_eq!(db.value(b"log").unwrap().len(), 920_000);
 }
 
@@ -102,6 +104,7 @@ fn range_deletions_in_a_record_are_limited_in_cost_and_number() {
     let key = |n: u32| [&n.to_be_bytes()[..], &[b'k'; 40]].concat();
     let fill = (0..8000).fold(Batch::new(), |batch, n| batch.put(&key(n), b"v"));
     db.apply_one(fill.clone());
+    // Returns 16 deletions of all keys from `from` upwards. An empty end means no upper bound.
     let ranges = |from: &[u8]| {
         (0..16).fold(Batch::new(), |batch, _| {
             batch.delete_range(from, b"", NO_LIMIT, /* from_end */ false)
@@ -271,8 +274,8 @@ fn a_large_range_is_deleted_completely() {
     );
 }
 
-/// A reply must fit into one network message of 4 MiB. Values that do not fit are marked as omitted, but their
-/// revisions are returned.
+/// A reply must fit into one network message of 4 MiB. Values that do not fit are marked as
+/// omitted, but their revisions are returned.
 #[test]
 fn values_that_exceed_the_reply_size_are_omitted() {
     let mut db = TestStore::new();

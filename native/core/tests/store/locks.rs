@@ -27,7 +27,7 @@ fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ttl_ms: i64) ->
             Batch::new().command(
                 kind,
                 /* flags */ 0,
-                /* parts */ 0,
+                /* subcommands */ 0,
                 b"lock",
                 &[client; 16],
                 ttl_ms,
@@ -52,7 +52,7 @@ fn waiters_acquire_in_fifo_order_with_increasing_tokens_across_a_split() {
         ],
         [NOT_HELD, 0]
     );
-    // Moves the lock to group 2. The holder and the queue must survive that, and a crash.
+    // A split at "l" moves the lock to group 2. Holder and queue must survive that, and a crash.
     shards.split(GROUP, 2, b"l");
     shards.crash();
     // A group records changes only on demand. The `LOCK`s that had to wait have turned that on. The
@@ -84,13 +84,14 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
         [NOT_HELD, NOT_HELD]
     );
     assert_eq!(lock_command(shards, RENEW, b'a', 20), first_token);
-    // Watches from the current end of the change log. `retain_changes` accepts any key of the
-    // group.
+    // `retain_changes` makes the group record its change log, and returns the log's current end,
+    // where the watcher starts. The key "k" only routes the request.
     let mut watcher = Watcher {
         position: shards.retain_changes(GROUP, b"k"),
         ..Watcher::default()
     };
     let mut changes_after = |ms| {
+        // Advances the group's clock, and then applies the expiry commands that a leader would.
         shards.advance_time(GROUP, ms);
         shards.expire_due_keys(GROUP);
         watcher

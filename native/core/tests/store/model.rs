@@ -180,7 +180,10 @@ impl Harness {
     }
 
     fn write(&mut self) -> Result<(), TestCaseError> {
-        let written = self.db.store().write(GROUP, /* no_slowdown */ false);
+        let written = self
+            .db
+            .store()
+            .write(GROUP, /* fail on write stall */ false);
         prop_assert_eq!(written, Ok(self.db.applied()));
         (self.written, self.write_failed) = (self.executed, false);
         prop_assert_eq!(self.db.applied().index, self.written as u64);
@@ -189,7 +192,10 @@ impl Harness {
 
     fn failed_write(&mut self) -> Result<(), TestCaseError> {
         self.db.disk.fail_next_writes(1);
-        let written = self.db.store().write(GROUP, /* no_slowdown */ false);
+        let written = self
+            .db
+            .store()
+            .write(GROUP, /* fail on write stall */ false);
         self.db.disk.fail_next_writes(0);
         let nothing_to_write = self.written == self.executed;
         prop_assert_eq!(written.is_ok(), nothing_to_write);
@@ -204,6 +210,8 @@ impl Harness {
     }
 
     fn crash(&mut self, records_per_call: usize) -> Result<(), TestCaseError> {
+        // Reopens without a flush. The store does not use RocksDB's WAL, so unflushed writes are
+        // lost.
         self.db.reopen();
         self.written = self.db.applied().index as usize;
         (self.executed, self.write_failed) = (self.written, false);

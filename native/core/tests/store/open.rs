@@ -63,7 +63,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
     store.flush().unwrap();
     assert_eq!(store.flushed_index(GROUP), 1);
     apply(&store, &second);
-    // RocksDB may also flush by itself, which `flushed_index` shows only after this call.
+    // `flushed_index` is cached. This call refreshes it in case RocksDB has flushed by itself.
     store.reload_flushed_indexes_if_stale().unwrap();
     assert_eq!(
         (store.applied(GROUP).index, store.flushed_index(GROUP)),
@@ -284,12 +284,12 @@ fn the_first_noop_entry_fixes_the_cluster_id() {
     let cluster = |store: &Store| store.applied(GROUP).cluster_id;
     apply(
         &store,
-        &log.raw_record(KIND_NOOP, &[7; 16], /* commands */ 0),
+        &log.raw_record(KIND_NOOP, &[7; 16], /* command count */ 0),
     );
     assert_eq!(cluster(&store), [7; 16]);
     apply(
         &store,
-        &log.raw_record(KIND_NOOP, &[8; 16], /* commands */ 0),
+        &log.raw_record(KIND_NOOP, &[8; 16], /* command count */ 0),
     );
     apply(&store, &log.record(&[Batch::new().put(b"a", b"1")]));
     store.flush().unwrap();
@@ -297,7 +297,7 @@ fn the_first_noop_entry_fixes_the_cluster_id() {
     let store = open(dir.path()).unwrap();
     apply(
         &store,
-        &log.raw_record(KIND_NOOP, &[9; 16], /* commands */ 0),
+        &log.raw_record(KIND_NOOP, &[9; 16], /* command count */ 0),
     );
     assert_eq!(cluster(&store), [7; 16]);
 }

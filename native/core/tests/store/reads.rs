@@ -42,12 +42,13 @@ fn a_read_snapshot_does_not_see_later_writes() {
     let snapshot = db.store().read_snapshot(GROUP).unwrap();
     db.apply_one(Batch::new().put(b"a", b"3").delete(b"b"));
     let mut out = b"before".to_vec();
-    // With `ReadTier::Memory`, `read` returns false if it would need the disk.
+    // `read` returns true if it completed. With `ReadTier::Memory`, it gives up if it needs the
+    // disk.
     assert!(
         db.store()
             .read(
                 &snapshot,
-                &encode_read_batch(&[b"a", b"b", b"c"], /* no_values */ false),
+                &encode_read_batch(&[b"a", b"b", b"c"], /* omit_values */ false),
                 ReadTier::Memory,
                 &mut out
             )
@@ -73,7 +74,7 @@ fn a_read_snapshot_outlives_its_store() {
         store
             .read(
                 &other,
-                &encode_read_batch(&[&key(1)], /* no_values */ false),
+                &encode_read_batch(&[&key(1)], /* omit_values */ false),
                 ReadTier::All,
                 &mut out,
             )
@@ -95,7 +96,7 @@ fn a_read_without_values_returns_only_revisions() {
         db.store()
             .read(
                 &db.store().read_snapshot(GROUP).unwrap(),
-                &encode_read_batch(&keys, /* no_values */ true),
+                &encode_read_batch(&keys, /* omit_values */ true),
                 ReadTier::All,
                 &mut out
             )
@@ -131,7 +132,7 @@ fn a_memory_only_read_misses_on_uncached_keys() {
     for keys in [&many[1..2], &many] {
         let snapshot = db.store().read_snapshot(GROUP).unwrap();
         let mut out = b"before".to_vec();
-        let batch = encode_read_batch(keys, /* no_values */ false);
+        let batch = encode_read_batch(keys, /* omit_values */ false);
         assert!(
             !db.store()
                 .read(&snapshot, &batch, ReadTier::Memory, &mut out)
@@ -139,6 +140,7 @@ fn a_memory_only_read_misses_on_uncached_keys() {
         );
         assert_eq!(out, b"before");
         assert_eq!(
+            // `get_cached` is the memory-only read of a single key.
             db.store().get_cached(GROUP, keys[keys.len() - 1], &mut out),
             Ok(CachedRead::NotInMemory)
         );
@@ -220,7 +222,7 @@ fn malformed_reads_are_request_errors() {
     assert_eq!(
         error_code(db.store().read(
             &db.store().read_snapshot(GROUP).unwrap(),
-            &encode_read_batch(&[b""], /* no_values */ false),
+            &encode_read_batch(&[b""], /* omit_values */ false),
             ReadTier::All,
             &mut out
         )),
@@ -377,18 +379,18 @@ fn the_bytes_fetched_for_one_read_are_bounded() {
             .collect::<Vec<Entry>>()
     };
     let repeated_key = vec![&[7u8][..]; 16_384];
-    let entries = read(&repeated_key, /* no_values */ false);
+    let entries = read(&repeated_key, /* omit_values */ false);
     // Only three copies of the value fit in the reply. Key 7 was the eighth write.
     assert_eq!(entries.iter().filter(|e| e.value.is_some()).count(), 3);
     assert!(entries.iter().all(|entry| entry.revision == 8));
     assert!(
-        read(&repeated_key, /* no_values */ true)
+        read(&repeated_key, /* omit_values */ true)
             .iter()
             .all(|entry| entry.revision == 8)
     );
     let keys: Vec<[u8; 1]> = (0..40u8).map(|key| [key]).collect();
     let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-    let revisions: Vec<u64> = read(&keys, /* no_values */ false)
+    let revisions: Vec<u64> = read(&keys, /* omit_values */ false)
         .iter()
         .map(|e| e.revision)
         .collect();
@@ -398,7 +400,7 @@ fn the_bytes_fetched_for_one_read_are_bounded() {
         "revision 0 means that the key must be requested again"
     );
     assert!(
-        read(&keys, /* no_values */ true)
+        read(&keys, /* omit_values */ true)
             .iter()
             .all(|entry| entry.revision > 0)
     );
@@ -406,7 +408,7 @@ fn the_bytes_fetched_for_one_read_are_bounded() {
     // read no longer fits. A stored value has a small header, so only two 1 MiB values fit in 3
     // MiB.
     let (mut budget, mut out) = (3 << 20, Vec::new());
-    let one_key_batch = encode_read_batch(&[&[39]], /* no_values */ false);
+    let one_key_batch = encode_read_batch(&[&[39]], /* omit_values */ false);
     let mut fits = || {
         let store = db.store();
         store

@@ -74,9 +74,11 @@ fn removing_a_group_deletes_only_its_own_rows() {
         let snapshot = shards.store().read_snapshot(2).unwrap();
         shards.store().remove(2, /* replica_id */ 7).unwrap();
         assert!(shards.store().key_range_and_size(2).is_none());
+        // Each tombstone is listed as (group, replica id).
         assert_eq!(shards.store().removed_replicas(), [(2, 7)]);
         assert_eq!(shards.store().unfinished_removals(), [2]);
         shards.store().finish_removal(2).unwrap();
+        // Deletes the test's Raft log of the group, so that `crash` does not replay it.
         shards.logs.remove(&2);
         if crash {
             drop(snapshot);
@@ -86,7 +88,7 @@ fn removing_a_group_deletes_only_its_own_rows() {
         } else {
             shards.store().collect_garbage().unwrap();
             let mut out = Vec::new();
-            let batch = batches::encode_read_batch(&[b"h000"], /* no_values */ false);
+            let batch = batches::encode_read_batch(&[b"h000"], /* omit_values */ false);
             let tier = eraft_core::store::ReadTier::All;
             shards
                 .store()
@@ -126,6 +128,7 @@ fn a_group_without_state_serves_no_reads() {
     // Group 2 was removed, and group 9 never existed.
     for group in [2, 9] {
         assert!(shards.store().read_snapshot(group).is_none());
+        // An export reads a group's rows for a Raft snapshot.
         assert!(shards.store().export(group).is_none());
         let cached = shards.store().get_cached(group, b"h000", &mut Vec::new());
         assert_eq!(
@@ -180,7 +183,7 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     shards
         .store()
         .install_state(
-            2, &staged, range, applied, /* start of the log, unused */ b"",
+            2, &staged, range, applied, /* Raft log metadata, unused here */ b"",
         )
         .unwrap();
     assert_eq!(shards.store().applied(2), applied);

@@ -40,8 +40,8 @@ fn build_state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> State
 fn state_of(store: &Store) -> State {
     let mut export = store.export(GROUP).unwrap();
     let mut found = Rows::new();
-    // The visitor returns true to pause, so each call exports one row. This also tests resuming.
-    // `visit_rows` returns true when the export is complete.
+    // The callback returns true to pause the export after each row, which also tests resuming. The
+    // loop repeats until `visit_rows` reports that it has reached the end.
     while !export
         .visit_rows(&mut |key, value| {
             found.push((key.to_vec(), value.to_vec()));
@@ -71,7 +71,7 @@ fn replace_state(store: &Store, State { rows, applied }: &State) {
             &staged,
             KeyRange::default(),
             *applied,
-            /* log_base */ b"",
+            /* Raft log metadata, unused here */ b"",
         )
         .unwrap();
 }
@@ -110,7 +110,9 @@ fn an_imported_state_completely_replaces_the_old_one() {
     );
     assert_eq!(db.get(b"key-005"), None);
     assert_eq!(db.value(b"key-015").unwrap(), b"new");
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store()
+        .write(GROUP, /* fail on write stall */ false)
+        .unwrap();
     assert_eq!(db.get(b"key-900"), None);
     db.reopen();
     assert_eq!(state_of(db.store()), new);
@@ -170,7 +172,7 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
     replace_state(db.store(), &new);
     db.store().collect_garbage().unwrap();
     let mut out = Vec::new();
-    let batch = encode_read_batch(&[b"key-025"], /* no_values */ false);
+    let batch = encode_read_batch(&[b"key-025"], /* omit_values */ false);
     assert!(
         db.store()
             .read(&snapshot, &batch, ReadTier::All, &mut out)
@@ -184,6 +186,7 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
         found.push((key.to_vec(), value.to_vec()));
         false // Do not pause.
     };
+    // `visit_rows` returns true once it has visited all rows.
     assert!(export.visit_rows(&mut collect_row).unwrap());
     assert_eq!((found, export.applied()), (old.rows, old.applied));
     let row_count_before = db.store().status().keys_estimate;
@@ -210,8 +213,8 @@ fn each_step_can_be_retried_after_a_failed_write() {
             db.store().add_rows(&staged, &mut chunk)
         });
     }
-    // The last argument is the *log base*, which says where the Raft log must begin after the
-    // install. The store keeps it as opaque bytes until it is deleted.
+    // The last argument is the *log base*: the encoded position at which the Raft log must begin
+    // after the install. The store does not parse it, and only keeps it until `delete_log_base`.
     retry(&|| {
         db.store().install_state(
             GROUP,
@@ -256,7 +259,7 @@ fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
                     if !store
                         .read(
                             &snapshot,
-                            &encode_read_batch(keys, /* no_values */ false),
+                            &encode_read_batch(keys, /* omit_values */ false),
                             tier,
                             &mut out,
                         )

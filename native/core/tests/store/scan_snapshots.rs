@@ -48,6 +48,7 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
         db.try_scan(&page_request(a), /* now_ms */ 200).err(),
         Some(StoreError::SnapshotLost)
     );
+    // Releases the remaining snapshot, which has been idle since 200 ms.
     db.store().expire_scan_snapshots(/* now_ms */ 301);
     assert_eq!(db.store().status().read_snapshots, 0);
 }

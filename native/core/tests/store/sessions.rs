@@ -59,7 +59,11 @@ fn batches_apply_in_sequence_and_once() {
     );
     assert_eq!(
         db.apply_one(increment(3, 0)),
-        rejected(SEQUENCE_GAP, /* count */ 2, /* last_sequence */ 1)
+        rejected(
+            SEQUENCE_GAP,
+            /* commands */ 2,
+            /* last_sequence */ 1
+        )
     );
     let second = db.apply_one(increment(2, 0));
     assert_eq!(
@@ -86,7 +90,7 @@ fn batches_apply_in_sequence_and_once() {
         db.apply_one(increment(2, 1)),
         rejected(
             RESULTS_DISCARDED,
-            /* count */ 2,
+            /* commands */ 2,
             /* last_sequence */ 3
         )
     );
@@ -94,7 +98,7 @@ fn batches_apply_in_sequence_and_once() {
         db.apply_one(increment(1, 0)),
         rejected(
             RESULTS_DISCARDED,
-            /* count */ 2,
+            /* commands */ 2,
             /* last_sequence */ 3
         )
     );
@@ -129,7 +133,7 @@ fn a_batch_of_an_unknown_session_is_rejected() {
         db.apply_one(Batch::in_session(id + 1, 1, 0).put(b"k", b"v")),
         rejected(
             UNKNOWN_SESSION,
-            /* count */ 1,
+            /* commands */ 1,
             /* last_sequence */ 0
         )
     );
@@ -159,7 +163,11 @@ fn a_batch_with_the_wrong_secret_is_rejected() {
     for sequence in 1..=3 {
         assert_eq!(
             db.apply_one(with_wrong_secret(sequence)),
-            rejected(WRONG_SECRET, /* count */ 1, /* last_sequence */ 0)
+            rejected(
+                WRONG_SECRET,
+                /* commands */ 1,
+                /* last_sequence */ 0
+            )
         );
     }
     // The same holds for a session that was used earlier in the same log entry.
@@ -177,7 +185,11 @@ fn a_batch_with_the_wrong_secret_is_rejected() {
     db.reopen();
     assert_eq!(
         db.apply_one(with_wrong_secret(4)),
-        rejected(WRONG_SECRET, /* count */ 1, /* last_sequence */ 0)
+        rejected(
+            WRONG_SECRET,
+            /* commands */ 1,
+            /* last_sequence */ 0
+        )
     );
     assert_eq!(
         db.apply_one(Batch::in_session(id, 4, 3).put(b"k", b""))
@@ -192,7 +204,7 @@ fn a_batch_with_the_wrong_secret_is_rejected() {
         db.apply_one(with_wrong_secret(5)),
         rejected(
             UNKNOWN_SESSION,
-            /* count */ 1,
+            /* commands */ 1,
             /* last_sequence */ 0
         )
     );
@@ -200,7 +212,7 @@ fn a_batch_with_the_wrong_secret_is_rejected() {
         db.apply_one(Batch::in_session(id, 5, 4).put(b"k", b"")),
         rejected(
             UNKNOWN_SESSION,
-            /* count */ 1,
+            /* commands */ 1,
             /* last_sequence */ 0
         )
     );
@@ -226,13 +238,17 @@ fn duplicates_within_one_apply_batch_are_applied_once() {
         replies[3],
         rejected(
             RESULTS_DISCARDED,
-            /* count */ 1,
+            /* commands */ 1,
             /* last_sequence */ 2
         )
     );
     assert_eq!(
         replies[4],
-        rejected(SEQUENCE_GAP, /* count */ 1, /* last_sequence */ 2)
+        rejected(
+            SEQUENCE_GAP,
+            /* commands */ 1,
+            /* last_sequence */ 2
+        )
     );
     assert_eq!(db.value(b"n"), Some(b"2".to_vec()));
 }
@@ -261,7 +277,7 @@ fn results_survive_a_flush_and_a_crash() {
             db.apply_one(batch()),
             rejected(
                 RESULTS_DISCARDED,
-                /* count */ 2,
+                /* commands */ 2,
                 /* last_sequence */ 2
             )
         );
@@ -400,12 +416,13 @@ fn no_row_contains_a_session_secret() {
     let mut db = TestStore::new();
     let id = register(&mut db);
     db.apply_one(Batch::in_session(id, 1, 0).increment(b"n", 1));
+    // An export reads all of the group's RocksDB rows, as a backup does.
     let mut export = db.store().export(GROUP).unwrap();
     let mut rows = Vec::new();
     export
         .visit_rows(&mut |key, value| {
             rows.extend_from_slice(&[key, value].concat());
-            // Do not pause the export.
+            // Continue with the next row. Returning true would pause the export.
             false
         })
         .unwrap();

@@ -228,7 +228,7 @@ fn reads_are_checked_against_the_key_range_of_their_read_snapshot() {
     );
     let mut out = Vec::new();
     let mut get_cached = |group, key| shards.store().get_cached(group, key, &mut out).unwrap();
-    // A key of another shard is reported as a cache miss.
+    // `get_cached` reads one key from memory only. It reports a key of another shard as a miss.
     assert_eq!(get_cached(GROUP, b"z"), CachedRead::NotInMemory);
     assert_eq!(
         (get_cached(GROUP, b"a"), get_cached(2, b"z")),
@@ -277,6 +277,7 @@ fn a_split_at_the_empty_key_leaves_only_system_keys_in_the_meta_group() {
         if flush {
             shards.store().flush().unwrap();
         }
+        // Deletes the rows that no group owns, which must not affect either group.
         shards.store().collect_garbage().unwrap();
         shards.crash();
     }
@@ -362,7 +363,7 @@ fn a_late_split_does_not_change_an_existing_child() {
             &staged,
             key_range("m", ""),
             applied,
-            /* start of the log, unused */ b"note",
+            /* Raft log metadata, unused here */ b"note",
         )
         .unwrap();
     assert!(shards.split(GROUP, 2, b"m").is_empty());

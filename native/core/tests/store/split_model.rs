@@ -175,6 +175,7 @@ impl Harness {
     fn apply(&mut self, group: u32) {
         let model = self.models.get_mut(&group).unwrap();
         let expected = std::mem::take(&mut model.expected);
+        // `catch_up` applies the pending records, and returns each one's log index and replies.
         let actual = self.shards.catch_up(group).into_iter();
         let actual = actual.flat_map(|(_, replies)| replies);
         let actual: Vec<_> = actual
@@ -267,6 +268,7 @@ impl Harness {
                         .store()
                         .remove(group, /* replica_id */ 1)
                         .unwrap();
+                    // Tells the store that the group's Raft log is deleted too.
                     self.shards.store().finish_removal(group).unwrap();
                     self.shards.logs.remove(&group);
                     self.models.remove(&group);
@@ -308,10 +310,10 @@ impl Harness {
         let record =
             group_log
                 .builder
-                .raw_record(KIND_SPLIT, &payload.encode(), /* count */ 0);
+                .raw_record(KIND_SPLIT, &payload.encode(), /* commands */ 0);
         group_log.records.push(record);
         self.apply(group);
-        // Creates a log for each group that the split created.
+        // `adopt_children` returns the groups that the split created, and gives each a test log.
         let children = self.shards.adopt_children();
         assert_eq!(children.len(), usize::from(child_model.is_some()));
         if let Some(child_model) = child_model {

@@ -39,7 +39,7 @@ impl ShardedStore {
         self.apply_one(
             group,
             Batch::new().command(
-                kind, /* flags */ 0, /* parts */ 0, key, value, number,
+                kind, /* flags */ 0, /* subcommands */ 0, key, value, number,
             ),
         )
         .results
@@ -89,7 +89,14 @@ impl ShardedStore {
     fn cross_shard_command(&mut self, kind: u8, key: &[u8], value: &[u8], number: i64) -> u8 {
         self.apply_one(
             COORDINATOR,
-            Batch::new().command(kind, CROSS_SHARD, /* parts */ 0, key, value, number),
+            Batch::new().command(
+                kind,
+                CROSS_SHARD,
+                /* subcommands */ 0,
+                key,
+                value,
+                number,
+            ),
         )
         .status
     }
@@ -114,7 +121,8 @@ impl ShardedStore {
     fn reopen(&mut self) {
         for group in self.store().groups() {
             let mut export = self.store().export(group).unwrap();
-            // The visit stops at the first invalid row, and returns whether it reached the end.
+            // The callback returns true to stop, which it does at an invalid row. So if all rows
+            // are valid, `visit_rows` reaches the end, and reports that by returning true.
             assert!(
                 export
                     .visit_rows(&mut |key, value| !Store::is_valid_row(key, value))
@@ -207,7 +215,8 @@ fn an_import_requires_the_current_term_and_a_later_revision() {
 #[test]
 fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
     let shards = &mut two_shards();
-    // Watches all changes of the participant from now on.
+    // `retain_changes` makes the group start recording a history of changes to all its keys, and
+    // returns the history's current end. The key "a" only routes the request.
     let mut watcher = Watcher {
         position: shards.retain_changes(PARTICIPANT, b"a"),
         ..Watcher::default()
@@ -244,6 +253,7 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
             .put_with_ttl(b"a", b"1", 100)
             .put_with_ttl(b"b", b"1", 10),
     );
+    // Watches all of the participant's keys from now on.
     let mut watcher = Watcher {
         position: shards.retain_changes(PARTICIPANT, b"a"),
         ..Watcher::default()
@@ -274,15 +284,20 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
 /// and the store from which to take that group. They must be in key order.
 fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
     let merged = ShardedStore::new();
+    // A staged state is a set of RocksDB key prefixes whose rows readers cannot see yet. `target`
+    // will become the state of the merged group.
     let (store, target) = (merged.store(), merged.store().create_staged_state());
     for &(group, shards) in groups {
         let mut export = shards.store().export(group).unwrap();
-        // A staged state holds rows that readers cannot see yet. The client keys of all groups are
-        // collected in `target`.
+        // The merged group inherits the client sessions, which deduplicate retries, of one group
+        // only.
         let keeps_sessions = group == PARTICIPANT;
+        // `staged` shares `target`'s prefix for client keys, so keys added to it are in `target`
+        // too.
         let staged = store
             .stage_shard_for_merge(&target, export.key_range(), keeps_sessions)
             .unwrap();
+        // Copies every row. The callback returns true to stop, which it does only on an error.
         export
             .visit_rows(&mut |key, value| {
                 store
@@ -290,13 +305,14 @@ fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
                     .is_err()
             })
             .unwrap();
+        // Restores the group by itself first, so that `merge_shards` can find its transactions.
         store
             .install_state(
                 group,
                 &staged,
                 export.key_range().clone(),
                 export.applied(),
-                /* start of the log, unused */ &[],
+                /* Raft log metadata, unused here */ &[],
             )
             .unwrap();
     }

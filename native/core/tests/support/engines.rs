@@ -88,6 +88,7 @@ pub fn assert_error(error: &EngineError, code: ErrorCode, cause: Cause) {
     assert_eq!((error.code, &error.cause), (code, &Some(cause)), "{error}");
 }
 
+/// Returns `GROUP`'s Raft hard state, as the list that `EngineHandle::submit` takes.
 pub fn hard_state(term: u64, vote: u64, commit: u64) -> Vec<(u32, HardState)> {
     vec![(GROUP, HardState { term, vote, commit })]
 }
@@ -229,7 +230,7 @@ pub fn notify_channel() -> (Notify, Receiver<()>) {
 /// notification fails the test.
 pub fn wait_notified(handle: &EngineHandle, notifications: &Receiver<()>, done: impl Fn() -> bool) {
     loop {
-        // The engine notifies at most once between two polls.
+        // After a notification, the engine sends no further one until it is polled.
         handle.poll();
         if done() {
             return;

@@ -15,6 +15,7 @@ pub fn submit_and_apply(
 ) -> Vec<batches::Reply> {
     let (_, index) = submit(handle, log, batches).unwrap();
     run_until_idle(handle);
+    // Applies the log up to `index`, as Raft does once that entry is committed.
     handle.apply(GROUP, index, /* want_results */ true).unwrap();
     run_until_idle(handle);
     let (_index, _group, replies) = take_results(handle).pop().expect("applied");
@@ -89,6 +90,7 @@ pub fn follower(name: &str, entries: u64, term: u64) -> (EngineHandle, LogBuilde
 /// Creates a snapshot on `from` and sends it to `to`, without installing it.
 pub fn transfer_snapshot(from: &EngineHandle, to: &EngineHandle) -> SnapshotInfo {
     let info = create_snapshot(from);
+    // A snapshot is transferred in several parts. This reads all of them.
     let snapshot_contents = read_parts(from, &info);
     send_snapshot(&snapshot_contents, &info, to);
     info

@@ -70,6 +70,8 @@ impl Model {
             last_sequence: 0,
             results: vec![],
         };
+        // Builds the reply to a batch that is not executed. `last_sequence` is that of the
+        // session's last applied batch, or 0 if there is none.
         let rejected = |status, last_sequence| Reply {
             status,
             first_revision: 0,
@@ -88,12 +90,12 @@ impl Model {
             };
         }
         let Some(session) = self.sessions.get_mut(&batch.session) else {
-            return rejected(/* unknown session */ 1, /* last_sequence */ 0);
+            return rejected(/* status: unknown session */ 1, 0);
         };
         session.last_used = revision;
         let last_sequence = session.sequence;
         if batch.sequence <= session.acknowledged {
-            return rejected(/* already acknowledged */ 3, last_sequence);
+            return rejected(/* status: already acknowledged */ 3, last_sequence);
         }
         if batch.sequence <= last_sequence {
             // A retry gets the original reply.
@@ -103,7 +105,7 @@ impl Model {
             };
         }
         if batch.sequence > last_sequence + 1 {
-            return rejected(/* sequence gap */ 2, last_sequence);
+            return rejected(/* status: sequence gap */ 2, last_sequence);
         }
         let reply = Reply {
             last_sequence: batch.sequence,
@@ -212,6 +214,7 @@ impl Model {
     fn delete_range(&mut self, command: &Command) -> CommandResult {
         // The command's key and value are the start and end of the range.
         let mut keys = keys_in_range(&self.entries, &command.key, &command.value);
+        // A command without a limit of its own (-1) fails if it would delete too many keys.
         if command.number == -1 && keys.len() > self.limits.delete_range_keys_max {
             return CommandResult::status(LIMIT_EXCEEDED);
         }

@@ -82,10 +82,9 @@ impl ShardedStore {
     /// Like `split`, but takes the encoded split, which may be invalid.
     pub fn split_with_payload(&mut self, group: u32, payload: &[u8]) -> Vec<SplitChild> {
         let group_log = self.logs.get_mut(&group).expect("a group");
-        // A revision is the sequential number of a client command, so a split uses none.
         let record = group_log
             .builder
-            .raw_record(KIND_SPLIT, payload, /* revisions */ 0);
+            .raw_record(KIND_SPLIT, payload, /* command count */ 0);
         group_log.records.push(record);
         self.catch_up(group);
         self.adopt_children()
@@ -96,7 +95,8 @@ impl ShardedStore {
     pub fn adopt_children(&mut self) -> Vec<SplitChild> {
         let children = self.store().take_split_children();
         for child in &children {
-            // A child's log continues from the position of the split entry.
+            // A child's log continues from the split entry, and so do its revisions, the sequential
+            // numbers of client commands.
             let log = LogBuilder {
                 group: child.group,
                 index: child.applied.index,
@@ -162,7 +162,7 @@ impl ShardedStore {
     pub fn read(&self, group: u32, keys: &[&[u8]]) -> Result<Vec<Option<Entry>>, StoreError> {
         let mut out = Vec::new();
         let snapshot = self.store().read_snapshot(group).unwrap();
-        let batch = encode_read_batch(keys, /* no_values */ false);
+        let batch = encode_read_batch(keys, /* omit_values */ false);
         self.store()
             .read(&snapshot, &batch, ReadTier::All, &mut out)?;
         let (_revision, entries) = decode_read_result(&out);
@@ -183,6 +183,7 @@ impl ShardedStore {
 
     /// Returns all entries of the group, as (key, revision, value).
     pub fn entries(&self, group: u32) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
+        // Scans exactly the group's key range, because a scan beyond it is rejected.
         let (key_range, _) = self.store().key_range_and_size(group).expect("a group");
         let page = self.scan(
             group,

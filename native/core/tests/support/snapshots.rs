@@ -103,7 +103,7 @@ pub fn install_snapshot(handle: &EngineHandle, info: &SnapshotInfo) {
             info.group,
             info.index,
             info.term,
-            /* conf */ None,
+            /* override for the snapshot's Raft configuration */ None,
             INSTALL_TAG,
         )
         .unwrap();
@@ -124,6 +124,7 @@ pub fn fill(handle: &EngineHandle, log: &mut LogBuilder, first: u64, entries: u6
         let noise: Vec<u8> = (0..bytes)
             .map(|i| (n * 31 + i as u64 * i as u64 / 7) as u8)
             .collect();
+        // `put` builds a batch with one write, whose key and value it derives from the numbers.
         let small_write = put(/* key */ n, /* value */ n);
         let batch = small_write.put(format!("large-{n}").as_bytes(), &noise);
         submit(handle, log, &[batch]).unwrap();
@@ -146,7 +147,7 @@ pub fn try_await_response(handle: &EngineHandle, tag: u32) -> Result<Vec<u8>, En
         found = found.or(responses.into_iter().find(|(id, _, _)| *id == tag));
     }
     match (found, handle.failure()) {
-        (Some((_, /* success */ 0, bytes)), _) => Ok(bytes),
+        (Some((_, /* status: success */ 0, bytes)), _) => Ok(bytes),
         (_, Some(failure)) => Err(failure),
         (Some((_, status, bytes)), None) => {
             let code = ErrorCode::from_wire_code(status as u16);

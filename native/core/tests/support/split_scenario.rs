@@ -29,7 +29,7 @@ pub fn small_options(name: &str) -> Options {
         segment_bytes: 8 * 1024,
         // The cache of recent log records.
         tail_bytes: 4 * 1024,
-        // The size of one WAL write.
+        // The maximum size of one WAL write.
         frame_bytes_max: 4 * 1024,
         memtable_bytes: 64 * 1024,
         ..memory_options(name)
@@ -60,8 +60,7 @@ impl SplitScenario {
                 // The new group's Raft configuration, which the engine does not interpret.
                 conf: b"members".to_vec(),
             };
-            // A revision is the sequential number of a client command, so a split uses none.
-            let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* revisions */ 0);
+            let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* command count */ 0);
             (LogBuilder { group, ..*log }, record)
         };
         let mut log1 = LogBuilder::default();
@@ -93,7 +92,8 @@ impl SplitScenario {
         loop {
             let mut is_done = true;
             for group in 1..=3 {
-                // Groups 2 and 3 exist only once their split entry has been applied.
+                // Groups 2 and 3 exist only once their split entry has been applied. Until then,
+                // the engine has no key range for them.
                 if group == 1 || handle.key_range_and_size(group)?.is_some() {
                     let has_advanced = self.advance(handle, group, acknowledged)?;
                     is_done &= !has_advanced;
@@ -118,7 +118,7 @@ impl SplitScenario {
         };
         // After a restart, the record may already be in the log.
         if handle.durable_log(group)?.last_index < index {
-            handle.submit(record, /* hard_states */ Vec::new())?;
+            handle.submit(record, /* Raft hard states to save */ Vec::new())?;
             // `submit` only queues the record. This wakes the WAL thread, if the engine has
             // threads.
             handle.start_wal_write()?;

@@ -142,7 +142,7 @@ impl TestStore {
     pub fn read(&self, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
         let mut out = Vec::new();
         let snapshot = self.store().read_snapshot(GROUP).unwrap();
-        let batch = encode_read_batch(keys, /* no_values */ false);
+        let batch = encode_read_batch(keys, /* omit_values */ false);
         let mut read_from = |tier| {
             self.store()
                 .read(&snapshot, &batch, tier, &mut out)
@@ -161,6 +161,8 @@ impl TestStore {
         }
     }
 
+    /// Like `scan`, but returns errors. `now_ms` times the expiry of the RocksDB snapshot that a
+    /// scan keeps between its pages.
     pub fn try_scan(&self, scan: &ScanRequest, now_ms: u64) -> Result<Page, StoreError> {
         let mut out = Vec::new();
         self.store().scan(GROUP, &scan.encode(), now_ms, &mut out)?;

@@ -61,7 +61,7 @@ pub fn value() -> impl Strategy<Value = Vec<u8>> {
 /// A command that may also appear inside a transaction.
 pub fn simple_command() -> impl Strategy<Value = CommandSpec> {
     prop_oneof![
-        4 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, /* previous */ false)),
+        4 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, /* return previous value */ false)),
         2 => (key(), value()).prop_map(|(key, value)| CommandSpec::Append(key, value)),
         2 => key().prop_map(|key| CommandSpec::Delete(key, false)),
         2 => (key(), -5i64..5).prop_map(|(key, by)| CommandSpec::Increment(key, by)),

@@ -46,6 +46,7 @@ impl ShardedStore {
     /// Applies expiry commands, as a leader would, until no key is due to expire. Returns the
     /// number of those commands.
     pub fn expire_due_keys(&mut self, group: u32) -> usize {
+        // The group's current log time.
         let time = self.store().applied(group).time;
         let mut count = 0;
         while self
@@ -96,6 +97,7 @@ pub struct Watcher {
 
 impl Watcher {
     /// Returns the next page of changes, each formatted as "kind key=value".
+    /// `page_bytes` limits the size of the page.
     pub fn next_page(
         &mut self,
         store: &Store,

@@ -61,6 +61,7 @@ pub fn term_and_vote(state: HardState) -> (u64, u64) {
 
 /// Returns the records that precede the corruption.
 pub fn readable_records(corrupted: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
+    // `durable_frames` lists the frames up to the first invalid one, except the last valid one.
     let frames = durable_frames(corrupted, Path::new(DIR)).unwrap();
     let files = files(corrupted);
     let mut found = BTreeSet::new();
@@ -93,7 +94,7 @@ fn matches_recovered_group(
     if state.last_index == state.compacted_index && may_be_empty {
         return state.last_index <= recorded.compacted.get(&state.group).copied().unwrap_or(0);
     }
-    // `base_at` returns the metadata of the entry at an index.
+    // The term, time and next revision of the model's entry at the recovered last index.
     let last = model.base_at(state.last_index).unwrap_or_default();
     let kept = model.entries.get(state.compacted_index as usize..);
     // Besides its index, the end of a log has a log time (for key expiry) and the next key-value
@@ -221,6 +222,7 @@ pub fn check_repair(
 ) -> Option<bool> {
     let before = files(corrupted);
     let readable = readable_records(corrupted);
+    // First, a normal open (no groups to repair), on a copy of the disk.
     let fs = corrupted.clean_copy();
     match open_with(&fs, small_options(/* salt */ 78, /* repair */ &[])) {
         Ok((wal, states)) => {
@@ -233,6 +235,7 @@ pub fn check_repair(
         Err(WalError::Corrupted { .. }) => assert!(files(&fs) == before, "{context}"),
         Err(error) => panic!("{context}: {error}"),
     }
+    // Then an open in repair mode, for all groups.
     let (wal, states) =
         open_with(&fs, small_options(79, &GROUPS)).unwrap_or_else(|e| panic!("{context}: {e}"));
     let is_loss_known = check_recovery(recorded, &readable, (&wal, &states), context);

@@ -212,7 +212,7 @@ impl WalDriver {
     fn next_vote_batch(&self, group: u32) -> Batch {
         let HardState { commit, .. } = self.hard_state(group);
         let term = self.term(group) + 1;
-        wals::hard_state(group, term, 1 + term % 3, commit)
+        wals::hard_state(group, term, /* vote */ 1 + term % 3, commit)
     }
 
     /// Opens the WAL and performs the actions, stopping at the first failure.
@@ -246,6 +246,7 @@ impl WalDriver {
                 self.submit(wals::hard_state(group, term, vote, commit))?;
             }
             Action::Conf { group, bytes } => {
+                // The group, the log index, and arbitrary bytes as the encoded configuration.
                 let conf = (group, self.latest().last(group), vec![7; bytes]);
                 self.submit(Batch {
                     confs: vec![conf],
@@ -318,7 +319,7 @@ impl WalDriver {
         let first = (self.latest().last(group) + 1).saturating_sub(back);
         let first = first.max(compacted.max(commit) + 1);
         self.submit(self.next_vote_batch(group))?;
-        self.submit(self.records_batch(group, first, count, /* bytes */ 40))
+        self.submit(self.records_batch(group, first, count, /* payload size */ 40))
     }
 
     /// Performs `Action::Rebase`. The new base is `offset` entries from the end of the log. With

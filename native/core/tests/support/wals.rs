@@ -26,6 +26,7 @@ pub fn options(salt: u64) -> WalOptions {
         frame_bytes_max: 1024,
         threads: false,
         direct_io: false,
+        // Has no effect without threads.
         busy_poll: std::time::Duration::from_micros(500),
         salt,
         repair_groups: Vec::new(),
@@ -41,7 +42,7 @@ pub fn open_with(
         Arc::new(fs.clone()),
         Path::new(DIR),
         options,
-        /* notify */ Arc::new(|| {}),
+        /* callback for durable writes and errors */ Arc::new(|| {}),
     )
 }
 
@@ -233,7 +234,7 @@ impl Model {
 }
 
 impl ModelGroup {
-    /// Returns the entry at `index` as a `Base`, or `None` if the entry is absent.
+    /// Returns the base that a snapshot at `index` would have, or `None` if that entry is absent.
     pub fn base_at(&self, index: u64) -> Option<Base> {
         if index == self.base.index {
             return Some(self.base).filter(|base| base.index > 0);

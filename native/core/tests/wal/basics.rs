@@ -35,7 +35,7 @@ fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
     )];
     batch.confs = vec![(
         /* group */ 1,
-        /* index */ 1,
+        /* log index of the Raft configuration */ 1,
         b"three members".to_vec(),
     )];
     let seq = wal.submit(batch).unwrap();
@@ -88,6 +88,8 @@ fn a_read_can_span_durable_and_queued_records() {
     run_until_idle(&wal);
     wal.submit(entries(1, 31..=33, 1)).unwrap();
     let mut out = Vec::new();
+    // `read_tail` reads only from memory, whereas `read` also reads from disk. Both take a limit in
+    // bytes after the range.
     let first = wal.read_tail(
         /* group */ 1,
         /* from */ 20,
@@ -139,6 +141,8 @@ fn records_are_readable_before_they_are_durable_and_after_eviction() {
         wal.read(9, 1, 1, 1),
         Err(WalError::OutOfRange { last_index: 0, .. })
     ));
+    // `tail_chunks` reads from the tail without copying, and also returns the last index read. Only
+    // two records fit into 400 bytes.
     let (chunks, last) = wal
         .tail_chunks(
             /* group */ 1, /* from */ 58, /* to */ 60, /* bytes_max */ 400,
@@ -182,6 +186,7 @@ fn a_large_batch_takes_several_frames_but_one_sequence_number() {
 fn later_records_replace_a_suffix() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
+    // A reference copy of what the WAL should contain.
     let mut model = Model::default();
     for batch in [
         entries(1, 1..=30, 1),
@@ -220,7 +225,7 @@ fn a_segment_is_deleted_only_when_no_group_needs_it() {
     }
     let full = wal.status();
     assert!(full.segments > 8);
-    wal.compact(/* group */ 1, /* index */ 150);
+    wal.compact(/* group */ 1, /* up to index */ 150);
     run_until_idle(&wal);
     assert_eq!(
         wal.status().segments,

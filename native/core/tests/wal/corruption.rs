@@ -21,6 +21,7 @@ const PAYLOAD_BYTE: usize = 60;
 /// cleanly, so a sync mark follows its last frame.
 fn small_wal() -> (MemoryFileSystem, Model) {
     let fs = MemoryFileSystem::new();
+    // A reference copy of what the WAL should contain.
     let mut model = Model::default();
     let options = || WalOptions {
         segment_bytes: 4096,
@@ -107,6 +108,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     let (mut intact, mut rejected) = (0, 0);
     for (path, length) in segment_files(&fs) {
         for position in 0..length {
+            // `clean_copy` copies the disk, with all writes durable.
             let corrupted = fs.clean_copy();
             flip(&corrupted, &path, position, 1 << (position % 8));
             let context = format!("{} byte {position}", path.display());
@@ -231,7 +233,7 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
     let frame_offset = record_offset - FRAME_HEADER_BYTES;
     for position in [record_offset + PAYLOAD_BYTE, frame_offset] {
         let corrupted = fs.clean_copy();
-        flip(&corrupted, &path, position, /* mask */ 4);
+        flip(&corrupted, &path, position, /* bits to flip */ 4);
         let Err(WalError::Corrupted {
             file,
             offset,
@@ -248,7 +250,7 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
     }
     // Corruption that occurs while the WAL is open is detected by the read of that record.
     let (wal, _) = open(&fs, 2).unwrap();
-    flip(&fs, &path, record_offset + PAYLOAD_BYTE, /* mask */ 4);
+    flip(&fs, &path, record_offset + PAYLOAD_BYTE, 4);
     let found = wal.read(
         /* group */ 1,
         /* from */ 5,

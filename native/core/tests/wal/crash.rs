@@ -21,7 +21,7 @@ fn random_actions(seed: u64, length: usize) -> Vec<Action> {
 
 #[test]
 fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
-    let actions = random_actions(/* seed */ 7, /* length */ 200);
+    let actions = random_actions(/* seed */ 7, /* action count */ 200);
     let fault_free = MemoryFileSystem::new();
     let mut driver = WalDriver::new(fault_free.clone());
     driver.run(&actions);
@@ -37,6 +37,7 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
         power_loss_at_every_operation(operations, |driver, operation| {
             let seed = operation * 31 + pass;
             driver.run(&actions);
+            // Cuts the power, cuts it again during recovery, and then recovers.
             driver.crash_while_recovering(seed);
             for action in random_actions(seed, 8) {
                 driver.perform(&action).expect("the disk works again");
@@ -121,6 +122,7 @@ fn data_from_a_failed_sync_is_not_trusted_after_a_restart() {
         // To save time, try only every fifth of the restart's first 30 operations.
         for restart_operation in (1 + operation % 5..30).step_by(5) {
             let (mut driver, fs) = run_until_failure();
+            // Drops the WAL without closing it, as if the process was killed.
             driver.wal = None;
             fs.fail_at(fs.operation_count() + restart_operation, Fault::PowerLoss);
             // The open may fail. Each open needs a unique salt, which marks the data that it

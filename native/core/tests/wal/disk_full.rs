@@ -121,7 +121,7 @@ fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
         Arc::new(fs.clone()),
         Path::new(DIR),
         options,
-        /* notify */ Arc::new(|| {}),
+        /* callback for durable writes and errors */ Arc::new(|| {}),
     )
     .unwrap();
     run_until_idle(&wal);
@@ -143,7 +143,7 @@ fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
         run_until_idle(&wal);
     }
     // Makes all but the newest segment obsolete. Two are kept for reuse. The others are deleted,
-    // but their space is not freed while the WAL has them open.
+    // but their space, `unlinked_bytes`, is not freed while the WAL has them open.
     wal.compact(1, wal.durable_seq());
     while fs.unlinked_bytes() < 2 * SEGMENT {
         assert!(wal.step());
@@ -245,6 +245,8 @@ fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
         })
         .collect();
     let fault_free = MemoryFileSystem::new();
+    // The driver performs actions on a WAL, and checks each recovery against a model. This first
+    // run only counts the file system operations.
     let mut driver = WalDriver::new(fault_free.clone());
     driver.open().unwrap();
     actions

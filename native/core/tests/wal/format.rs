@@ -101,7 +101,7 @@ fn reference_segment() -> Vec<u8> {
         .u64(16, SEGMENT_NUMBER)
         .u64(24, SALT)
         .u64(32, SEGMENT_BYTES)
-        .u64(40, /* sequence of the first frame */ 1)
+        .u64(40, /* sequence number of the first frame */ 1)
         .with_checksum();
     let oldest = BytesBuilder::new(16)
         .put(0, [OLDEST_NEEDED_SEGMENT_ITEM])
@@ -120,12 +120,13 @@ fn reference_segment() -> Vec<u8> {
         .put(0, [CONF_ITEM])
         .u32(4, /* group */ 6)
         .u64(8, /* log index */ 2)
-        .u32(16, /* length */ 5)
+        .u32(16, /* length of "conf!" */ 5)
         .put(24, b"conf!")
         .0;
     // The arguments are the group, index, term and payload size.
     let records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)];
     let items = [hard_state, conf].concat();
+    // The tuple is the group, first index and last index of the records.
     let (batch, checksum) = frame(BATCH, sequence + 1, checksum, &items, &records, (6, 1, 2));
     let (mark, _) = frame(SYNC_MARK, sequence + 2, checksum, &[], &[], NO_RECORDS);
     let mut bytes = [header, checkpoint, batch, mark].concat();

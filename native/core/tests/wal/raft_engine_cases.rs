@@ -60,6 +60,7 @@ fn driver_with_unfinished_append() -> WalDriver {
             count: 4,
             bytes: 120,
         };
+        // `back` counts entries from the end of the log.
         let replaced = Action::Replace {
             group: 1,
             back: 3,
@@ -76,6 +77,7 @@ fn driver_with_unfinished_append() -> WalDriver {
         bytes: 150,
     };
     driver.perform(&last).unwrap();
+    // One step of the WAL's background work writes at most one frame, too little for this append.
     driver.perform(&Action::Step { count: 1 }).unwrap();
     driver
 }
@@ -96,6 +98,7 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
         // An I/O error, a full disk and a short write.
         for fault in [Fault::Error, Fault::Full, Fault::Short] {
             let mut driver = driver_with_unfinished_append();
+            // Drops the WAL without closing it, as if the process was killed.
             driver.wal = None;
             let fs = driver.fs.crash(5);
             // Three recoveries in a row hit the fault: twice at this operation, then earlier.
@@ -112,7 +115,7 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
             }
             let fail_test = |error| panic!("operation {operation}, {fault:?}: {error}");
             // The WAL recovers, survives a power loss, and accepts a batch that mixes several
-            // groups.
+            // groups. `clean_copy` copies the disk, with all writes durable.
             driver.restart(fs.clean_copy()).unwrap_or_else(fail_test);
             driver
                 .perform(&Action::PowerLoss { seed: operation })

@@ -29,14 +29,15 @@ fn state_of(states: &[GroupState], group: u32) -> &GroupState {
 
 #[test]
 fn rebases_survive_a_power_loss_at_any_operation() {
-    let actions = random_actions(/* seed */ 5, /* length */ 160);
+    let actions = random_actions(/* seed */ 5, /* action count */ 160);
     let fault_free = MemoryFileSystem::new();
     WalDriver::new(fault_free.clone()).run(&actions);
     let operations = fault_free.operation_count();
     assert!(operations > 400, "{operations}");
     power_loss_at_every_operation(operations, |driver, operation| {
         driver.run(&actions);
-        // `operation` is reused as a random seed.
+        // Cuts the power, cuts it again during recovery, and then recovers. `operation` is reused
+        // as a random seed.
         driver.crash_while_recovering(operation);
         for action in random_actions(operation, 8) {
             driver.perform(&action).unwrap();
@@ -145,6 +146,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     for (name, bytes) in files(&fs).iter().filter(|(name, _)| name.ends_with(".log")) {
         let path = Path::new(DIR).join(name);
         for position in 0..bytes.len() {
+            // `clean_copy` copies the disk, with all writes durable.
             let corrupted = fs.clean_copy();
             corrupted.flip_bits(&path, position as u64, 1 << (position % 8));
             let options = WalOptions {
@@ -202,6 +204,7 @@ fn a_rebase_keeps_its_order_among_queued_entries() {
         entries(1, 10..=11, 4).records
     );
     run_until_idle(&wal);
+    // The bounds of the part of group 1's log that is on disk.
     let durable = wal.durable_group(1).unwrap();
     assert_eq!(
         (durable.first_index, durable.last_index, durable.last_term),
@@ -242,6 +245,8 @@ fn a_rebase_keeps_the_suffix_only_if_the_log_contains_the_base() {
         ..Batch::default()
     })
     .unwrap();
+    // The base, index 6 with term 2, is in the log. Its time and next revision (both 0) do not
+    // matter here.
     wal.rebase(1, 6, 2, 0, 0, Some((6, b"older".to_vec())))
         .unwrap();
     run_until_idle(&wal);
@@ -284,7 +289,7 @@ fn an_invalid_rebase_is_rejected_without_effect() {
     wal.submit(entries(1, 1..=10, 2)).unwrap();
     wal.submit(hard_state(1, 2, 0, 8)).unwrap();
     run_until_idle(&wal);
-    wal.compact(/* group */ 1, /* index */ 5);
+    wal.compact(/* group */ 1, /* up to index */ 5);
     let assert_rejected = |index, term| {
         let outcome = wal.rebase(1, index, term, 0, 0, None);
         assert!(

@@ -34,9 +34,10 @@ fn group_removals_survive_a_power_loss_at_any_operation() {
     // The number of file system calls. Each one is a point at which the power can fail.
     let operations = fault_free.operation_count();
     assert!(operations > 300, "{operations}");
+    // Runs the closure once per file system call, on a new disk that loses power at that call.
     power_loss_at_every_operation(operations, |driver, operation| {
         driver.run(&actions);
-        // The seed decides which unsynced writes survive the power loss.
+        // `crash` returns the disk after the power loss. The seed picks the writes that survive.
         let seed = operation;
         driver.restart(driver.fs.crash(seed)).unwrap();
         // The recovered WAL must accept more work, and survive a second power loss.
@@ -49,20 +50,19 @@ fn group_removals_survive_a_power_loss_at_any_operation() {
 
 fn any_action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        // An ordinary action, such as an append or a vote, or a *rebase*, which makes a log start
-        // after a snapshot.
+        // Appends, votes, compactions and the like. A rebase is the installation of a snapshot.
         12 => any::<u64>().prop_map(|seed| Prng(seed).action_or_rebase()),
         // `Forget` calls `Wal::remove_group`.
         2 => (1u32..4).prop_map(|group| Action::Forget { group }),
         1 => any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
-        // A process crash, which loses no unsynced writes of the file system.
+        // A process crash. Unlike in a power loss, unsynced writes survive.
         1 => Just(Action::Kill),
         1 => Just(Action::Reopen),
     ]
 }
 
 proptest! {
-    #![proptest_config(seeds::config(/* cases */ 300))]
+    #![proptest_config(seeds::config(/* test cases to generate */ 300))]
 
     /// Proptest prints the smallest failing list of actions.
     #[test]
@@ -90,6 +90,7 @@ fn small_options(salt: u64) -> WalOptions {
 #[test]
 fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     let fs = MemoryFileSystem::new();
+    // An in-memory record of what the WAL should contain.
     let mut model = Model::default();
     let (wal, _) = open_with(&fs, small_options(/* salt */ 77)).unwrap();
     let submit = |model: &mut Model, batch: Batch| {
@@ -110,6 +111,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     let (mut intact, mut rejected) = (0, 0);
     for (name, bytes) in files(&fs).iter().filter(|(name, _)| name.ends_with(".log")) {
         for position in 0..bytes.len() {
+            // Copies the disk, unsynced writes included, and flips one bit of the copy.
             let corrupted = fs.clean_copy();
             corrupted.flip_bits(
                 &Path::new(DIR).join(name),
@@ -118,6 +120,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
             );
             match open_with(&corrupted, small_options(/* salt */ 78)) {
                 Ok((wal, groups)) => {
+                    // Nothing may be lost. `matches` compares the logs, but not the votes.
                     model.matches(&wal, &groups).unwrap();
                     assert!(model.votes_match(&groups), "{name} {position}");
                     intact += 1;
@@ -156,6 +159,7 @@ fn removed_groups_use_no_space() {
     run_until_idle(&wal);
     let status = wal.status();
     assert_eq!(status.groups.len(), 1, "{status:?}");
+    // Only a few segment files remain, although about 3,000 groups were written.
     assert!(status.segments <= 3, "{status:?}");
     drop(wal);
     let (_, groups) = open_with(&fs, small_options(/* salt */ 2)).unwrap();

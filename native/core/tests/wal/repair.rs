@@ -16,22 +16,22 @@ use eraft_core::wal::*;
 use crate::support::wal_corruption::*;
 use crate::support::wals::*;
 
-// The results of `check_repair`.
+// The results of `check_repair`: `None` without a loss, or else whether its extent is known.
 const NO_LOSS: Option<bool> = None;
 /// Data was lost, but intact later writes show how far each log and each vote had advanced.
 const KNOWN_LOSS: Option<bool> = Some(true);
 /// Data was lost, and recovery cannot tell how much.
 const UNKNOWN_LOSS: Option<bool> = Some(false);
 
-/// Options that make a corrupted WAL fail to open. `salt` must differ for each open of a disk, so
-/// that stale bytes in a reused segment file are not taken for new data.
+/// Options that make a corrupted WAL fail to open. The WAL stamps `salt` on its writes, to tell
+/// them from stale bytes in a reused segment file, so each open of a disk needs a new salt.
 fn normal_mode(salt: u64) -> WalOptions {
-    small_options(salt, /* repair */ &[])
+    small_options(salt, /* groups to repair */ &[])
 }
 
 /// Options that repair all three groups of a corrupted WAL.
 fn repair_mode(salt: u64) -> WalOptions {
-    small_options(salt, /* repair */ &GROUPS)
+    small_options(salt, /* groups to repair */ &GROUPS)
 }
 
 /// Returns a cleanly closed WAL with three groups in several segment files, and a model of every
@@ -42,8 +42,9 @@ fn wal_with_history() -> RecordedWal {
     let mut recorded = RecordedWal {
         fs: fs.clone(),
         history: vec![Model::default()],
+        // The index up to which each group's log is compacted.
         compacted: BTreeMap::new(),
-        // In this workload, the WAL never copies entries forward to free an old segment.
+        // A rewrite copies entries out of an old segment to free it. This workload causes none.
         has_rewrites: false,
     };
     for index in 1..=30u64 {
@@ -53,6 +54,7 @@ fn wal_with_history() -> RecordedWal {
         if index % 8 == 3 {
             batch.hard_states = hard_state(1, term, 2, index - 1).hard_states;
         }
+        // Writes the batch durably, and adds the resulting states to `history`.
         recorded.submit(&wal, batch);
         // Keeps 14 entries, so that old segment files are freed and reused.
         wal.compact(1, index.saturating_sub(14));
@@ -61,7 +63,7 @@ fn wal_with_history() -> RecordedWal {
     recorded.submit(&wal, entries(2, 1..=4, 3));
     recorded.submit(&wal, entries(2, 3..=5, 4));
     recorded.submit(&wal, hard_state(2, 5, 2, 4));
-    // The group, the log index and the encoded configuration.
+    // The group, the log index and the encoded Raft membership configuration.
     let conf = (1, 9, b"configuration".to_vec());
     recorded.submit(
         &wal,
@@ -80,7 +82,7 @@ fn wal_with_history() -> RecordedWal {
         next_revision: 90,
     };
     let mut model = recorded.latest().clone();
-    model.rebase(3, base, /* conf */ None);
+    model.rebase(3, base, /* membership */ None);
     recorded.history.push(model);
     let Base {
         index,
@@ -88,7 +90,14 @@ fn wal_with_history() -> RecordedWal {
         time,
         next_revision,
     } = base;
-    let seq = wal.rebase(3, index, term, time, next_revision, /* conf */ None);
+    let seq = wal.rebase(
+        3,
+        index,
+        term,
+        time,
+        next_revision,
+        /* membership */ None,
+    );
     // This WAL has no threads, so the test runs its work.
     step_until_durable(&wal, seq.unwrap());
     recorded.submit(&wal, entries(1, 31..=33, 9));
@@ -104,6 +113,7 @@ fn wal_with_history() -> RecordedWal {
 #[test]
 fn a_flipped_bit_in_any_byte_is_repairable() {
     let recorded = wal_with_history();
+    // Runs `check_repair` with one bit flipped in each byte in turn, and counts the results.
     let counts = flip_every_byte(&recorded);
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
     println!("{counts:?}");
@@ -118,6 +128,7 @@ fn a_segment_truncated_at_any_byte_is_repairable() {
     let recorded = wal_with_history();
     for (name, length) in segment_files(&recorded.fs) {
         for new_length in 0..length {
+            // Copies the disk as a clean shutdown would leave it.
             let corrupted = recorded.fs.clean_copy();
             let file = corrupted
                 .open(&Path::new(DIR).join(&name), OpenMode::Write)
@@ -180,7 +191,7 @@ fn a_repair_survives_a_power_loss_at_any_operation() {
     });
     for (path, position) in locations {
         let corrupted = recorded.fs.clean_copy();
-        corrupted.flip_bits(&path, position, /* mask */ 2);
+        corrupted.flip_bits(&path, position, /* XOR mask */ 2);
         let repair = |fs: &MemoryFileSystem, salt| {
             let (wal, states) = open_with(fs, repair_mode(salt))?;
             let repaired = GROUPS.map(|group| wal.set_repaired(group));
@@ -199,6 +210,7 @@ fn a_repair_survives_a_power_loss_at_any_operation() {
             let was_interrupted = repair(&fs, /* salt */ 80).is_err();
             let is_last_operation = operation == fault_free.operation_count();
             assert!(was_interrupted || is_last_operation, "{context}");
+            // The disk after the power loss. The seed decides which unsynced writes survive.
             let fs = fs.crash(/* seed */ operation);
             let (wal, states) = open_with(&fs, repair_mode(/* salt */ 81))
                 .unwrap_or_else(|e| panic!("{context}: {e}"));
@@ -211,13 +223,15 @@ fn a_repair_survives_a_power_loss_at_any_operation() {
                 continue; // A `set_repaired` call became durable.
             }
             assert_eq!(states, expected, "{context}");
-            // The recovered state must be one that the WAL once had.
+            // The recovered state must be one that the WAL once had. `readable_records` returns the
+            // log entries that precede the corruption.
             check_recovery(
                 &recorded,
                 &readable_records(&corrupted),
                 (&wal, &states),
                 &context,
             );
+            // Each segment file must be unchanged, although it may have been renamed.
             assert_segments_preserved(&files(&corrupted), &fs, &context);
         }
     }
@@ -228,8 +242,9 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     let recorded = wal_with_history();
     let (name, _length) = &segment_files(&recorded.fs)[1];
     let fs = recorded.fs.clean_copy();
-    fs.flip_bits(&Path::new(DIR).join(name), 2000, /* mask */ 1);
+    fs.flip_bits(&Path::new(DIR).join(name), 2000, /* XOR mask */ 1);
     let (wal, first_states) = open_with(&fs, repair_mode(/* salt */ 79)).unwrap();
+    // Only group 3 finishes its repair. Groups 1 and 2 stay marked as damaged.
     wal.set_repaired(3).unwrap();
     drop(wal);
     // The `damage` marks are durable: even a normal open after a power loss reports them.
@@ -252,7 +267,7 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     wal.close().unwrap();
     let (newest, _length) = segment_files(&fs).pop().unwrap();
     let bytes = read_file(&fs, &Path::new(DIR).join(&newest)).unwrap();
-    // The second corruption hits the entry that was just appended, 70 bytes into its record.
+    // The second corruption hits the entry that was just appended, 70 bytes into its encoding.
     let record = entry(1, last + 1, 20, /* payload_bytes */ 100);
     let record_offset = bytes
         .windows(record.len())
@@ -260,7 +275,7 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     fs.flip_bits(
         &Path::new(DIR).join(newest),
         record_offset.unwrap() as u64 + 70,
-        /* mask */ 1,
+        /* XOR mask */ 1,
     );
     assert!(matches!(
         open_with(&fs, normal_mode(/* salt */ 80)),

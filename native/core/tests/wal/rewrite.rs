@@ -24,15 +24,16 @@ const NO_BYTE_LIMIT: usize = usize::MAX;
 /// Options with small segments. `salt` must differ for each open of a disk, so that stale bytes in
 /// a reused segment file are not taken for new data.
 fn normal_mode(salt: u64) -> WalOptions {
-    small_options(salt, /* repair */ &[])
+    small_options(salt, /* groups to repair */ &[])
 }
 
 /// Options that open a corrupted WAL instead of failing, and keep the data before the corruption.
 fn repair_mode(salt: u64) -> WalOptions {
-    small_options(salt, /* repair groups */ &[1, 2, 3])
+    small_options(salt, /* groups to repair */ &[1, 2, 3])
 }
 
 fn count_rewrite_frames(fs: &MemoryFileSystem) -> usize {
+    // Parses the segment files, and lists the frames that are known to have been synced.
     let frames = durable_frames(fs, Path::new(DIR)).unwrap();
     let rewrites = frames
         .iter()
@@ -51,6 +52,7 @@ fn wal_with_idle_groups() -> RecordedWal {
         compacted: BTreeMap::new(),
         has_rewrites: true,
     };
+    // `submit` writes a batch durably, and adds the resulting states to `history`.
     recorded.submit(&wal, entries(2, 1..=5, 1));
     recorded.submit(&wal, entries(2, 4..=6, 2));
     recorded.submit(&wal, hard_state(2, 2, 1, 3));
@@ -116,6 +118,7 @@ fn a_record_larger_than_a_frame_is_rewritten() {
         run_until_idle(&wal);
         assert!(wal.status().segments <= 8, "{:?}", wal.status());
     }
+    // Reads a group's whole log, from index 1.
     let read = |group| wal.read(group, 1, u64::MAX, NO_BYTE_LIMIT).unwrap();
     assert!([read(2), read(3)].concat() == records);
 }
@@ -158,9 +161,10 @@ fn corruption_after_a_rewrite_loses_no_rewritten_record() {
     let batches = later_frames.filter(|frame| frame.header.kind == FrameKind::Batch);
     assert!(batches.clone().count() > 2);
     for frame in batches {
+        // Copies the disk as a clean shutdown would leave it, and flips one bit of the copy.
         let corrupted = fs.clean_copy();
         let body_start = frame.bytes.start + FRAME_HEADER_BYTES as u64;
-        corrupted.flip_bits(&frame.file, body_start + 10, /* mask */ 4);
+        corrupted.flip_bits(&frame.file, body_start + 10, /* XOR mask */ 4);
         let (wal, states) = open_with(&corrupted, repair_mode(/* salt */ 79)).unwrap();
         assert_eq!((states[1].group, states[1].last_index), (2, 8), "{frame:?}");
         let first_index = states[1].compacted_index + 1;
@@ -168,6 +172,7 @@ fn corruption_after_a_rewrite_loses_no_rewritten_record() {
         let expected = entries(2, first_index..=8, 1).records;
         assert!(wal.read(2, first_index, 8, NO_BYTE_LIMIT) == Ok(expected));
         drop(wal);
+        // The repair is durable: a normal open after a power loss finds the same state.
         let after_power_loss = corrupted.crash(/* seed */ 1);
         let (_, reopened) = open_with(&after_power_loss, normal_mode(/* salt */ 80)).unwrap();
         assert_eq!(reopened, states, "{frame:?}");
@@ -180,6 +185,7 @@ fn a_wal_with_rewrites_is_repairable_after_a_flipped_bit_in_any_byte() {
     let counts = flip_every_byte(&wal_with_idle_groups());
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
     println!("{counts:?}");
+    // An outcome is `None` if no data was lost, or else whether recovery knows how much was lost.
     let harmless_flips = count(None);
     let flips_with_loss_of_known_extent = count(Some(true));
     // The bounds only show that both outcomes are common.
@@ -195,6 +201,7 @@ fn skewed_action(seed: u64) -> Action {
         0 => 3,
         n => 1 + n as u32 % 2,
     };
+    // The width of each range sets how likely the action is.
     match prng.below(16) {
         0..=6 => Action::Append {
             group,
@@ -213,6 +220,7 @@ fn skewed_action(seed: u64) -> Action {
             back: prng.below(4),
         },
         13 => Action::RunUntilIdle,
+        // Any action that does not restart the WAL.
         _ => prng.action(),
     }
 }
@@ -225,9 +233,10 @@ fn rewrites_survive_a_power_loss_at_any_operation() {
     // in-memory model of what was written.
     WalDriver::new(fault_free.clone()).run(&actions);
     assert!(count_rewrite_frames(&fault_free) > 0);
+    // Runs the closure once per file system call, on a new disk that loses power at that call.
     power_loss_at_every_operation(fault_free.operation_count(), |driver, operation| {
         driver.run(&actions);
-        // The seed decides which unsynced writes survive the power loss.
+        // `crash` returns the disk after the power loss. The seed picks the writes that survive.
         let seed = operation;
         driver.restart(driver.fs.crash(seed)).unwrap();
         for i in 0..8 {
@@ -238,20 +247,21 @@ fn rewrites_survive_a_power_loss_at_any_operation() {
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
-    // `Rebase` installs a snapshot that ends `offset` entries past the group's last index. With
-    // `keep`, the snapshot matches the log where possible, so that later entries are kept.
+    // `Rebase` installs a snapshot at the group's last index plus `offset`. If `keep` is set and
+    // the log has an entry there, the entries after it are kept. Otherwise the log is discarded.
     let rebase = (1u32..4, -20i64..20, any::<bool>());
     prop_oneof![
         40 => any::<u64>().prop_map(skewed_action),
         1 => rebase.prop_map(|(group, offset, keep)| Action::Rebase { group, offset, keep }),
         1 => any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
+        // A process crash. Unlike in a power loss, unsynced writes survive.
         1 => Just(Action::Kill),
         1 => Just(Action::Reopen),
     ]
 }
 
 proptest! {
-    #![proptest_config(seeds::config(/* cases */ 200))]
+    #![proptest_config(seeds::config(/* test cases to generate */ 200))]
 
     /// Proptest prints the smallest failing list of actions.
     #[test]
@@ -266,7 +276,8 @@ proptest! {
         driver.perform(&Action::Kill).unwrap();
     }
 
-    /// Before some of the actions, chosen by `dice_roll`, the capacity of the disk changes.
+    /// Each action comes with a `dice_roll`. A roll of 0 to 3 first limits the disk's free space to
+    /// that many segments, and a roll of 4 lifts the limit.
     #[test]
     fn random_actions_on_a_full_disk_match_the_model(
         actions in prop::collection::vec((any_action(), 0u64..60), 50..400),

@@ -16,7 +16,7 @@ const BUSY_GROUP: u32 = 1;
 const IDLE_GROUP: u32 = 2;
 
 fn new_wal(fs: &MemoryFileSystem) -> Wal {
-    // The salt only matters when a disk is opened again.
+    // The WAL stamps the salt on its writes, to tell them from those of an earlier open.
     let (wal, _recovered_groups) = open(fs, /* salt */ 1).unwrap();
     wal
 }
@@ -49,6 +49,7 @@ fn an_idle_group_does_not_keep_the_disk_full() {
                 last_seq = submit_entry(&wal, BUSY_GROUP, index);
                 run_until_idle(&wal);
             }
+            // Discards the entries before the blocked one.
             wal.compact(BUSY_GROUP, index - 1);
             run_until_idle(&wal);
             assert_eq!(wal.durable_seq(), last_seq);
@@ -94,7 +95,7 @@ fn space_is_freed_even_if_no_write_is_queued() {
         run_until_idle(&wal);
     }
     assert_eq!(wal.status().queued_bytes, 0);
-    // The WAL has no work left.
+    // `step` returns false if the WAL has no work to do.
     assert!(!wal.step());
     wal.compact(BUSY_GROUP, index);
     run_until_idle(&wal);
@@ -116,6 +117,7 @@ fn a_rewrite_does_not_use_the_space_reserved_for_votes() {
         step_until_durable(&wal, seq);
     }
     run_until_idle(&wal);
+    // The disk is now full. Only the space inside the existing segment files is left.
     fs.set_capacity(Some(fs.used_bytes()));
     wal.compact(BUSY_GROUP, 149);
     let mut index = 150;
@@ -134,13 +136,14 @@ fn a_rewrite_does_not_use_the_space_reserved_for_votes() {
 
 #[test]
 fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_operation() {
+    // Appends 5 entries, each with a payload of 100 bytes.
     let append = |group| Action::Append {
         group,
         count: 5,
         bytes: 100,
     };
     // Fills the disk and compacts the log three times. Returns how often that unblocked the WAL.
-    // The driver checks the WAL against a model after each restart.
+    // The driver performs actions on a WAL, and checks it against a model after each restart.
     let run = |driver: &mut WalDriver| -> Result<usize, WalError> {
         driver.open()?;
         driver.perform(&append(IDLE_GROUP))?;
@@ -164,10 +167,11 @@ fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_operation() {
     };
     let fault_free = MemoryFileSystem::new();
     assert_eq!(run(&mut WalDriver::new(fault_free.clone())), Ok(3));
+    // Runs the closure once per file system call, on a new disk that loses power at that call.
     power_loss_at_every_operation(fault_free.operation_count(), |driver, operation| {
         // The power fails at file system call number `operation`, so an error is expected.
         _ = run(driver);
-        // The seed decides which unsynced writes survive.
+        // `crash` returns the disk after the power loss. The seed picks the writes that survive.
         let seed = operation;
         driver.restart(driver.fs.crash(seed)).unwrap();
         driver.fs.set_capacity(None);

@@ -5,7 +5,7 @@
 //! commit)`. `entry(group, index, term, payload_bytes)` encodes one log entry, a *record*.
 //!
 //! The WAL has no threads here: `step_until_durable` and `run_until_idle` do its work. `fs.crash`
-//! returns a copy of the disk as it would be after a power loss.
+//! returns a copy of the disk after a power loss, in which a seed picks the writes that survive.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
@@ -21,7 +21,7 @@ fn growing_options(salt: u64) -> WalOptions {
     WalOptions {
         segment_bytes: 2048 * KIB,
         segment_bytes_first: Some(16 * KIB),
-        // The WAL adds no more records to a single write once it has this size.
+        // A frame is one write to a segment. It takes no more records once it has this size.
         frame_bytes_max: 64 * KIB as usize,
         ..options(salt)
     }
@@ -47,7 +47,7 @@ fn segments_grow_with_the_log() {
         let status = wal.status();
         // The payloads, plus the two initial segments.
         let written = PAYLOAD_BYTES * index + 32 * KIB;
-        // Preallocation uses more than that, within both a relative and an absolute bound.
+        // Preallocated space makes the files larger than `written`, but only by a limited amount.
         assert!(fs.used_bytes() < 5 * written, "{status:?}");
         assert!(fs.used_bytes() < written + 5000 * KIB, "{status:?}");
     }
@@ -64,6 +64,7 @@ fn segments_grow_with_the_log() {
 fn a_small_wal_stays_small_across_many_restarts() {
     let mut fs = MemoryFileSystem::new();
     for run in 1..=20 {
+        // `run` serves as the salt, the log index and the seed.
         let (wal, _) = open_with(&fs, growing_options(run)).unwrap();
         step_until_durable(&wal, wal.submit(entries(1, run..=run, 1)).unwrap());
         run_until_idle(&wal);
@@ -118,8 +119,8 @@ fn votes_can_be_written_on_a_full_disk() {
             break;
         }
     }
-    // The last entry is waiting for space. Votes must become durable ahead of it, which
-    // `durable_votes_seq` reports.
+    // The last entry is waiting for space, and votes must become durable ahead of it.
+    // `durable_votes_seq` is the sequence number up to which all votes are durable.
     assert!(wal.durable_seq() < last_entry_seq && wal.failure().is_none());
     for term in 2000..2010 {
         let seq = wal.submit(hard_state(1, term, 3, 0)).unwrap();
@@ -135,7 +136,8 @@ fn votes_can_be_written_on_a_full_disk() {
     assert_eq!(groups[0].hard_state.term, 2009);
 }
 
-/// Segments keep their initial size while the log is shorter than `growth_threshold_bytes`.
+/// Segments keep their initial size while the log is shorter than `growth_threshold_bytes` (the
+/// `short_log_bytes` of this test's name).
 #[test]
 fn a_log_below_short_log_bytes_uses_small_segments() {
     let fs = MemoryFileSystem::new();

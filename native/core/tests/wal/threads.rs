@@ -36,6 +36,7 @@ fn start(
         segment_bytes: 1 << 16,
         // All segments have the full size, instead of starting small and growing.
         segment_bytes_first: None,
+        // Ignored, because segments do not grow.
         growth_threshold_bytes: 0,
         tail_bytes: TAIL_BYTES,
         frame_bytes_max: 1 << 14,
@@ -44,6 +45,7 @@ fn start(
         // How long the writer thread spins before it sleeps.
         busy_poll: std::time::Duration::from_micros(500),
         salt,
+        // No groups to repair, so a corrupted WAL fails to open.
         repair_groups: Vec::new(),
         clock_micros: Arc::new(move || started.elapsed().as_micros() as u64),
     };
@@ -76,6 +78,7 @@ fn a_wal_on_real_files_survives_several_restarts() {
         // `run` also serves as the salt and as the term of the entries.
         for run in 1..=4 {
             let (wal, groups, notified) = start(Arc::new(RealFileSystem), &dir, run, direct_io);
+            // The recovered logs must equal the model.
             model.matches(&wal, &groups).unwrap();
             let mut seq = 0;
             for _ in 0..400 {
@@ -90,9 +93,11 @@ fn a_wal_on_real_files_survives_several_restarts() {
             }
             wait_until_durable(&wal, seq, &notified);
             let last = model.last(1);
+            // Reads group 1's last 100 entries, with no limit on their bytes.
             let read = wal.read(1, last - 99, last, usize::MAX).unwrap();
             assert_eq!(read, entries(1, last - 99..=last, run).records);
             assert!(wal.status().tail_bytes <= TAIL_BYTES);
+            // Lets the WAL discard all but the last 200 entries of group 1, and 50 of group 2.
             wal.compact(1, last - 200);
             wal.compact(2, model.last(2) - 50);
             match run {
@@ -118,7 +123,7 @@ fn submissions_during_a_sync_share_the_next_sync() {
     // No sync can finish while the test holds this lock.
     let gate = fs.gate.lock();
     let mut seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
-    // Waits until the first sync has started, and is blocked by the gate.
+    // `sync_pending_micros` is the age of the sync in progress, which the gate now blocks.
     wait_until(|| wal.status().sync_pending_micros > 0);
     for index in 2..=60 {
         seq = wal.submit(entries(1, index..=index, 1)).unwrap();
@@ -171,8 +176,8 @@ fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
 fn a_failure_in_a_background_thread_is_reported_to_all_callers() {
     let fs = MemoryFileSystem::new();
     let (wal, notified) = start_empty(Arc::new(fs.clone()), Path::new(DIR));
-    // Fails all upcoming file operations (199 is plenty). A single failure could hit the thread
-    // that preallocates segments instead of the writer thread.
+    // Makes the next 199 file operations fail. Failing only one is not enough: it might belong to
+    // the thread that preallocates segments, and not to the writer thread.
     (1..200).for_each(|next| fs.fail_at(fs.operation_count() + next, Fault::Error));
     let _ = wal.submit(entries(1, 1..=1, 1));
     while wal.failure().is_none() {
@@ -230,12 +235,13 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
         IoSlice::new(b"hello "),
         IoSlice::new(b"world"),
     ];
+    // Writes at offset 2, which leaves a gap of two zero bytes.
     write_all_at(&*file, 2, &mut slices).unwrap();
     file.sync().unwrap();
     assert_eq!(read_file(fs, &path).unwrap(), b"\0\0hello world");
     file.set_len(4).unwrap();
     assert_eq!(file.len().unwrap(), 4);
-    file.allocate(6).unwrap(); // Like `fallocate`, but may be a no-op.
+    file.allocate(6).unwrap(); // Extends the file like `fallocate`, or does nothing.
     assert!([4, 6].contains(&file.len().unwrap()));
     let mut buffer = [7; 3];
     assert_eq!(
@@ -257,6 +263,7 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     write_all_at(&*file, 0, &mut slices).unwrap();
     assert_eq!(read_file(fs, &dir.join("moved")).unwrap(), many.concat());
     for text in [&b"first"[..], b"second, longer"] {
+        // Creates the file the first time, and replaces it the second time.
         write_file_durably(fs, &dir.join("small"), text).unwrap();
         assert_eq!(read_file(fs, &dir.join("small")).unwrap(), text);
     }

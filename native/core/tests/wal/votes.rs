@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use crate::support::wals::*;
 
-/// Each open of a disk needs its own salt, so that stale bytes in a reused segment file are not
-/// taken for new data.
+/// The WAL stamps a salt on its frames, to tell them from stale bytes in a reused segment file, so
+/// each open of a disk needs a new one.
 const FIRST_SALT: u64 = 1;
 const SECOND_SALT: u64 = 2;
 
@@ -33,6 +33,7 @@ fn a_vote_overtakes_queued_records() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, FIRST_SALT).unwrap();
     run_until_idle(&wal);
+    // The 100 entries need several frames, and the test lets the WAL write only the first.
     let records_seq = wal.submit(entries(1, 1..=100, 1)).unwrap();
     let vote_seq = wal.submit(hard_state(1, 9, 2, 0)).unwrap();
     assert!(wal.step());
@@ -51,8 +52,8 @@ fn a_vote_overtakes_queued_records() {
     assert!(groups[0].last_index < 100);
 }
 
-/// Entries 1 to 10 are on disk. Their replacements and the new commit index are still queued. The
-/// vote that overtakes them must not mark the old entries as committed.
+/// Entries 1 to 10 are on disk. New entries 3 to 10 are queued, and so is a vote with commit index
+/// 10. The vote is written first, and must not mark the old entries 3 to 10 as committed.
 #[test]
 fn a_vote_that_overtakes_records_carries_the_old_commit_index() {
     let fs = MemoryFileSystem::new();
@@ -177,10 +178,11 @@ fn an_idle_group_keeps_its_vote() {
     wal.submit(hard_state(5, 4, 3, 0)).unwrap();
     for index in 1..=300 {
         wal.submit(entries(1, index..=index, 1)).unwrap();
+        // Discards group 1's earlier entries, so that old segment files are deleted.
         wal.compact(1, index - 1);
         run_until_idle(&wal);
     }
-    // The vote was written to segment 1, which is long gone.
+    // The vote was written to segment 1. The sorted file names show that it has been deleted.
     let oldest_segment = files(&fs).into_keys().next().unwrap();
     assert!(oldest_segment.as_str() > "0000000000000005.log");
     let groups = recover_after_power_loss(&fs, /* seed */ 1);
