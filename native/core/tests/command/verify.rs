@@ -50,7 +50,7 @@ fn valid_batches_pass_and_report_their_command_count() {
             .append(b"k", b"x"),
             2,
         ),
-        // A batch may be at most 256 ahead of the last reply that the client has acknowledged.
+        // A batch's number may be at most 256 above that of the last reply received.
         // `delete_previous` is a delete with the `PREVIOUS` flag, which returns the old value.
         (Batch::in_session(7, 256, 0).delete_previous(b"k"), 1),
         (
@@ -69,7 +69,8 @@ fn valid_batches_pass_and_report_their_command_count() {
             ),
             1,
         ),
-        // A transaction counts as one command. The next three commands are its *parts*.
+        // A transaction counts as one command. `transact(3)` makes the next three commands its
+        // *parts*, so only the last put is a second command.
         (
             Batch::new()
                 .transact(3)
@@ -248,6 +249,7 @@ fn invalid_reads_and_scans_are_rejected() {
 fn any_batch() -> impl Strategy<Value = Batch> {
     let key = prop::collection::vec(any::<u8>(), 0..4);
     let value = prop::collection::vec(any::<u8>(), 0..9);
+    // Kind, flags, number of parts, key, value and operand. The ranges include invalid values.
     let command = (0u8..20, 0u8..3, 0u16..3, key, value, -2i64..3);
     (
         prop::collection::vec(command, 0..6),

@@ -16,6 +16,7 @@ use crate::support::waiting::{HANG_TIMEOUT, wait_until};
 #[test]
 fn an_entry_is_not_applied_before_it_is_locally_durable() {
     let handle = open(memory_options(&disk_name("apply"))).unwrap();
+    // `LogBuilder` assigns the log indexes. `put(k, v)` writes "value-v" to key number k.
     let mut log = LogBuilder::default();
     // `seq` numbers the submissions to the WAL, which reports the last durable one.
     let (seq, index) = submit(&handle, &mut log, &[put(1, 1)]).unwrap();
@@ -35,7 +36,8 @@ fn an_entry_is_not_applied_before_it_is_locally_durable() {
         handle.apply(GROUP, index, /* want_results */ true).unwrap(),
         "applying again does nothing"
     );
-    // An entry's *result* holds the replies to its commands, and is queued until it is taken.
+    // An entry's *result* holds the replies to its commands. With `want_results`, it is queued
+    // until it is taken.
     assert_eq!(take_results(&handle).len(), 1);
     assert_eq!(handle.applied(GROUP).unwrap(), 1);
     // The revision counts the applied commands.

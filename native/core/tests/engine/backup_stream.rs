@@ -20,7 +20,8 @@ const SNAPSHOT_TAG: u32 = 5;
 const OPEN_TAG: u32 = 50;
 const READ_TAG: u32 = 51;
 
-/// `open_stream` takes the id of an existing point-in-time view to read. 0 means the current state.
+/// The second argument of `open_stream` lets a backup of several groups read all of them at the
+/// same point in time. These tests back up one group, and pass 0 to read its current state.
 const CURRENT_STATE: u64 = 0;
 
 fn large_segment_options(name: &str) -> Options {
@@ -61,8 +62,8 @@ fn verified_snapshot_index(bytes: &[u8]) -> u64 {
     let path = Path::new("/s/backup.snap");
     let file = fs.open(path, OpenMode::Create).unwrap();
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
-    // The callback says whether a key-value row is valid. Accept all: only the file format and the
-    // checksums matter here.
+    // `verify` passes each key-value row to the callback, which returns true if the row is valid.
+    // This one accepts all rows, because only the file format and the checksums matter here.
     let (header, _) = verify(&fs, path, /* is_valid_row */ &mut |_| true).unwrap();
     header.index
 }
@@ -118,11 +119,11 @@ fn streams_are_limited_in_number_and_released_when_closed() {
     assert_eq!(expect_error(&handle, OPEN_TAG), ErrorCode::Overloaded);
     handle.close_stream(streams[3]).unwrap();
     open_stream(&handle);
-    // Closing a stream released its RocksDB snapshot, so reading it fails with `SnapshotLost`.
+    // Reads the stream that was closed above. Its RocksDB snapshot is gone, hence `SnapshotLost`.
     handle.read_stream(streams[3], READ_TAG).unwrap();
     assert_eq!(expect_error(&handle, READ_TAG), ErrorCode::SnapshotLost);
     // Dropping a handle closes its streams.
-    let other = EngineHandle::new(handle.engine().clone(), /* wake-up callback */ None).unwrap();
+    let other = EngineHandle::new(handle.engine().clone(), /* no notification */ None).unwrap();
     handle.close_stream(streams[0]).unwrap();
     let abandoned = open_stream(&other);
     handle.open_stream(GROUP, CURRENT_STATE, OPEN_TAG).unwrap();

@@ -3,6 +3,8 @@
 //!
 //! A record is one log entry, and a submission is one write to the WAL. The store is the key-value
 //! state machine on RocksDB. The engine has no threads here: `step` runs one unit of its work.
+//!
+//! With `want_results`, `apply` also queues the replies to the commands, for `take_results`.
 
 use std::collections::BTreeMap;
 
@@ -201,7 +203,7 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
         observed.durable
     );
     // `flushed` is the last index whose effects RocksDB has on disk. The log must have all entries
-    // after it.
+    // after it. `compacted_index` is the last index deleted from the log.
     assert!(group.flushed >= group.log.compacted_index && group.flushed <= last);
     assert_eq!(
         group.applied.index, group.flushed,
@@ -298,6 +300,7 @@ fn the_script_completes_without_faults() {
 fn a_power_loss_at_any_file_operation_loses_nothing_acknowledged() {
     let counting_disk = disk_name("count");
     run_script(&counting_disk, &mut Observed::default()).unwrap();
+    // The fault-free run above tells how many file operations the script performs.
     let operations = memory_files(&counting_disk).unwrap().operation_count();
     delete_memory_disk(&counting_disk);
     eprintln!("{operations} operations");

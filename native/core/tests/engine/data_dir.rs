@@ -14,7 +14,7 @@ fn must_exist_does_not_create_a_missing_directory() {
     let path = dir.path().join("not/there");
     let options_with_must_exist = |exists| Options {
         must_exist: exists,
-        ..options(&path, /* in-memory disk */ None)
+        ..options(&path, /* no memory disk */ None)
     };
     assert_eq!(
         error_code(open(options_with_must_exist(true))),
@@ -34,7 +34,7 @@ fn a_directory_with_unrelated_files_is_rejected_and_left_unchanged() {
         std::fs::create_dir_all(dir.path().join("log")).unwrap();
         std::fs::write(dir.path().join(name), text).unwrap();
     }
-    let code = error_code(open(options(dir.path(), /* in-memory disk */ None)));
+    let code = error_code(open(options(dir.path(), /* no memory disk */ None)));
     assert_eq!(code, ErrorCode::DataDamaged);
     let kept = std::fs::read_to_string(dir.path().join("reserve")).unwrap();
     assert_eq!(kept, "unrelated data");
@@ -45,7 +45,7 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
     for replaced in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data");
-        let handle = open(options(&path, /* in-memory disk */ None)).unwrap();
+        let handle = open(options(&path, /* no memory disk */ None)).unwrap();
         // Appends one log entry. The engine has no threads here, so `run_until_idle` does its work.
         submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
         handle.flush().unwrap();
@@ -132,6 +132,7 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     handle.set_membership_record(b"peer list").unwrap();
     run_until_idle(&handle);
     close(handle);
+    // Copies the disk as it is now, with only the first incarnation.
     let old_disk = memory_files(&name).unwrap().clean_copy();
     let handle = start_with_entropy(2);
     let second = handle.incarnation().unwrap();
@@ -153,8 +154,7 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     // Simulates a power loss. The seed decides which unsynced writes are lost.
     handle.engine().crash(/* seed */ 1).unwrap();
     let handle = start_with_entropy(4);
-    // An older copy may lack any number of entries, so the extent of the damage is not known
-    // exactly.
+    // `is_exact` is false because the engine cannot tell how many entries an older copy lacks.
     let damage = handle.recovered()[0]
         .log
         .damage
@@ -164,13 +164,15 @@ fn an_older_copy_of_the_directory_lacks_later_incarnations() {
         (&damage.description[..], damage.is_exact),
         ("it is an old copy", false)
     );
+    // Declares that peers have sent the missing entries again, which clears the damage mark.
     handle.set_repaired(GROUP).unwrap();
     close(handle);
     assert_eq!(start_with_entropy(5).recovered()[0].log.damage, None);
 }
 
-/// A peer's handshake updates the membership record, and can arrive while a log repair completes.
-/// Two threads then write the incarnations file, which holds both kinds of state.
+/// A peer's handshake calls `set_membership_record`, possibly while a log repair calls
+/// `set_repaired`. Two threads then write the incarnations file, which stores the data of both
+/// calls.
 #[test]
 fn concurrent_updates_of_peer_data_and_repair_state_succeed() {
     let dir = tempfile::tempdir().unwrap();
@@ -179,7 +181,7 @@ fn concurrent_updates_of_peer_data_and_repair_state_succeed() {
         stepped: false,
         track_incarnations: true,
         repair: true,
-        ..options(dir.path(), /* in-memory disk */ None)
+        ..options(dir.path(), /* no memory disk */ None)
     })
     .unwrap();
     for round in 0..50 {

@@ -7,6 +7,9 @@
 //! `run_until_idle`.
 //!
 //! A record is an encoded log entry. `put(k, v)` builds a write of "value-v" to key number k.
+//!
+//! An entry's *result* holds the replies to its commands, and is queued for `take_results`.
+//! `execute` always queues it, and `apply` only with `want_results`.
 
 use eraft_core::engine::{Cause, Engine, EngineHandle, ErrorCode, Options, memory_store};
 
@@ -228,6 +231,7 @@ fn a_store_write_that_keeps_failing_fails_the_engine_without_data_loss() {
     execute(&handle, &mut log, &[put(1, 1)]);
     store.fail_next_writes(u32::MAX);
     assert!(!handle.apply(GROUP, 1, /* want_results */ false).unwrap());
+    // Enough steps for the engine to use up its retries.
     for _ in 0..10 {
         handle.step().unwrap();
     }

@@ -24,7 +24,7 @@ fn an_unknown_record_kind_stops_apply_before_that_record() {
     handle
         .submit(
             &log.raw_record(UNKNOWN_KIND, b"", /* command count */ 0),
-            /* term and vote updates */ Vec::new(),
+            /* no hard state change */ Vec::new(),
         )
         .unwrap();
     submit(&handle, &mut log, &[put(1, 2)]).unwrap();
@@ -50,6 +50,7 @@ fn an_unknown_record_kind_stops_apply_before_that_record() {
         error_code(handle.apply(GROUP, 3, /* want_results */ true)),
         ErrorCode::Failed
     );
+    // Reads are rejected too, even an empty one.
     let mut buffer = [0; 64];
     assert_eq!(
         error_code(handle.read(GROUP, &[], &mut buffer)),
@@ -59,6 +60,7 @@ fn an_unknown_record_kind_stops_apply_before_that_record() {
     // After a restart, all acknowledged entries are still in the log, including the one that cannot
     // be applied.
     let handle = open(memory_options(&name)).unwrap();
+    // `recovered` lists the Raft groups that were found on disk at startup.
     assert_eq!(handle.recovered()[0].log.last_index, 3);
     assert!(handle.failure().is_none());
 }

@@ -13,7 +13,7 @@ use crate::support::engines::*;
 /// choices.
 fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path(), /* in-memory disk */ None);
+    let mut options = options(dir.path(), /* no memory disk */ None);
     options.entropy = [entropy; 32];
     configure(&mut options);
     let handle = open(options).unwrap();
@@ -40,7 +40,7 @@ fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
 #[test]
 fn flushes_triggered_by_log_size_are_staggered_across_nodes() {
     let indexes =
-        (1..=3).map(|entropy| first_flush_index(entropy, /* no option changes */ |_| ()));
+        (1..=3).map(|entropy| first_flush_index(entropy, /* keep the options */ |_| ()));
     let indexes: BTreeSet<u64> = indexes.collect();
     assert!(indexes.len() > 1, "{indexes:?}");
     // The test options flush after 1 MiB of applied entries (`flush_log_bytes`), so the threshold

@@ -148,7 +148,7 @@ fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
             requested = next_part(&handle, 6);
         }
     }
-    // `conf` would override the Raft configuration that the snapshot contains.
+    // A `conf override` would replace the Raft configuration that the snapshot contains.
     for (info, _) in &sent {
         handle
             .install_snapshot(
@@ -256,6 +256,7 @@ fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
         run_until_idle(&handle);
         handle.execute(OTHER_GROUP, large_log.index).unwrap();
         run_until_idle(&handle);
+        // Discards the results, so that their queue does not fill up.
         take_results(&handle);
     }
     handle
@@ -313,8 +314,8 @@ fn executed_entries_of_several_groups_are_written_and_retried_together() {
         }
         // No write fails for index 1. For index 2, one write fails and is retried.
         store.fail_next_writes(index as u32 - 1);
-        // `apply_deferred` queues the work without waking the apply thread, so the groups share
-        // one write.
+        // `apply_deferred` is like `apply`, but does not wake the apply thread. The groups' queued
+        // entries therefore accumulate, and go to RocksDB in one write.
         for group in groups {
             assert!(
                 !handle
@@ -322,6 +323,7 @@ fn executed_entries_of_several_groups_are_written_and_retried_together() {
                     .unwrap()
             );
         }
+        // For index 2 only: the step whose write fails reports no progress and applies nothing.
         for _ in 1..index {
             assert!(!handle.step().unwrap() && all_applied(index - 1));
         }

@@ -6,6 +6,9 @@
 //!
 //! An asynchronous call takes an arbitrary *tag*, which identifies its response. Unless a test
 //! starts threads, the engine works only when `step` is called, directly or by a helper.
+//!
+//! The `conf override` of `install_snapshot`, if given, replaces the Raft configuration that the
+//! snapshot contains.
 
 use eraft_core::engine::{EngineHandle, ErrorCode, Options, inject_bit_rot};
 
@@ -26,6 +29,7 @@ fn an_install_replaces_keys_sessions_and_log() {
     let (handle, _) = follower(&follower_disk, /* entries */ 6, /* of term */ 2);
     // Reading the key first puts it into the row cache, which the installation must invalidate.
     assert_eq!(value(&handle, 101), Some(b"value-1".to_vec()));
+    // Creates a snapshot on the leader and sends it to the follower, without installing it.
     let info = transfer_snapshot(&leader, &handle);
     install_snapshot(&handle, &info);
     // A digest is the applied index and a hash of the state.
@@ -73,6 +77,7 @@ fn an_install_replaces_keys_sessions_and_log() {
     assert_eq!(digest(&handle), digest(&leader));
     close(handle);
     let reopened = open(follower_options(&follower_disk)).unwrap();
+    // `recovered` lists the Raft groups that were found on disk at startup.
     let group = &reopened.recovered()[0];
     assert_eq!(
         (
@@ -117,7 +122,8 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
         // Corrupts the WAL at a position that the seed chooses.
         inject_bit_rot(&follower_disk, seed).unwrap();
         let repairing = Options {
-            // These two options let a node with peers open a corrupted log and have it repaired.
+            // Together, these two options make the engine open a corrupted log and mark it as
+            // damaged, instead of failing.
             track_incarnations: true,
             repair: true,
             ..follower_options(&follower_disk)
@@ -139,6 +145,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
         }
         empty_log_cases += 1;
         assert_eq!(group.log.last_time, info.time, "seed {seed}");
+        // Declares the log repaired, which clears its `damage` mark.
         handle.set_repaired(GROUP).unwrap();
         close(handle);
         let handle = open(follower_options(&follower_disk)).unwrap();
@@ -162,7 +169,7 @@ fn an_install_on_an_empty_replica_copies_the_whole_state() {
             GROUP,
             info.index,
             info.term,
-            Some((/* its log index */ 7, b"merged".to_vec())),
+            Some((/* config index */ 7, b"merged".to_vec())),
             /* tag */ 8,
         )
         .unwrap();

@@ -4,6 +4,9 @@
 //! `leader` has applied 20 entries of term 3, and `follower` has applied other entries, which write
 //! keys from 100. An asynchronous call takes an arbitrary *tag*. `expect_ok` and `expect_error` run
 //! the engine until it is idle, and return the response with that tag.
+//!
+//! The `conf override` of `install_snapshot`, if given, replaces the Raft configuration that the
+//! snapshot contains.
 
 use std::path::Path;
 
@@ -99,7 +102,7 @@ fn a_corrupted_or_foreign_snapshot_is_rejected_without_changing_state() {
     );
     let info = transfer_snapshot(&leader, &handle);
     let fs = memory_files(&follower_disk).unwrap();
-    // The name is `<group>-<index>-<term>`, in hex.
+    // The received snapshot's file, named `<group>-<index>-<term>` in hex.
     let path = Path::new("/data/snapshots/00000001-0000000000000014-0000000000000003.snap");
     let good_bytes = sys::read_file(&*fs, path).unwrap();
     // Offsets near the start and near the end of the file.

@@ -15,7 +15,7 @@ use crate::support::engines::*;
 #[test]
 fn a_directory_locked_by_another_process_cannot_be_opened() {
     let dir = tempfile::tempdir().unwrap();
-    let engine_options = options(dir.path(), /* in-memory disk */ None);
+    let engine_options = options(dir.path(), /* no memory disk */ None);
     close(open(engine_options.clone()).unwrap());
     // flock(1) takes the lock as another eraft process would. Its child prints a line once the lock
     // is held, and exits when its input closes.

@@ -135,6 +135,7 @@ fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
         (wal_sequence, _) = submit(&handle, &mut log, &[batch]).unwrap();
         run_until_idle(&handle);
     }
+    // `durable_seq` is the number of the last submission that the WAL has synced.
     let full = handle.poll();
     assert!(
         full.disk_full && full.durable_seq < wal_sequence && full.failure_code == 0,
@@ -206,6 +207,7 @@ fn a_crash_preserves_everything_reported_as_durable() {
         let name = disk_name("durable");
         let handle = open(memory_options(&name)).unwrap();
         let mut log = LogBuilder::default();
+        // `durable_log` describes the part of the log, and the hard state, that the WAL has synced.
         let initial = handle.durable_log(GROUP).unwrap();
         assert_eq!((initial.first_index, initial.last_index), (1, 0));
         let entry_count = seed;
@@ -225,6 +227,7 @@ fn a_crash_preserves_everything_reported_as_durable() {
         // Simulates a power loss. The seed decides which unsynced writes are lost.
         handle.engine().crash(seed).unwrap();
         let reopened = open(memory_options(&name)).unwrap();
+        // `recovered` lists the Raft groups that were found on disk at startup.
         let Some(recovered) = reopened.recovered().first() else {
             assert_eq!(durable.last_index, 0);
             continue;

@@ -60,6 +60,7 @@ fn read_contents(
     assert_eq!(handle.recovered().len(), 1);
     let info = create_snapshot(handle);
     let name = snapshot_name((GROUP, info.index, info.term));
+    // A backup file can hold several snapshots, but this file holds one.
     let mut reader = Reader::open_single(fs, &dir.join("snapshots").join(name)).unwrap();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let (mut values, mut others) = (BTreeMap::new(), 0);
@@ -108,6 +109,7 @@ fn backup() -> Vec<Vec<u8>> {
         &[put_text("r", "5"), put_text("q", "6")],
     );
     apply(&handle, &third);
+    // A snapshot file is read in parts, which are joined again here.
     let snapshot = |group| read_parts(&handle, &create_snapshot_of(&handle, group)).concat();
     [1, 2, 3].map(snapshot).to_vec()
 }
@@ -203,13 +205,13 @@ fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String
     // Different random bytes, so that the new cluster gets new ids.
     let new_options = Options {
         entropy: [9; 32],
-        ..options(dir, /* in-memory disk */ None)
+        ..options(dir, /* no memory disk */ None)
     };
-    // The list is for snapshots that are newer than their group's log, and this node has none.
+    // The list argument names snapshots that are ahead of their group's log. This node has none.
     // "alone" stands for the new cluster's Raft configuration.
     recover_data_dir(handle.engine(), &[], b"alone".to_vec(), new_options).unwrap();
     close(handle);
-    let handle = open(options(dir, /* in-memory disk */ None)).unwrap();
+    let handle = open(options(dir, /* no memory disk */ None)).unwrap();
     let (found, _) = read_contents(&handle, &RealFileSystem, dir);
     close(handle);
     found
@@ -220,7 +222,7 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
     for apply_split in [false, true] {
         let temp_dir = tempfile::tempdir().unwrap();
         let dir = temp_dir.path().join("data");
-        let handle = open(options(&dir, /* in-memory disk */ None)).unwrap();
+        let handle = open(options(&dir, /* no memory disk */ None)).unwrap();
         // Marks the node as having taken part in a cluster, as it does before its first vote.
         handle.mark_initialized().unwrap();
         let mut first = LogBuilder::default();
@@ -262,7 +264,7 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
     let temp_dir = tempfile::tempdir().unwrap();
     let dir = temp_dir.path().join("data");
     let ahead = open(memory_options(&disk_name("ahead"))).unwrap();
-    let behind = open(options(&dir, /* in-memory disk */ None)).unwrap();
+    let behind = open(options(&dir, /* no memory disk */ None)).unwrap();
     behind.mark_initialized().unwrap();
     let mut log = LogBuilder::default();
     let initial_log = log;

@@ -15,7 +15,7 @@ use crate::support::engines::*;
 
 /// Options for a directory on the real file system, with node id 1 and bootstrap id `[7; 16]`.
 fn disk_options(dir: &Path) -> Options {
-    options(dir, /* in-memory disk */ None)
+    options(dir, /* no memory disk */ None)
 }
 
 /// Writes, applies and flushes ten entries.
@@ -150,6 +150,7 @@ fn data_without_an_identity_file_is_rejected() {
     close(open(disk_options(dir.path())).unwrap());
     fs::remove_file(dir.path().join(IDENTITY_FILE)).unwrap();
     let error = open_error(disk_options(dir.path()));
+    // The error names the subdirectory that shows that the directory has been used.
     let cause = Cause::IdentityMissing {
         subdirectory: "log",
     };
@@ -243,6 +244,7 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
             .unwrap();
         run_until_idle(&handle);
         handle.flush().unwrap();
+        // Permits the engine to delete the log up to this index.
         handle.allow_compaction(GROUP, log.index).unwrap();
         run_until_idle(&handle);
     }
@@ -333,7 +335,7 @@ fn an_engine_is_found_by_its_token_while_it_is_open() {
     let handle = open(memory_options(&disk_name("token"))).unwrap();
     // The token is a number by which other threads can find the engine.
     let token = handle.engine().token();
-    let second = EngineHandle::new(Engine::find(token).unwrap(), /* on progress */ None).unwrap();
+    let second = EngineHandle::new(Engine::find(token).unwrap(), /* no callback */ None).unwrap();
     drop(handle); // The second handle keeps the engine open.
     second.identity().unwrap();
     drop(second);

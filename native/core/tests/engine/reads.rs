@@ -56,6 +56,7 @@ fn open_with_cold_cache(name: &str, count: u64) -> EngineHandle {
 #[test]
 fn an_uncached_read_completes_later_from_the_same_read_snapshot() {
     let handle = open_with_cold_cache(&disk_name("cold"), 20);
+    // Continues the log after the 20 records, which took revisions 1 to 40.
     let mut log = LogBuilder {
         index: 20,
         next_revision: 41,
@@ -467,13 +468,14 @@ fn each_handle_gets_only_its_own_responses_and_results() {
     // A second handle to the same engine, which is looked up by its token.
     let two = EngineHandle::new(
         Engine::find(one.engine().token()).unwrap(),
-        /* wake-up callback */ None,
+        /* no notification */ None,
     )
     .unwrap();
     let mut log = LogBuilder::default();
     submit(&one, &mut log, &[put(1, 1)]).unwrap();
     submit(&one, &mut log, &[put(2, 2)]).unwrap();
     run_until_idle(&one);
+    // With `want_results`, an entry's replies are queued for the handle that called `apply`.
     one.apply(GROUP, 1, /* want_results */ true).unwrap();
     two.apply(GROUP, 2, /* want_results */ true).unwrap();
     one.fetch_records(GROUP, 1, 1, MIB, /* tag */ 1).unwrap();

@@ -26,7 +26,7 @@ const SUCCESS: u32 = 0;
 
 /// Submits and applies the entries of `scenario` that the engine has not applied yet.
 fn run_to_end(scenario: &mut SplitScenario, handle: &EngineHandle) -> Result<(), EngineError> {
-    // `run` records each group's last durable index here, which these tests do not need.
+    // `run` reports each group's last durable index in this map. These tests ignore it.
     let mut durable_indexes = BTreeMap::new();
     scenario.run(handle, &mut durable_indexes)
 }
@@ -55,6 +55,7 @@ fn is_removed(handle: &EngineHandle, group: u32) -> bool {
 #[test]
 fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     let name = disk_name("remove");
+    // With `true`, the scenario would also flush the store and compact the log as it runs.
     let mut scenario = SplitScenario::new(/* with flushes */ false);
     let handle = open_with_three_groups(&name, &mut scenario);
     let info = create_snapshot_of(&handle, 2);
@@ -75,7 +76,8 @@ fn a_removed_replica_can_be_recreated_from_a_snapshot() {
         is_removed(&handle, 2),
         "reading the state does not change it"
     );
-    // The other groups still have the same state hash as before the removal.
+    // The other groups are unaffected: `check_digest` compares a group's digest with the expected
+    // one.
     for group in [GROUP, 3] {
         scenario.check_digest(&handle, group).unwrap();
     }
@@ -147,6 +149,7 @@ fn check_recovery(name: &str, scenario: &mut SplitScenario, acknowledged: bool, 
         removed || handle.tombstones().unwrap().is_empty(),
         "{context}: the replica is only partly removed"
     );
+    // `recovered` lists the Raft groups that were found on disk at startup.
     let recovered_groups = handle.recovered().iter().map(|group| group.log.group);
     let remaining_groups = if removed { vec![1, 3] } else { vec![1, 2, 3] };
     assert_eq!(

@@ -90,8 +90,8 @@ fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
     entries.remove(0).and_then(|entry| entry.value)
 }
 
-/// Returns the recovered state of the only group, after checking the invariants between its log and
-/// its store.
+/// Returns the only group's state as `open` found it, after checking the invariants between its log
+/// and its store.
 fn verified_group_state(handle: &EngineHandle) -> eraft_core::engine::GroupRecovery {
     let [group] = handle.recovered() else {
         panic!("{:?}", handle.recovered())
@@ -155,9 +155,9 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
                 "{context}"
             );
         }
+        // `store_ahead` means that the damaged log ended before the flushed index, and so was
+        // emptied. `log.sizes` lists the size of each entry that is still in the log.
         assert_eq!(
-            // `store_ahead` means that the damaged log ended before the flushed index, and so was
-            // emptied. `log.sizes` has one element per retained entry.
             first.store_ahead,
             first.log.sizes.is_empty() && flushed > 0,
             "{context}"

@@ -127,6 +127,7 @@ fn a_restored_directory_has_a_new_identity_and_the_old_state() {
         snapshot_rows(&read_parts(&handle, &second_snapshot).concat()),
         snapshot_rows(&bytes)
     );
+    // `recovered` returns each group's state as it was loaded by `open`.
     let group = handle.recovered()[0].clone();
     assert_eq!(
         (
@@ -185,8 +186,12 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
         let mut bad = bytes.clone();
         bad[offset] ^= 0x20;
         let file = write_backup_file(&name, &bad);
-        let error =
-            restore_data_dir(&file, /* conf */ Vec::new(), restored_options(&name)).unwrap_err();
+        let error = restore_data_dir(
+            &file,
+            /* members */ Vec::new(),
+            restored_options(&name),
+        )
+        .unwrap_err();
         assert_eq!(error.code, ErrorCode::DataDamaged, "byte {offset}");
         assert!(
             matches!(&error.cause, Some(Cause::SnapshotDamaged { file: damaged_file, .. }) if *damaged_file == file),
@@ -203,7 +208,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
         ..restored_options(&name)
     };
     assert_eq!(
-        restore_data_dir(&file, /* conf */ Vec::new(), without_bootstrap_id)
+        restore_data_dir(&file, /* members */ Vec::new(), without_bootstrap_id)
             .unwrap_err()
             .code,
         ErrorCode::Config
@@ -215,7 +220,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
     assert_eq!(
         code(restore_data_dir(
             &file,
-            /* conf */ Vec::new(),
+            /* members */ Vec::new(),
             restored_options(&name)
         )),
         ErrorCode::DataLocked
@@ -224,7 +229,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
     assert_eq!(
         code(restore_data_dir(
             &file,
-            /* conf */ Vec::new(),
+            /* members */ Vec::new(),
             restored_options(&name)
         )),
         ErrorCode::Config

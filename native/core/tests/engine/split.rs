@@ -115,6 +115,7 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
         ),
         (0, 0)
     );
+    // `recovered` returns each group's state as it was loaded by `open`.
     let groups = handle.recovered().iter();
     let found: Vec<_> = groups
         .map(|group| {
@@ -186,6 +187,7 @@ fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
         handle
             .submit(/* records */ &[], vec![(/* group */ 2, VOTE)])
             .unwrap();
+        // Makes the vote durable before any fault is injected.
         handle.start_wal_write().unwrap();
         run_until_idle(&handle);
         let files = memory_files(&name).unwrap();

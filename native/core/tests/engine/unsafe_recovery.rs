@@ -105,27 +105,33 @@ fn recovery_applies_the_whole_log_and_preserves_the_old_data() {
 
     let handle = open(options(&dir, REAL_DISK)).unwrap();
     assert_eq!(read_value(&handle, 1), Some(b"value-1".to_vec()));
+    // The compare-and-swap succeeded: it was applied before `SKIPPED_REVISIONS` was added, while
+    // its key still had revision 2.
     assert_eq!(
         read_value(&handle, 2),
         Some(b"swapped".to_vec()),
         "conditions are checked against the original revisions"
     );
-    // The node has not voted in the new cluster yet. Its new bootstrap id keeps it from forming a
-    // cluster with the old nodes. Its new directory id tells peers that this is another directory.
+    // The node has not voted in the new cluster yet.
     let identity = handle.identity().unwrap();
     assert_eq!((identity.node_id, identity.uninitialized), (1, true));
+    // Only nodes with the same bootstrap id (like etcd's initial cluster token) form a cluster, so
+    // a new one keeps the old nodes out.
     assert_ne!(identity.bootstrap_id, old_identity.bootstrap_id);
+    // Peers use this random id to notice that a node's data directory was replaced.
     assert_ne!(identity.directory_id, old_identity.directory_id);
+    // `recovered` is unrelated to unsafe recovery: it is each group's state as `open` found it.
     let group = handle.recovered()[0].clone();
     assert_eq!((group.log.compacted_index, group.log.last_index), (3, 3));
     assert_eq!(group.log.conf, Some((3, b"alone".to_vec())));
-    // The old cluster's id is cleared, because the recovered node starts a new cluster.
+    // The cluster id is a random id in the replicated state. The old cluster's is cleared.
     assert_eq!(group.applied.cluster_id, [0; 16]);
     assert_eq!(
         (group.applied.revision, group.log.next_revision),
         (SKIPPED_REVISIONS + 3, SKIPPED_REVISIONS + 4)
     );
-    // Until the recovered node takes part in its new cluster, a repeated recovery does nothing.
+    // Until the recovered node takes part in its new cluster, a repeated recovery succeeds and
+    // does nothing. A real second recovery would fail, because `old_data_dir` already exists.
     assert_eq!(recover(&handle, &dir, &[]), old_data_dir);
     close(handle);
 

@@ -41,7 +41,8 @@ fn build_snapshot(entries: u64, bytes: usize) -> SentSnapshot {
         ..LogBuilder::default()
     };
     // Opens a client session, which deduplicates retries, and sends its first request.
-    // `put_previous` is a put that returns the old value, so the session also stores a reply.
+    // `put_previous` is a put that returns the old value, so the session also stores a reply. It
+    // keeps that until the client reports having received it.
     submit(&handle, &mut log, &[Batch::register()]).unwrap();
     submit(
         &handle,
@@ -123,7 +124,7 @@ fn install_sent(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), Engine
         GROUP,
         sent.info.index,
         sent.info.term,
-        /* override of the Raft configuration */ None,
+        /* keep the snapshot's Raft configuration */ None,
         INSTALL_TAG,
     )?;
     try_await_response(handle, INSTALL_TAG).map(drop)
@@ -140,6 +141,7 @@ fn check_recovery(
     context: &str,
 ) {
     let handle = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
+    // The group's log as `open` found it.
     let log = handle
         .recovered()
         .first()
@@ -270,7 +272,7 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
                 GROUP,
                 sent.info.index,
                 sent.info.term,
-                /* override of the Raft configuration */ None,
+                /* keep the snapshot's Raft configuration */ None,
                 INSTALL_TAG,
             )
             .unwrap();
@@ -328,7 +330,7 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
             GROUP,
             sent.info.index,
             sent.info.term,
-            /* override of the Raft configuration */ None,
+            /* keep the snapshot's Raft configuration */ None,
             INSTALL_TAG,
         )
         .unwrap();
@@ -361,7 +363,7 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
                 GROUP,
                 sent.info.index,
                 sent.info.term,
-                /* override of the Raft configuration */ None,
+                /* keep the snapshot's Raft configuration */ None,
                 INSTALL_TAG,
             )
             .unwrap();

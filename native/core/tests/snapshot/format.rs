@@ -70,7 +70,8 @@ fn row(i: u64, filler: usize) -> (Vec<u8>, Vec<u8>) {
     (key, value)
 }
 
-/// Writes a snapshot of the rows with these numbers to `FILE`, and returns its bytes.
+/// Writes a snapshot of the rows with these numbers to `FILE`, and returns its bytes. Each value
+/// is padded with `filler` extra bytes.
 fn write(
     fs: &MemoryFileSystem,
     header: &Header,

@@ -49,7 +49,7 @@ fn revisions_may_leave_gaps() {
 #[test]
 fn an_empty_apply_batch_changes_nothing() {
     let db = TestStore::new();
-    // `apply` appends the encoded replies to `out`, so it must keep its one byte.
+    // `apply` appends the encoded replies to `out`. There are none, so `out` must stay as it is.
     let mut out = b"x".to_vec();
     let applied = db
         .store()

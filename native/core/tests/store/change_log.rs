@@ -20,8 +20,8 @@ const ONE_COMMAND: u32 = 0;
 /// at the end of the change log.
 fn watch(shards: &mut ShardedStore) -> Watcher {
     Watcher {
-        // Returns the end of the change log. Changes to all keys are recorded: the command needs a
-        // key only to be routed to the group.
+        // `retain_changes` turns the recording on for all keys, and returns the change log's end.
+        // Every command must name a key of its group, and "a" is an arbitrary one.
         position: shards.retain_changes(GROUP, b"a"),
         ..Watcher::default()
     }
@@ -33,7 +33,7 @@ fn row_count(shards: &ShardedStore) -> usize {
     let mut count = 0;
     let mut count_row = |_: &[u8], _: &[u8]| {
         count += 1;
-        false // The callback returns whether to stop.
+        false // Continues with the next row; `true` would pause the iteration.
     };
     // `export` opens an iterator over all rows of the group.
     shards
@@ -183,7 +183,8 @@ fn the_change_log_is_bounded_and_independent_of_apply_batches() {
     );
     watch(&mut shards);
     shards.apply_one(GROUP, appends(1));
-    // A store that applies the same log in one go must reach the same state.
+    // A store that applies the same Raft log all at once (`catch_up`) must reach the same state,
+    // and so the same checksum (`digest`).
     let mut other = ShardedStore::new();
     other.logs = std::mem::take(&mut shards.logs);
     other.catch_up(GROUP);

@@ -272,7 +272,7 @@ fn delete_range_sees_earlier_writes_of_the_apply_batch() {
     // The next 3 commands form a transaction, which fails at its increment. The range deletion
     // after it must not see the rolled-back puts.
     let rolled_back = Batch::new()
-        .transact(3)
+        .transact(/* commands */ 3)
         .put(b"c", b"no")
         .put(b"z", b"no")
         .increment(b"c", 1)

@@ -105,7 +105,7 @@ fn background_compaction_preserves_the_state() {
     }
     let before = store.digest(GROUP).unwrap();
     wait_for_compaction(&store, &dir);
-    store.flush().unwrap(); // The flush clears the cached digest, so that it is recomputed.
+    store.flush().unwrap(); // Drops the cached digest, so the next one is read from disk.
     assert_eq!(store.digest(GROUP).unwrap(), before);
     drop(store);
     let (_position, digest_before) = before;
@@ -146,7 +146,7 @@ fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
     // `remove` leaves the child's keys on disk. This deletes them.
     store.collect_garbage().unwrap();
     wait_until(|| store.status().bytes <= before * 2 / 3);
-    store.flush().unwrap(); // The flush clears the cached digest, so that it is recomputed.
+    store.flush().unwrap(); // Drops the cached digest, so the next one is read from disk.
     assert_eq!(store.digest(GROUP).unwrap(), parent_digest);
 }
 

@@ -370,6 +370,7 @@ fn a_put_invalidates_the_empty_range_cache() {
         b"q/", b"q0", /* no limit */ -1, /* from_end */ false,
     );
     let good = db.log.record(&[range]);
+    // The second record makes the call fail. It has an empty payload and no commands.
     let bytes = [&good[..], &db.log.raw_record(/* invalid kind */ 99, b"", 0)].concat();
     let outcome = db.store().execute(
         GROUP,

@@ -23,7 +23,7 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
             batch.put_with_ttl(*key, b"7", 10)
         }),
     );
-    // Expiry follows a clock in the group's Raft log. This advances it by 9 ms.
+    // The TTLs are 10 ms. They follow a clock in the group's Raft log, which this advances by 9 ms.
     shards.advance_time(GROUP, 9);
     assert_eq!(shards.entries(GROUP).len(), 6);
     shards.advance_time(GROUP, 1);

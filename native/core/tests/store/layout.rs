@@ -37,7 +37,7 @@ fn apply_and_dump(path: &Path, records: &[Vec<u8>]) -> RawRows {
                 GROUP,
                 &mut parse_records(record),
                 WITHOUT_RESULTS,
-                /* results */ &mut Vec::new(),
+                /* buffer for results */ &mut Vec::new(),
             )
             .unwrap();
     }
@@ -70,7 +70,8 @@ fn keys_and_values_have_their_documented_form() {
     let records = [
         log.record(&[Batch::register(), Batch::new().put(b"key", b"value")]),
         log.record(&[
-            // Batches 1 and 2 of the session.
+            // Batches 1 and 2 of the session. `acknowledged` is the last batch whose results the
+            // client has received.
             Batch::in_session(SESSION, 1, /* acknowledged */ 0).increment(b"n", 7),
             Batch::in_session(SESSION, 2, /* acknowledged */ 0).put(b"key", b"newer"),
         ]),

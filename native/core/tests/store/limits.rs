@@ -60,7 +60,8 @@ fn appends_to_one_large_value_share_its_bytes() {
             &mut Vec::new(),
         )
         .unwrap();
-    // `execute` has left its changes in memory, in the *open* apply batch, until `write` below.
+    // `execute` only buffers its changes in memory, and `write` below puts them into RocksDB.
+    // `open_batch_bytes` is the size of that buffer.
     let open_bytes = db.store().open_batch_bytes(GROUP);
     assert!(open_bytes < 2_000_000, "{open_bytes}");
     db.store()
@@ -283,6 +284,7 @@ fn values_that_exceed_the_reply_size_are_omitted() {
     for key in 0..5u8 {
         db.apply_one(Batch::new().put(&[key], &large));
     }
+    // `delete_previous` deletes a key and returns the value that it had.
     let results = db
         .apply_one((0..5u8).fold(Batch::new(), |batch, key| batch.delete_previous(&[key])))
         .results;

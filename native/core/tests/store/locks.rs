@@ -17,7 +17,8 @@ const PAGE_BYTES: u32 = 1_000;
 /// Applies a command to the key "lock". `client` is repeated to form the requester's 16-byte id.
 ///
 /// `LOCK` and `RENEW` return the fencing token or `NOT_HELD`. A `LOCK` that fails joins the queue.
-/// `UNLOCK` returns 1 on success, and otherwise 0.
+/// `UNLOCK` returns 1 on success, and otherwise 0. `ttl_ms` limits how long the client holds the
+/// lock, or keeps its place in the queue.
 fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ttl_ms: i64) -> i64 {
     // After a split, the lock is in the newest group.
     let group = *shards.store().groups().last().unwrap_or(&GROUP);
@@ -55,10 +56,9 @@ fn waiters_acquire_in_fifo_order_with_increasing_tokens_across_a_split() {
     // A split at "l" moves the lock to group 2. Holder and queue must survive that, and a crash.
     shards.split(GROUP, 2, b"l");
     shards.crash();
-    // A group records changes only on demand. The `LOCK`s that had to wait have turned that on. The
-    // watcher formats each event as "kind key=value". A "turn" event has the waiter's id as its
-    // key.
     assert_eq!(lock_command(shards, UNLOCK, b'a', 0), 1);
+    // A `LOCK` that has to wait turns the change log on, and group 2 has inherited that setting.
+    // Each event is formatted as "kind key=value". A "turn" event has the waiter's id as its key.
     assert_eq!(
         Watcher::default()
             .next_page(shards.store(), 2, PAGE_BYTES)
@@ -84,8 +84,9 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
         [NOT_HELD, NOT_HELD]
     );
     assert_eq!(lock_command(shards, RENEW, b'a', 20), first_token);
-    // `retain_changes` makes the group record its change log, and returns the log's current end,
-    // where the watcher starts. The key "k" only routes the request.
+    // `retain_changes` turns on the group's change log and returns its current end, where the
+    // watcher starts. The log covers all keys: a command needs a key, but any of the group's will
+    // do.
     let mut watcher = Watcher {
         position: shards.retain_changes(GROUP, b"k"),
         ..Watcher::default()
@@ -100,7 +101,8 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
             .join(", ")
     };
     assert_eq!(
-        // At 12 ms nothing has expired, at 24 ms holder a has, and at 54 ms waiter b has.
+        // Each number is a further step in ms. After the first nothing has expired, after the
+        // second holder a has (TTL 20), and after the third waiter b has (TTL 50).
         [12, 12, 30].map(&mut changes_after),
         [
             "",

@@ -196,6 +196,7 @@ impl Harness {
             .db
             .store()
             .write(GROUP, /* fail on write stall */ false);
+        // Cancels the injected failure, in case nothing was written.
         self.db.disk.fail_next_writes(0);
         let nothing_to_write = self.written == self.executed;
         prop_assert_eq!(written.is_ok(), nothing_to_write);

@@ -250,6 +250,7 @@ fn a_flipped_bit_in_an_sst_file_is_detected_on_read() {
     // An arbitrary bit in the data at the start of the file.
     bytes[200] ^= 0x10;
     fs::write(&table, bytes).unwrap();
+    // Scans all keys. The time matters only for scans that keep a snapshot between pages.
     let found = open(dir.path()).and_then(|store| {
         store.scan(
             GROUP,

@@ -14,7 +14,8 @@ use crate::support::batches::{
 };
 use crate::support::stores::TestStore;
 
-/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id.
+/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id. The `now_ms`
+/// argument of a scan serves only to expire idle pinned snapshots.
 const PIN_NEW_SNAPSHOT: u64 = 1;
 /// Lets a range deletion delete any number of keys.
 const NO_LIMIT: i64 = -1;
@@ -67,6 +68,7 @@ fn a_read_snapshot_does_not_see_later_writes() {
 fn a_read_snapshot_outlives_its_store() {
     let mut db = store_with_keys(10);
     let snapshot = db.store().read_snapshot(GROUP).unwrap();
+    // The thread becomes the store's only owner, so the store is dropped when the thread ends.
     let store = Arc::new(db.store.take().unwrap());
     let other = snapshot.clone();
     let reader = std::thread::spawn(move || {

@@ -73,6 +73,7 @@ fn removing_a_group_deletes_only_its_own_rows() {
         let before = sst_bytes(&shards);
         let snapshot = shards.store().read_snapshot(2).unwrap();
         shards.store().remove(2, /* replica_id */ 7).unwrap();
+        // The store has a key range only for a group whose state it holds.
         assert!(shards.store().key_range_and_size(2).is_none());
         // Each tombstone is listed as (group, replica id).
         assert_eq!(shards.store().removed_replicas(), [(2, 7)]);
@@ -130,6 +131,7 @@ fn a_group_without_state_serves_no_reads() {
         assert!(shards.store().read_snapshot(group).is_none());
         // An export reads a group's rows for a Raft snapshot.
         assert!(shards.store().export(group).is_none());
+        // `get_cached` reads one key from memory only.
         let cached = shards.store().get_cached(group, b"h000", &mut Vec::new());
         assert_eq!(
             cached,
@@ -169,7 +171,8 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     shards.crash();
     assert_eq!(shards.entries(GROUP).len(), 100);
 
-    // Unlike a split, installing a Raft snapshot does recreate the group. The tombstone stays.
+    // Unlike a split, installing a Raft snapshot does recreate the group. The tombstone stays. The
+    // snapshot here is empty, so no rows are added to `staged`.
     let staged = shards.store().create_staged_state();
     let applied = AppliedPosition {
         index: 3,

@@ -38,10 +38,11 @@ fn build_state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> State
 }
 
 fn state_of(store: &Store) -> State {
+    // An export reads all of the group's rows, as the sender of a Raft snapshot does.
     let mut export = store.export(GROUP).unwrap();
     let mut found = Rows::new();
-    // The callback returns true to pause the export after each row, which also tests resuming. The
-    // loop repeats until `visit_rows` reports that it has reached the end.
+    // The callback answers "pause here?", and `visit_rows` answers "reached the end?". Pausing
+    // after every row also tests that an export can resume.
     while !export
         .visit_rows(&mut |key, value| {
             found.push((key.to_vec(), value.to_vec()));
@@ -250,12 +251,14 @@ fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
             scope.spawn(move || {
                 while !done.load(Ordering::Relaxed) {
                     let mut out = Vec::new();
+                    // A memory-only read of one key may miss, but must never find it absent.
                     match store.get_cached(GROUP, keys[40], &mut out) {
                         Ok(CachedRead::Found | CachedRead::NotInMemory) => {}
                         other => panic!("{other:?}"),
                     }
                     let snapshot = store.read_snapshot(GROUP).unwrap();
                     out.clear();
+                    // `read` returns false if it needs the disk and `tier` allows only memory.
                     if !store
                         .read(
                             &snapshot,

@@ -28,6 +28,7 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
         snapshot: id,
         ..ScanRequest::default()
     };
+    // The store measures a snapshot's idle time by the `now_ms` that each call passes.
     let a = db.try_scan(&pin_request, /* now_ms */ 0).unwrap().snapshot;
     let b = db.try_scan(&pin_request, /* now_ms */ 0).unwrap().snapshot;
     assert_ne!(a, b);

@@ -259,6 +259,7 @@ fn results_survive_a_flush_and_a_crash() {
         let mut db = TestStore::new();
         let id = register(&mut db);
         db.apply_one(Batch::new().put(b"k", b"old"));
+        // `put_previous` is a put that returns the key's previous value.
         let batch = || {
             Batch::in_session(id, 1, 0)
                 .put_previous(b"k", b"new")

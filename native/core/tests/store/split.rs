@@ -344,7 +344,8 @@ fn a_late_split_does_not_change_an_existing_child() {
     let mut shards = ShardedStore::new();
     shards.apply_one(GROUP, put(&["a", "m", "z"]));
     let store = shards.store();
-    // Installs group 2 as a Raft snapshot would: stages its rows, and then makes them its state.
+    // Installs group 2 as a Raft snapshot would: adds its rows to a *staged state*, which readers
+    // cannot see, and then makes that the group's state.
     let staged = store.create_staged_state();
     let applied = AppliedPosition {
         index: 90,

@@ -46,8 +46,10 @@ enum Step {
     Split(Selector, u32, Key),
     /// Applies all pending records of the selected group.
     Apply(Selector),
+    /// Deletes the selected group's replica. The store remembers its id, to refuse it in future.
     Remove(Selector),
     Flush,
+    /// Deletes the RocksDB rows that no group owns any more.
     CollectGarbage,
     Crash,
 }

@@ -27,7 +27,8 @@ fn two_shards() -> ShardedStore {
 
 impl ShardedStore {
     /// Applies one transaction step and returns its payload, or `None` if the step was rejected.
-    /// The meaning of `number` depends on the step.
+    /// `number` is the coordinator's group id for a prepare, its Raft term for an import, and a
+    /// chunk index for a decide. The other steps take 0.
     fn txn_step(
         &mut self,
         group: u32,
@@ -63,7 +64,7 @@ impl ShardedStore {
 
     /// Locks keys on the participant and returns the read set. Each byte of `keys` is one key.
     fn prepare(&mut self, keys: &[u8]) -> Option<Vec<u8>> {
-        // Each request is | needs value u8 | key length u16 | key |.
+        // One request per key: a flag that asks for its value (1), its length (u16), and the key.
         let lock_requests: Vec<u8> = keys.iter().flat_map(|key| [1, 1, 0, *key]).collect();
         self.txn_step(
             PARTICIPANT,
@@ -121,8 +122,8 @@ impl ShardedStore {
     fn reopen(&mut self) {
         for group in self.store().groups() {
             let mut export = self.store().export(group).unwrap();
-            // The callback returns true to stop, which it does at an invalid row. So if all rows
-            // are valid, `visit_rows` reaches the end, and reports that by returning true.
+            // The callback answers "stop here?", so it stops at the first invalid row. `visit_rows`
+            // answers "reached the end?", which is true only if every row is valid.
             assert!(
                 export
                     .visit_rows(&mut |key, value| !Store::is_valid_row(key, value))
@@ -215,8 +216,9 @@ fn an_import_requires_the_current_term_and_a_later_revision() {
 #[test]
 fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
     let shards = &mut two_shards();
-    // `retain_changes` makes the group start recording a history of changes to all its keys, and
-    // returns the history's current end. The key "a" only routes the request.
+    // `retain_changes` turns on the group's change log and returns its current end, where the
+    // watcher starts. The log covers all keys: a command needs a key, but any of the group's will
+    // do.
     let mut watcher = Watcher {
         position: shards.retain_changes(PARTICIPANT, b"a"),
         ..Watcher::default()
@@ -275,6 +277,7 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
             .join(", ")
     };
     assert_eq!(
+        // Each number is a further step in ms.
         [30, 30, 100, 100].map(changes_after),
         ["put a=2, put c=new", "delete a=", "delete c=", "delete b="]
     );
@@ -292,12 +295,12 @@ fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
         // The merged group inherits the client sessions, which deduplicate retries, of one group
         // only.
         let keeps_sessions = group == PARTICIPANT;
-        // `staged` shares `target`'s prefix for client keys, so keys added to it are in `target`
-        // too.
+        // `staged` receives this group's rows. It has the same prefix for client keys as `target`,
+        // so those land in `target` too. The sessions do so only with `keeps_sessions`.
         let staged = store
             .stage_shard_for_merge(&target, export.key_range(), keeps_sessions)
             .unwrap();
-        // Copies every row. The callback returns true to stop, which it does only on an error.
+        // Copies every row. The callback answers "stop here?", so only an error stops the copy.
         export
             .visit_rows(&mut |key, value| {
                 store

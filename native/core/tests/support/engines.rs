@@ -70,6 +70,7 @@ pub fn memory_options(name: &str) -> Options {
     options(&PathBuf::from("/data"), Some(name))
 }
 
+/// Opens an engine without a `notify` callback, so the test must poll for completed work.
 pub fn open(options: Options) -> Result<EngineHandle, EngineError> {
     EngineHandle::new(Engine::open(options)?, /* notify */ None)
 }

@@ -30,6 +30,7 @@ pub fn leader(name: &str) -> (EngineHandle, LogBuilder) {
         term: 3,
         ..LogBuilder::default()
     };
+    // Writes only the Raft hard state to the WAL, without log entries.
     handle
         .submit(
             /* records */ &[],

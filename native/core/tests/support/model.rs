@@ -218,6 +218,7 @@ impl Model {
         if command.number == -1 && keys.len() > self.limits.delete_range_keys_max {
             return CommandResult::status(LIMIT_EXCEEDED);
         }
+        // With a limit, `FROM_END` deletes the last keys of the range instead of the first.
         if command.flags & flag::FROM_END != 0 {
             keys.reverse();
         }
@@ -247,6 +248,7 @@ fn entry(entries: &Entries, key: &[u8]) -> Option<Entry> {
 fn condition_holds(entries: &Entries, condition: &Command) -> bool {
     let found = entries.get(&condition.key);
     match condition.kind {
+        // A missing key has revision 0.
         kind::REVISION_IS => found.map_or(0, |(revision, _)| *revision) as i64 == condition.number,
         kind::VALUE_IS => found.is_some_and(|(_, value)| *value == condition.value),
         kind::EXISTS => found.is_some(),
@@ -266,6 +268,7 @@ fn execute_operation(entries: &mut Entries, command: &Command, revision: u64) ->
         }
         kind::INCREMENT => {
             let text = String::from_utf8(old.unwrap_or(b"0".to_vec())).unwrap_or_default();
+            // Only the canonical form is a number: "01" and "+1" are not.
             let Some(number) = text
                 .parse::<i64>()
                 .ok()

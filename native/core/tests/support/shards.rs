@@ -82,6 +82,7 @@ impl ShardedStore {
     /// Like `split`, but takes the encoded split, which may be invalid.
     pub fn split_with_payload(&mut self, group: u32, payload: &[u8]) -> Vec<SplitChild> {
         let group_log = self.logs.get_mut(&group).expect("a group");
+        // A split record holds no client commands.
         let record = group_log
             .builder
             .raw_record(KIND_SPLIT, payload, /* command count */ 0);
@@ -90,13 +91,13 @@ impl ShardedStore {
         self.adopt_children()
     }
 
-    /// Creates a log for each child group that was created since the last call, and returns those
-    /// children.
+    /// Creates a log for each group that a split has created since the last call, and returns those
+    /// groups.
     pub fn adopt_children(&mut self) -> Vec<SplitChild> {
         let children = self.store().take_split_children();
         for child in &children {
-            // A child's log continues from the split entry, and so do its revisions, the sequential
-            // numbers of client commands.
+            // A child's log indexes continue from the split entry. So do its revisions, which
+            // number the client commands.
             let log = LogBuilder {
                 group: child.group,
                 index: child.applied.index,
@@ -162,6 +163,7 @@ impl ShardedStore {
     pub fn read(&self, group: u32, keys: &[&[u8]]) -> Result<Vec<Option<Entry>>, StoreError> {
         let mut out = Vec::new();
         let snapshot = self.store().read_snapshot(group).unwrap();
+        // `ReadTier::All` lets the read go to disk, and not only to RocksDB's caches.
         let batch = encode_read_batch(keys, /* omit_values */ false);
         self.store()
             .read(&snapshot, &batch, ReadTier::All, &mut out)?;
@@ -176,6 +178,7 @@ impl ShardedStore {
 
     pub fn scan(&self, group: u32, scan: &ScanRequest) -> Result<Page, StoreError> {
         let mut out = Vec::new();
+        // The time only serves to expire the snapshot that a scan keeps between its pages.
         self.store()
             .scan(group, &scan.encode(), /* now_ms */ 0, &mut out)?;
         Ok(decode_scan_page(&out))

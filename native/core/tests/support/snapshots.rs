@@ -116,16 +116,16 @@ pub fn digest(handle: &EngineHandle) -> (u64, String) {
     handle.digest(GROUP).unwrap()
 }
 
-/// Submits and applies `entries` entries. Each writes one small value and one value of `bytes`
-/// bytes, under keys that are numbered from `first`.
+/// Appends `entries` entries to the log and applies them. Each writes one small value and one value
+/// of `bytes` bytes, under keys that are numbered from `first`.
 pub fn fill(handle: &EngineHandle, log: &mut LogBuilder, first: u64, entries: u64, bytes: usize) {
     for n in first..first + entries {
         // Arbitrary but deterministic bytes.
         let noise: Vec<u8> = (0..bytes)
             .map(|i| (n * 31 + i as u64 * i as u64 / 7) as u8)
             .collect();
-        // `put` builds a batch with one write, whose key and value it derives from the numbers.
-        let small_write = put(/* key */ n, /* value */ n);
+        // `put` builds a batch with one write. The `put` method then adds a second write to it.
+        let small_write = put(/* key number */ n, /* value number */ n);
         let batch = small_write.put(format!("large-{n}").as_bytes(), &noise);
         submit(handle, log, &[batch]).unwrap();
         run_until_idle(handle);

@@ -60,7 +60,9 @@ impl SplitScenario {
                 // The new group's Raft configuration, which the engine does not interpret.
                 conf: b"members".to_vec(),
             };
+            // A split entry holds no client commands.
             let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* command count */ 0);
+            // The new group's log continues at the same index and term.
             (LogBuilder { group, ..*log }, record)
         };
         let mut log1 = LogBuilder::default();
@@ -119,8 +121,8 @@ impl SplitScenario {
         // After a restart, the record may already be in the log.
         if handle.durable_log(group)?.last_index < index {
             handle.submit(record, /* Raft hard states to save */ Vec::new())?;
-            // `submit` only queues the record. This wakes the WAL thread, if the engine has
-            // threads.
+            // `submit` only queues the record. `start_wal_write` wakes the WAL's writer thread, if
+            // there is one. Without threads, `run_until_idle` does the write.
             handle.start_wal_write()?;
             run_until_idle(handle);
             if let Some(failure) = handle.failure() {

@@ -148,7 +148,7 @@ impl TestStore {
                 .read(&snapshot, &batch, tier, &mut out)
                 .unwrap()
         };
-        // A read returns false if its tier does not have all the keys.
+        // `read` returns false if it would have to go to disk and `tier` does not allow that.
         assert!(read_from(ReadTier::Memory) || read_from(ReadTier::All));
         decode_read_result(&out)
     }
@@ -161,8 +161,8 @@ impl TestStore {
         }
     }
 
-    /// Like `scan`, but returns errors. `now_ms` times the expiry of the RocksDB snapshot that a
-    /// scan keeps between its pages.
+    /// Like `scan`, but returns errors. A scan keeps a RocksDB snapshot between its pages, and the
+    /// store uses the current time, `now_ms`, to expire that snapshot.
     pub fn try_scan(&self, scan: &ScanRequest, now_ms: u64) -> Result<Page, StoreError> {
         let mut out = Vec::new();
         self.store().scan(GROUP, &scan.encode(), now_ms, &mut out)?;

@@ -67,14 +67,16 @@ impl ShardedStore {
                 let batch = parsed.commands().fold(Batch::new(), |batch, command| {
                     batch.key_command(command.kind, command.key, 0)
                 });
+                // Status 0 means success.
                 assert_eq!(self.apply_one(group, batch).status, 0);
             }
         }
         count
     }
 
-    /// Makes the group record its change log, from which watches are served, and returns the
-    /// position of that log's end. `key` only addresses the group: any of its keys will do.
+    /// Makes the group start to keep a history of the changes to all its keys, the *change log*,
+    /// which watches read. Returns the position of that log's end. Every command must name a key,
+    /// so `key` can be any key of the group.
     pub fn retain_changes(&mut self, group: u32, key: &[u8]) -> u64 {
         let reply = self.apply_one(
             group,
@@ -90,8 +92,8 @@ impl ShardedStore {
 pub struct Watcher {
     /// The position in the change log at which the next page starts.
     pub position: u64,
-    /// A watch can first send the current values. This is the key at which that continues, or
-    /// empty if none are left.
+    /// A watch can send the current values of its keys before any changes. This is the next key
+    /// whose value is to be sent, or empty if there is none.
     pub next_unsent_key: Vec<u8>,
 }
 

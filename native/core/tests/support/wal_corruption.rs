@@ -61,7 +61,8 @@ pub fn term_and_vote(state: HardState) -> (u64, u64) {
 
 /// Returns the records that precede the corruption.
 pub fn readable_records(corrupted: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
-    // `durable_frames` lists the frames up to the first invalid one, except the last valid one.
+    // `durable_frames` stops at the first invalid frame. It omits the last valid frame too, because
+    // only a valid successor proves that a frame was synced.
     let frames = durable_frames(corrupted, Path::new(DIR)).unwrap();
     let files = files(corrupted);
     let mut found = BTreeSet::new();
@@ -174,7 +175,8 @@ pub fn check_recovery(
             damage.highest_index >= state.last_index,
             "{context}: {damage:?}"
         );
-        // `is_exact` claims that the group never voted or acknowledged beyond these values.
+        // `is_exact` claims that the report is complete: the group never had a later vote or a
+        // higher durable index than the reported ones.
         if damage.is_exact {
             assert_eq!(found, term_and_vote(newest), "{context}: {damage:?}");
             assert!(
@@ -224,7 +226,10 @@ pub fn check_repair(
     let readable = readable_records(corrupted);
     // First, a normal open (no groups to repair), on a copy of the disk.
     let fs = corrupted.clean_copy();
-    match open_with(&fs, small_options(/* salt */ 78, /* repair */ &[])) {
+    match open_with(
+        &fs,
+        small_options(/* salt */ 78, /* groups to repair */ &[]),
+    ) {
         Ok((wal, states)) => {
             assert_eq!(
                 check_recovery(recorded, &readable, (&wal, &states), context),
@@ -245,11 +250,13 @@ pub fn check_repair(
     );
     assert_segments_preserved(&before, &fs, context);
     drop(wal);
-    // After a power loss, an open without the repair option reports the same state.
+    // `crash` returns the disk as a power loss would leave it. A normal open of that disk must
+    // report the same state, including the damage.
     let fs = fs.crash(/* seed */ 1);
     let (wal, reopened) =
         open_with(&fs, small_options(80, &[])).unwrap_or_else(|e| panic!("{context}: {e}"));
     assert_eq!(reopened, states, "{context}");
+    // Clears each group's damage report. The WAL must then accept and recover new entries.
     for group in GROUPS {
         wal.set_repaired(group).unwrap();
     }

@@ -72,6 +72,7 @@ impl WalDriver {
                 .history
                 .iter()
                 .map(|model| model.latest_base_index(state.group));
+            // Only a compaction or a rebase may have removed entries from the start of the log.
             let truncated = self.compacted_up_to.get(&state.group).copied();
             let truncated = truncated.max(base_indexes.max()).unwrap_or(0);
             assert!(
@@ -160,6 +161,8 @@ impl WalDriver {
         {
             let entries = &self.latest().groups[&group.group].entries;
             let expected = entries[group.first_index as usize - 1..].concat();
+            // Reads to the end of the log, with no byte limit. An injected disk fault may fail the
+            // read.
             match wal.read(group.group, group.first_index, u64::MAX, usize::MAX) {
                 Ok(read) => assert!(read == expected, "{group:?}"),
                 Err(error) => assert!(matches!(error, WalError::Io { .. }), "{group:?}: {error}"),
@@ -212,7 +215,7 @@ impl WalDriver {
     fn next_vote_batch(&self, group: u32) -> Batch {
         let HardState { commit, .. } = self.hard_state(group);
         let term = self.term(group) + 1;
-        wals::hard_state(group, term, /* vote */ 1 + term % 3, commit)
+        wals::hard_state(group, term, /* voted for */ 1 + term % 3, commit)
     }
 
     /// Opens the WAL and performs the actions, stopping at the first failure.

@@ -20,6 +20,7 @@ pub fn options(salt: u64) -> WalOptions {
         segment_bytes: SEGMENT_BYTES,
         // All segments have the full size, instead of starting small and growing.
         segment_bytes_first: None,
+        // Ignored, because segments do not grow.
         growth_threshold_bytes: 0,
         // The cache of recent records.
         tail_bytes: 2048,
@@ -29,6 +30,7 @@ pub fn options(salt: u64) -> WalOptions {
         // Has no effect without threads.
         busy_poll: std::time::Duration::from_micros(500),
         salt,
+        // No groups to repair, so a corrupted WAL fails to open.
         repair_groups: Vec::new(),
         clock_micros: Arc::new(|| 0),
     }
@@ -277,6 +279,7 @@ impl ModelGroup {
             return mismatch("wrong time, revision or compacted term");
         }
         if !kept.is_empty() {
+            // Reads to the end of the log, with no byte limit.
             let read = wal.read(state.group, state.compacted_index + 1, u64::MAX, usize::MAX);
             if read.as_deref() != Ok(&kept.concat()[..]) {
                 return mismatch(&format!(

@@ -25,6 +25,7 @@ fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
     let (wal, groups) = open(&fs, /* salt */ 1).unwrap();
     assert_eq!(groups, []);
     let mut batch = entries(/* group */ 1, 1..=3, /* term */ 2);
+    // The hard state of group 1.
     batch.hard_states = vec![(
         1,
         HardState {
@@ -88,8 +89,8 @@ fn a_read_can_span_durable_and_queued_records() {
     run_until_idle(&wal);
     wal.submit(entries(1, 31..=33, 1)).unwrap();
     let mut out = Vec::new();
-    // `read_tail` reads only from memory, whereas `read` also reads from disk. Both take a limit in
-    // bytes after the range.
+    // `read_tail` reads only from memory, whereas `read` also reads from disk. The argument after
+    // the index range is the maximum number of bytes to return.
     let first = wal.read_tail(
         /* group */ 1,
         /* from */ 20,
@@ -359,6 +360,7 @@ fn an_invalid_batch_is_rejected_entirely() {
 #[test]
 fn invalid_options_are_rejected() {
     let fs = MemoryFileSystem::new();
+    // Segments that are empty, not a multiple of 4 KiB or too large, and frames that are empty.
     for (segment_bytes, frame_bytes_max) in [(0, 1), (5000, 1), (2 << 30, 1), (8192, 0)] {
         let options = WalOptions {
             segment_bytes,

@@ -39,6 +39,7 @@ fn small_wal() -> (MemoryFileSystem, Model) {
             index..=index,
             /* term */ 1,
         ));
+        // Keeps the last 20 entries, so that older segments are recycled.
         wal.compact(/* group */ 1, index.saturating_sub(20));
     }
     submit(entries(2, 1..=4, 3));
@@ -233,7 +234,7 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
     let frame_offset = record_offset - FRAME_HEADER_BYTES;
     for position in [record_offset + PAYLOAD_BYTE, frame_offset] {
         let corrupted = fs.clean_copy();
-        flip(&corrupted, &path, position, /* bits to flip */ 4);
+        flip(&corrupted, &path, position, /* XOR mask */ 4);
         let Err(WalError::Corrupted {
             file,
             offset,
@@ -330,6 +331,7 @@ fn a_frame_header_forged_inside_a_value_is_ignored() {
     let (wal, _) = open(&fs, 0xdead).unwrap();
     wal.submit(entries(1, 1..=3, 1)).unwrap();
     run_until_idle(&wal);
+    // A sync mark that claims that all frames up to number 999 were synced. Its salt is wrong.
     let forged = layout::FrameHeader {
         salt: 0xbeef,
         segment: 1,
@@ -343,6 +345,7 @@ fn a_frame_header_forged_inside_a_value_is_ignored() {
         previous_checksum: 0,
         kind: layout::FrameKind::Mark,
     };
+    // The forged header is the payload of entry 4 of group 1.
     let record = eraft_core::record::build(&forged.encode(), &header(1, 4, 1));
     let seq = wal
         .submit(Batch {

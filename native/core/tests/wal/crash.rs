@@ -125,8 +125,8 @@ fn data_from_a_failed_sync_is_not_trusted_after_a_restart() {
             // Drops the WAL without closing it, as if the process was killed.
             driver.wal = None;
             fs.fail_at(fs.operation_count() + restart_operation, Fault::PowerLoss);
-            // The open may fail. Each open needs a unique salt, which marks the data that it
-            // writes. The driver uses only small ones.
+            // This open is the restart that the power loss interrupts, so it may fail. Each open
+            // marks its writes with a unique salt, and `1 << 40` differs from the driver's salts.
             let _ = wals::open(&fs, /* salt */ 1 << 40);
             driver
                 .restart(fs.crash(restart_operation))

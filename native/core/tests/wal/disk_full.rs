@@ -20,6 +20,7 @@ fn writes_wait_until_space_returns() {
     // Each open takes a new salt, which tells its writes from stale ones in a reused file.
     let (wal, _) = open(&fs, /* salt */ 1).unwrap();
     run_until_idle(&wal);
+    // The disk is now full. Only the space inside the existing segment files is left.
     fs.set_capacity(Some(fs.used_bytes()));
     // A reference copy of what the WAL should contain.
     let mut model = Model::default();

@@ -170,6 +170,7 @@ fn valid_stale_frames_after_the_end_of_the_log_are_ignored() {
     let mut tried = 0;
     for bytes in files.values() {
         for pair in frame_offsets(bytes).windows(2) {
+            // Copies one existing frame to just after the end of the log.
             let old = &bytes[pair[0]..pair[1]];
             let corrupted = fs.clean_copy();
             let path = Path::new(DIR).join(newest);

@@ -245,13 +245,14 @@ fn a_rebase_keeps_the_suffix_only_if_the_log_contains_the_base() {
         ..Batch::default()
     })
     .unwrap();
-    // The base, index 6 with term 2, is in the log. Its time and next revision (both 0) do not
-    // matter here.
+    // Rebases group 1 onto index 6 with term 2, an entry that is in the log. The base's time and
+    // next revision (both 0) do not matter here.
     wal.rebase(1, 6, 2, 0, 0, Some((6, b"older".to_vec())))
         .unwrap();
     run_until_idle(&wal);
     let (_, states) = open(&fs, 2).unwrap();
     let group = state_of(&states, 1);
+    // Entry 10 is kept, with the time that `entries` gave it: `term * 1000 + index`.
     assert_eq!(
         (group.compacted_index, group.last_index, group.last_time),
         (6, 10, 2010)
@@ -339,9 +340,11 @@ fn truncation_with_a_queued_rebase_survives_a_power_loss_at_any_operation() {
     let run = |fs: &MemoryFileSystem| -> Option<()> {
         let (wal, _) = open(fs, 1).ok()?;
         let seq = wal.submit(entries(1, 1..=150, 1)).ok()?;
+        // Runs the WAL until the entries are durable or the power fails.
         while wal.durable_seq() < seq && wal.step() {}
         wal.compact(1, 140);
         wal.submit(entries(1, 151..=300, 1)).ok()?;
+        // The base is index 400 with term 2. Its time (7) and next revision (9) are arbitrary.
         wal.rebase(1, 400, 2, 7, 9, None).ok()?;
         run_until_idle(&wal);
         wal.failure().is_none().then_some(())

@@ -82,7 +82,7 @@ fn wal_with_history() -> RecordedWal {
         next_revision: 90,
     };
     let mut model = recorded.latest().clone();
-    model.rebase(3, base, /* membership */ None);
+    model.rebase(3, base, /* Raft configuration */ None);
     recorded.history.push(model);
     let Base {
         index,
@@ -96,7 +96,7 @@ fn wal_with_history() -> RecordedWal {
         term,
         time,
         next_revision,
-        /* membership */ None,
+        /* Raft configuration */ None,
     );
     // This WAL has no threads, so the test runs its work.
     step_until_durable(&wal, seq.unwrap());
@@ -128,7 +128,7 @@ fn a_segment_truncated_at_any_byte_is_repairable() {
     let recorded = wal_with_history();
     for (name, length) in segment_files(&recorded.fs) {
         for new_length in 0..length {
-            // Copies the disk as a clean shutdown would leave it.
+            // Copies the disk, with all writes durable.
             let corrupted = recorded.fs.clean_copy();
             let file = corrupted
                 .open(&Path::new(DIR).join(&name), OpenMode::Write)
@@ -285,6 +285,7 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     // The states of group 1 after the first and the second corruption.
     let (first, second) = (&first_states[0], &second_states[0]);
     assert_eq!(second.last_index, last);
+    // The vote was written after the corrupted entry, and is recovered nevertheless.
     assert_eq!(term_and_vote(second.hard_state), (21, 1));
     let (before, after) = (
         first.damage.as_ref().unwrap(),
