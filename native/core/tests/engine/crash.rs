@@ -3,6 +3,8 @@
 //!
 //! A record is one log entry, and a submission is one write to the WAL. The store is the key-value
 //! state machine on RocksDB. The engine has no threads here: `step` runs one unit of its work.
+//!
+//! With `want_results`, `apply` also queues the replies to the commands, for `take_results`.
 
 use std::collections::BTreeMap;
 
@@ -145,6 +147,7 @@ fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
                     observed.durable,
                     /* want_results */ index % 2 == 0,
                 )?;
+                // Discards the replies, so that their queue does not fill up.
                 take_results(&handle);
             }
         }
@@ -179,6 +182,7 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
         !observed.is_initialized || !identity.uninitialized,
         "the node is uninitialized again, seed {seed}"
     );
+    // `recovered` lists the Raft groups that were found on disk at startup.
     let Some(group) = handle.recovered().first().cloned() else {
         assert_eq!(
             (observed.term, observed.durable),
@@ -199,7 +203,7 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
         observed.durable
     );
     // `flushed` is the last index whose effects RocksDB has on disk. The log must have all entries
-    // after it.
+    // after it. `compacted_index` is the last index deleted from the log.
     assert!(group.flushed >= group.log.compacted_index && group.flushed <= last);
     assert_eq!(
         group.applied.index, group.flushed,
@@ -218,6 +222,7 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
     let mut log = LogBuilder {
         index: last,
         term: group.log.hard_state.term.max(1),
+        // Revisions number the commands, starting at 1.
         next_revision: group.log.next_revision.max(1),
         ..LogBuilder::default()
     };
@@ -241,11 +246,12 @@ fn assert_state_at(handle: &EngineHandle, index: u64, seed: u64) {
     if index == 0 {
         return;
     }
+    // `frame` prefixes the request with its length and its tag.
     let frames = frame(
         READ_TAG,
         &batches::encode_read_batch(
             &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(),
-            /* no_values */ false,
+            /* keys only */ false,
         ),
     );
     let mut buffer = vec![0; MIB];
@@ -294,6 +300,7 @@ fn the_script_completes_without_faults() {
 fn a_power_loss_at_any_file_operation_loses_nothing_acknowledged() {
     let counting_disk = disk_name("count");
     run_script(&counting_disk, &mut Observed::default()).unwrap();
+    // The fault-free run above tells how many file operations the script performs.
     let operations = memory_files(&counting_disk).unwrap().operation_count();
     delete_memory_disk(&counting_disk);
     eprintln!("{operations} operations");

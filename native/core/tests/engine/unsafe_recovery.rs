@@ -35,16 +35,20 @@ fn surviving_node(dir: &Path) -> EngineHandle {
     // A node is *uninitialized* until it first votes or acknowledges an entry.
     handle.mark_initialized().unwrap();
     handle
+        // Persists only the hard state, without entries.
         .submit(&[], hard_state(/* term */ 3, /* vote */ 1, /* commit */ 0))
         .unwrap();
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     run_until_idle(&handle);
     handle
-        .apply(GROUP, /* to */ 1, /* want_results */ false)
+        .apply(
+            GROUP, /* up to index */ 1, /* want_results */ false,
+        )
         .unwrap();
     handle.flush().unwrap();
     run_until_idle(&handle);
     let key = b"key-0002";
+    // A transaction of two commands: if the key was last written at revision 2, overwrite it.
     let swap = Batch::new()
         .transact(/* commands */ 2)
         .revision_is(key, /* revision */ 2)
@@ -74,6 +78,7 @@ fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
         &[format!("key-{key:04}").as_bytes()],
         /* omit_values */ false,
     );
+    // `frame` prefixes the request with its length and its id.
     handle
         .read(GROUP, &frame(REQUEST_ID, &batch), &mut buffer)
         .unwrap();
@@ -100,27 +105,33 @@ fn recovery_applies_the_whole_log_and_preserves_the_old_data() {
 
     let handle = open(options(&dir, REAL_DISK)).unwrap();
     assert_eq!(read_value(&handle, 1), Some(b"value-1".to_vec()));
+    // The compare-and-swap succeeded: it was applied before `SKIPPED_REVISIONS` was added, while
+    // its key still had revision 2.
     assert_eq!(
         read_value(&handle, 2),
         Some(b"swapped".to_vec()),
         "conditions are checked against the original revisions"
     );
-    // The node has not voted in the new cluster yet. Its new bootstrap id keeps it from forming a
-    // cluster with the old nodes. Its new directory id tells peers that this is another directory.
+    // The node has not voted in the new cluster yet.
     let identity = handle.identity().unwrap();
     assert_eq!((identity.node_id, identity.uninitialized), (1, true));
+    // Only nodes with the same bootstrap id (like etcd's initial cluster token) form a cluster, so
+    // a new one keeps the old nodes out.
     assert_ne!(identity.bootstrap_id, old_identity.bootstrap_id);
+    // Peers use this random id to notice that a node's data directory was replaced.
     assert_ne!(identity.directory_id, old_identity.directory_id);
+    // `recovered` is unrelated to unsafe recovery: it is each group's state as `open` found it.
     let group = handle.recovered()[0].clone();
     assert_eq!((group.log.compacted_index, group.log.last_index), (3, 3));
     assert_eq!(group.log.conf, Some((3, b"alone".to_vec())));
-    // The old cluster's id is cleared, because the recovered node starts a new cluster.
+    // The cluster id is a random id in the replicated state. The old cluster's is cleared.
     assert_eq!(group.applied.cluster_id, [0; 16]);
     assert_eq!(
         (group.applied.revision, group.log.next_revision),
         (SKIPPED_REVISIONS + 3, SKIPPED_REVISIONS + 4)
     );
-    // Until the recovered node takes part in its new cluster, a repeated recovery does nothing.
+    // Until the recovered node takes part in its new cluster, a repeated recovery succeeds and
+    // does nothing. A real second recovery would fail, because `old_data_dir` already exists.
     assert_eq!(recover(&handle, &dir, &[]), old_data_dir);
     close(handle);
 
@@ -137,6 +148,7 @@ fn recovery_uses_a_received_snapshot() {
     let name = disk_name("leader");
     let (leader, _) = install_fixtures::leader(&name);
     let handle = surviving_node(&dir);
+    // The survivor receives a snapshot of the leader's state, but does not install it.
     let info = install_fixtures::transfer_snapshot(&leader, &handle);
     recover(&handle, &dir, &[info.id]);
     close(handle);
@@ -207,6 +219,7 @@ fn opening_completes_an_interrupted_directory_swap() {
         let handle = surviving_node(&dir);
         let old_data_dir = recover(&handle, &dir, &[]);
         close(handle);
+        // Runs the directory swap that `open` would run, but interrupts it.
         if complete_dir_swap(&CrashingFs(AtomicU32::new(changes_before_crash)), &dir).is_ok() {
             break;
         }
@@ -259,7 +272,7 @@ fn recovery_does_not_overwrite_data_kept_by_an_earlier_recovery() {
     std::fs::create_dir(dir.join("before-recovery")).unwrap();
     let outcome = recover_data_dir(
         handle.engine(),
-        &[],
+        /* snapshots */ &[],
         /* conf */ Vec::new(),
         options(&dir, REAL_DISK),
     );

@@ -27,7 +27,7 @@ pub fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ttl_ms: i64
             Batch::new().command(
                 kind,
                 /* flags */ 0,
-                /* parts */ 0,
+                /* subcommands */ 0,
                 b"lock",
                 &[client; 16],
                 ttl_ms,
@@ -52,13 +52,12 @@ fn waiters_acquire_in_fifo_order_with_increasing_tokens_across_a_split() {
         ],
         [NOT_HELD, 0]
     );
-    // Moves the lock to group 2. The holder and the queue must survive that, and a crash.
+    // A split at "l" moves the lock to group 2. Holder and queue must survive that, and a crash.
     shards.split(GROUP, 2, b"l");
     shards.crash();
-    // A group records changes only on demand. The `LOCK`s that had to wait have turned that on. The
-    // watcher formats each event as "kind key=value". A "turn" event has the waiter's id as its
-    // key.
     assert_eq!(lock_command(shards, UNLOCK, b'a', 0), 1);
+    // A `LOCK` that has to wait turns the change log on, and group 2 has inherited that setting.
+    // Each event is formatted as "kind key=value". A "turn" event has the waiter's id as its key.
     assert_eq!(
         Watcher::default()
             .next_page(shards.store(), 2, PAGE_BYTES)
@@ -84,13 +83,15 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
         [NOT_HELD, NOT_HELD]
     );
     assert_eq!(lock_command(shards, RENEW, b'a', 20), first_token);
-    // Watches from the current end of the change log. `retain_changes` accepts any key of the
-    // group.
+    // `retain_changes` turns on the group's change log and returns its current end, where the
+    // watcher starts. The log covers all keys: a command needs a key, but any of the group's will
+    // do.
     let mut watcher = Watcher {
         position: shards.retain_changes(GROUP, b"k"),
         ..Watcher::default()
     };
     let mut changes_after = |ms| {
+        // Advances the group's clock, and then applies the expiry commands that a leader would.
         shards.advance_time(GROUP, ms);
         shards.expire_due_keys(GROUP);
         watcher
@@ -99,7 +100,8 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
             .join(", ")
     };
     assert_eq!(
-        // At 12 ms nothing has expired, at 24 ms holder a has, and at 54 ms waiter b has.
+        // Each number is a further step in ms. After the first nothing has expired, after the
+        // second holder a has (TTL 20), and after the third waiter b has (TTL 50).
         [12, 12, 30].map(&mut changes_after),
         [
             "",

@@ -38,10 +38,11 @@ fn build_state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> State
 }
 
 fn state_of(store: &Store) -> State {
+    // An export reads all of the group's rows, as the sender of a Raft snapshot does.
     let mut export = store.export(GROUP).unwrap();
     let mut found = Rows::new();
-    // The visitor returns true to pause, so each call exports one row. This also tests resuming.
-    // `visit_rows` returns true when the export is complete.
+    // The callback answers "pause here?", and `visit_rows` answers "reached the end?". Pausing
+    // after every row also tests that an export can resume.
     while !export
         .visit_rows(&mut |key, value| {
             found.push((key.to_vec(), value.to_vec()));
@@ -71,7 +72,7 @@ fn replace_state(store: &Store, State { rows, applied }: &State) {
             &staged,
             KeyRange::default(),
             *applied,
-            /* log_base */ b"",
+            /* Raft log metadata, unused here */ b"",
         )
         .unwrap();
 }
@@ -110,7 +111,9 @@ fn an_imported_state_completely_replaces_the_old_one() {
     );
     assert_eq!(db.get(b"key-005"), None);
     assert_eq!(db.value(b"key-015").unwrap(), b"new");
-    db.store().write(GROUP, /* no_slowdown */ false).unwrap();
+    db.store()
+        .write(GROUP, /* fail on write stall */ false)
+        .unwrap();
     assert_eq!(db.get(b"key-900"), None);
     db.reopen();
     assert_eq!(state_of(db.store()), new);
@@ -170,7 +173,7 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
     replace_state(db.store(), &new);
     db.store().collect_garbage().unwrap();
     let mut out = Vec::new();
-    let batch = encode_read_batch(&[b"key-025"], /* no_values */ false);
+    let batch = encode_read_batch(&[b"key-025"], /* omit_values */ false);
     assert!(
         db.store()
             .read(&snapshot, &batch, ReadTier::All, &mut out)
@@ -184,6 +187,7 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
         found.push((key.to_vec(), value.to_vec()));
         false // Do not pause.
     };
+    // `visit_rows` returns true once it has visited all rows.
     assert!(export.visit_rows(&mut collect_row).unwrap());
     assert_eq!((found, export.applied()), (old.rows, old.applied));
     let row_count_before = db.store().status().keys_estimate;
@@ -210,8 +214,8 @@ fn each_step_can_be_retried_after_a_failed_write() {
             db.store().add_rows(&staged, &mut chunk)
         });
     }
-    // The last argument is the *log base*, which says where the Raft log must begin after the
-    // install. The store keeps it as opaque bytes until it is deleted.
+    // The last argument is the *log base*: the encoded position at which the Raft log must begin
+    // after the install. The store does not parse it, and only keeps it until `delete_log_base`.
     retry(&|| {
         db.store().install_state(
             GROUP,
@@ -247,16 +251,18 @@ fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
             scope.spawn(move || {
                 while !done.load(Ordering::Relaxed) {
                     let mut out = Vec::new();
+                    // A memory-only read of one key may miss, but must never find it absent.
                     match store.get_cached(GROUP, keys[40], &mut out) {
                         Ok(CachedRead::Found | CachedRead::NotInMemory) => {}
                         other => panic!("{other:?}"),
                     }
                     let snapshot = store.read_snapshot(GROUP).unwrap();
                     out.clear();
+                    // `read` returns false if it needs the disk and `tier` allows only memory.
                     if !store
                         .read(
                             &snapshot,
-                            &encode_read_batch(keys, /* no_values */ false),
+                            &encode_read_batch(keys, /* omit_values */ false),
                             tier,
                             &mut out,
                         )

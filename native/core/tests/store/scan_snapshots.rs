@@ -28,6 +28,7 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
         snapshot: id,
         ..ScanRequest::default()
     };
+    // The store measures a snapshot's idle time by the `now_ms` that each call passes.
     let a = db.try_scan(&pin_request, /* now_ms */ 0).unwrap().snapshot;
     let b = db.try_scan(&pin_request, /* now_ms */ 0).unwrap().snapshot;
     assert_ne!(a, b);
@@ -48,6 +49,7 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
         db.try_scan(&page_request(a), /* now_ms */ 200).err(),
         Some(StoreError::SnapshotLost)
     );
+    // Releases the remaining snapshot, which has been idle since 200 ms.
     db.store().expire_scan_snapshots(/* now_ms */ 301);
     assert_eq!(db.store().status().read_snapshots, 0);
 }

@@ -228,7 +228,7 @@ fn reads_are_checked_against_the_key_range_of_their_read_snapshot() {
     );
     let mut out = Vec::new();
     let mut get_cached = |group, key| shards.store().get_cached(group, key, &mut out).unwrap();
-    // A key of another shard is reported as a cache miss.
+    // `get_cached` reads one key from memory only. It reports a key of another shard as a miss.
     assert_eq!(get_cached(GROUP, b"z"), CachedRead::NotInMemory);
     assert_eq!(
         (get_cached(GROUP, b"a"), get_cached(2, b"z")),
@@ -277,6 +277,7 @@ fn a_split_at_the_empty_key_leaves_only_system_keys_in_the_meta_group() {
         if flush {
             shards.store().flush().unwrap();
         }
+        // Deletes the rows that no group owns, which must not affect either group.
         shards.store().collect_garbage().unwrap();
         shards.crash();
     }
@@ -343,7 +344,8 @@ fn a_late_split_does_not_change_an_existing_child() {
     let mut shards = ShardedStore::new();
     shards.apply_one(GROUP, put(&["a", "m", "z"]));
     let store = shards.store();
-    // Installs group 2 as a Raft snapshot would: stages its rows, and then makes them its state.
+    // Installs group 2 as a Raft snapshot would: adds its rows to a *staged state*, which readers
+    // cannot see, and then makes that the group's state.
     let staged = store.create_staged_state();
     let applied = AppliedPosition {
         index: 90,
@@ -362,7 +364,7 @@ fn a_late_split_does_not_change_an_existing_child() {
             &staged,
             key_range("m", ""),
             applied,
-            /* start of the log, unused */ b"note",
+            /* Raft log metadata, unused here */ b"note",
         )
         .unwrap();
     assert!(shards.split(GROUP, 2, b"m").is_empty());

@@ -28,7 +28,8 @@ fn two_shards() -> ShardedStore {
 
 impl ShardedStore {
     /// Applies one transaction step and returns its payload, or `None` if the step was rejected.
-    /// The meaning of `number` depends on the step.
+    /// `number` is the coordinator's group id for a prepare, its Raft term for an import, and a
+    /// chunk index for a decide. The other steps take 0.
     fn txn_step(
         &mut self,
         group: u32,
@@ -40,7 +41,7 @@ impl ShardedStore {
         self.apply_one(
             group,
             Batch::new().command(
-                kind, /* flags */ 0, /* parts */ 0, key, value, number,
+                kind, /* flags */ 0, /* subcommands */ 0, key, value, number,
             ),
         )
         .results
@@ -64,7 +65,7 @@ impl ShardedStore {
 
     /// Locks keys on the participant and returns the read set. Each byte of `keys` is one key.
     fn prepare(&mut self, keys: &[u8]) -> Option<Vec<u8>> {
-        // Each request is | needs value u8 | key length u16 | key |.
+        // One request per key: a flag that asks for its value (1), its length (u16), and the key.
         let lock_requests: Vec<u8> = keys.iter().flat_map(|key| [1, 1, 0, *key]).collect();
         self.txn_step(
             PARTICIPANT,
@@ -90,7 +91,14 @@ impl ShardedStore {
     fn cross_shard_command(&mut self, kind: u8, key: &[u8], value: &[u8], number: i64) -> u8 {
         self.apply_one(
             COORDINATOR,
-            Batch::new().command(kind, CROSS_SHARD, /* parts */ 0, key, value, number),
+            Batch::new().command(
+                kind,
+                CROSS_SHARD,
+                /* subcommands */ 0,
+                key,
+                value,
+                number,
+            ),
         )
         .status
     }
@@ -115,7 +123,8 @@ impl ShardedStore {
     fn reopen(&mut self) {
         for group in self.store().groups() {
             let mut export = self.store().export(group).unwrap();
-            // The visit stops at the first invalid row, and returns whether it reached the end.
+            // The callback answers "stop here?", so it stops at the first invalid row. `visit_rows`
+            // answers "reached the end?", which is true only if every row is valid.
             assert!(
                 export
                     .visit_rows(&mut |key, value| !Store::is_valid_row(key, value))
@@ -208,7 +217,9 @@ fn an_import_requires_the_current_term_and_a_later_revision() {
 #[test]
 fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
     let shards = &mut two_shards();
-    // Watches all changes of the participant from now on.
+    // `retain_changes` turns on the group's change log and returns its current end, where the
+    // watcher starts. The log covers all keys: a command needs a key, but any of the group's will
+    // do.
     let mut watcher = Watcher {
         position: shards.retain_changes(PARTICIPANT, b"a"),
         ..Watcher::default()
@@ -245,6 +256,7 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
             .put_with_ttl(b"a", b"1", 100)
             .put_with_ttl(b"b", b"1", 10),
     );
+    // Watches all of the participant's keys from now on.
     let mut watcher = Watcher {
         position: shards.retain_changes(PARTICIPANT, b"a"),
         ..Watcher::default()
@@ -266,6 +278,7 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
             .join(", ")
     };
     assert_eq!(
+        // Each number is a further step in ms.
         [30, 30, 100, 100].map(changes_after),
         ["put a=2, put c=new", "delete a=", "delete c=", "delete b="]
     );
@@ -275,15 +288,20 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
 /// and the store from which to take that group. They must be in key order.
 pub fn merge(groups: &[(u32, &ShardedStore)], deadlines: Deadlines) -> ShardedStore {
     let merged = ShardedStore::new();
+    // A staged state is a set of RocksDB key prefixes whose rows readers cannot see yet. `target`
+    // will become the state of the merged group.
     let (store, target) = (merged.store(), merged.store().create_staged_state());
     for &(group, shards) in groups {
         let mut export = shards.store().export(group).unwrap();
-        // A staged state holds rows that readers cannot see yet. The client keys of all groups are
-        // collected in `target`.
+        // The merged group inherits the client sessions, which deduplicate retries, of one group
+        // only.
         let keeps_sessions = group == PARTICIPANT;
+        // `staged` receives this group's rows. It has the same prefix for client keys as `target`,
+        // so those land in `target` too. The sessions do so only with `keeps_sessions`.
         let staged = store
             .stage_shard_for_merge(&target, export.key_range(), keeps_sessions)
             .unwrap();
+        // Copies every row. The callback answers "stop here?", so only an error stops the copy.
         export
             .visit_rows(&mut |key, value| {
                 store
@@ -291,13 +309,14 @@ pub fn merge(groups: &[(u32, &ShardedStore)], deadlines: Deadlines) -> ShardedSt
                     .is_err()
             })
             .unwrap();
+        // Restores the group by itself first, so that `merge_shards` can find its transactions.
         store
             .install_state(
                 group,
                 &staged,
                 export.key_range().clone(),
                 export.applied(),
-                /* start of the log, unused */ &[],
+                /* Raft log metadata, unused here */ &[],
             )
             .unwrap();
     }

@@ -142,13 +142,13 @@ impl TestStore {
     pub fn read(&self, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
         let mut out = Vec::new();
         let snapshot = self.store().read_snapshot(GROUP).unwrap();
-        let batch = encode_read_batch(keys, /* no_values */ false);
+        let batch = encode_read_batch(keys, /* omit_values */ false);
         let mut read_from = |tier| {
             self.store()
                 .read(&snapshot, &batch, tier, &mut out)
                 .unwrap()
         };
-        // A read returns false if its tier does not have all the keys.
+        // `read` returns false if it would have to go to disk and `tier` does not allow that.
         assert!(read_from(ReadTier::Memory) || read_from(ReadTier::All));
         decode_read_result(&out)
     }
@@ -161,6 +161,8 @@ impl TestStore {
         }
     }
 
+    /// Like `scan`, but returns errors. A scan keeps a RocksDB snapshot between its pages, and the
+    /// store uses the current time, `now_ms`, to expire that snapshot.
     pub fn try_scan(&self, scan: &ScanRequest, now_ms: u64) -> Result<Page, StoreError> {
         let mut out = Vec::new();
         self.store().scan(GROUP, &scan.encode(), now_ms, &mut out)?;

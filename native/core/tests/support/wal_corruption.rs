@@ -61,6 +61,8 @@ pub fn term_and_vote(state: HardState) -> (u64, u64) {
 
 /// Returns the records that precede the corruption.
 pub fn readable_records(corrupted: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
+    // `durable_frames` stops at the first invalid frame. It omits the last valid frame too, because
+    // only a valid successor proves that a frame was synced.
     let frames = durable_frames(corrupted, Path::new(DIR)).unwrap();
     let files = files(corrupted);
     let mut found = BTreeSet::new();
@@ -93,7 +95,7 @@ fn matches_recovered_group(
     if state.last_index == state.compacted_index && may_be_empty {
         return state.last_index <= recorded.compacted.get(&state.group).copied().unwrap_or(0);
     }
-    // `base_at` returns the metadata of the entry at an index.
+    // The term, time and next revision of the model's entry at the recovered last index.
     let last = model.base_at(state.last_index).unwrap_or_default();
     let kept = model.entries.get(state.compacted_index as usize..);
     // Besides its index, the end of a log has a log time (for key expiry) and the next key-value
@@ -173,7 +175,8 @@ pub fn check_recovery(
             damage.highest_index >= state.last_index,
             "{context}: {damage:?}"
         );
-        // `is_exact` claims that the group never voted or acknowledged beyond these values.
+        // `is_exact` claims that the report is complete: the group never had a later vote or a
+        // higher durable index than the reported ones.
         if damage.is_exact {
             assert_eq!(found, term_and_vote(newest), "{context}: {damage:?}");
             assert!(
@@ -221,8 +224,12 @@ pub fn check_repair(
 ) -> Option<bool> {
     let before = files(corrupted);
     let readable = readable_records(corrupted);
+    // First, a normal open (no groups to repair), on a copy of the disk.
     let fs = corrupted.clean_copy();
-    match open_with(&fs, small_options(/* salt */ 78, /* repair */ &[])) {
+    match open_with(
+        &fs,
+        small_options(/* salt */ 78, /* groups to repair */ &[]),
+    ) {
         Ok((wal, states)) => {
             assert_eq!(
                 check_recovery(recorded, &readable, (&wal, &states), context),
@@ -233,6 +240,7 @@ pub fn check_repair(
         Err(WalError::Corrupted { .. }) => assert!(files(&fs) == before, "{context}"),
         Err(error) => panic!("{context}: {error}"),
     }
+    // Then an open in repair mode, for all groups.
     let (wal, states) =
         open_with(&fs, small_options(79, &GROUPS)).unwrap_or_else(|e| panic!("{context}: {e}"));
     let is_loss_known = check_recovery(recorded, &readable, (&wal, &states), context);
@@ -242,11 +250,13 @@ pub fn check_repair(
     );
     assert_segments_preserved(&before, &fs, context);
     drop(wal);
-    // After a power loss, an open without the repair option reports the same state.
+    // `crash` returns the disk as a power loss would leave it. A normal open of that disk must
+    // report the same state, including the damage.
     let fs = fs.crash(/* seed */ 1);
     let (wal, reopened) =
         open_with(&fs, small_options(80, &[])).unwrap_or_else(|e| panic!("{context}: {e}"));
     assert_eq!(reopened, states, "{context}");
+    // Clears each group's damage report. The WAL must then accept and recover new entries.
     for group in GROUPS {
         wal.set_repaired(group).unwrap();
     }

@@ -20,14 +20,17 @@ pub fn options(salt: u64) -> WalOptions {
         segment_bytes: SEGMENT_BYTES,
         // All segments have the full size, instead of starting small and growing.
         segment_bytes_first: None,
+        // Ignored, because segments do not grow.
         growth_threshold_bytes: 0,
         // The cache of recent records.
         tail_bytes: 2048,
         frame_bytes_max: 1024,
         threads: false,
         direct_io: false,
+        // Has no effect without threads.
         busy_poll: std::time::Duration::from_micros(500),
         salt,
+        // No groups to repair, so a corrupted WAL fails to open.
         repair_groups: Vec::new(),
         clock_micros: Arc::new(|| 0),
     }
@@ -41,7 +44,7 @@ pub fn open_with(
         Arc::new(fs.clone()),
         Path::new(DIR),
         options,
-        /* notify */ Arc::new(|| {}),
+        /* callback for durable writes and errors */ Arc::new(|| {}),
     )
 }
 
@@ -233,7 +236,7 @@ impl Model {
 }
 
 impl ModelGroup {
-    /// Returns the entry at `index` as a `Base`, or `None` if the entry is absent.
+    /// Returns the base that a snapshot at `index` would have, or `None` if that entry is absent.
     pub fn base_at(&self, index: u64) -> Option<Base> {
         if index == self.base.index {
             return Some(self.base).filter(|base| base.index > 0);
@@ -276,6 +279,7 @@ impl ModelGroup {
             return mismatch("wrong time, revision or compacted term");
         }
         if !kept.is_empty() {
+            // Reads to the end of the log, with no byte limit.
             let read = wal.read(state.group, state.compacted_index + 1, u64::MAX, usize::MAX);
             if read.as_deref() != Ok(&kept.concat()[..]) {
                 return mismatch(&format!(

@@ -25,6 +25,7 @@ fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
     let (wal, groups) = open(&fs, /* salt */ 1).unwrap();
     assert_eq!(groups, []);
     let mut batch = entries(/* group */ 1, 1..=3, /* term */ 2);
+    // The hard state of group 1.
     batch.hard_states = vec![(
         1,
         HardState {
@@ -35,7 +36,7 @@ fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
     )];
     batch.confs = vec![(
         /* group */ 1,
-        /* index */ 1,
+        /* log index of the Raft configuration */ 1,
         b"three members".to_vec(),
     )];
     let seq = wal.submit(batch).unwrap();
@@ -88,6 +89,8 @@ fn a_read_can_span_durable_and_queued_records() {
     run_until_idle(&wal);
     wal.submit(entries(1, 31..=33, 1)).unwrap();
     let mut out = Vec::new();
+    // `read_tail` reads only from memory, whereas `read` also reads from disk. The argument after
+    // the index range is the maximum number of bytes to return.
     let first = wal.read_tail(
         /* group */ 1,
         /* from */ 20,
@@ -139,6 +142,8 @@ fn records_are_readable_before_they_are_durable_and_after_eviction() {
         wal.read(9, 1, 1, 1),
         Err(WalError::OutOfRange { last_index: 0, .. })
     ));
+    // `tail_chunks` reads from the tail without copying, and also returns the last index read. Only
+    // two records fit into 400 bytes.
     let (chunks, last) = wal
         .tail_chunks(
             /* group */ 1, /* from */ 58, /* to */ 60, /* bytes_max */ 400,
@@ -182,6 +187,7 @@ fn a_large_batch_takes_several_frames_but_one_sequence_number() {
 fn later_records_replace_a_suffix() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
+    // A reference copy of what the WAL should contain.
     let mut model = Model::default();
     for batch in [
         entries(1, 1..=30, 1),
@@ -220,7 +226,7 @@ fn a_segment_is_deleted_only_when_no_group_needs_it() {
     }
     let full = wal.status();
     assert!(full.segments > 8);
-    wal.compact(/* group */ 1, /* index */ 150);
+    wal.compact(/* group */ 1, /* up to index */ 150);
     run_until_idle(&wal);
     assert_eq!(
         wal.status().segments,
@@ -354,6 +360,7 @@ fn an_invalid_batch_is_rejected_entirely() {
 #[test]
 fn invalid_options_are_rejected() {
     let fs = MemoryFileSystem::new();
+    // Segments that are empty, not a multiple of 4 KiB or too large, and frames that are empty.
     for (segment_bytes, frame_bytes_max) in [(0, 1), (5000, 1), (2 << 30, 1), (8192, 0)] {
         let options = WalOptions {
             segment_bytes,

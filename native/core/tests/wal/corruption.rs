@@ -21,6 +21,7 @@ const PAYLOAD_BYTE: usize = 60;
 /// cleanly, so a sync mark follows its last frame.
 fn small_wal() -> (MemoryFileSystem, Model) {
     let fs = MemoryFileSystem::new();
+    // A reference copy of what the WAL should contain.
     let mut model = Model::default();
     let options = || WalOptions {
         segment_bytes: 4096,
@@ -38,6 +39,7 @@ fn small_wal() -> (MemoryFileSystem, Model) {
             index..=index,
             /* term */ 1,
         ));
+        // Keeps the last 20 entries, so that older segments are recycled.
         wal.compact(/* group */ 1, index.saturating_sub(20));
     }
     submit(entries(2, 1..=4, 3));
@@ -107,6 +109,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     let (mut intact, mut rejected) = (0, 0);
     for (path, length) in segment_files(&fs) {
         for position in 0..length {
+            // `clean_copy` copies the disk, with all writes durable.
             let corrupted = fs.clean_copy();
             flip(&corrupted, &path, position, 1 << (position % 8));
             let context = format!("{} byte {position}", path.display());
@@ -231,7 +234,7 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
     let frame_offset = record_offset - FRAME_HEADER_BYTES;
     for position in [record_offset + PAYLOAD_BYTE, frame_offset] {
         let corrupted = fs.clean_copy();
-        flip(&corrupted, &path, position, /* mask */ 4);
+        flip(&corrupted, &path, position, /* XOR mask */ 4);
         let Err(WalError::Corrupted {
             file,
             offset,
@@ -248,7 +251,7 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
     }
     // Corruption that occurs while the WAL is open is detected by the read of that record.
     let (wal, _) = open(&fs, 2).unwrap();
-    flip(&fs, &path, record_offset + PAYLOAD_BYTE, /* mask */ 4);
+    flip(&fs, &path, record_offset + PAYLOAD_BYTE, 4);
     let found = wal.read(
         /* group */ 1,
         /* from */ 5,
@@ -328,6 +331,7 @@ fn a_frame_header_forged_inside_a_value_is_ignored() {
     let (wal, _) = open(&fs, 0xdead).unwrap();
     wal.submit(entries(1, 1..=3, 1)).unwrap();
     run_until_idle(&wal);
+    // A sync mark that claims that all frames up to number 999 were synced. Its salt is wrong.
     let forged = layout::FrameHeader {
         salt: 0xbeef,
         segment: 1,
@@ -341,6 +345,7 @@ fn a_frame_header_forged_inside_a_value_is_ignored() {
         previous_checksum: 0,
         kind: layout::FrameKind::Mark,
     };
+    // The forged header is the payload of entry 4 of group 1.
     let record = eraft_core::record::build(&forged.encode(), &header(1, 4, 1));
     let seq = wal
         .submit(Batch {
