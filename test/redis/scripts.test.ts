@@ -122,6 +122,13 @@ redisTest(
   },
 );
 
+redisTest('FLUSHDB deletes more than 100,000 keys on its own, and names that limit in a script', async ({ redis }) => {
+  for (let part = 0; part < 101; part++)
+    await redis.mset(Array.from({ length: 1_000 }, (_, i) => [`${part}/${i}`, '']).flat());
+  await assert.rejects(redis.eval('return redis.call("flushdb")', 0), /limit of 100,000 keys/);
+  assert.deepEqual([await redis.flushdb(), await redis.dbsize()], ['OK', 0]);
+});
+
 redisTest('limits count the source of a script, not the few bytes of its EVALSHA', async ({ redis }) => {
   const tooLarge = 'return 1 --'.padEnd(65 * 1024, 'x');
   await assert.rejects(redis.script('LOAD', tooLarge));

@@ -5,7 +5,7 @@ import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { PendingCalls } from '../base/pending-calls.js';
 import type { KeyValue } from '../client/key-value.js';
-import { deleteAll, readEach } from './bulk.js';
+import { readEach } from './bulk.js';
 import { asBuffer, type IteratorOptions, LevelIterator, type LevelRange, toScanOptions } from './level-iterator.js';
 import { LazyStore, type Source } from './source.js';
 
@@ -141,8 +141,9 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
 
   /** @internal */
   protected async _clear(range: LevelRange): Promise<void> {
-    const [scanOptions, limit] = [toScanOptions(this.#prefix, range), range.limit < 0 ? undefined : range.limit];
-    await this.#inFlight.track(this.#write(() => deleteAll(this.#kv, scanOptions, limit)));
+    const limit = range.limit >= 0 && Number.isFinite(range.limit) ? { limit: range.limit } : {};
+    const options = { gte: '', ...toScanOptions(this.#prefix, range), ...limit };
+    await this.#inFlight.track(this.#write(() => this.#kv.deleteRange(options)));
   }
 
   /** @internal */

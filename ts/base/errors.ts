@@ -147,6 +147,8 @@ export interface ErrorDetails {
   readonly leader?: { readonly id: number; readonly address: string } | undefined;
   /** The shard whose keys a cross-shard transaction could not lock. */
   readonly shard?: number | undefined;
+  /** The number of keys that a `deleteRange` is known to have deleted before it failed. */
+  readonly deletedCount?: number | undefined;
   /** The actual size in bytes, if a size limit was exceeded. */
   readonly bytes?: number | undefined;
   /** The limit in bytes, if a size limit was exceeded. */
@@ -184,6 +186,8 @@ export class EraftError extends Error {
   readonly bytes: number | undefined;
   /** The limit in bytes, if a size limit was exceeded. */
   readonly bytesMax: number | undefined;
+  /** The number of keys that a `deleteRange` is known to have deleted before it failed, if there are any. */
+  readonly deletedCount: number | undefined;
   readonly #outcome: Outcome | undefined;
 
   /** Creates an error with the given code, for example to simulate a failure in your tests. */
@@ -195,6 +199,7 @@ export class EraftError extends Error {
     this.shard = details.shard;
     this.bytes = details.bytes;
     this.bytesMax = details.bytesMax;
+    this.deletedCount = details.deletedCount;
     const outcomeKind = ERRORS[code].outcome;
     this.#outcome = outcomeKind === 'varies' ? details.outcome : outcomeKind === 'none' ? undefined : outcomeKind;
     Object.defineProperty(this, BRAND, { value: true });

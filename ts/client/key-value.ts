@@ -424,19 +424,19 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    */
   delete(key: Bytes, options?: WriteOptions): Promise<WriteResult<T>>;
   /**
-   * Deletes the keys in a range. One call deletes at most 100,000 keys in each shard; for a larger range, set `limit`
-   * and call it repeatedly.
+   * Deletes the keys in a range, which may have any size.
    *
-   * The deletion is atomic only within a shard. Shards are processed one after another, so other clients can see a
-   * partial result. If the call fails after some keys were deleted, its outcome is `unknown`; call it again to delete
-   * the remainder.
+   * Up to 100,000 keys in one shard are deleted atomically (fewer if the keys average more than 400 bytes). A larger
+   * range, or one that spans shards, is deleted in key order in several steps, so other clients can see a partial
+   * result. This client's later writes to the range wait for the last step. If the call fails after some keys were
+   * deleted, its outcome is `unknown` and the error's `deletedCount` is their number; call it again to delete the rest.
    *
    * @param options - The range, as in `scan`. At least one bound is required; `{ gte: '' }` selects all keys. With
-   *   `limit` and `reverse`, keys are deleted from the end of the range.
-   * @returns The number of deleted keys, and the revision of the deletion in the last shard.
-   * @throws {@link EraftError} `ERAFT_OUT_OF_RANGE` if a shard has more than 100,000 keys to delete.
+   *   `reverse`, keys are deleted from the end of the range. `timeoutMs` applies to each step; `signal` can limit the
+   *   whole call.
+   * @returns The number of deleted keys, and the revision of the last step.
    * @example
-   * const { count } = await kv.deleteRange({ prefix: 'tmp/', limit: 10_000 });
+   * const { count } = await kv.deleteRange({ prefix: 'tmp/' });
    */
   deleteRange(
     options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,

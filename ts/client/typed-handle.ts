@@ -297,8 +297,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         range,
         options.limit ?? Number.POSITIVE_INFINITY,
         validateFlag(options.reverse, 'reverse'),
+        validateTimeout(options.timeoutMs, this.#deps.timeoutMs),
       );
-      // No commands are passed, because `deletion` produces one for each shard of the range.
+      // No commands are passed, because `deletion` produces one for each step.
       this.#write(resolve, reject, deleteRangeDecoderFor(deletion), NO_RESULT_KEYS, [], options);
     });
   }

@@ -2,7 +2,6 @@
 
 import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
-import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
 import { type Command, type Commands, requireReadAll, requireWriteAll } from './command.js';
@@ -28,7 +27,6 @@ const PAGE_BYTES = 32 * KiB;
 const KEY_WORK = 256;
 const COUNT_DEFAULT = 10;
 const COUNT_MAX = 10_000;
-const FLUSH_BATCH_KEYS = 10_000;
 
 /** Yields, in key order, pages of the keys that start with the pattern's literal prefix. */
 async function* scanKeyPages(
@@ -119,15 +117,7 @@ async function dbSize(session: Session): Promise<Reply> {
 
 async function flushDb({ context }: Session, args: Args): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
-  const deleteBatch = async (): Promise<boolean> =>
-    (await context.store.deleteRange({ gte: '', limit: FLUSH_BATCH_KEYS })).count === FLUSH_BATCH_KEYS;
-  const throwPartialFailure = (cause: Error): never => {
-    throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted before this error: ${cause.message}`, {
-      cause,
-    });
-  };
-  for (let mayHaveMore = await deleteBatch(); mayHaveMore; )
-    mayHaveMore = await deleteBatch().catch(throwPartialFailure);
+  await context.store.deleteRange({ gte: '' });
   return OK;
 }
 
