@@ -27,6 +27,8 @@ use crate::store::StoreError;
 /// How often maintenance runs without a request. Polling is needed to notice the flushes that
 /// RocksDB starts on its own when a memtable is full.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The WAL counts as idle after this long without a write.
+const LOG_IDLE_MS: u64 = 10_000;
 
 #[derive(Default)]
 pub(crate) struct Maintenance {
@@ -164,6 +166,7 @@ fn is_flush_retry_due(core: &Core) -> bool {
 
 /// Body of the maintenance thread. Returns when the engine stops.
 pub(crate) fn run(core: &Core) {
+    let mut last_log_write = LastLogWrite::default();
     while !core.stopped() {
         let requests = {
             let mut requests = core.maintenance.requests.lock();
@@ -181,12 +184,34 @@ pub(crate) fn run(core: &Core) {
                 write_incarnations(core);
             }
             let is_emergency_flush = release_reserve_if_low(core);
-            run_once(
-                core,
-                requests.flush || is_emergency_flush || is_flush_retry_due(core),
-            );
+            let flush = requests.flush || is_emergency_flush || is_flush_retry_due(core);
+            let reclaim = core.store.is_reclaim_due(core.clock.ms(), flush);
+            run_once(core, flush || reclaim);
+            if reclaim && !core.stopped() {
+                core.store.start_reclaim();
+            }
+            if last_log_write.is_log_idle(core) {
+                core.wal.delete_extra_spare();
+            }
             refill_reserve(core);
         }
+    }
+}
+
+/// The WAL's durable sequence number, and the time at which maintenance first saw it.
+#[derive(Default)]
+struct LastLogWrite {
+    sequence: u64,
+    seen_at_ms: u64,
+}
+
+impl LastLogWrite {
+    fn is_log_idle(&mut self, core: &Core) -> bool {
+        let (sequence, now_ms) = (core.wal.durable_seq(), core.clock.ms());
+        if sequence != self.sequence {
+            (self.sequence, self.seen_at_ms) = (sequence, now_ms);
+        }
+        now_ms >= self.seen_at_ms + LOG_IDLE_MS
     }
 }
 

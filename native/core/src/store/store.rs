@@ -39,6 +39,7 @@ use super::db::database::Database;
 use super::db::keyspace::{Garbage, Keyspace};
 use super::db::options::StoreLimits;
 use super::db::orphans::find_orphans;
+use super::db::reclaim::{DeletionSample, Reclaimer};
 use super::db::status::{StoreStatus, status};
 use super::read::cross_shard_snapshots::CrossShardSnapshots;
 use super::read::row_cache::RowCache;
@@ -99,6 +100,8 @@ pub struct Store {
     pub(super) cached_digest: Mutex<Option<CachedDigest>>,
     /// The digests that consistency checks are computing, by group.
     pub(super) started_digests: Mutex<FxHashMap<u32, IncrementalDigest>>,
+    pub(super) deletion_sample: Mutex<DeletionSample>,
+    pub(super) reclaimer: Mutex<Reclaimer>,
     pub(super) deletions_since_flush: AtomicU32,
     pub(super) bytes_since_flush: AtomicU64,
     /// RocksDB's super version number as of the last `reload_flushed_indexes_if_stale`. Each flush
@@ -176,6 +179,8 @@ impl Store {
             writer: Mutex::default(),
             apply_states,
             published: Mutex::new(published),
+            deletion_sample: Mutex::default(),
+            reclaimer: Mutex::new(Reclaimer::new(database.clone())),
             database,
             // The cache gives clients tokens that show whether a key has changed. The seed is
             // random for each open, so a token from before a restart never matches a new one.

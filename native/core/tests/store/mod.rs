@@ -14,6 +14,7 @@ mod limits;
 mod locks;
 mod model;
 mod open;
+mod range_tombstones;
 mod reads;
 mod removal;
 mod replace;

@@ -35,6 +35,9 @@ const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
 /// cannot be charged because they differ between replicas.
 const RANGE_SCANS_MAX: usize = 64;
+/// A record that has cost this much starts no deleteRange without a limit. The shard's reads wait
+/// for a whole record, and can run between two large deletions only if each has its own record.
+const UNLIMITED_DELETION_START_MAX: usize = 8 * 1024 * 1024;
 
 /// Limits on the work of one `Store::execute` call, so that a thread that others wait for is not
 /// busy for long. They reject no command, so they may differ between replicas.
@@ -165,6 +168,10 @@ impl CostBudget {
         let too_many = self.range_scan_count > RANGE_SCANS_MAX;
         self.rejection()
             .or(too_many.then_some(Outcome::rejected(RETRY_LATER)))
+    }
+
+    pub(in crate::store) fn allows_unlimited_deletion(&self) -> bool {
+        self.record_cost < UNLIMITED_DELETION_START_MAX
     }
 
     /// Charges for reading or creating a value of `bytes`.

@@ -19,6 +19,10 @@ use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
 use crate::store::watch::change_log::change;
 
+const TOO_MANY_KEYS: RedisError = RedisError::Abort(
+    "ERR in a script or MULTI, FLUSHDB, FLUSHALL, KEYS, SCAN and DBSIZE have a limit of 100,000 keys; nothing was changed. Run the command on its own",
+);
+
 /// The fixed cost of reading or writing a key. The cost budget counts work in bytes.
 const KEY_COST: usize = 256;
 /// The fixed cost of publishing a pub/sub message, expressed in bytes.
@@ -332,7 +336,11 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
                 prefix, &end, /* limit */ None, /* from_end */ false,
             )
         })?
-        .ok_or(BUDGET_EXCEEDED)
+        .map(|listing| listing.keys)
+        .ok_or_else(|| match self.executor.budget.rejection() {
+            Some(_) => BUDGET_EXCEEDED,
+            None => TOO_MANY_KEYS,
+        })
     }
 
     fn put(

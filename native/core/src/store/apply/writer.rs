@@ -214,6 +214,10 @@ impl Store {
             visible_from,
             "RocksDB was written to without holding the writer lock"
         );
+        if batch.deletions() > 0 {
+            let mut sample = self.deletion_sample.lock();
+            batch.deleted_keys().for_each(|key| sample.add(key));
+        }
         // These counters help to decide when to flush the memtable.
         self.deletions_since_flush
             .fetch_add(batch.deletions(), Ordering::Relaxed);
