@@ -236,6 +236,20 @@ export declare class Engine {
    */
   createSnapshot(group: number, tag: number): void
   /**
+   * Writes the applied state to a snapshot file that is kept for the operator. The response with
+   * `tag` is the file's path within the data directory.
+   */
+  archiveState(group: number, tag: number): void
+  /** Starts a digest of the group's applied state. Returns the applied index that it describes. */
+  startDigest(group: number): number
+  /**
+   * Performs one step of the group's digest in the background. The response with `tag` is the
+   * digest, or is empty if more steps remain.
+   */
+  advanceDigest(group: number, tag: number): void
+  /** Ends the group's digest, which keeps RocksDB from discarding overwritten data until then. */
+  stopDigest(group: number): void
+  /**
    * Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
    * cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
    * that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
@@ -281,12 +295,13 @@ export declare class Engine {
   installSnapshot(group: number, index: number, term: number, confIndex: number, conf: Uint8Array, tag: number): void
   /**
    * Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
-   * cluster with the configuration `conf`.
+   * cluster with the configuration `conf`. Keys keep their deadlines, or with
+   * `keepRemainingTtls` the time that they had left.
    *
    * Rejects with ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for an unusable file, ERAFT_CONFIG for
    * a directory that is not empty, ERAFT_IO or ERAFT_DISK_FULL.
    */
-  static restore(file: string, conf: Uint8Array, options: EngineOptions): Promise<void>
+  static restore(file: string, conf: Uint8Array, options: EngineOptions, keepRemainingTtls: boolean): Promise<void>
   /**
    * Unsafe recovery, for a cluster that has lost its quorum permanently: builds the data
    * directory of a new cluster, with the Raft configuration `conf`, from all data of a surviving
@@ -374,9 +389,17 @@ export declare class Engine {
   nextExpiry(group: number): number
   /**
    * Pins a read snapshot of the group's applied state, as part of the cross-shard snapshot
-   * `snapshot_id`: a point-in-time view of several shards.
+   * `snapshot_id`: a point-in-time view of several shards. Returns the transaction locks on the
+   * group's keys.
    */
-  pinCrossShardSnapshot(snapshotId: number, group: number): void
+  pinCrossShardSnapshot(snapshotId: number, group: number): Array<EngineTxnLock>
+  /**
+   * Returns one chunk of a lock's write set, from the part of a cross-shard snapshot that
+   * belongs to the lock's coordinator.
+   */
+  pinnedWriteSet(snapshotId: number, coordinator: number, lockId: Uint8Array, chunkIndex: number): Uint8Array
+  /** Makes the group's part of a cross-shard snapshot show a chunk from `pinnedWriteSet`. */
+  resolvePinnedLock(snapshotId: number, group: number, chunk: Uint8Array): void
   /** Releases a cross-shard snapshot. Unknown ids are ignored. */
   closeCrossShardSnapshot(snapshotId: number): void
   /** Releases a scan's read snapshot. Unknown ids are ignored. */
@@ -416,6 +439,11 @@ export declare class Engine {
    * and may wait for the disk.
    */
   digest(group: number): EngineDigest
+  /**
+   * Fault injection: flips a bit of a key's value, without a log entry. Returns false if the
+   * group has no such key, or its value is empty. Waits for the disk.
+   */
+  alterValue(group: number, key: string): boolean
   /**
    * Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts
    * completed flushes.
@@ -620,6 +648,8 @@ export interface EngineOptions {
   cacheBytes: number
   memtableBytes: number
   compression: 'lz4' | 'zstd' | 'none'
+  /** The number of files that RocksDB may keep open. */
+  storeFilesMax: number
   readThreads: number
   /**
    * The largest RocksDB write that may run on the JavaScript thread instead of the background

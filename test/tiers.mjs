@@ -35,9 +35,12 @@ const GROUPS = {
     ...[
       'scenarios/shards/placement-controller',
       'scenarios/shards/cross-shard-snapshot-sharing',
+      'scenarios/shards/snapshots-beside-transactions',
       'scenarios/shards/partial-availability',
     ],
-    ...['scenarios/shards/unreliable', 'simulation/linearizability-random'],
+    ...['scenarios/shards/rolling-restart', 'scenarios/shards/slow-network'],
+    ...['scenarios/shards/unreliable', 'scenarios/consistency', 'simulation/linearizability-random'],
+    'scenarios/downtime',
   ],
   manySeeds: ['simulation/seeds'],
   // Real time, sockets and processes.
@@ -59,6 +62,7 @@ const REQUIREMENTS = {
   'checks/workflows': ['actionlint'],
   'cli/error-advice': ['Linux', 'gcc'],
   'cli/polling': ['Linux', 'taskset'],
+  'cli/process-limits': ['Linux', 'prlimit'],
   'cluster/disk': ['Linux', 'gcc'],
   'cluster/kill': ['Linux', 'gcc'],
   'docs/commands': [

@@ -6,6 +6,7 @@ export { EraftError, type ErrorCode, type ErrorDetails, type Outcome } from './b
 export type { TokenSource } from './base/token.js';
 export type { TracedCall } from './base/tracing.js';
 export type {
+  ChangeOptions,
   Cluster,
   Configuration,
   LeadOptions,

@@ -8,10 +8,14 @@ export { LIMITS } from './base/limits.js';
 export type { Logger } from './base/logger.js';
 export type { TracedCall, TracedRequest } from './base/tracing.js';
 export type {
+  ChangeOptions,
   Cluster,
   Configuration,
   LeadOptions,
   NodeInfo,
+  Rebuild,
+  ReplicaCheck,
+  ShardCheck,
   ShardInfo,
   ShardOrigin,
   SplitLimits,
@@ -37,7 +41,7 @@ export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/statu
 export type { NodeLimits } from './multiraft/options.js';
 export type { Compaction } from './proto/backup-frames.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
-export type { ShardStatus } from './proto/status.js';
+export type { ConsistencyStatus, Mismatch, ShardStatus } from './proto/status.js';
 export type { ServerLimits } from './server/limits.js';
 export type { BackendChoice } from './server/server.js';
 export {

@@ -1,12 +1,18 @@
 // The child process of bench:hostile that runs the abusive clients. It exits when its standard input closes.
 import { connect } from 'node:net';
+import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client/client.js';
 import { runIfMain } from '../lib/command.js';
-import { APPEND_KEY, ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX } from './keys.js';
+import { APPEND_KEY, ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX, SPLIT_KEY } from './keys.js';
 
 /** One iteration of an attack. Errors are expected, because the server may reject the requests. */
-type Attack = (client: Client, endpoint: string) => Promise<unknown>;
+type Attack = (client: Client, node: NodeAddresses) => Promise<unknown>;
+
+interface NodeAddresses {
+  readonly endpoint: string;
+  readonly redisAddress: string;
+}
 
 const CONCURRENT_READS = 64;
 const CONCURRENT_APPENDS = 1_000;
@@ -15,20 +21,36 @@ const STALL_MS = 10_000;
 /** The pause between iterations, so that a client whose requests are rejected does not spin. */
 const ATTACK_PAUSE_MS = 10;
 
+/**
+ * Keys that all have the same FxHash, the unkeyed hash function that is common in Rust. The eight bytes in the middle
+ * make it ignore the last eight.
+ */
+const COLLIDING_KEYS = Array.from({ length: 1_000 }, (_, i) =>
+  Buffer.from(`collisions------\x44\x73\x70\x03\x2e\x8a\x19\x13${String(i).padStart(8, '0')}`, 'latin1'),
+);
+
 const ATTACKS: Readonly<Record<(typeof ATTACK_KINDS)[number], Attack>> = {
   reads: (client) => runConcurrently(CONCURRENT_READS, () => client.get(LARGE_KEY)),
   ranges: (client) => runConcurrently(4, () => client.deleteRange({ prefix: RANGE_PREFIX, limit: 10_000 })),
   scans: async (client) => {
     for (let n = 0; n < ABANDONED_SCANS; n += 1) {
-      await client.scan({ snapshot: true, pageBytes: 1 })[Symbol.asyncIterator]().next();
+      await client.scan({ gte: SPLIT_KEY, snapshot: true, pageBytes: 1 })[Symbol.asyncIterator]().next();
     }
   },
-  downloads: (_, endpoint) => stallDownload(endpoint),
+  downloads: (_, { endpoint }) => stallDownload(endpoint),
   appends: (client) => runConcurrently(CONCURRENT_APPENDS, () => client.append(APPEND_KEY, 'x')),
+  scripts: (_, { redisAddress }) => runEndlessScript(redisAddress),
+  collisions: (client) => Promise.allSettled(COLLIDING_KEYS.map((key) => client.increment(key))),
 };
 
 function runConcurrently(count: number, call: () => Promise<unknown>): Promise<unknown> {
   return Promise.allSettled(Array.from({ length: count }, call));
+}
+
+/** Runs a script that uses up its whole cost budget, and waits for the error. */
+function runEndlessScript(redisAddress: string): Promise<string> {
+  const [host = '', port] = redisAddress.split(':');
+  return text(connect(Number(port), host).end('EVAL "while true do end" 0\r\n'));
 }
 
 /** Requests a full scan over HTTP and never reads the response. */
@@ -43,14 +65,24 @@ function stallDownload(endpoint: string): Promise<void> {
       resolve();
     });
     socket.pause();
-    socket.write('GET /v1/scan HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n');
+    socket.write(`GET /v1/scan?gte=${SPLIT_KEY} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n`);
   });
+}
+
+async function redisAddressOf(endpoint: string): Promise<string> {
+  const response = await fetch(`http://${endpoint}/v1/status`);
+  const { nodes } = (await response.json()) as { nodes: { address: string; redisAddress?: string }[] };
+  const redisAddress = nodes.find(({ address }) => address === endpoint)?.redisAddress;
+  if (redisAddress === undefined) throw new Error(`the node at ${endpoint} has no Redis listener`);
+  return redisAddress;
 }
 
 async function runAttacker(endpoints: readonly string[], attack: Attack, index: number): Promise<never> {
   const client = await Client.connect(endpoints, { timeoutMs: 5_000 });
+  const endpoint = endpoints[index % endpoints.length] ?? '';
+  const node = { endpoint, redisAddress: await redisAddressOf(endpoint) };
   for (;;) {
-    await attack(client, endpoints[index % endpoints.length] ?? '').catch(() => undefined);
+    await attack(client, node).catch(() => undefined);
     await delay(ATTACK_PAUSE_MS);
   }
 }

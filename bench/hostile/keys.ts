@@ -1,8 +1,13 @@
 // Constants that the processes of bench:hostile share.
 
 /** The kinds of abusive behaviour; attacker.ts implements them. */
-export const ATTACK_KINDS = ['reads', 'ranges', 'scans', 'downloads', 'appends'] as const;
+export const ATTACK_KINDS = ['reads', 'ranges', 'scans', 'downloads', 'appends', 'scripts', 'collisions'] as const;
 
+/**
+ * The store is split here. Scripts without keys run in the first shard, which they block by design, as they would block
+ * a Redis server. All other keys are in the second shard.
+ */
+export const SPLIT_KEY = 'a';
 /** The key with a 1 MiB value, which the `reads` attack reads. */
 export const LARGE_KEY = 'large';
 /** The key that the `appends` attack extends. */

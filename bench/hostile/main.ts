@@ -14,7 +14,7 @@ import {
 } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
 import { formatNumber, renderTable, writeJson } from '../lib/report.js';
-import { APPEND_KEY, ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX, SMALL_KEYS, SMALL_PREFIX } from './keys.js';
+import { APPEND_KEY, ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX, SMALL_KEYS, SMALL_PREFIX, SPLIT_KEY } from './keys.js';
 
 const ATTACKER_SCRIPT = fileURLToPath(new URL('./attacker.js', import.meta.url));
 const MIB = 1024 * 1024;
@@ -108,9 +108,10 @@ async function measureUnderAttack(
   { seconds, clients, only = ATTACK_KINDS }: HostileOptions,
   { workspace, logProgress }: BenchContext,
 ): Promise<HostileResult> {
-  const cluster = await EraftCluster.start(workspace, { nodes: 3 });
+  const cluster = await EraftCluster.start(workspace, { nodes: 3, flags: ['--redis-listen', '127.0.0.1:0'] });
   const client = await Client.connect(cluster.endpoints, { timeoutMs: 10_000 });
   try {
+    await client.cluster.split(SPLIT_KEY);
     await fill(client);
     await measure(client, 1);
     logProgress(`baseline: small gets for ${seconds} s`);

@@ -54,7 +54,7 @@ export function measureMove(options: SplitMoveOptions, context: BenchContext): P
     const { shards } = await client.cluster.split(OTHER_SHARD_PREFIX);
     const shard = shards[0]?.id;
     if (shard === undefined) throw new BenchError('the split returned no shards');
-    await client.cluster.move(shard, [1], LONG_TIMEOUT);
+    await client.cluster.move(shard, [1], { ...LONG_TIMEOUT, force: true });
     await fillHalves(shardedCluster, options, context);
     const impact = await measureWriteImpact(client, options, () => client.cluster.move(shard, [2], LONG_TIMEOUT));
     return [

@@ -53,6 +53,35 @@ groups:
             cluster does not recognize it, its data directory was emptied: let it join as a new node, then run `eraft
             node replace OLD NEW`.
 
+      - alert: EraftReplicaDiverged
+        expr: max by (job, shard, replica_node) (eraft_replica_diverged) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "Shard {{ $labels.shard }} has different data on node {{ $labels.replica_node }} than on the other nodes."
+          remedy: >-
+            That replica no longer serves requests, but may have returned wrong results earlier. Check the memory and
+            the disk of the node, then run `eraft shard rebuild SHARD NODE`. It keeps the old data in a file.
+
+      - alert: EraftShardDisputed
+        expr: max by (job, shard) (eraft_shard_disputed) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The replicas of shard {{ $labels.shard }} have different data, and no quorum agrees."
+          remedy: >-
+            Start any nodes that are down, and run `eraft check`. If there is still no quorum, `eraft doctor` explains
+            how to choose the data to keep.
+
+      - alert: EraftConsistencyCheckOverdue
+        expr: >-
+          min by (job) ((time() - eraft_consistency_checked_timestamp_seconds)
+          > (eraft_consistency_check_interval_seconds > 0) and time() - process_start_time_seconds > 3600)
+        for: 12h
+        labels: { severity: warning }
+        annotations:
+          summary: "The replicas of some shards have not been compared within the check interval."
+          remedy: >-
+            Run `eraft check`. It names the replicas that cannot be compared: start their nodes, or remove them.
+
       - alert: EraftPeerUnreachable
         expr: eraft_peer_connected == 0
         for: 5m

@@ -37,6 +37,46 @@ storeTest('level: batches, iterators and clear() handle 12,000 keys in two shard
   assert.ok(await store.has('other'));
 });
 
+storeTest('level: an iterator does not see later writes, in any shard and after a seek', async (open) => {
+  const store = await open();
+  const db = new EraftLevel(store);
+  const keys = Array.from({ length: 300 }, (_, i) => `${1_000 + i}`);
+  await db.batch(keys.map((key) => ({ type: 'put', key, value: 'old' })));
+  await store.cluster.split('level:1200');
+  const iterator = db.iterator();
+  const seen: string[] = [];
+  await Promise.all([db.put('1000', 'new'), db.del('1299')]);
+  for (let entry = await iterator.next(); entry !== undefined; entry = await iterator.next()) {
+    if (seen.push(entry.join()) % 50 === 0) await db.put(`copy/${entry[0]}`, 'new');
+  }
+  assert.deepEqual(
+    seen,
+    keys.map((key) => `${key},old`),
+  );
+  iterator.seek('1000');
+  assert.deepEqual(await iterator.next(), ['1000', 'old']);
+  // Iterators over small ranges do not count against the limit of open snapshots.
+  const small = keys.slice(1, 101).map((key) => db.values({ gte: key, lte: key }));
+  await db.clear();
+  for (const each of small) assert.deepEqual(await each.all(), ['old']);
+  await db.close();
+});
+
+storeTest('a snapshot serves several scans of its range until it is closed', async (open) => {
+  const kv = (await open()).as('utf8', 'utf8');
+  await kv.transact(['a', 'b1', 'b2', 'c'].map((key) => ({ put: key, value: '' })));
+  const snapshot = await kv.snapshot({ prefix: 'b' });
+  await kv.deleteRange({ gte: '' });
+  const keysOf = async (reverse: boolean): Promise<string> => {
+    let keys = '';
+    for await (const { key } of snapshot.scan({ reverse })) keys += key;
+    return keys;
+  };
+  assert.deepEqual([await keysOf(false), await keysOf(true)], ['b1b2', 'b2b1']);
+  snapshot.close();
+  await assert.rejects(keysOf(false), { code: 'ERAFT_SNAPSHOT_LOST' });
+});
+
 storeTest('level: a byte order mark is preserved, and close() waits for multi-step calls', async (open) => {
   const db = new EraftLevel(() => open());
   const withBom = '\ufeffid';

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { test } from 'node:test';
 import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
 import { encodeHello } from '../../ts/proto/connection-frames.js';
@@ -22,6 +23,7 @@ import { goldenFile } from '../support/golden.js';
 import { TestWebSocket } from '../support/http.js';
 import { assertMentions } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
+import { ProcessCluster } from '../support/process-cluster.js';
 import { storeTest } from '../support/stores.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -153,16 +155,17 @@ for (const isSplit of [false, true]) {
 }
 
 storeTest(
-  'a restarted node with an outdated user list serves only stale reads until a leader updates it',
+  'with usersMaxAgeMs, a restarted node serves only stale reads until a leader updates its users',
   async (open, dir) => {
     const peers = { 1: await freeAddress(), 2: await freeAddress(), 3: await freeAddress() };
-    const start = (id: number) => open({ ...SMALL_STORE_OPTIONS, dir: join(dir, `${id}`), id, peers, auth: true });
+    const options = { ...SMALL_STORE_OPTIONS, peers, auth: true, usersMaxAgeMs: 10_000 };
+    const start = (id: number) => open({ ...options, dir: join(dir, `${id}`), id });
     const [node1, node2, node3] = await Promise.all([start(1), start(2), start(3)]);
     const token = await createUserWithToken(node1, 'eve', { admin: true });
     // Wait until node 3 has applied everything so far, including the new user.
     await node3.get('k', { consistency: 'stale', minRevision: (await node1.put('k', 'v')).revision });
     await node3.close();
-    await node1.users.remove('eve');
+    await assert.rejects(node1.users.remove('eve'), { code: 'ERAFT_UNCONFIRMED' });
     await Promise.all([node1.close(), node2.close()]);
     const { address } = await (await start(3)).serve(ANY_PORT);
     assert.equal(await whoamiStatus(address, token), 200);
@@ -179,6 +182,28 @@ storeTest(
     while ((await whoamiStatus(address, token)) !== 401);
   },
 );
+
+test('users of a healthy shard are served without the meta group, and a crash does not undo a revocation', async (t) => {
+  const cluster = await ProcessCluster.start({ flags: ['--auth', '--root-token', ROOT_TOKEN] });
+  t.after(() => cluster.stop());
+  const root = await cluster.client(cluster.endpoints, { token: ROOT_TOKEN, timeoutMs: 60_000 });
+  const { shards } = await root.cluster.split('m');
+  await root.cluster.move(shards[1]?.id ?? 0, [3], { force: true });
+  await root.users.add('app', { write: ['z'] });
+  const [kept, revoked] = [await root.users.issue('app'), await root.users.issue('app')];
+  // A busy machine may miss the time limit for confirmations.
+  await root.users.revoke('app', revoked.id).catch(() => root.users.confirm());
+  await cluster.kill(3);
+  await root.users.update('app', { write: ['z', 'y'] }); // takes nothing away, so it needs no confirmation
+  await assert.rejects(root.users.update('app', { write: ['z'] }), { code: 'ERAFT_UNCONFIRMED', message: /\b3\b/ });
+  await assert.rejects(root.users.confirm(), { code: 'ERAFT_UNCONFIRMED' });
+  await Promise.all([cluster.kill(1), cluster.kill(2)]);
+  await cluster.start(3);
+  const address = cluster.endpoints[2];
+  assert.deepEqual([await whoamiStatus(address, kept.token), await whoamiStatus(address, revoked.token)], [200, 401]);
+  const app = await cluster.client([address ?? ''], { token: kept.token, timeoutMs: 60_000 });
+  assert.equal((await app.increment('z')).value, 1);
+});
 
 authNodeTest('a user change that is queued after the removal of its author is not applied', async (node) => {
   const { users } = await node.client(await createUserWithToken(node.store, 'eve', { admin: true }));

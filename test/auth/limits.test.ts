@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import { systemClock } from '../../ts/base/clock.js';
-import { Quota } from '../../ts/kv/auth/quota.js';
+import { FairShare, Quota } from '../../ts/kv/auth/quota.js';
 import { authNodeTest, bearerHeader, createUserWithToken, HOUR_MS, ROOT_TOKEN } from '../support/access-control.js';
 import { connectRaw, TestWebSocket } from '../support/http.js';
 import { sendInlineCommands } from '../support/redis.js';
@@ -22,6 +22,40 @@ test('a quota refills at its rate, and accumulates at most one second of it whil
     return admitted;
   };
   assert.deepEqual([0, 0, 500, HOUR_MS].map(admittedAfter), [10, 0, 5, 10]);
+});
+
+test('work beyond a fair share delays a user in proportion, and idle time earns no credit', () => {
+  let now = HOUR_MS;
+  const share = new FairShare({ ...systemClock({ keepAlive: false }), now: () => now });
+  const delayAfter = (mebibytes: number): number => {
+    share.chargeWork(mebibytes * 2 ** 20);
+    return Math.round(share.workDelayMs);
+  };
+  assert.deepEqual([32, 32, 64].map(delayAfter), [0, 50, 300]);
+  now += 300;
+  assert.equal(delayAfter(0), 0);
+});
+
+/** Uses up the cost budget of a script, but does so quickly. */
+const EXPENSIVE_SCRIPT = "local s = ('x'):rep(1e4) while true do s = s .. s end";
+
+authNodeTest("the work of a script counts towards its user's request quota", async (node) => {
+  const limits = { requestsPerSecond: 10 };
+  const limited = node.redis(await createUserWithToken(node.store, 'limited', { read: [''], limits }));
+  await assert.rejects(limited.eval(EXPENSIVE_SCRIPT, 0), /^ReplyError: ERR/);
+  assert.equal((await node.httpRequest(limited.options.password ?? '', 'GET /v1/kv/a')).status, 429);
+  // A user without a quota is only delayed.
+  const unlimited = node.redis(await createUserWithToken(node.store, 'unlimited', { read: [''] }));
+  await assert.rejects(unlimited.eval(EXPENSIVE_SCRIPT, 0), /^ReplyError: ERR/);
+  assert.equal(await unlimited.eval('return 1', 0), 1);
+});
+
+authNodeTest("a user cannot take all of a node's pattern subscriptions", async (node) => {
+  const patterns = (prefix: string, length: number): string[] => Array.from({ length }, (_, i) => `${prefix}${i}*`);
+  const eve = node.redis(await createUserWithToken(node.store, 'eve', { read: [''] }));
+  await assert.rejects(eve.psubscribe(...patterns('a', 4_096)), /share/);
+  await eve.psubscribe(...patterns('a', 3_072));
+  await node.redis(await createUserWithToken(node.store, 'ada', { read: [''] })).psubscribe(...patterns('b', 100));
 });
 
 authNodeTest(
@@ -107,6 +141,20 @@ authNodeTest(
   {
     limits: { handshakeMs: 1 },
   },
+);
+
+authNodeTest(
+  'a user cannot take all connections of a listener',
+  async (node) => {
+    const token = await createUserWithToken(node.store, 'eve', {});
+    for (let i = 0; i < 6; i++) await node.redis(token).ping();
+    assert.match(await sendInlineCommands(node.redisPort, `auth ${token}`), /^-TRYAGAIN/);
+    assert.equal(await node.redis(ROOT_TOKEN).ping(), 'PONG');
+    for (let i = 0; i < 7; i++) await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
+    assert.equal(await TestWebSocket.rejectedUpgradeStatus(node.port, '/v1/ws', bearerHeader(token)), 503);
+    await node.client(ROOT_TOKEN);
+  },
+  { limits: { redisConnectionsMax: 8, connectionsMax: 9 } },
 );
 
 authNodeTest('a user cannot take all HTTP request slots, so an admin can still remove that user', async (node) => {

@@ -83,9 +83,13 @@ function layerOf(file: string): string {
   return file.startsWith('ts/server/redis/') ? 'server/redis' : (file.split('/')[1] ?? '');
 }
 
-/** Returns whether an import specifier names the native addon. `#native` is its alias in package.json. */
+/** Returns whether an import specifier names the native addon. package.json defines the two aliases. */
 function loadsAddon(specifier: string): boolean {
-  return specifier === '#native' || specifier.endsWith('.node') || /(^|\/)native\/index\.js$/.test(specifier);
+  return (
+    ['#native', '#require-addon'].includes(specifier) ||
+    specifier.endsWith('.node') ||
+    /(^|\/)native\/index\.js$/.test(specifier)
+  );
 }
 
 test('the scan of ts/ finds source files, with both value and type imports', () => {
@@ -222,11 +226,18 @@ test('importing eraft statically loads no package except flatbuffers, and does n
       if (!typeOnly) reached.add(resolveImport(file, specifier) ?? specifier);
     }
   }
-  assert.deepEqual(
-    [...reached].filter((name) => !/^(ts\/|node:)/.test(name)),
-    ['flatbuffers'],
-  );
+  assert.deepEqual([...reached].filter((name) => !/^(ts\/|node:)/.test(name)).sort(), [
+    '#require-addon',
+    'flatbuffers',
+  ]);
   assert.ok(!reached.has('node:tls'), 'node:tls must be loaded only when TLS is used');
+});
+
+test('the library has no `new URL(path, import.meta.url)`, which bundlers try to resolve as an import', () => {
+  const offenders = files.filter(
+    (file) => layerOf(file) !== 'cli' && /^[^/\n]*new URL\(.*import\.meta\.url/m.test(readText(file)),
+  );
+  assert.deepEqual(offenders, []);
 });
 
 test('native/core does not refer to napi', () => {

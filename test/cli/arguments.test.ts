@@ -29,8 +29,13 @@ test('an argument in the value position is the value, even if it looks like an o
   assert.equal(separated('cas', 'a', '-v', '--if-value', '-w'), 'cas --if-value -w -- a -v');
 });
 
-test('a key may begin with a dash, and a key that is spelled like an option must follow --', () => {
-  assert.equal(separated('get', '-k'), 'get -- -k');
+test('an unknown option in the key position is a usage error', () => {
+  const lines = ['delete --prefix=tmp/', 'put --ttl=5000 k', 'get -k', 'watch --json --all', 'shard split --at=m'];
+  for (const line of lines) assert.throws(() => separated(...line.split(' ')), UsageError, line);
+});
+
+test('a key that begins with a dash follows --', () => {
+  assert.equal(separated('get', '--', '-k'), 'get -- -k');
   assert.equal(separated('delete', '--json', '--', '--json'), 'delete --json -- --json');
   assert.equal(separated('put', '--', '--timeout=9', 'v'), 'put -- --timeout=9 v');
   assert.equal(separated('put', 'note', '--', '--json'), 'put -- note --json');

@@ -7,6 +7,7 @@
 import assert from 'node:assert/strict';
 import {
   cpSync,
+  createWriteStream,
   existsSync,
   lstatSync,
   mkdirSync,
@@ -20,6 +21,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { pipeline } from 'node:stream/promises';
 import { after, before, test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client/client.js';
@@ -146,6 +148,22 @@ test('restore: reads the configuration file of serve, requires a data directory,
   const withJoin = await eraft(['restore', backupFile, '--config', config], { env: { ERAFT_JOIN: 'a:1' } });
   assert.equal(withJoin.code, EXIT.usage);
   assertGolden('restore of a node that joins', withJoin.stderr);
+});
+
+test('restore: a key keeps its deadline, or its remaining time with --keep-remaining-ttls', async () => {
+  const file = join(tempDir, 'ttl.snap');
+  // This store's clock is a day behind, so the key's deadline has passed when it is restored.
+  const environment = { unixMs: () => Date.now() - 86_400_000 };
+  const source = await Store.open({ dir: join(tempDir, 'ttl-source') }, { environment });
+  await source.put('session', 'x', { ttlMs: 3_600_000 });
+  await pipeline(source.backup(), createWriteStream(file));
+  await source.close();
+  for (const flags of [[], ['--keep-remaining-ttls']]) {
+    const dir = join(tempDir, `ttl-${flags.length}`);
+    assert.equal((await eraft(['restore', file, '--dir', dir, ...flags])).code, EXIT.ok);
+    await using store = await Store.open({ dir });
+    assert.equal(await store.has('session'), flags.length > 0);
+  }
 });
 
 test('restore: a standalone store has all the data, and its revisions keep increasing', async () => {

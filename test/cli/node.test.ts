@@ -53,7 +53,9 @@ test('a single node grows to three and a lost node is replaced, without losing a
     const restarted4 = await ServerProcess.start(join(dir, '3'), port(3), port(7), '--id', '4', '--peers', peers);
 
     // The node that bootstrapped the cluster can be removed too.
-    const response = await fetch(`http://${endpoints[1]}/v1/cluster/nodes?op=remove&id=1`, { method: 'POST' });
+    const response = await fetch(`http://${endpoints[1]}/v1/cluster/nodes?op=remove&id=1&force=true`, {
+      method: 'POST',
+    });
     assert.equal(response.status, 200);
     assert.deepEqual(votersOf((await response.json()) as NodeInfo[]), [2, 4]);
     await node1.stop();

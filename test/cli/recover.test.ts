@@ -3,9 +3,20 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, cpSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { isDeepStrictEqual } from 'node:util';
 import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
@@ -124,7 +135,7 @@ test(
 
       // Node 4 now uses dir(2), and node 5 uses dir(3). Recovery is rejected for node 5, because it was removed. It is
       // also rejected for node 1, because its peer, node 4, still runs.
-      await newClient.cluster.remove(5);
+      await newClient.cluster.remove(5, { force: true });
       await lastJoiner.waitForLog(/ERAFT_IDENTITY_MISMATCH|"event":"removed"/);
       await Promise.all([lastJoiner.stop(), recoveredNode.stop()]);
       for (const [id, label] of [
@@ -218,7 +229,7 @@ test("recovery is rejected for a directory without data, and while an earlier re
     assert.ok(await Store.recover({ dir, confirm: () => true }));
   }));
 
-test('a corrupt log is recovered only with --force', () =>
+test('a corrupt log is recovered only with --force, and is unchanged until the recovery is confirmed', () =>
   withTempDir(async (dir) => {
     await createFilledStore(dir);
     const [segment = ''] = readdirSync(join(dir, 'log')).filter((name) => name.endsWith('.log'));
@@ -229,6 +240,10 @@ test('a corrupt log is recovered only with --force', () =>
     const refused = await eraft(['recover', '--data-dir', dir, '--yes']);
     assert.equal(refused.code, EXIT.environment);
     assertMentions(refused.stderr, 'ERAFT_DATA_DAMAGED', '--force');
+    const readLog = () => readdirSync(join(dir, 'log')).map((name) => [name, readFileSync(join(dir, 'log', name))]);
+    const logBefore = readLog();
+    assert.equal(await Store.recover({ dir, force: true, confirm: () => false }), null);
+    assert.ok(isDeepStrictEqual(readLog(), logBefore), 'a declined recovery must not change the log');
     const forced = await eraft(['recover', '--data-dir', dir, '--yes', '--force']);
     assert.equal(forced.code, EXIT.ok, forced.stderr);
     // The problem is the last row of the summary. The text after its colon is the storage engine's description of the

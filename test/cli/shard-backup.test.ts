@@ -94,8 +94,14 @@ test(
       const store = await Store.open({ dir: join(tempDir, 'restored') });
       assert.equal(await keysOf(store), KEYS.join(''));
       // A restore skips 2^32 revisions, so that no revision of the old cluster is reused.
-      assert.ok((await store.put('new', 'x')).revision > 2 ** 32);
+      const { revision } = await store.put('new', 'x');
+      assert.ok(revision > 2 ** 32);
       await store.close();
+      // Another restore of the same backup uses other revisions.
+      await eraft(['restore', file, '--data-dir', join(tempDir, 'second')]);
+      const second = await Store.open({ dir: join(tempDir, 'second') });
+      assert.ok(Math.abs((await second.put('new', 'y')).revision - revision) > 10);
+      await second.close();
 
       const recovered = await eraft(['recover', '--data-dir', join(dir, 'node-1'), '--yes']);
       assert.equal(recovered.code, EXIT.ok, recovered.stderr);

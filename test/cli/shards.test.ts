@@ -87,11 +87,10 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     const moved = await run('shard', 'move', id, '5', '1', '4');
     assert.equal(moved.code, 0, moved.stderr);
     assertGolden('pinned shard', cellsOf(moved.stdout, new RegExp(`^${id} +m +1, 4, 5 `)).at(-1) ?? '');
-    // A repeated node counts once. The move is refused as a usage error (exit code 2), because the shard would have one
-    // replica instead of 3.
+    // A repeated node counts once. The move is refused, because the shard would have one replica instead of 3.
     const duplicateNodes = await run('shard', 'move', id, '4', '4');
-    assert.equal(duplicateNodes.code, 2);
-    assertMentions(firstLine(duplicateNodes.stderr), 3);
+    assert.equal(duplicateNodes.code, 1);
+    assertMentions(duplicateNodes.stderr, 'ERAFT_NEEDS_FORCE', '--force');
     assertGolden('move to one node', maskNumbers(duplicateNodes.stderr));
     const [endpoint = ''] = supervisor.endpoints.split(',');
     const moveOverHttp = async (query: string) => {
@@ -100,8 +99,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
       return [response.status, await response.text()] as const;
     };
     const [status, errorBody] = await moveOverHttp('nodes=4,4');
-    assert.equal(status, 400, errorBody);
-    assertMentions(errorBody, 3, 'force=true');
+    assert.equal(status, 409, errorBody);
     assertGolden('move to one node over HTTP', maskNumbers(errorBody));
     assert.equal((await moveOverHttp('nodes=4&force=true&timeout=60000'))[0], 200);
     const forcedMove = await run('shard', 'move', id, '4', '--force');
@@ -131,12 +129,12 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assert.equal(raised.code, 0, raised.stderr);
     assertMentions(firstLine(raised.stdout), 5);
     assertGolden('configuration heading', maskNumbers(firstLine(raised.stdout)));
-    const lowered = await run('cluster', 'set', 'replicas', '3');
+    const lowered = await run('cluster', 'set', 'replicas', '3', '--force');
     assert.equal(lowered.code, 0, lowered.stderr);
   });
 
   test('after a node is removed, no shard has a replica on it', async () => {
-    const removed = await run('node', 'remove', '5');
+    const removed = await run('node', 'remove', '5', '--force');
     assert.equal(removed.code, 0, removed.stderr);
     const { shards } = await json<ShardList>('shard', 'list');
     // The four initial shards, and one from the split in an earlier test.

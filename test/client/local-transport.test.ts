@@ -4,13 +4,14 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../ts/client/local-transport.js';
-import { encodeError } from '../../ts/proto/connection-frames.js';
+import { encodeError, encodeStatusReply } from '../../ts/proto/connection-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
 
 for (const code of ['ERAFT_FAILED', 'ERAFT_CLOSED'] as const) {
   test(`after an in-process node returns ${code}, later calls fail without another request`, async () => {
     let requestCount = 0;
     const transport = new LocalTransport({
+      isStopped: true,
       handle: (frame, from) => {
         requestCount++;
         const { group, request } = readFrameHeader(frame);
@@ -26,3 +27,19 @@ for (const code of ['ERAFT_FAILED', 'ERAFT_CLOSED'] as const) {
     await kv.close();
   });
 }
+
+test('ERAFT_FAILED for one request does not end the transport to a node that is still running', async () => {
+  const status = { clusterId: '', leader: null, nodes: [] };
+  let requestCount = 0;
+  const transport = new LocalTransport({
+    isStopped: false,
+    handle: (frame, from) => {
+      const { group, request } = readFrameHeader(frame);
+      const error = new EraftError('ERAFT_FAILED', 'a bug in one handler', { outcome: 'not-applied' });
+      if (++requestCount === 1) from.reply(encodeError(error, group, request));
+      else from.reply(encodeStatusReply(JSON.stringify(status), group, request));
+    },
+  });
+  await using kv = new KeyValueClient({ transport });
+  assert.deepEqual(await kv.status(), status);
+});

@@ -31,7 +31,7 @@ const KEYS = ['b0', 'b1', 'd0', 'd1', 'f0', 'f1', 'h0', 'h1', 'j0', 'j1'];
  * no value, so it carries the id in its limit, as id * LIMIT_STEP. The client sends a deleteRange to one shard after
  * another, and subtracts the keys already deleted from the limit. That is why `writeIdOf` rounds up.
  */
-const LIMIT_STEP = 1_000_000;
+const LIMIT_STEP = 100;
 
 /** A write that the client issued, with a predicate for the keys that it affects. */
 interface IssuedWrite {

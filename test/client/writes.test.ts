@@ -259,8 +259,8 @@ test('deleteRange rejects a missing, empty or misspelled range with a TypeError'
 test('deleteRange encodes its bounds as an inclusive first key and an exclusive end', async () => {
   const { kv, transport, clock } = createFixture();
   void kv.deleteRange({ gt: 'a', lte: 'b', limit: 3, reverse: true });
-  void kv.deleteRange({ gte: '' });
   void kv.deleteRange({ lt: '' });
+  void kv.deleteRange({ gte: '' });
   await clock.runUntilIdle();
   const frame = transport.sent[1];
   assert.ok(frame);
@@ -275,8 +275,8 @@ test('deleteRange encodes its bounds as an inclusive first key and an exclusive 
       // Each row is [flags, limit, first key, end]. Flag 2 means reverse, limit -1 means none, and an empty end means
       // no upper bound. `lt: ''` matches no key, so it is encoded as an empty range.
       [2, 3, 'a\0', 'b\0'],
-      [0, -1, '', ''],
       [0, -1, '\0', '\0'],
+      [0, -1, '', ''],
     ],
   );
 });

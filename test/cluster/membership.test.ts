@@ -29,7 +29,7 @@ test('when a single node grows to three and five nodes and shrinks to three whil
 
     await client.cluster.setVoters(3);
     for (const id of [1, 2]) {
-      await client.cluster.remove(id);
+      await client.cluster.remove(id, { force: true });
       await cluster.stop(id);
       await load.waitForWrites(100);
     }

@@ -35,7 +35,7 @@ test('with five nodes and eight shards, no write fails while one node joins, one
     await cluster.start(6);
     // `number` is the version of the shard layout.
     const layoutVersionBefore = (await client.cluster.shards()).number;
-    await client.cluster.remove(2, { timeoutMs: 60_000 });
+    await client.cluster.remove(2, { timeoutMs: 60_000, force: true });
     await cluster.stop(2);
     await waitForShards(client, load, ({ nodes }) => !nodes.includes(2));
     const { number, shards } = await client.cluster.shards();

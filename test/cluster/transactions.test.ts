@@ -69,6 +69,7 @@ async function runUnderFaults(
         client.cluster.move(
           id,
           cluster.ids.filter((node) => node !== leader),
+          { force: true },
         ),
       );
       await awaitProgressAfter(client.cluster.move(id, cluster.ids));

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Diagnosis, diagnose, EMPTY_STATUS } from '../../ts/doctor/diagnose.js';
 import { appendTrendPoints, computeTrendPoint, type TrendPoint } from '../../ts/doctor/trend.js';
-import type { ClusterStatus, NodeStatus, ShardStatus } from '../../ts/proto/status.js';
+import type { ClusterStatus, ConsistencyStatus, NodeStatus, ShardStatus } from '../../ts/proto/status.js';
 import type { Vitals } from '../../ts/proto/vitals.js';
 import { listFiles, readText } from '../support/sources.js';
 
@@ -37,6 +37,11 @@ function clusterStatus(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
 }
 
 const diagnoseWith = (...nodeOverrides: Partial<NodeStatus>[]) => diagnose(clusterStatus(...nodeOverrides));
+const diagnoseConsistency = (overrides: Partial<ConsistencyStatus>) =>
+  diagnose({
+    ...clusterStatus(),
+    consistency: { checkedAtMs: 1, ageMs: 1, intervalMs: 1_000, mismatches: [], ...overrides },
+  });
 const vitals = (overrides: Partial<Vitals>) => ({ vitals: { ...VITALS, ...overrides } });
 /**
  * Returns the status fields of a node that, unless overridden, is not connected to node 1. The override `refused` gives
@@ -61,6 +66,8 @@ const diagnoseShard = (overrides: Partial<ShardStatus>, ...nodeOverrides: Partia
     shards: [{ id: 2, start: '', end: null, nodes: [1, 2, 3], learners: [], leader: 1, bytes: 0, ...overrides }],
   });
 const UNREACHABLE = { reachable: false, role: 'unreachable' } as const;
+const zone = (name: string) => ({ labels: { zone: name } });
+const SLOW_LINK_TO_1 = peer({ connected: true, slowRoundTripMs: 600 });
 const DISK_FULL = { diskFull: true };
 const MANY_ELECTIONS = vitals({ elections: 9 });
 const VALID_TLS = tls(300);
@@ -94,6 +101,25 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['critical no-leader node-unreachable', diagnoseShard({}, UNREACHABLE)],
   ['critical shards-down node-unreachable', diagnoseShard({ nodes: [1, 2] }, UNREACHABLE)],
   ['ok shards-moving', diagnoseShard({ nodes: [1], learners: [2] })],
+  ['warning shards-degraded node-unreachable', diagnoseShard({}, {}, UNREACHABLE)],
+  ['warning few-replicas', diagnoseShard({ nodes: [1, 2] })],
+  ['ok', diagnoseShard({}, zone('a'), zone('b'), zone('c'))],
+  ['ok poor-spread', diagnoseShard({}, zone('a'), zone('a'), zone('b'))],
+  ['ok poor-spread', diagnoseWith({ labels: { machine: 'm' } }, { labels: { machine: 'm' } })],
+  [
+    'warning poor-spread',
+    diagnose({
+      ...clusterStatus(),
+      nodes: [...'aabc'].map((name, i) => ({
+        id: i + 1,
+        address: '',
+        reachable: true,
+        role: 'follower',
+        ...zone(name),
+      })),
+      learners: [4],
+    }),
+  ],
   ['warning elections', diagnoseWith(MANY_ELECTIONS, MANY_ELECTIONS, MANY_ELECTIONS)],
   ['warning node-rejected', diagnoseWith(UNREACHABLE, peer({ refused: 'no' }))],
   ['warning node-behind', diagnoseWith(vitals({ lags: [{ shard: 1, node: 2, entries: 5_000, snapshot: false }] }))],
@@ -112,6 +138,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['critical tls-failed', diagnose(clusterStatus(), [{ address: '127.0.0.1:1', failure: 'no', isTlsFailure: true }])],
   ['warning node-unhealthy', diagnoseWith({ role: 'identityMismatch' }, peer({ refused: 'no' }))],
   ['ok versions-differ', diagnoseWith({ version: '2' })],
+  ['warning network-slow', diagnoseWith(peer({ id: 2, connected: true }), SLOW_LINK_TO_1, SLOW_LINK_TO_1)],
   ['warning link-broken', diagnoseWith({}, peer({}), peer({}))],
   [
     'ok tls-off address-local',
@@ -129,6 +156,11 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
     'critical other-cluster',
     diagnose(clusterStatus(), [{ address: 'x:1', status: { ...clusterStatus(), clusterId: 'd' } }]),
   ],
+  ['ok', diagnoseConsistency({ checkedAtMs: null, ageMs: null })],
+  ['ok', diagnoseConsistency({ ageMs: 2_000, intervalMs: 0 })],
+  ['warning check-overdue', diagnoseConsistency({ ageMs: 2_000 })],
+  ['critical replica-diverged', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [3], isDisputed: false }] })],
+  ['critical replicas-disputed', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [], isDisputed: true }] })],
   ['critical certificate-expiry', diagnoseWith(tls(-1), VALID_TLS, VALID_TLS)],
   [
     'warning certificate-expiry certificate-reload-failed tls-partial',

@@ -21,7 +21,7 @@ test(
       const close = (stores: readonly Store[]) => Promise.all(stores.map((store) => store.close()));
       const before = await open([1, 2, 3]);
       await before[0]?.put('k', 'v');
-      await before[0]?.cluster.remove(3);
+      await before[0]?.cluster.remove(3, { force: true });
       await close(before);
       for (let addressChanges = 0; addressChanges < 2; addressChanges += 1) {
         const after = await open([1, 2]);

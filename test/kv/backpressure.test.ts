@@ -205,6 +205,28 @@ test('a client with 500 queued scans does not starve the reads and scans of othe
   assert.equal((await heavyClient.waitForResponses()).length, 500);
 });
 
+test('a read that backpressure has paused resumes while other clients keep the node busy', async () => {
+  await using sim = await Simulation.start({ seed: 311 });
+  const leader = sim.waitForLeader();
+  const value = new Uint8Array(LIMITS.valueBytesMax / 8);
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'large', value }]))), 'written');
+  const paused = new BackpressureClient(sim, leader);
+  paused.unreadBytesMax = 0;
+  paused.send(readFrame(['large']));
+  sim.run(10);
+  // Each read comes from a new client, because a client's further reads are parked after a large response.
+  const others = Array.from({ length: 600 }, () => new BackpressureClient(sim, leader));
+  const servedCount = (): number => others.filter(({ responses }) => responses.length > 0).length;
+  let servedBefore = Number.NaN;
+  for (const other of others) other.send(readFrame(['large']));
+  Object.defineProperty(paused, 'sendCapacity', { get: () => (servedCount() > 0 ? 'any' : 'none') });
+  paused.reply = () => {
+    servedBefore = servedCount();
+  };
+  sim.runUntil(() => servedBefore >= 0, 'the paused read');
+  assert.ok(servedBefore < others.length / 2, `${servedBefore} reads were served first`);
+});
+
 test('reads that wait for a quorum share a bounded number of ReadIndex rounds', async () => {
   await using sim = await Simulation.start({ seed: 304 });
   const leader = sim.waitForLeader();

@@ -7,6 +7,7 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
 import { seeds } from '../support/seeds.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
+import { changeMembership, joinNode } from '../support/simulated/membership.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -100,4 +101,42 @@ test('log repair waits while the disk is full, and finishes when space is availa
   assertMentions(statusProblem(sim, damaged), corruptionOf(sim, damaged));
   storage?.setCapacity(-1); // No limit.
   sim.runUntil(() => statusProblem(sim, damaged) === '', 'log repair to finish');
+});
+
+test('after a membership change, two of five voters with corrupt logs are both repaired', async () => {
+  await using sim = await Simulation.start({ seed: 531, ids: [1, 2, 3, 4, 5] });
+  const client = new FrameClient(sim);
+  await joinNode(sim, client);
+  changeMembership(sim, client, { type: 'lead', id: 1 });
+  writeMany(sim, client, 1, 20);
+  for (const id of [4, 5]) {
+    await sim.node(id).stop();
+    assert.notEqual(sim.node(id).injectBitRot(id), '');
+  }
+  for (const id of [4, 5]) await sim.start(id);
+  sim.runUntil(() => [4, 5].every((id) => statusProblem(sim, id) === ''), 'both repairs to finish');
+  for (const id of [1, 2]) await sim.crash(id);
+  const response = client.call(sim.waitForLeader([3, 4, 5]), readFrame(['key-19'], { deadlineMs: 10_000 }));
+  assert.deepEqual(response.kind === 'values' ? response.values : response, ['of key-19']);
+});
+
+test('a node that loses power just after its repair from a rollback is not repaired again', async () => {
+  await using sim = await Simulation.start({ seed: 541 });
+  const leader = sim.waitForLeader();
+  const node = sim.node(leader === 1 ? 2 : 1);
+  await node.stop();
+  node.copyDirectory();
+  await node.start();
+  sim.run(2_000);
+  await node.stop();
+  node.rollBack();
+  await node.start();
+  const isRepairing = (): boolean => node.multiRaft?.isRepairingLog === true;
+  sim.runUntil(isRepairing, 'the rollback to be detected');
+  // Background writes that are requested after this point never complete.
+  while (isRepairing()) sim.run(sim.time.nextDueAt - sim.time.now());
+  await node.crash();
+  await node.start();
+  sim.runUntil(() => isRepairing() || node.raft?.leader === leader, 'the node to hear from its peers');
+  assert.equal(isRepairing(), false);
 });

@@ -335,3 +335,48 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="EraftLogLinesDropped", alertstate="firing"})
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
+
+  - name: "EraftReplicaDiverged: fires once, however many nodes report the replica"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_replica_diverged{job="eraft", instance="a", shard="7", replica_node="3"}', values: "_x5 1x20" }
+      - { series: 'eraft_replica_diverged{job="eraft", instance="b", shard="7", replica_node="3"}', values: "_x5 1x20" }
+    promql_expr_test:
+      - expr: count by (shard, replica_node) (ALERTS{alertname="EraftReplicaDiverged", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (shard, replica_node) (ALERTS{alertname="EraftReplicaDiverged", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{shard="7", replica_node="3"}', value: 1 }]
+
+  - name: "EraftShardDisputed: names the shard"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_shard_disputed{job="eraft", instance="a", shard="7"}', values: "_x5 1x20" }
+    promql_expr_test:
+      - expr: count by (shard) (ALERTS{alertname="EraftShardDisputed", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (shard) (ALERTS{alertname="EraftShardDisputed", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{shard="7"}', value: 1 }]
+
+  - name: "EraftConsistencyCheckOverdue: fires twelve hours after the interval, unless checks are disabled"
+    interval: 5m
+    input_series:
+      - { series: 'eraft_consistency_checked_timestamp_seconds{job="bad", instance="a"}', values: "0x320" }
+      - { series: 'process_start_time_seconds{job="bad", instance="a"}', values: "0x320" }
+      - { series: 'eraft_consistency_check_interval_seconds{job="bad", instance="a"}', values: "3600x320" }
+      - { series: 'eraft_consistency_checked_timestamp_seconds{job="good", instance="a"}', values: "0+300x320" }
+      - { series: 'process_start_time_seconds{job="good", instance="a"}', values: "0x320" }
+      - { series: 'eraft_consistency_check_interval_seconds{job="good", instance="a"}', values: "3600x320" }
+      - { series: 'eraft_consistency_checked_timestamp_seconds{job="disabled", instance="a"}', values: "0x320" }
+      - { series: 'process_start_time_seconds{job="disabled", instance="a"}', values: "0x320" }
+      - { series: 'eraft_consistency_check_interval_seconds{job="disabled", instance="a"}', values: "0x320" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="EraftConsistencyCheckOverdue", alertstate="firing"})
+        eval_time: 12h
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertname="EraftConsistencyCheckOverdue", alertstate="firing"})
+        eval_time: 14h
+        exp_samples: [{ labels: '{job="bad"}', value: 1 }]

@@ -25,6 +25,7 @@ const conf: GroupConf = {
  */
 function replace(id: number, replacement: number, ...unreachable: readonly number[]): readonly number[] | null {
   const peerState = {
+    labelsOf: () => ({}),
     isConnected: (memberId: number) => !unreachable.includes(memberId),
     isCaughtUp: (memberId: number) => !unreachable.includes(memberId),
   };
@@ -47,8 +48,12 @@ test('removing the only voter promotes a learner once it has caught up, and fail
   const role = (id: number): number => (id === 3 ? ROLE.voter : ROLE.learner);
   const members = new Map([3, 4, 5].map((id) => [id, { directoryId: `${id}`, role: role(id), address: '' }]));
   const removeOnlyVoter = (...caughtUp: readonly number[]): unknown => {
-    const peerState = { isConnected: () => true, isCaughtUp: (id: number) => caughtUp.includes(id) };
-    const result = applyChange({ ...conf, members, nextId: 6 }, { type: 'remove', id: 3 }, peerState);
+    const peerState = {
+      labelsOf: () => ({}),
+      isConnected: () => true,
+      isCaughtUp: (id: number) => caughtUp.includes(id),
+    };
+    const result = applyChange({ ...conf, members, nextId: 6 }, { type: 'remove', id: 3, force: true }, peerState);
     return result && [...result.members].map(([id, member]) => [id, member.role]);
   };
   assert.equal(removeOnlyVoter(), null);
@@ -57,14 +62,20 @@ test('removing the only voter promotes a learner once it has caught up, and fail
     [5, ROLE.voter],
   ]);
   const singleMember = { ...conf, members: new Map([...members].slice(0, 1)) };
-  const peerState = { isConnected: () => true, isCaughtUp: () => true };
-  assert.throws(() => applyChange(singleMember, { type: 'remove', id: 3 }, peerState), { code: 'ERAFT_BAD_REQUEST' });
+  const peerState = { labelsOf: () => ({}), isConnected: () => true, isCaughtUp: () => true };
+  assert.throws(() => applyChange(singleMember, { type: 'remove', id: 3, force: true }, peerState), {
+    code: 'ERAFT_BAD_REQUEST',
+  });
 });
 
 test('a shard does not move to a set of nodes without a reachable quorum, even if they are caught up', () => {
   // Returns the members after the shard moves to `nodes`, or null if the request must wait.
   const place = (nodes: readonly number[], ...unreachable: readonly number[]): readonly number[] | null => {
-    const peerState = { isConnected: (id: number) => !unreachable.includes(id), isCaughtUp: () => true };
+    const peerState = {
+      labelsOf: () => ({}),
+      isConnected: (id: number) => !unreachable.includes(id),
+      isCaughtUp: () => true,
+    };
     const result = applyChange(conf, { type: 'place', nodes }, peerState);
     return result && [...result.members.keys()];
   };
@@ -75,7 +86,7 @@ test('a shard does not move to a set of nodes without a reachable quorum, even i
 });
 
 test('a removal fails with an error that names the nodes if another initial node has never started', () => {
-  const peerState = { isConnected: (id: number) => id < 4, isCaughtUp: (id: number) => id < 4 };
+  const peerState = { labelsOf: () => ({}), isConnected: (id: number) => id < 4, isCaughtUp: (id: number) => id < 4 };
   const confWithStartedNodes = (...started: readonly number[]): GroupConf => {
     const { members, ...rest } = initialConf([1, 2, 3, 4, 5]);
     return {
@@ -84,7 +95,7 @@ test('a removal fails with an error that names the nodes if another initial node
     };
   };
   const remove = (conf: GroupConf, id: number): GroupConf | null =>
-    applyChange(conf, { type: 'remove', id }, peerState);
+    applyChange(conf, { type: 'remove', id, force: true }, peerState);
   // Matches an error with this code whose message names nodes 4 and 5, and equals the labelled text in changes.golden.
   const bothUnstartedError = goldenError('two replicas have never run', 'ERAFT_UNAVAILABLE', { mentions: [4, 5] });
   assert.throws(() => remove(confWithStartedNodes(1, 2, 3), 4), bothUnstartedError);
@@ -98,9 +109,10 @@ test('a removal fails with an error that names the nodes if another initial node
 });
 
 test('a change that Raft cannot begin yet stays queued, and does not delay the next change', () => {
-  const peerState = { isConnected: () => true, isCaughtUp: () => true };
+  const peerState = { labelsOf: () => ({}), isConnected: () => true, isCaughtUp: () => true };
   const changes = new MembershipChanges();
-  for (const id of [3, 4]) changes.request({ type: 'remove', id }, /* isWanted */ () => true, assert.ifError);
+  for (const id of [3, 4])
+    changes.request({ type: 'remove', id, force: true }, /* isWanted */ () => true, assert.ifError);
   // Returns the members of the next configuration to propose. `canBegin` stands in for Raft's check of a target
   // configuration.
   const membersAfterNext = (canBegin: (target: GroupConf) => boolean): number[] => [

@@ -53,6 +53,9 @@ function hello(from: Membership, to: number): PeerHello {
     nextId: 0,
     term: 0,
     isLogDamaged: false,
+    hasHeardIntactQuorum: false,
+    voters: [1, 2, 3],
+    outgoing: [],
     frameBytesMax: 0,
     labels: {},
   };

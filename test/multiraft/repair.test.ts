@@ -51,6 +51,9 @@ function hello(node: number, term: number, overrides: Partial<PeerHello> = {}): 
     labels: {},
     term,
     isLogDamaged: false,
+    hasHeardIntactQuorum: false,
+    voters: [1, 2, 3],
+    outgoing: [],
     ...overrides,
   };
 }
@@ -229,6 +232,51 @@ test('if the extent of the loss is unknown, the recovery quorum consists of all 
     }
   };
   assert.deepEqual([peersNeeded(true), peersNeeded(false)], [3, 4]);
+});
+
+/** Returns replica 1 of five under repair, and a function that passes it a hello from a cluster with these voters. */
+function oneOfFive(voters = [1, 2, 3, 4, 5], outgoing: number[] = []) {
+  const repair = new LogRepair(CORRUPTION, initialQuorumOf(5));
+  const hear = (node: number, term: number, overrides: Partial<PeerHello> = {}): boolean =>
+    repair.onHello(hello(node, term, { members: [1, 2, 3, 4, 5], nextId: 7, voters, outgoing, ...overrides }));
+  return { raft: replicaUnderRepair().raft, repair, hear };
+}
+
+const DAMAGED_WITH_QUORUM = { isLogDamaged: true, hasHeardIntactQuorum: true };
+
+test('a damaged peer counts once it has heard from an intact quorum, and its term is entered', () => {
+  const { raft, repair, hear } = oneOfFive();
+  const mustAnnounce = [2, 3, 4].map((peer) => hear(peer, 6));
+  assert.deepEqual(mustAnnounce, [false, false, true]);
+  assert.deepEqual(repair.helloFields(raft.term), { term: 6, ...DAMAGED_WITH_QUORUM });
+  // Replica 5 may have won term 7 with this replica's forgotten vote, after the other three had responded.
+  hear(5, 2, { isLogDamaged: true });
+  assert.equal(repair.advance(raft, true), false);
+  hear(5, 7, DAMAGED_WITH_QUORUM);
+  assert.equal(repair.advance(raft, true), true);
+  assert.equal(raft.term, 7);
+});
+
+test('damaged peers do not count unless the intact ones are a quorum of the old and of the new voters', () => {
+  const advances = (voters: number[], outgoing: number[]): boolean => {
+    const { raft, repair, hear } = oneOfFive(voters, outgoing);
+    for (const peer of [2, 3, 4]) hear(peer, 6);
+    hear(5, 6, DAMAGED_WITH_QUORUM);
+    return repair.advance(raft, true);
+  };
+  assert.equal(advances([1, 2, 3], [2, 3, 5]), true);
+  assert.equal(advances([1, 2, 5], []), false, 'the intact learners 3 and 4 are no substitute for voters');
+  assert.equal(advances([1, 2, 3], [1, 2, 5]), false);
+});
+
+test('a lagging peer with an obsolete configuration is left out of the intact quorum, and cannot be part of it', () => {
+  const hasHeard = (voters: number[]): boolean => {
+    const { raft, repair, hear } = oneOfFive(voters);
+    hear(4, 6, { voters: [6] });
+    for (const peer of [2, 3]) hear(peer, 6);
+    return repair.helloFields(raft.term).hasHeardIntactQuorum;
+  };
+  assert.deepEqual([hasHeard([1, 2, 3]), hasHeard([1, 2, 4])], [true, false]);
 });
 
 test('after a membership change, the recovery quorum consists of all current members and no removed ones', () => {

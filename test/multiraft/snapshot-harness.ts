@@ -73,12 +73,14 @@ export class SnapshotHarness {
         },
         progress: () => [],
         // The index after which the log is retained while a snapshot is being created. Tests expect this fixed value.
+        forcedSnapshotIndex: () => 0,
         suffixStart: () => 42,
         needsSnapshot: (id) => this.needingSnapshot.has(id),
         offerSnapshot: (id) => this.completedFollowers.push(id) > 0,
         onSnapshotFailed: (id) => this.failedFollowers.push(id),
       },
       // The log index of the current Raft configuration.
+      isDiverged: () => false,
       confIndex: () => 0,
       files: this.files,
       network: this.network(1),

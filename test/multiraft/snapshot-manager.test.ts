@@ -49,6 +49,7 @@ class Fixture {
       onInstallFailed: (index: number) => this.events.push(`failed ${index}`),
       suffixStart: () => 0,
       progress: () => [],
+      forcedSnapshotIndex: () => 0,
       needsSnapshot: () => true,
     };
     const network = { connected: () => true, send: (to: number) => this.events.push(`offered to ${to}`) > 0 };
@@ -65,6 +66,7 @@ class Fixture {
       snapshotTraffic: new SnapshotTraffic(/* bytesPerSecondMax */ 1_000, this.clock.now()),
       requestNetworkFlush: () => undefined,
       fail: (error) => this.events.push(`fatal ${error.code}`),
+      isDiverged: () => false,
       confIndex: () => 0,
       confForSnapshot: (conf) => conf,
       onInstalled: (info) => this.events.push(`installed ${info.index}`),

@@ -55,7 +55,15 @@ describe('configuration', () => {
     assert.equal(before.transitionTo({ voters: [1, 2, 3], learners: [5] }).isJoint, false);
     // A change must not start from a joint configuration.
     assert.throws(() => joint.transitionTo({ voters: [1], learners: [] }), InvariantError);
-    // A voter must not be demoted to a learner.
-    assert.throws(() => before.transitionTo({ voters: [1, 2], learners: [3] }), InvariantError);
+  });
+
+  test('a demoted voter counts in the joint configuration, and is a learner after it', () => {
+    const before = new Configuration({ voters: [1, 2, 3], outgoing: [], learners: [4] });
+    const joint = before.transitionTo({ voters: [1, 2, 4], learners: [3] });
+    const voteOf = (granted: number[]) => (id: number) => granted.includes(id);
+    assert.equal(joint.voteResult(voteOf([1, 4])), 'lost');
+    assert.equal(joint.voteResult(voteOf([1, 3, 4])), 'won');
+    const after = joint.leaveJoint();
+    assert.deepEqual([after.allVoters, after.learners], [[1, 2, 4], [3]]);
   });
 });

@@ -4,8 +4,10 @@
 // In each test, `redis` is a Redis client, and `store` is eraft's own API for the same data. `assertGolden` and
 // `goldenReply` compare a reply with the text stored under a label in a golden file.
 import assert from 'node:assert/strict';
+import { test } from 'node:test';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { COMMANDS } from '../../ts/server/redis/dispatch.js';
+import { LruCache } from '../../ts/server/redis/lru-cache.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
 import { collectMessages, redisTest, sendInlineCommands } from '../support/redis.js';
@@ -76,10 +78,62 @@ redisTest(
   },
 );
 
-redisTest('an oversized value aborts its whole transaction', async ({ redis }) => {
-  const large = Buffer.alloc(LIMITS.valueBytesMax + 1);
-  await assert.rejects(redis.multi().set('a', '1').set('b', large).exec(), /EXECABORT/);
-  assert.equal(await redis.get('a'), null);
+redisTest('a limit that Redis does not have aborts the whole transaction or script', async ({ redis }) => {
+  const [large, longKey] = [Buffer.alloc(LIMITS.valueBytesMax + 1), 'k'.repeat(LIMITS.keyBytesMax + 1)];
+  await redis.set('full', large.subarray(1));
+  const commands = [
+    ['set', 'b', large],
+    ['mset', 'b', large],
+    ['append', 'full', 'x'],
+    ['setrange', 'b', LIMITS.valueBytesMax, 'x'],
+    ['publish', 'c', large],
+    ['publish', longKey, 'x'],
+    ['set', longKey, 'x'],
+    ['incr', ''],
+    ['rename', 'full', longKey],
+    ['copy', 'full', 'b', 'db', 1],
+  ];
+  const script = `redis.call('set', 'a', 1) redis.pcall(unpack(ARGV))`;
+  for (const command of commands) {
+    await assert.rejects(redis.multi([['set', 'a', 1], command]).exec(), /^ReplyError: ERR /);
+    await assert.rejects(redis.eval(script, 0, ...command), /^ReplyError: ERR /);
+  }
+  await assert.rejects(redis.eval(script, 0, 'select', 1), /^ReplyError: ERR /);
+  await assert.rejects(redis.multi().set('a', 1).eval(' '.repeat(65_537), 0).exec(), /^ReplyError: ERR /);
+  assert.deepEqual(await redis.keys('*'), ['full']);
+});
+
+redisTest('a connection that asked for another database cannot use keys until SELECT 0', async ({ port, redis }) => {
+  await redis.set('a', '1');
+  const firstWords = async (lines: string): Promise<unknown> =>
+    (await sendInlineCommands(port, ...lines.split('; '))).match(/(?<=^| )[-+:$]\w+/g)?.join(' ');
+  assert.equal(
+    await firstWords('select 1; flushdb; get a; eval "return 1" 0; publish c m; ping; select 0; exists a'),
+    '-ERR -ERR -ERR -ERR :0 +PONG +OK :1',
+  );
+  assert.equal(await firstWords('multi; flushdb; select 1; exec; del a'), '+OK +QUEUED -ERR -EXECABORT -ERR');
+  assert.equal(await firstWords('select 1; reset; exists a'), '-ERR +RESET :1');
+});
+
+redisTest('a SCAN cursor that this node does not know is an error', async ({ redis }) => {
+  await redis.mset('a', 1, 'b', 2);
+  const [cursor] = await redis.scan(0, 'COUNT', 1);
+  assert.deepEqual(await redis.scan(cursor), ['0', ['b']]);
+  await assert.rejects(redis.scan(Number(cursor) + 1), /^ReplyError: ERR invalid cursor/);
+});
+
+test("one user's cursors and scripts do not evict those of another user", () => {
+  const [cache, value] = [new LruCache(MiB), Buffer.alloc(1_000)];
+  cache.add('first', value, 'ada');
+  for (let i = 0; i < 5_000; i++) cache.add(`${i}`, value, 'eve');
+  assert.deepEqual(
+    ['first', '0', '4999'].map((name) => cache.get(name) !== undefined),
+    [true, false, true],
+  );
+});
+
+redisTest('SENTINEL MASTERS reports the name mymaster by default', async ({ port }) => {
+  assert.match(await sendInlineCommands(port, 'sentinel masters'), / name \$8 mymaster /);
 });
 
 redisTest('pipelined commands take effect in order', async ({ redis }) => {

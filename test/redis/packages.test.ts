@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { Redis } from 'ioredis';
+import { createSentinel } from 'redis';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 import { collectMessages, HOST } from '../support/redis.js';
@@ -13,7 +14,7 @@ import { PACKAGES, type Target, type Workload } from './packages.js';
  * find the leader through the Redis Sentinel commands, which every node implements.
  */
 async function startCluster(t: TestContext, useSentinel: boolean) {
-  const cluster = await ProcessCluster.start({ flags: ['--redis-listen', `${HOST}:0`] });
+  const cluster = await ProcessCluster.start({ flags: ['--redis-listen', `${HOST}:0`, '--redis-master-name', 'm'] });
   const closers: (() => unknown)[] = [];
   t.after(async () => {
     await Promise.allSettled(closers.reverse().map(async (close) => await close()));
@@ -33,7 +34,13 @@ async function startCluster(t: TestContext, useSentinel: boolean) {
     sentinels: useSentinel ? redisAddresses : undefined,
     addCleanup: (close) => closers.push(close),
   };
-  return { target, replaceLeader: () => cluster.kill(leader).then(() => cluster.leader(/* excludedId */ leader)) };
+  return {
+    cluster,
+    leader,
+    redisAddresses,
+    target,
+    replaceLeader: () => cluster.kill(leader).then(() => cluster.leader(/* excludedId */ leader)),
+  };
 }
 
 for (const useSentinel of [false, true]) {
@@ -82,8 +89,7 @@ test('when the leader is killed, each INCR applies once, and messages reach anot
     (followerIndex) => new Redis(target.ports[followerIndex] ?? 0, HOST),
   ) as [Redis, Redis, Redis];
   for (const client of [redis, subscriber, sentinel]) target.addCleanup(() => client.disconnect());
-  // `m` is the master's name. Sentinel announces a failover on the channel `+switch-master`.
-  await sentinel.call('sentinel', 'master', 'm');
+  // Sentinel announces a failover on the channel `+switch-master`, even if no client has asked this node for the master.
   await sentinel.subscribe('+switch-master');
   await subscriber.subscribe('c');
   assert.deepEqual(await redis.pubsub('NUMSUB', 'c', 'd'), ['c', 1, 'd', 0]);
@@ -98,4 +104,23 @@ test('when the leader is killed, each INCR applies once, and messages reach anot
     numbers.map((n) => `c ${n}`),
   );
   assert.match(String(await switched), new RegExp(`^\\+switch-master m .* (${target.ports.join('|')})$`));
+});
+
+test('node-redis leaves a leader that hangs, and needs time limits only if that is also its first sentinel', async (t) => {
+  const { cluster, leader, redisAddresses, target } = await startCluster(t, /* useSentinel */ true);
+  const leaderFirst = [...redisAddresses.splice(leader - 1, 1), ...redisAddresses];
+  // These options are those of docs/redis.md.
+  const sentinelClientOptions = { pingInterval: 1_000, socket: { socketTimeout: 2_000 } };
+  const clients = [
+    createSentinel({ name: 'm', sentinelRootNodes: leaderFirst, sentinelClientOptions }),
+    createSentinel({ name: 'm', sentinelRootNodes: leaderFirst.toReversed() }),
+  ];
+  for (const client of clients) {
+    target.addCleanup(() => client.destroy());
+    await client.on('error', () => undefined).connect();
+    await client.set('k', '1');
+  }
+  cluster.signal(leader, 'SIGSTOP');
+  target.addCleanup(() => cluster.signal(leader, 'SIGCONT'));
+  assert.deepEqual(await Promise.all(clients.map((client) => client.get('k'))), ['1', '1']);
 });

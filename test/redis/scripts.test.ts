@@ -1,6 +1,7 @@
 // Tests Lua scripts: the available libraries, the cost budget, and determinism across replicas. Every replica runs each
 // script, so a script is limited by a deterministic count of its work, the cost budget, instead of a timeout.
 import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
@@ -23,6 +24,11 @@ const EXPRESSION_CASES: readonly (readonly [expression: string, result: unknown]
   ['("f(a(b))c"):match("%b()"), ("a]-"):match("[]-]+"), ("a.b"):find(".", 1, true)', ['(a(b))', ']-', 2, 2]],
   ['("ab cd"):gsub("%f[%w](%w)(%w)", "%2%1%%")', ['ba% dc%', 2]],
   ['(("abc"):gsub("b*", "-")), ("abc"):gsub(".", {a = 1})', ['-a--c-', '1bc', 3]],
+  [
+    '("%5d|%-5s|%05.1f|%#x|%c|%.2s|%g|%s|%i%%"):format(3.9, "a", 2.25, 255, 65, "xyz", 1e20, 0.1, "0x10")',
+    ['    3|a    |002.2|0xff|A|xy|1e+20|0.1|16%'],
+  ],
+  ['("%q"):format("a\\n\\0\\""), (pcall(string.format, "%100d", 1))', ['"a\\\n\\000\\""', null]],
 ];
 
 redisTest('a script can use the libraries that Redis provides, and cannot escape its sandbox', async ({ redis }) => {
@@ -37,6 +43,23 @@ redisTest('a script can use the libraries that Redis provides, and cannot escape
   // Changes to libraries and globals must not be visible to the next script.
   await redis.eval('string.upper = nil rawset(_G, "left", 1)', 0);
   assert.deepEqual(await redis.eval('return {("a"):upper(), rawget(_G, "left")}', 0), ['A']);
+});
+
+/** Expressions whose results C leaves to the processor, the compiler or the C library. */
+const PLATFORM_CASES: readonly (readonly [expression: string, result: unknown])[] = [
+  ['0/0 .. "", -(0/0) .. "", ("%f %5G"):format(0/0, -(0/0)), -1/0 .. ""', ['nan', 'nan', 'nan   NAN', '-inf']],
+  ['("%d %d %d"):format(1e30, -1e30, 0/0)', ['9223372036854775807 -9223372036854775808 0']],
+  ['("%x %x %#d %05s"):format(-1, 1e30, 1, "a")', ['ffffffffffffffff ffffffffffffffff 1     a']],
+  ['("abc"):sub(2, 1e30), ("abc"):sub(1e30), select(2, math.frexp(1/0))', ['bc', '', 0]],
+  ['(select(2, pcall(math.fmod)):match("#%d")), (select(2, pcall(math.ldexp)):match("#%d"))', ['#1', '#1']],
+];
+
+redisTest('the result of a script does not depend on the platform', async ({ redis }) => {
+  for (const [expression, result] of PLATFORM_CASES)
+    assert.deepEqual(await redis.eval(`return {${expression}}`, 0), result, expression);
+  // `math.pow` is portable Rust code. The C library's `pow` differs from it in the last bit for some of these numbers.
+  const powers = 'for i = 1, 5000 do local x = 1 + i / 1e6 if x ^ 360 ~= math.pow(x, 360) then return i end end';
+  assert.equal(await redis.eval(powers, 0), null);
 });
 
 /** Matches the error reply of a script that exceeds its budget. The expected text is in scripts.golden. */
@@ -80,6 +103,7 @@ const EXPENSIVE_SCRIPTS = [
   'local t = {} for i = 1, 98 do t = setmetatable({}, {__index = t}) end for i = 1, 5e5 do local _ = t.x end',
   'local t = {} for i = 1, 1e4 do t[2^52 + i * 2^32 + 2^20 - i] = 1 end',
   `local a return ${'a or '.repeat(13_000)} a`,
+  `cjson.decode('[' .. ('{"":0},'):rep(1e5) .. '0]')`,
 ];
 
 redisTest(
@@ -95,6 +119,39 @@ redisTest(
     const publishLoop = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
     await assert.rejects(redis.eval(publishLoop, 1, 'k'.repeat(4_096)), OVER_BUDGET);
     assert.equal(await redis.eval('for i = 1, 1e6 do end return #ARGV[1]', 0, 'x'.repeat(1e6)), 1e6);
+  },
+);
+
+redisTest('FLUSHDB deletes more than 100,000 keys on its own, and names that limit in a script', async ({ redis }) => {
+  for (let part = 0; part < 101; part++)
+    await redis.mset(Array.from({ length: 1_000 }, (_, i) => [`${part}/${i}`, '']).flat());
+  await assert.rejects(redis.eval('return redis.call("flushdb")', 0), /limit of 100,000 keys/);
+  assert.deepEqual([await redis.flushdb(), await redis.dbsize()], ['OK', 0]);
+});
+
+redisTest('limits count the source of a script, not the few bytes of its EVALSHA', async ({ redis }) => {
+  const tooLarge = 'return 1 --'.padEnd(65 * 1024, 'x');
+  await assert.rejects(redis.script('LOAD', tooLarge));
+  assert.deepEqual(await redis.script('EXISTS', createHash('sha1').update(tooLarge).digest('hex')), [0]);
+  const sha1 = String(await redis.script('LOAD', 'return redis.call("incr", "n") --'.padEnd(64 * 1024, 'x')));
+  const transaction = redis.multi();
+  for (let i = 0; i < 100; i++) transaction.evalsha(sha1, 0);
+  await assert.rejects(transaction.exec(), /EXECABORT/);
+  // A pipeline of that size waits for its earlier commands instead.
+  const counts = await Promise.all(Array.from({ length: 100 }, () => redis.evalsha(sha1, 0)));
+  assert.equal(counts.at(-1), 100);
+});
+
+redisTest(
+  'after a script has used up its budget, only large requests of the same log entry are rejected',
+  async ({ port }) => {
+    const expensive = `eval "local s = ('x'):rep(1e4) while true do s = s .. s end" 0`;
+    // The node runs the commands of one pipeline together, unless its time slice ends between them.
+    for (;;) {
+      const replies = await sendInlineCommands(port, expensive, expensive, 'eval "return 7" 0', 'append a ""');
+      assert.match(replies, / :7 :0$/);
+      if (replies.includes('-TRYAGAIN')) break;
+    }
   },
 );
 

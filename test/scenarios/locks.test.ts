@@ -89,3 +89,20 @@ test('a ttlMs that is too short for the network latency fails the call and leave
   );
   await harness.runUntilDone(harness.textKv.lock('m', { wait: false }));
 });
+
+test('the first waiter acquires a lock at once when its key is deleted, however it became the first', async () => {
+  await using harness = await ShardedHarness.open({ seed: 5, nodes: 3, splits: '' });
+  const kv = harness.textKv;
+  const holders: number[] = [];
+  for (const i of [0, 1, 2, 3]) {
+    void kv.lock('m', { ttlMs: 60_000 }).then(() => holders.push(i));
+    await harness.runFor(100);
+  }
+  for (const breakLock of [() => kv.delete('m'), () => kv.deleteRange({ prefix: 'm' }), () => kv.delete('m')]) {
+    const count = holders.length;
+    await harness.runUntilDone<unknown>(breakLock());
+    await harness.runFor(100);
+    assert.equal(holders.length, count + 1);
+  }
+  assert.deepEqual(holders, [0, 1, 2, 3]);
+});

@@ -145,13 +145,32 @@ test('a watch ends when its signal aborts, its iterator returns, or its client c
   assert.deepEqual([aborted, (await finalResults).map((end) => end?.done)], [['ERAFT_ABORTED'], [true, true]]);
 });
 
-test('a key expires on time without writes, across a split and a restart, and downtime does not count toward its TTL', async () => {
+for (const nodes of [1, 5]) {
+  test(`an aborted watch frees its slot at once in a ${nodes}-node cluster`, async () => {
+    await using harness = await ShardedHarness.open({ seed: 5, nodes, splits: '5' });
+    const countWatchers = (): number =>
+      harness.sim.ids.reduce((sum, id) => sum + harness.sim.kvNode(id).metrics().watchers, 0);
+    // The first round is forwarded to the shards' leaders, and the second uses the client's connections to them.
+    for (const waitMs of [150, 5_000]) {
+      const abortController = new AbortController();
+      for (const key of DIGIT_KEYS) collectEvents(harness.textKv.watch({ key, signal: abortController.signal }));
+      await harness.runFor(waitMs);
+      assert.equal(countWatchers(), DIGIT_KEYS.length);
+      abortController.abort();
+      await harness.runFor(10);
+      assert.equal(countWatchers(), 0);
+      await harness.runFor(1_000);
+    }
+  });
+}
+
+test('a key expires on time without writes, across a split and a restart, and downtime counts toward its TTL', async () => {
   await using harness = await ShardedHarness.open({ seed: 6, nodes: 3, splits: '' });
   const kv = harness.textKv;
   await harness.runUntilDone(kv.put('soon', '', { ttlMs: 20 }));
   await harness.runFor(20);
   assert.equal(await harness.runUntilDone(kv.has('soon')), false);
-  await harness.runUntilDone(kv.put('z', '1', { ttlMs: 100_000 }));
+  await harness.runUntilDone(kv.put('z', '1', { ttlMs: 160_000 }));
   await harness.runUntilDone(harness.cluster.split('m'));
   harness.sim.run(85_000);
   await harness.crash(1, 2, 3);
@@ -160,7 +179,7 @@ test('a key expires on time without writes, across a split and a restart, and do
   const events = collectEvents(kv.watch({ key: 'z', initial: true }));
   await harness.runFor(14_000);
   assert.deepEqual(events, ['z=1', 'ready']);
-  await harness.runUntil(() => events.includes('z gone'), 'the key to expire', 15_000);
+  await harness.runUntil(() => events.includes('z gone'), 'the key to expire', 1_100);
 });
 
 for (const splits of ['', 'm']) {

@@ -93,9 +93,10 @@ export class FakeNode implements ServedNode, ServedService {
   }
 
   readonly shardCount = 1;
+  readonly isStopped = false;
 
-  get canReachLeader(): boolean {
-    return this.leader.id !== 0;
+  get notReadyReason(): string | undefined {
+    return this.leader.id === 0 ? 'no leader' : undefined;
   }
 
   isShardLeaderless(): boolean {
@@ -113,6 +114,8 @@ export class FakeNode implements ServedNode, ServedService {
   }
 
   setExtraStatusFields(): void {}
+
+  unixMs(): undefined {}
 
   status(): ReturnType<ServedService['status']> {
     return { id: 7, role: 'leader' } as ReturnType<ServedService['status']>;

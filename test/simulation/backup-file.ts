@@ -14,13 +14,15 @@ export interface BackupEntry {
 const HEADER_SIZE_OFFSET = 12;
 const CONF_LENGTH_OFFSET = 120; // "conf" is the encoded Raft configuration; the start and end keys come after it
 const KEY_LENGTHS_OFFSET = 124;
-const CONF_OFFSET = 128;
+const CONF_OFFSET = 144;
 const CHUNK_HEADER_BYTES = 32;
 const TRAILER_BYTES = 40;
 /** The first byte of a row's key gives its kind. This kind holds a client's key and value. */
 const DATA_ROW_KIND = 3;
 const KEY_OFFSET = 1; // within a row's key, after the row kind
 const VALUE_OFFSET = 9; // within a row's value, after a format version byte and the u64 revision
+/** A value of this format version has a u64 expiry time after its revision. */
+const VERSION_WITH_TTL = 2;
 
 /**
  * Returns a backup's entries by key. The snapshots' ranges must cover all keys without overlap. The last snapshot has
@@ -29,8 +31,11 @@ const VALUE_OFFSET = 9; // within a row's value, after a format version byte and
 export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   const entries = new Map<string, BackupEntry>();
   let nextStartKey = '';
+  // If there are users, the meta group's snapshot comes first. It holds no client keys.
+  const hasSystemKeys = file.readUInt32LE(KEY_LENGTHS_OFFSET) >>> 31 === 1;
+  const firstOffset = hasSystemKeys ? readSnapshotFile(file, 0, new Map()) : 0;
   // `nextStartKey` is empty both before the first snapshot and after the last one.
-  for (let offset = 0; offset === 0 || nextStartKey !== ''; ) {
+  for (let offset = firstOffset; offset === firstOffset || nextStartKey !== ''; ) {
     const { start, end } = readKeyRange(file, offset);
     assert.equal(
       start,
@@ -80,7 +85,7 @@ function readRows(rows: Buffer, entries: Map<string, BackupEntry>): void {
     const keyEnd = offset + 8 + rows.readUInt32LE(offset);
     const end = keyEnd + rows.readUInt32LE(offset + 4);
     if (rows[offset + 8] === DATA_ROW_KIND) {
-      const value = rows.toString('utf8', keyEnd + VALUE_OFFSET, end);
+      const value = rows.toString('utf8', keyEnd + VALUE_OFFSET + (rows[keyEnd] === VERSION_WITH_TTL ? 8 : 0), end);
       entries.set(rows.toString('utf8', offset + 8 + KEY_OFFSET, keyEnd), {
         value,
         revision: Number(rows.readBigUInt64LE(keyEnd + 1)),

@@ -1,8 +1,9 @@
 // The simulated network between clients and nodes. A WebSocket delivers whole messages in order. An HTTP connection
-// carries one request.
+// carries one request (http-exchange.ts), and a Redis connection carries bytes (redis-socket.ts).
 //
 // A `ProcessClock` stands for one process: `clock.poll(run)` runs an I/O callback in it. In the trace (the run's event
 // log), nodes have positive ids and clients negative ones.
+import { HandshakeRejectedError } from '../../ts/client/transport/handshake.js';
 import type { Dial, MessageSocket } from '../../ts/client/transport/node-socket.js';
 import type { WebSocketEvents } from '../../ts/client/transport/web-socket.js';
 import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-batch.js';
@@ -15,10 +16,17 @@ import type { RequestMemory } from '../../ts/server/request-memory.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { type ConnectionOptions, SimulatedConnection } from './connection.js';
-import { HttpExchange, type HttpNetwork, type HttpRequest, type HttpResponse } from './http-exchange.js';
+import { HttpExchange, type HttpRequest, type HttpResponse } from './http-exchange.js';
 import type { InvariantChecker } from './invariant-checker.js';
 import { SimulatedListeners } from './listeners.js';
 import { clientAddressOf, type SimulatedNode } from './node.js';
+import { RedisSocket, type RedisSocketEvents } from './redis-socket.js';
+
+/** A client's process. Partitions and connection resets select clients by `id`. */
+export interface ClientProcess {
+  readonly id: number;
+  readonly clock: ProcessClock;
+}
 
 export interface ClientNetworkOptions {
   readonly time: VirtualTime;
@@ -32,8 +40,6 @@ export interface ClientNetworkOptions {
   /** The limits of the nodes' servers. */
   readonly limits: ServerLimits;
   readonly random: () => number;
-  /** Makes the simulator run pending promise continuations before virtual time advances. */
-  readonly requestMicrotaskDrain: () => void;
 }
 
 export class ClientNetwork {
@@ -48,12 +54,6 @@ export class ClientNetwork {
   lastBatch: BatchSummary | null = null;
   readonly #connections = new Set<SimulatedConnection>();
   readonly #listeners = new WeakMap<ProcessClock, SimulatedListeners>();
-  readonly #httpNetwork: HttpNetwork = {
-    serve: (node, request, response) => this.listenersOf(node).request(request, response),
-    traceBytes: (from, to, bytes) => this.options.trace.recordFrame(from, to, bytes),
-    unregister: (connection) => this.unregister(connection),
-    requestMicrotaskDrain: () => this.options.requestMicrotaskDrain(),
-  };
 
   constructor(options: ClientNetworkOptions) {
     this.options = options;
@@ -61,8 +61,8 @@ export class ClientNetwork {
 
   /** Returns the dial function for a client, whose event loop runs on `clock`. */
   dialerFor(client: number, clock: ProcessClock): Dial {
-    return ({ address }, events) => {
-      const connection = new SimulatedWebSocket(this, this.#connectionOptions(client, clock, address), events);
+    return ({ address, token }, events) => {
+      const connection = new SimulatedWebSocket(this, this.#connectionOptions(client, clock, address), token, events);
       this.#connections.add(connection);
       return connection;
     };
@@ -70,22 +70,28 @@ export class ClientNetwork {
 
   /**
    * Sends one HTTP request, and returns a function that aborts it. `done` is called once in the client's process, with
-   * null if the connection broke.
+   * null if the connection broke. Before that, `onChunk` receives the parts of a streamed body as they arrive.
    */
   request(
-    client: { readonly id: number; readonly clock: ProcessClock },
+    client: ClientProcess,
     address: string,
     request: HttpRequest,
     done: (response: HttpResponse | null) => void,
+    onChunk?: (chunk: Buffer) => void,
   ): () => void {
-    const connection = new HttpExchange(
-      this.#httpNetwork,
-      this.#connectionOptions(client.id, client.clock, address),
-      request,
+    const connection = new HttpExchange(this, this.#connectionOptions(client.id, client.clock, address), request, {
       done,
-    );
+      onChunk,
+    });
     this.#connections.add(connection);
     return () => connection.abort();
+  }
+
+  /** Connects to the Redis port of the node whose client address is `address`. */
+  connectRedis({ id, clock }: ClientProcess, address: string, events: RedisSocketEvents): RedisSocket {
+    const connection = new RedisSocket(this, this.#connectionOptions(id, clock, address), events);
+    this.#connections.add(connection);
+    return connection;
   }
 
   #connectionOptions(client: number, clientClock: ProcessClock, address: string): ConnectionOptions {
@@ -100,35 +106,27 @@ export class ClientNetwork {
     return { time, latencyMs, isPartitioned, client, clientClock, node };
   }
 
-  /** Returns the HTTP and WebSocket servers of the node's current process, and creates them on first use. */
-  listenersOf({ kvNode, clock }: SimulatedNode): SimulatedListeners {
-    if (kvNode === null || clock === null) throw new Error('cannot accept a connection: the node is not running');
-    let listeners = this.#listeners.get(clock);
-    if (listeners === undefined) {
-      const { limits, random, checker, requestMicrotaskDrain } = this.options;
-      listeners = new SimulatedListeners({
-        service: kvNode.service,
-        clock,
-        random,
-        limits,
-        checker,
-        requestMicrotaskDrain,
-      });
-      this.#listeners.set(clock, listeners);
-    }
-    return listeners;
+  /** Returns the listeners of the node's latest process, or undefined until `onNodeStarted` is called for it. */
+  listenersOf({ clock }: SimulatedNode): SimulatedListeners | undefined {
+    return clock === null ? undefined : this.#listeners.get(clock);
   }
 
-  /** Resets the connections to earlier processes on the node's machine. */
-  onNodeStarted(node: SimulatedNode): void {
+  /** Opens the listeners of the node's new process, and resets the connections to earlier processes on its machine. */
+  async onNodeStarted(node: SimulatedNode): Promise<void> {
+    const { kvNode, clock } = node;
+    if (kvNode === null || clock === null) throw new Error(`node ${node.id} is not running`);
+    const { limits, random, checker } = this.options;
+    const listeners = new SimulatedListeners({ kvNode, clock, unixMs: node.unixMs, random, limits, checker });
+    this.#listeners.set(clock, listeners);
+    await listeners.open();
     this.#lastNodeByAddress.set(clientAddressOf(node.machineId), node);
     for (const connection of [...this.#connections])
       if (connection.node.machineId === node.machineId) connection.breakIfRestarted(node);
   }
 
   /** Closes the listeners of a node that is shutting down gracefully, after it has sent its last responses. */
-  onNodeStopping({ clock }: SimulatedNode): void {
-    if (clock !== null) this.#listeners.get(clock)?.close();
+  onNodeStopping(node: SimulatedNode): void {
+    this.listenersOf(node)?.close();
   }
 
   /** Partitions the clients from the node until `heal` is called. */
@@ -170,23 +168,29 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
   readonly #events: WebSocketEvents;
   #serverEnd: ServerEnd | null = null;
 
-  constructor(network: ClientNetwork, options: ConnectionOptions, events: WebSocketEvents) {
+  constructor(network: ClientNetwork, options: ConnectionOptions, token: string | undefined, events: WebSocketEvents) {
     super(options);
     this.#network = network;
     this.#events = events;
-    this.dial(() => this.#accept());
+    this.dial(() => this.#accept(token === undefined ? '' : `Bearer ${token}`));
   }
 
-  #accept(): void {
-    const { hub } = this.#network.listenersOf(this.node);
-    // `hub` is the server's real connection manager. It may refuse the HTTP upgrade to a WebSocket.
-    const rejection = hub.checkUpgrade();
-    if (rejection !== undefined) {
-      this.toClient(() => this.break(`HTTP status ${rejection.status}`));
+  #accept(authorization: string): void {
+    const httpPort = this.#network.listenersOf(this.node)?.httpPort;
+    if (httpPort === undefined) {
+      this.closeFromServer('connection refused');
       return;
     }
-    this.#serverEnd = new ServerEnd(this, this.#network.options.limits, hub.requestMemory);
-    this.#serverEnd.attach(hub.open(this.#serverEnd));
+    // The server may refuse the HTTP upgrade to a WebSocket.
+    const header = (name: string): string => (name === 'authorization' ? authorization : '');
+    const rejection = httpPort.handlers.checkUpgrade({ header });
+    if (rejection !== undefined) {
+      const { status, body } = rejection;
+      this.toClient(() => this.break(`HTTP status ${status}`, new HandshakeRejectedError(status, body)));
+      return;
+    }
+    this.#serverEnd = new ServerEnd(this, authorization, this.#network.options.limits, httpPort.requestMemory);
+    this.#serverEnd.attach(httpPort.handlers.onOpen(this.#serverEnd));
     this.toClient(() => this.#events.onOpen());
   }
 
@@ -220,10 +224,10 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
   }
 
   /** Closes the connection and, unlike `terminate`, tells the client that it was lost. */
-  break(reason: string): void {
+  break(reason: string, cause?: Error): void {
     if (this.closed) return;
     this.#markClosedAndNotifyServer();
-    this.clientClock.poll(() => this.#events.onClosed(reason));
+    this.clientClock.poll(() => this.#events.onClosed(reason, cause));
   }
 
   #markClosedAndNotifyServer(): void {
@@ -258,6 +262,7 @@ const ABNORMAL_CLOSURE = 1006; // the WebSocket close code for a lost connection
 /** The server's side of a WebSocket, as the real server code (`ConnectionHub`) sees it. */
 class ServerEnd implements BackendSocket {
   readonly remote: string;
+  readonly authorization: string;
   /** Bytes that were sent but have not reached the client yet. */
   bufferedBytes = 0;
   readonly #connection: SimulatedWebSocket;
@@ -269,10 +274,12 @@ class ServerEnd implements BackendSocket {
 
   constructor(
     connection: SimulatedWebSocket,
+    authorization: string,
     { pausedBytesMax, bufferedBytesMax }: ServerLimits,
     requestMemory: RequestMemory,
   ) {
     this.#connection = connection;
+    this.authorization = authorization;
     this.#bufferedBytesMax = bufferedBytesMax;
     this.remote = `client ${connection.client}`;
     this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, binary) =>

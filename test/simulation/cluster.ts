@@ -14,6 +14,8 @@ export interface ClusterOptions {
   readonly ids: readonly number[];
   readonly random: () => number;
   readonly options?: Partial<KvNodeOptions>;
+  /** Returns the labels of the node on a machine. Default: none. */
+  readonly labelsOf?: NodeEnvironment['labelsOf'] | undefined;
   /** The maximum number of client sessions, which deduplicate retried writes. */
   readonly sessionsMax?: number;
   /** Returns the speed of a node's clock relative to virtual time. Default: 1. */
@@ -45,6 +47,7 @@ export class Cluster implements AsyncDisposable {
       ids: config.ids,
       name: `simulation-${process.pid}-${clusterCount++}`,
       options: { ...config.options, storage: { ...SMALL_STORAGE, ...config.options?.storage } },
+      labelsOf: config.labelsOf ?? (() => ({})),
       sessionsMax: config.sessionsMax,
       clockRateOf: config.clockRateOf ?? (() => 1),
       diskMs: config.diskMs ?? (() => 0.1 + 0.4 * this.random()),

@@ -1,21 +1,25 @@
-// A workload of watches, keys with a TTL, and locks, which runs alongside the main one. It checks three invariants:
+// A workload of watches, keys with a TTL, and locks, which runs alongside the main one. It checks these invariants:
 //
 // - WatchMatchesLog: for each key, a watcher receives a gapless run of the changes in the log, and eventually the last
 //   change.
 // - NoExpiredRead: a read never returns a key that had expired by the log time of an earlier, completed write.
 // - LockExclusive: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 //
-// Log time is the clock that the leader stores in each log entry. It decides expiry.
-import { EraftError } from '../../ts/base/errors.js';
-import type { Lock } from '../../ts/client/key-value.js';
+// ttl-time.ts compares the clock that decides expiry, which is called log time here, with real time.
+import type { ChangeBatch, Lock } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
+import { ignoreExpectedError } from './client-loops.js';
+import type { ClientNetwork, ClientProcess } from './client-network.js';
+import { watchOverHttp } from './http-watch.js';
 import { Violation } from './invariant-checker.js';
+import { clientAddressOf, type SimulatedNode } from './node.js';
 import type { RunOptions } from './options.js';
 import type { AppliedCommand } from './outcome-resolver.js';
 import type { TimeStepper } from './time-stepper.js';
+import { checkTtlTime, type TimedWrite } from './ttl-time.js';
 import type { Store } from './workload.js';
 
 /**
@@ -38,6 +42,9 @@ export interface CoordinationWorkloadDeps {
    */
   readonly appliedCommands: () => readonly AppliedCommand[];
   readonly trace: Trace;
+  /** Returns the virtual time in ms. */
+  readonly now: () => number;
+  readonly nodes: () => readonly Pick<SimulatedNode, 'wallClock'>[];
   readonly onUnexpectedError: (error: unknown) => void;
 }
 
@@ -46,6 +53,12 @@ export interface CoordinationWorkloadDeps {
  * a write, and the value of a deletion is `gone`.
  */
 type ChangesByKey = Map<string, string>;
+
+/** Opens a watch of all keys. Without a cursor, it starts with the existing keys. */
+type OpenWatch = (options: {
+  readonly cursor: string | undefined;
+  readonly signal: AbortSignal;
+}) => AsyncIterable<ChangeBatch<string, string>>;
 
 export class CoordinationWorkload {
   /**
@@ -59,12 +72,16 @@ export class CoordinationWorkload {
   #isWriting = true;
   readonly #allWatches: ChangesByKey[] = [];
   /** The changes that each client's current watch has received. */
-  readonly #activeWatches = new Map<Store, ChangesByKey>();
+  readonly #activeWatches = new Map<OpenWatch, ChangesByKey>();
   /**
    * The completed reads. Each read follows a write to the neighboring key, so the log time of that write is a lower
    * bound for the time of the read.
    */
   readonly #reads: { readonly key: string; readonly foundRevision: number; readonly neighborRevision: number }[] = [];
+  /** The completed writes to the neighboring keys. */
+  readonly #timedWrites: TimedWrite[] = [];
+  /** Kept because a node may be removed from the cluster. */
+  readonly #wallClocks = new Set<SimulatedNode['wallClock']>();
   /** The latest lock holder, and the value of `clockJumps` when it requested the lock. */
   #holder: { readonly lock: Lock; readonly clockJumps: number } | undefined;
 
@@ -75,34 +92,41 @@ export class CoordinationWorkload {
 
   /** Starts three loops on one client: writing and reading, locking, and watching. */
   start(store: Store, clock: ProcessClock): void {
+    const isWriting = (): boolean => this.#isWriting;
+    this.#repeat(clock, /* meanPauseMs */ 300, isWriting, () => this.#writeOrRead(store));
+    this.#repeat(clock, /* meanPauseMs */ 500, isWriting, () => this.#lock(store, () => this.#sleep(clock, 200)));
+    this.#startWatcher(clock, (options) => store.watch({ initial: true, ...options }).batches());
+  }
+
+  /**
+   * Starts a loop that watches over HTTP. Unlike the client library, it does not connect to the shards' leaders, so the
+   * node has to fetch the changes of the shards that it does not hold.
+   */
+  startHttpWatcher(network: ClientNetwork, client: ClientProcess, nodes: () => readonly SimulatedNode[]): void {
+    this.#startWatcher(client.clock, (options) => {
+      // Of two random nodes, use the one with fewer replicas.
+      const [first, second] = [this.#prng.pick(nodes()), this.#prng.pick(nodes())];
+      const node = (second.multiRaft?.replicas.length ?? 0) < (first.multiRaft?.replicas.length ?? 0) ? second : first;
+      return watchOverHttp(network, client, clientAddressOf(node.machineId), options);
+    });
+  }
+
+  #startWatcher(clock: ProcessClock, open: OpenWatch): void {
+    const isWatching = (): boolean => !this.#abort.signal.aborted;
+    this.#repeat(clock, /* meanPauseMs */ 100, isWatching, () => this.#watch(open, () => this.#sleep(clock, 100)));
+  }
+
+  #repeat(clock: ProcessClock, meanPauseMs: number, shouldContinue: () => boolean, work: () => Promise<void>): void {
     if (!this.#deps.options.coordinationWorkload || !this.#isWriting) return;
-    const sleepRandom = (meanMs: number): Promise<void> =>
-      new Promise((resolve) => clock.after(this.#prng.exponential(meanMs), resolve));
-    const repeat = async (
-      meanPauseMs: number,
-      shouldContinue: () => boolean,
-      work: () => Promise<void>,
-    ): Promise<void> => {
-      for (await sleepRandom(meanPauseMs); shouldContinue(); await sleepRandom(meanPauseMs))
+    const loop = async (): Promise<void> => {
+      for (await this.#sleep(clock, meanPauseMs); shouldContinue(); await this.#sleep(clock, meanPauseMs))
         await work().catch(ignoreExpectedError);
     };
-    Promise.all([
-      repeat(
-        /* meanPauseMs */ 300,
-        () => this.#isWriting,
-        () => this.#writeOrRead(store),
-      ),
-      repeat(
-        /* meanPauseMs */ 500,
-        () => this.#isWriting,
-        () => this.#lock(store, () => sleepRandom(200)),
-      ),
-      repeat(
-        /* meanPauseMs */ 100,
-        () => !this.#abort.signal.aborted,
-        () => this.#watch(store, () => sleepRandom(100)),
-      ),
-    ]).catch(this.#deps.onUnexpectedError);
+    loop().catch(this.#deps.onUnexpectedError);
+  }
+
+  #sleep(clock: ProcessClock, meanMs: number): Promise<void> {
+    return new Promise((resolve) => clock.after(this.#prng.exponential(meanMs), resolve));
   }
 
   /**
@@ -121,8 +145,6 @@ export class CoordinationWorkload {
       await stepper.runFor(1_000);
     }
     this.stop();
-    // Let the aborted calls settle before virtual time advances.
-    stepper.requestMicrotaskDrain();
   }
 
   stop(): void {
@@ -148,7 +170,16 @@ export class CoordinationWorkload {
       await store.touch(key, prng.chance(0.8) ? ttlMs : null); // null removes the TTL
     else if (prng.chance(0.6))
       await store.put(key, `${prng.below(1e6)}`, prng.chance(0.8) ? { ttlMs: prng.pick([1, ttlMs]) } : {});
-    const { revision: neighborRevision } = await store.put(key + NEIGHBOR_SUFFIX, '');
+    const { now, nodes } = this.#deps;
+    const call = { key: key + NEIGHBOR_SUFFIX, calledAt: now(), jumpsBeforeCall: this.clockJumps };
+    for (const { wallClock } of nodes()) this.#wallClocks.add(wallClock);
+    const { revision: neighborRevision } = await store.put(call.key, '');
+    this.#timedWrites.push({
+      ...call,
+      revision: neighborRevision,
+      returnedAt: now(),
+      jumpsBeforeReturn: this.clockJumps,
+    });
     const entry = await store.getEntry(key);
     if (entry !== undefined) this.#reads.push({ key, foundRevision: entry.revision, neighborRevision });
   }
@@ -177,14 +208,14 @@ export class CoordinationWorkload {
    * Watches all keys. At random, it pauses between batches, closes the watch and reopens it from its cursor (its last
    * position), or ends.
    */
-  async #watch(store: Store, pause: () => Promise<void>): Promise<void> {
+  async #watch(open: OpenWatch, pause: () => Promise<void>): Promise<void> {
     const changesByKey: ChangesByKey = new Map();
     this.#allWatches.push(changesByKey);
-    this.#activeWatches.set(store, changesByKey);
+    this.#activeWatches.set(open, changesByKey);
     let cursor: string | undefined;
     do {
-      // With `initial`, the watch starts with the existing keys. A `reset` means that it has skipped changes.
-      for await (const batch of store.watch({ initial: true, cursor, signal: this.#abort.signal }).batches()) {
+      // A `reset` means that the watch has skipped changes.
+      for await (const batch of open({ cursor, signal: this.#abort.signal })) {
         for (const change of batch.changes) {
           if (change.type === 'reset')
             throw new Violation('WatchMatchesLog', 'a watcher received a reset instead of its changes');
@@ -203,7 +234,9 @@ export class CoordinationWorkload {
    * pending TTL and all watchers are up to date.
    */
   #checkAgainstLog(): boolean {
-    const { changesByKey, putTimes, expiryTimes, liveKeys } = replayLog(this.#deps.appliedCommands());
+    const log = this.#deps.appliedCommands();
+    checkTtlTime(this.#timedWrites, log, this.#deps.options.drift, [...this.#wallClocks]);
+    const { changesByKey, putTimes, expiryTimes, liveKeys } = replayLog(log);
     for (const { key, foundRevision, neighborRevision } of this.#reads) {
       const [time = 0, expiresAt = 0] = [
         putTimes.get(`${key}${NEIGHBOR_SUFFIX} ${neighborRevision}`),
@@ -230,11 +263,6 @@ export class CoordinationWorkload {
     );
     return allUpToDate && [...liveKeys.values()].every(({ expiresAt }) => expiresAt === Number.POSITIVE_INFINITY);
   }
-}
-
-/** Faults may cause any EraftError except ERAFT_BAD_REQUEST. Rethrows all other errors. */
-function ignoreExpectedError(error: unknown): void {
-  if (!EraftError.is(error) || error.code === 'ERAFT_BAD_REQUEST') throw error;
 }
 
 function recordChange(changesByKey: ChangesByKey, key: string, revision: number, change: string): void {

@@ -23,13 +23,16 @@ interface Run {
 async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
   const lines: string[] = [];
   const events: RunEvent[] = [];
-  const result = await runSeed(applySettings(drawOptions(seed), ['placementEveryMs=0', ...settings]), {
-    write: (line) => {
-      lines.push(line);
-      for (const [code] of line.matchAll(/ERAFT_\w+/g)) events.push({ event: 'error', code });
+  const result = await runSeed(
+    applySettings(drawOptions(seed), ['placementEveryMs=0', 'checkIntervalMs=0', ...settings]),
+    {
+      write: (line) => {
+        lines.push(line);
+        for (const [code] of line.matchAll(/ERAFT_\w+/g)) events.push({ event: 'error', code });
+      },
+      onEvent: (event) => events.push(event),
     },
-    onEvent: (event) => events.push(event),
-  });
+  );
   assert.equal(result.violation, null, `${result.violation}\n${result.details}\n${result.replay}`);
   return { log: lines.join('\n'), events };
 }
@@ -55,6 +58,24 @@ test('with more clients than sessions, some clients get ERAFT_SESSION_EXPIRED', 
     'faultEveryMs=200',
   );
   assertHappened(events, { event: 'error', code: 'ERAFT_SESSION_EXPIRED' });
+});
+
+test('consistency checks complete, and are interrupted, while nodes crash and shards split', async () => {
+  const { log } = await run(
+    4,
+    'nodes=3',
+    'checkIntervalMs=1000',
+    'placementEveryMs=1000',
+    'faults=crash',
+    'safetyMs=5000',
+  );
+  for (const outcome of ['consistent', 'incomplete']) assert.ok(log.includes(`"outcome":"${outcome}"`), outcome);
+});
+
+test('snapshots that are forced on followers are installed, and violate no invariant', async () => {
+  const faults = 'faults=force-snapshot,transfer-leadership';
+  const { log } = await run(4, 'nodes=3', faults, 'faultEveryMs=300', 'safetyMs=5000');
+  assert.match(log, /forces a snapshot.*installed a snapshot/s);
 });
 
 test('writes with a guessed session id violate no invariant', async () => {
@@ -110,6 +131,15 @@ test('in a sharded cluster a node with a wiped disk is replaced, both with and w
   assertHappened(events, { event: 'membership-changed', what: 'replace' });
 });
 
+test('votes move to learners while nodes crash and members change', async () => {
+  const { events } = await run(
+    1,
+    ...['nodes=3', 'faults=crash', 'faultEveryMs=1000', 'safetyMs=6000', 'membershipEveryMs=400'],
+    ...['zones=3', 'replaceAfterMs=200', 'autopilotDelayMs=0', 'thinkMs=500'],
+  );
+  assertHappened(events, { event: 'vote-moved' });
+});
+
 test('a recreated sharded cluster rejects old clients and splits again', async () => {
   const settings = [
     'nodes=3',
@@ -139,6 +169,22 @@ test('automatic splits occur under faults and are deterministic', async () => {
     run(1, ...settings, 'membershipEveryMs=0', 'placementEveryMs=5000', 'splitSize=300', 'splitLoad=10');
   const { log, events } = await runOnce();
   assertHappened(events, { event: 'shard-split', by: 'size' });
+  assert.ok(log === (await runOnce()).log);
+});
+
+test('Redis, users, backups and HTTP watches work during a rolling restart, and are deterministic', async () => {
+  const workloads = ['redisClients=3', 'accessControl=true', 'backupWorkload=true', 'coordinationWorkload=true'];
+  const settings = ['nodes=3', 'faults=rolling-restart', 'faultEveryMs=1500', 'safetyMs=4000', 'thinkMs=500'];
+  const runOnce = () =>
+    run(4, ...workloads, ...settings, 'membershipEveryMs=0', 'placementEveryMs=1000', 'recreateCluster=false');
+  const { log, events } = await runOnce();
+  assertHappened(events, { event: 'rolling-restart-finished' });
+  assertHappened(events, { event: 'backup-taken' });
+  for (const command of ['GET', 'MGET', 'EXEC', 'EVAL']) assertHappened(events, { event: 'redis-reply', command });
+  for (const result of ['served', 'ERAFT_FORBIDDEN']) assertHappened(events, { event: 'user-request', result });
+  assertHappened(events, { event: 'user-request', token: 'revoked' });
+  for (const listener of ['WebSocket', 'HTTP', 'Redis', 'embedded'])
+    assertHappened(events, { event: 'ready-node-served', listener });
   assert.ok(log === (await runOnce()).log);
 });
 

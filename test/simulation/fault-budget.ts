@@ -32,6 +32,7 @@ export class FaultBudget {
   readonly #isMembershipChanging: () => boolean;
   readonly #groups: () => readonly GroupChecker[];
   readonly #lostNodes = new Set<SimulatedNode>();
+  readonly #everLostNodes = new Set<SimulatedNode>();
   readonly #lostShards = new Map<number, LostShard>();
 
   /**
@@ -158,6 +159,7 @@ export class FaultBudget {
   /** Records that the node's disk no longer has everything that the node acknowledged. */
   markLost(node: SimulatedNode): void {
     this.#lostNodes.add(node);
+    this.#everLostNodes.add(node);
   }
 
   /** Records that the node again has all entries that it had acknowledged. */
@@ -167,6 +169,11 @@ export class FaultBudget {
 
   isLost(node: SimulatedNode): boolean {
     return this.#lostNodes.has(node);
+  }
+
+  /** Like `isLost`, but stays true after log repair. */
+  wasEverLost(node: SimulatedNode): boolean {
+    return this.#everLostNodes.has(node);
   }
 
   get intactNodes(): SimulatedNode[] {

@@ -3,9 +3,9 @@
 import { EraftError } from '../../ts/base/errors.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
-import type { ClientNetwork } from './client-network.js';
+import type { ClientNetwork, ClientProcess } from './client-network.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';
-import { isBackup, parseHttpResponse, toHttpRequest } from './http-requests.js';
+import { buildRequest, errorOfResponse, isBackup, parseHttpResponse, toHttpRequest } from './http-requests.js';
 import type { Input, Output } from './linearizability/history.js';
 
 export interface HttpClientOptions {
@@ -41,35 +41,47 @@ export class HttpClient {
    * applied.
    */
   async call(input: Input): Promise<Output> {
-    const request = toHttpRequest(input);
-    if (request === null) throw new Error(`cannot express this ${input.op} as an HTTP request`);
-    const deadline = this.#options.clock.now() + this.#options.timeoutMs;
+    const deadline = this.#deadline();
     // Reads need no session. A get of many keys is made by downloading a backup, so one attempt may take the whole
     // timeout.
-    if (input.op === 'get' || input.op === 'scan')
-      return parseHttpResponse(
-        input,
-        await this.#sendWithRetries(request, deadline, isBackup(input) ? this.#options.timeoutMs : ATTEMPT_TIMEOUT_MS),
-      );
-    const session = this.#idleSessions.pop() ?? (await this.#openSession(deadline));
-    const headers = { ...request.headers, 'idempotency-key': `${session.name}-${session.nextSequence}` };
-    const output = parseHttpResponse(input, await this.#sendWithRetries({ ...request, headers }, deadline));
+    if (input.op === 'get' || input.op === 'scan') {
+      const attemptMs = isBackup(input) ? this.#options.timeoutMs : ATTEMPT_TIMEOUT_MS;
+      return parseHttpResponse(input, await this.#sendWithRetries(requestFor(input), deadline, attemptMs));
+    }
+    const session = this.#idleSessions.pop() ?? { name: await this.openSession(deadline), nextSequence: 1 };
+    const output = await this.write(input, `${session.name}-${session.nextSequence}`, deadline);
     session.nextSequence++;
     this.#idleSessions.push(session); // A failed write throws before this, so its session is never reused.
     return output;
   }
 
-  async #openSession(deadline: number): Promise<Session> {
-    const request = { method: 'POST', path: '/v1/sessions', query: '', headers: {}, body: '' };
+  /** Like `call`, for a write with the given Idempotency-Key. */
+  async write(input: Input, idempotencyKey: string, deadline = this.#deadline()): Promise<Output> {
+    const request = requestFor(input);
+    const headers = { ...request.headers, 'idempotency-key': idempotencyKey };
+    return parseHttpResponse(input, await this.#sendWithRetries({ ...request, headers }, deadline));
+  }
+
+  /** Returns the name of a new session. */
+  async openSession(deadline = this.#deadline()): Promise<string> {
     try {
-      const { status, body } = await this.#sendWithRetries(request, deadline);
+      const { status, body } = await this.#sendWithRetries(buildRequest('POST', '/v1/sessions', {}), deadline);
       if (status !== 201) throw new Error(`status ${status}`);
-      const { idempotencyKey } = JSON.parse(body.toString()) as { idempotencyKey: string };
-      // The server returns the session's first key. Its name is the part before the sequence number.
-      return { name: idempotencyKey.slice(0, idempotencyKey.lastIndexOf('-')), nextSequence: 1 };
+      return (JSON.parse(body.toString()) as { session: string }).session;
     } catch (cause) {
       throw new EraftError('ERAFT_UNAVAILABLE', 'cannot open a session', { cause });
     }
+  }
+
+  async downloadBackup(): Promise<Buffer> {
+    const request = buildRequest('GET', '/v1/snapshot', {});
+    const { status, body } = await this.#sendWithRetries(request, this.#deadline(), this.#options.timeoutMs);
+    if (status !== 200) throw errorOfResponse(body.toString());
+    return body;
+  }
+
+  #deadline(): number {
+    return this.#options.clock.now() + this.#options.timeoutMs;
   }
 
   /** Sends the request, and retries on random nodes until a response is not retryable or the deadline passes. */
@@ -78,10 +90,12 @@ export class HttpClient {
     deadline: number,
     attemptMs = ATTEMPT_TIMEOUT_MS,
   ): Promise<HttpResponse> {
-    const { clock, prng, addresses } = this.#options;
+    const { id, clock, network, prng, addresses } = this.#options;
     for (let mayBeApplied = false; ; ) {
       const remainingMs = deadline - clock.now();
-      const response = remainingMs <= 0 ? null : await this.#attempt(request, Math.min(remainingMs, attemptMs));
+      const timeoutMs = Math.min(remainingMs, attemptMs);
+      const response =
+        remainingMs <= 0 ? null : await sendOnce(network, { id, clock }, this.#address, request, timeoutMs);
       if (response !== null && !isRetryable(response)) return response;
       // An attempt that was sent may have been applied, unless its error response says "not-applied".
       mayBeApplied ||= remainingMs > 0 && (response === null || !response.body.includes('"not-applied"'));
@@ -93,21 +107,32 @@ export class HttpClient {
       await new Promise<void>((resolve) => clock.after(RETRY_DELAY_MS * (1 + prng.next()), resolve));
     }
   }
+}
 
-  /** Sends the request once. Resolves to null after a timeout or a broken connection. */
-  #attempt(request: HttpRequest, timeoutMs: number): Promise<HttpResponse | null> {
-    const { id, clock, network } = this.#options;
-    return new Promise((resolve) => {
-      const abort = network.request({ id, clock }, this.#address, request, (response) => {
-        timer.cancel();
-        resolve(response);
-      });
-      const timer = clock.after(timeoutMs, () => {
-        abort();
-        resolve(null);
-      });
+/** Sends a request once. Resolves to null after a timeout or a broken connection. */
+export function sendOnce(
+  network: ClientNetwork,
+  client: ClientProcess,
+  address: string,
+  request: HttpRequest,
+  timeoutMs: number,
+): Promise<HttpResponse | null> {
+  return new Promise((resolve) => {
+    const abort = network.request(client, address, request, (response) => {
+      timer.cancel();
+      resolve(response);
     });
-  }
+    const timer = client.clock.after(timeoutMs, () => {
+      abort();
+      resolve(null);
+    });
+  });
+}
+
+function requestFor(input: Input): HttpRequest {
+  const request = toHttpRequest(input);
+  if (request === null) throw new Error(`cannot express this ${input.op} as an HTTP request`);
+  return request;
 }
 
 interface Session {

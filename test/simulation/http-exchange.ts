@@ -2,8 +2,8 @@
 // object, and `clock.poll(run)` runs `run` in that process as an I/O callback.
 import { EraftError } from '../../ts/base/errors.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from '../../ts/server/backends/backend.js';
+import type { ClientNetwork } from './client-network.js';
 import { type ConnectionOptions, SimulatedConnection } from './connection.js';
-import type { SimulatedNode } from './node.js';
 
 export interface HttpRequest {
   readonly method: string;
@@ -20,41 +20,34 @@ export interface HttpResponse {
   readonly body: Buffer;
 }
 
-/** The part of the simulated network between clients and nodes that an `HttpExchange` uses. */
-export interface HttpNetwork {
-  /** Passes the request to the node's HTTP API. */
-  serve(node: SimulatedNode, request: BackendRequest, response: BackendResponse): void;
-  /** Adds delivered bytes to the trace, the run's event log. `from` and `to` are node ids or negated client ids. */
-  traceBytes(from: number, to: number, bytes: Uint8Array): void;
-  unregister(connection: SimulatedConnection): void;
-  /**
-   * Makes the simulator run pending promise continuations, such as those of the HTTP handler, before virtual time
-   * advances.
-   */
-  requestMicrotaskDrain(): void;
+/** The client's callbacks. */
+export interface HttpEvents {
+  /** Receives the response, or null if the connection breaks. */
+  readonly done: (response: HttpResponse | null) => void;
+  /** Receives each part of a streamed body. */
+  readonly onChunk: ((chunk: Buffer) => void) | undefined;
 }
 
-/** Sends the request on construction. Calls `done` with the response, or with null if the connection breaks. */
+/** Sends the request on construction. */
 export class HttpExchange extends SimulatedConnection {
-  readonly #network: HttpNetwork;
-  readonly #done: (response: HttpResponse | null) => void;
+  readonly #network: ClientNetwork;
+  readonly #done: HttpEvents['done'];
   #response: SimulatedResponse | null = null;
 
-  constructor(
-    network: HttpNetwork,
-    options: ConnectionOptions,
-    request: HttpRequest,
-    done: (response: HttpResponse | null) => void,
-  ) {
+  constructor(network: ClientNetwork, options: ConnectionOptions, request: HttpRequest, { done, onChunk }: HttpEvents) {
     super(options);
     this.#network = network;
     this.#done = done;
     // The callback runs in the node's process, once the connection is established.
     this.dial(() => {
-      network.traceBytes(-this.client, this.node.id, Buffer.from(JSON.stringify(request)));
-      this.#response = new SimulatedResponse((response) => this.#respond(response));
-      network.serve(this.node, new SimulatedRequest(request), this.#response);
-      network.requestMicrotaskDrain();
+      const httpPort = network.listenersOf(this.node)?.httpPort;
+      if (httpPort === undefined) return this.#respond(null);
+      network.options.trace.recordFrame(-this.client, this.node.id, Buffer.from(JSON.stringify(request)));
+      this.#response = new SimulatedResponse(
+        (response) => this.#respond(response),
+        onChunk && ((chunk) => this.toClient(() => onChunk(chunk))),
+      );
+      httpPort.handlers.onRequest(new SimulatedRequest(request), this.#response);
     });
   }
 
@@ -64,10 +57,7 @@ export class HttpExchange extends SimulatedConnection {
     this.closed = true;
     this.#network.unregister(this);
     // The callback runs in the node's process, even across a network partition.
-    this.notifyServer(() => {
-      this.#response?.onClientClosed();
-      this.#network.requestMicrotaskDrain();
-    });
+    this.notifyServer(() => this.#response?.onClientClosed());
   }
 
   /** Simulates a network failure: aborts the request, and calls `done` with null. */
@@ -80,7 +70,7 @@ export class HttpExchange extends SimulatedConnection {
   /** Delivers the response to the client. Null means that the server closed the connection without completing one. */
   #respond(response: HttpResponse | null): void {
     this.toClient(() => {
-      if (response !== null) this.#network.traceBytes(this.node.id, -this.client, response.body);
+      if (response !== null) this.#network.options.trace.recordFrame(this.node.id, -this.client, response.body);
       this.closed = true;
       this.#network.unregister(this);
       this.#done(response);
@@ -116,23 +106,25 @@ class SimulatedRequest implements BackendRequest {
   }
 }
 
-/** Buffers the body, and delivers the response as a whole when it ends. */
+/** Delivers the response as a whole when it ends. With `stream`, the chunks of `write` are delivered at once instead. */
 class SimulatedResponse implements BackendResponse {
   aborted = false;
   started = false;
   onAborted: (() => void) | undefined;
   readonly #finish: (response: HttpResponse | null) => void;
+  readonly #stream: ((chunk: Buffer) => void) | undefined;
   #head: { readonly status: number; readonly headers: ResponseHeaders } = { status: 0, headers: {} };
   #body: Buffer[] = [];
   #ended = false;
 
-  constructor(finish: (response: HttpResponse | null) => void) {
+  constructor(finish: (response: HttpResponse | null) => void, stream: ((chunk: Buffer) => void) | undefined) {
     this.#finish = finish;
+    this.#stream = stream;
   }
 
   send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
     this.start(status, headers);
-    this.write(body);
+    this.#body.push(Buffer.from(body as string));
     this.end();
   }
 
@@ -142,7 +134,9 @@ class SimulatedResponse implements BackendResponse {
   }
 
   write(chunk: string | Uint8Array): boolean {
-    this.#body.push(Buffer.from(chunk as string));
+    const bytes = Buffer.from(chunk as string);
+    if (this.#stream === undefined) this.#body.push(bytes);
+    else if (!this.#ended) this.#stream(bytes);
     return true;
   }
 
@@ -156,11 +150,13 @@ class SimulatedResponse implements BackendResponse {
   }
 
   destroy(): void {
-    this.#close(null);
+    if (this.#ended) return;
+    this.#finish(null);
+    this.onClientClosed();
   }
 
   abortStream(): void {
-    this.#close(null);
+    this.destroy();
   }
 
   onClientClosed(): void {

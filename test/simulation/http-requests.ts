@@ -3,6 +3,7 @@ import { EraftError, isErrorCode, type Outcome } from '../../ts/base/errors.js';
 import { readBackupEntries } from './backup-file.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';
 import type { Change, Condition, Input, ObservedEntry, Output } from './linearizability/history.js';
+import { ROOT_TOKEN } from './node-options.js';
 import { isWorkloadEntry } from './workload.js';
 
 /** Returns the request for an operation, or null if the HTTP API cannot express it. */
@@ -46,13 +47,14 @@ export function isBackup(input: Input): boolean {
 
 type QueryParameters = Readonly<Record<string, string | number | undefined>>;
 
-function buildRequest(method: string, path: string, parameters: QueryParameters, body = ''): HttpRequest {
+/** Returns a request with the root token. */
+export function buildRequest(method: string, path: string, parameters: QueryParameters, body = ''): HttpRequest {
   const defined = Object.entries(parameters).filter(([, value]) => value !== undefined);
   const query = defined.map(([name, value]) => `${name}=${encodeURIComponent(value ?? '')}`).join('&');
-  return { method, path, query, headers: {}, body };
+  return { method, path, query, headers: { authorization: `Bearer ${ROOT_TOKEN}` }, body };
 }
 
-function pathOf(key: string): string {
+export function pathOf(key: string): string {
   return `/v1/kv/${encodeURIComponent(key)}`;
 }
 
@@ -75,10 +77,11 @@ function conditionalPut(when: readonly Condition[], changes: readonly Change[]):
   if (condition === undefined || change === undefined || when.length + changes.length !== 2) return null;
   if (!('put' in change) || change.put !== condition.key) return null;
   const put = buildRequest('PUT', pathOf(change.put), {}, change.value);
-  if ('exists' in condition) return { ...put, headers: { [condition.exists ? 'if-match' : 'if-none-match']: '*' } };
+  if ('exists' in condition)
+    return { ...put, headers: { ...put.headers, [condition.exists ? 'if-match' : 'if-none-match']: '*' } };
   // A key's ETag is its revision (the number of its last write) in quotes. Revision 0 means absent, which has no ETag.
   const hasEtag = 'revision' in condition && condition.revision > 0;
-  return hasEtag ? { ...put, headers: { 'if-match': `"${condition.revision}"` } } : null;
+  return hasEtag ? { ...put, headers: { ...put.headers, 'if-match': `"${condition.revision}"` } } : null;
 }
 
 function transaction(when: readonly Condition[], ops: readonly Change[]): HttpRequest {
@@ -105,13 +108,13 @@ export function parseHttpResponse(input: Input, { status, headers, body }: HttpR
     return { entries: [{ value: body.toString(), revision: Number(headers.ETag?.slice(1, -1)) }] };
   if (input.op === 'scan' && status === 200) {
     const lines = body.toString().split('\n').slice(0, -1); // every line ends with a newline
-    // Drop the keys that another workload (coordination-workload.ts) writes. They are not part of the checked history.
+    // Drop the keys that the other workloads write. They are not part of the checked history.
     return { entries: lines.map((line) => JSON.parse(line) as ObservedEntry).filter(isWorkloadEntry) };
   }
   const parsed = JSON.parse(body.toString()) as ResponseBody & Output;
   if (parsed.code === 'CONDITION_FAILED')
     return { failed: parsed.failed?.map(({ index, current }) => ({ index, current })) };
-  if (status >= 300) throw toError(parsed);
+  if (status >= 300) throw errorOfResponse(body.toString());
   const { revision, length, value } = parsed;
   return { revision, length, value };
 }
@@ -119,7 +122,8 @@ export function parseHttpResponse(input: Input, { status, headers, body }: HttpR
 /**
  * Converts an error response. A code that only the HTTP API uses becomes an `EraftError` code with the same outcome.
  */
-function toError({ code, message = '', outcome }: ResponseBody): EraftError {
+export function errorOfResponse(body: string): EraftError {
+  const { code, message = '', outcome } = JSON.parse(body) as ResponseBody;
   if (isErrorCode(code)) return new EraftError(code, message, outcome == null ? {} : { outcome });
   return new EraftError(
     outcome === 'not-applied' ? 'ERAFT_BAD_REQUEST' : 'ERAFT_OUTCOME_UNKNOWN',

@@ -1,92 +1,109 @@
-// The client-facing side of a simulated node. It runs the real WebSocket server code (`ConnectionHub`) and the real
-// HTTP API on top of the node's key-value service, without sockets.
+// The client-facing side of a simulated node's process. It runs the real `Server`, with its WebSocket, HTTP and Redis
+// listeners. Only the listening sockets are replaced.
+import { EventEmitter } from 'node:events';
+import type { AddressInfo, Server as NetServer } from 'node:net';
+import type { Duplex } from 'node:stream';
 import type { Clock, Random } from '../../ts/base/clock.js';
-import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
-import { type FrameService, LocalTransport } from '../../ts/client/local-transport.js';
+import { LocalTransport } from '../../ts/client/local-transport.js';
+import type { KvNode } from '../../ts/kv/kv-node.js';
+import type { Requester } from '../../ts/kv/requester.js';
 import type { KvService } from '../../ts/kv/service.js';
-import type { BackendRequest, BackendResponse } from '../../ts/server/backends/backend.js';
-import { HttpApi } from '../../ts/server/http/api.js';
-import { IdempotentWriter } from '../../ts/server/http/idempotent-writer.js';
-import { keyValueWriter } from '../../ts/server/http/writes.js';
+import type { BackendHandlers, HttpBackend } from '../../ts/server/backends/backend.js';
+import type { ServerEnvironment } from '../../ts/server/environment.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
-import { ConnectionHub } from '../../ts/server/websocket/connection-hub.js';
+import type { RequestMemory } from '../../ts/server/request-memory.js';
+import { Server } from '../../ts/server/server.js';
+import { ClientConnection } from '../../ts/server/websocket/connection.js';
 import type { InvariantChecker } from './invariant-checker.js';
 
+const PORT = 2460;
+const REDIS_PORT = 6379;
+
 export interface ListenersDeps {
-  readonly service: KvService;
+  readonly kvNode: KvNode;
   readonly clock: Clock;
+  readonly unixMs: () => number;
   readonly random: Random;
   readonly limits: ServerLimits;
-  /** Observes the frames between the HTTP API and the key-value service. */
+  /** Observes the frames between the server's in-process clients and the key-value service. */
   readonly checker: Pick<InvariantChecker, 'onRequest' | 'onResponse'>;
-  /** Makes the simulator run pending promise continuations (drain the microtask queue) before virtual time advances. */
-  readonly requestMicrotaskDrain: () => void;
+}
+
+/** The parts of the server that an HTTP backend calls. */
+export interface HttpPort {
+  readonly handlers: BackendHandlers;
+  readonly requestMemory: RequestMemory;
 }
 
 export class SimulatedListeners {
-  readonly hub: ConnectionHub;
-  readonly http: HttpApi;
+  /** Undefined while the port is closed. */
+  httpPort: HttpPort | undefined;
+  readonly redisPort = new MemoryTcpServer();
   readonly #deps: ListenersDeps;
-  /** The callbacks that the hub has postponed to the end of this event-loop iteration, such as sending responses. */
+  #server: Server | null = null;
+  #embedded: KeyValueClient | null = null;
+  /** The callbacks that the server has postponed to the end of this event-loop iteration, such as sending responses. */
   #deferred: (() => void)[] = [];
 
   constructor(deps: ListenersDeps) {
     this.#deps = deps;
-    const { service, clock, random, limits, requestMicrotaskDrain } = deps;
-    const defer = (run: () => void): void => {
-      if (this.#deferred.push(run) === 1) clock.endOfTurn(() => this.#runDeferred());
-    };
-    this.hub = new ConnectionHub(limits, SILENT_LOGGER, { clock, defer });
-    this.hub.attach(service);
-    const { responseMemory } = this.hub;
-    // A node postpones key-value reads while unconsumed responses use too much memory. `onRead` is called when a client
-    // has consumed some.
-    responseMemory.onRead = () => service.resumeReads();
-    this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, /* isLoopbackOnly */ true);
-    const clientClock = drainingClock(clock, requestMicrotaskDrain);
-    const serviceWithChecker = observedService(deps);
-    // The HTTP API reaches the service through an in-process client. `sendCapacityFor` tells the service what size of
-    // response the client can accept now.
-    const kv = new KeyValueClient({
-      transport: new LocalTransport(serviceWithChecker, () => responseMemory.sendCapacityFor(/* unreadBytes */ 0)),
-      clock: clientClock,
-      keepAliveClock: clientClock,
+  }
+
+  async open(): Promise<void> {
+    const { kvNode, limits, checker } = this.#deps;
+    const redis = { listen: { host: '127.0.0.1', port: REDIS_PORT } };
+    this.#server = await Server.listen({ port: PORT, redis, limits, environment: this.#environment() });
+    this.#server.serve({ service: observedService(kvNode.service, checker), metrics: () => kvNode.metrics() });
+  }
+
+  /** The client through which an application that embeds the node uses it. It is built like that of a `Store`. */
+  get embedded(): KeyValueClient {
+    const { kvNode, clock, random } = this.#deps;
+    const { service } = kvNode;
+    this.#embedded ??= new KeyValueClient({
+      transport: new LocalTransport(service),
+      readCached: (key, isLinearizable) => service.cachedReads.tryRead(key, isLinearizable),
+      clock,
+      keepAliveClock: clock,
       random,
     });
-    this.http.attach({
-      service,
-      kv,
-      cluster: kv.cluster,
-      users: kv.users,
-      write: keyValueWriter(kv),
-      idempotentWriter: new IdempotentWriter(serviceWithChecker, random, clock),
-      status: () => service.clusterStatus(),
-      trend: () => [], // The metrics history is empty in the simulator.
-      metrics: async () => ({ type: 'text/plain', text: '' }),
-    });
+    return this.#embedded;
   }
 
-  request(request: BackendRequest, response: BackendResponse): void {
-    this.http.handleRequest(request, response);
-    const isBackup = request.path === '/v1/snapshot';
-    if (isBackup) this.#drainMicrotasksUntilIdle();
+  /** The first step of a clean shutdown: transfers the node's leaderships, and lets the requests in flight finish. */
+  async transferAndClose(): Promise<void> {
+    await this.#server?.transferAndClose(this.#deps.kvNode);
   }
 
-  /**
-   * Lets promise continuations run every virtual millisecond until no request is in flight. A backup needs this,
-   * because it is a chain of promises, and no simulated event requests a drain between its steps.
-   */
-  #drainMicrotasksUntilIdle(): void {
-    this.#deps.requestMicrotaskDrain();
-    if (this.http.stats.inFlight > 0) this.#deps.clock.after(1, () => this.#drainMicrotasksUntilIdle());
-  }
-
-  /** Shuts down gracefully: sends the pending responses, then closes the connections. */
+  /** Sends the pending responses, and closes the idle connections. The process is about to end. */
   close(): void {
     this.#runDeferred();
-    void this.hub.close();
+    void this.#server?.close();
     this.#runDeferred();
+  }
+
+  #environment(): ServerEnvironment {
+    const { clock, unixMs, random } = this.#deps;
+    return {
+      clock,
+      keepAliveClock: clock,
+      unixMs,
+      random,
+      defer: (run) => {
+        if (this.#deferred.push(run) === 1) clock.endOfTurn(() => this.#runDeferred());
+      },
+      openBackend: async (_choice, { requestMemory }, handlers) => this.#openBackend({ handlers, requestMemory }),
+      createTcpServer: () => this.redisPort as unknown as NetServer,
+    };
+  }
+
+  #openBackend(port: HttpPort): HttpBackend {
+    this.httpPort = port;
+    const stopListening = (): void => {
+      this.httpPort = undefined;
+    };
+    return { kind: 'ws', port: PORT, stopListening, close: async () => stopListening() };
   }
 
   #runDeferred(): void {
@@ -96,41 +113,71 @@ export class SimulatedListeners {
   }
 }
 
-/** Wraps `clock` so that `requestMicrotaskDrain` is called after each of its callbacks. */
-function drainingClock(clock: Clock, requestMicrotaskDrain: () => void): Clock {
-  const withDrain = (run: () => void) => (): void => {
-    run();
-    requestMicrotaskDrain();
-  };
-  return {
-    now: () => clock.now(),
-    after: (ms, run) => clock.after(ms, withDrain(run)),
-    endOfTurn: (run) => clock.endOfTurn(withDrain(run)),
-  };
+/** The part of `net.Server` that the Redis listener uses. */
+class MemoryTcpServer extends EventEmitter {
+  listening = false;
+  readonly #sockets = new Set<Duplex>();
+
+  listen(): this {
+    this.listening = true;
+    process.nextTick(() => this.emit('listening'));
+    return this;
+  }
+
+  address(): AddressInfo {
+    return { address: '127.0.0.1', family: 'IPv4', port: REDIS_PORT };
+  }
+
+  accept(socket: Duplex): void {
+    this.#sockets.add(socket);
+    socket.on('close', () => {
+      this.#sockets.delete(socket);
+      this.#emitCloseIfIdle();
+    });
+    this.emit('connection', socket);
+  }
+
+  close(): this {
+    this.listening = false;
+    this.#emitCloseIfIdle();
+    return this;
+  }
+
+  #emitCloseIfIdle(): void {
+    if (!this.listening && this.#sockets.size === 0) process.nextTick(() => this.emit('close'));
+  }
 }
 
 /**
- * Wraps the service to report each request and response to the checker. The wrapper also requests a microtask drain
- * after each response, because a response may resolve a promise.
+ * Wraps the service to report the requests of in-process clients and their responses to the checker. The frames of
+ * WebSocket clients are reported by client-network.ts.
  */
-function observedService({ service, checker, requestMicrotaskDrain }: ListenersDeps): FrameService {
-  return {
-    handle: (frame, connection) => {
-      checker.onRequest(connection, frame);
-      service.handle(frame, {
-        get alive() {
-          return connection.alive;
-        },
-        get sendCapacity() {
-          // 'any' means that the connection can accept a response of any size.
-          return connection.sendCapacity ?? 'any';
-        },
-        reply: (response) => {
-          checker.onResponse(connection, response);
-          connection.reply(response);
-          requestMicrotaskDrain();
-        },
-      });
-    },
+function observedService(service: KvService, checker: ListenersDeps['checker']): KvService {
+  const observed = new WeakSet<Requester>();
+  const observe = (requester: Requester): void => {
+    observed.add(requester);
+    const reply = requester.reply.bind(requester);
+    requester.reply = (response, ...rest) => {
+      checker.onResponse(requester, response);
+      reply(response, ...rest);
+    };
   };
+  const overrides: Partial<KvService> = {
+    handle: (frame, requester) => {
+      if (!(requester instanceof ClientConnection)) {
+        if (!observed.has(requester)) observe(requester);
+        checker.onRequest(requester, frame);
+      }
+      service.handle(frame, requester);
+    },
+    // The server samples all nodes' statuses for the web console. They contain RocksDB's statistics, which are not
+    // deterministic.
+    nodeStatuses: async () => [],
+  };
+  return new Proxy(service, {
+    get: (target, name: keyof KvService) => {
+      const value = overrides[name] ?? target[name];
+      return typeof value === 'function' ? value.bind(target) : value;
+    },
+  });
 }

@@ -15,6 +15,7 @@ import type { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { TransactionLockInfo } from '../../ts/storage/index.js';
+import type { ClientLoops } from './client-loops.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
 import type { CoordinationWorkload } from './coordination-workload.js';
@@ -23,10 +24,12 @@ import type { GroupChecker } from './group-checker.js';
 import type { InvariantChecker } from './invariant-checker.js';
 import type { MembershipChanger } from './members/membership-changer.js';
 import type { NodeReplacer } from './members/node-replacer.js';
+import { hasPendingVoteMove } from './members/pending-vote-moves.js';
 import type { PlacementChanger } from './members/placement-changer.js';
 import type { SimulatedNode } from './node.js';
 import type { RunOptions } from './options.js';
 import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
+import type { ReadinessCheck } from './readiness-check.js';
 import type { TimeStepper } from './time-stepper.js';
 import type { WorkloadRunner } from './workload-runner.js';
 
@@ -47,17 +50,21 @@ export interface LivenessPhaseDeps {
   readonly stepper: TimeStepper;
   /** The workload that exercises key expiry and watches. */
   readonly coordination: CoordinationWorkload;
+  /** The loops of the Redis, access control and backup workloads. */
+  readonly loops: ClientLoops;
+  readonly readiness: ReadinessCheck;
   readonly trace: Trace;
   /** Returns the fault budget of the current cluster. */
   readonly faultBudget: () => FaultBudget;
   readonly checker: () => InvariantChecker;
   /** The keys that the workload writes. */
   readonly keys: readonly string[];
-  readonly onUnexpectedError: (error: unknown) => void;
 }
 
 export class LivenessPhase {
   readonly #deps: LivenessPhaseDeps;
+  /** By group, the index that all replicas must apply. See `#targetIndex`. */
+  readonly #targetIndexes = new Map<number, number>();
 
   constructor(deps: LivenessPhaseDeps) {
     this.#deps = deps;
@@ -122,13 +129,19 @@ export class LivenessPhase {
     if (keys.some(this.#isServed))
       await stepper.runUntil('any call to succeed', () => workloadRunner.succeeded > succeededBefore);
     workloadRunner.stopped = true;
-    await stepper.runUntil('all calls to finish', () => workloadRunner.inFlight === 0);
+    this.#deps.loops.stop();
+    await stepper.runUntil('all calls to finish', () => workloadRunner.inFlight === 0 && this.#deps.loops.isIdle);
     await this.#deps.coordination.finish(
       stepper,
       /* noShardLost */ this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
     );
     if (this.#mustRepairFinish)
       await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
+    await stepper.runUntil(
+      'the votes to move to healthy learners',
+      () => !hasPendingVoteMove(cluster, this.#deps.options),
+    );
+    this.#targetIndexes.clear();
     await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
     // The meta group was checked separately above.
     const isLiveShard = ({ group }: GroupChecker): boolean =>
@@ -147,14 +160,33 @@ export class LivenessPhase {
     await stepper.runUntil('all nodes to have no pending requests', () => this.#healthyMembers.every(isIdle));
     // The invariant checks that are too expensive to run after every event.
     this.#deps.checker().runDeepChecks(this.#healthyMembers);
-    let readsDone = false;
-    workloadRunner.readAll(this.#isServed).then(
-      () => {
-        readsDone = true;
-      },
-      (error: unknown) => this.#deps.onUnexpectedError(error),
-    );
-    await stepper.runUntil('the final reads', () => readsDone);
+    await stepper.runUntilSettled('the final reads', workloadRunner.readAll(this.#isServed));
+    await this.#deps.readiness.run();
+    if (this.#hasShards) await this.#checkReadinessDuringOutage();
+  }
+
+  /**
+   * Stops a shard's leader and possibly other nodes for good, and checks that the rest serve every shard that still has
+   * a quorum. The meta group may lose its quorum too.
+   */
+  async #checkReadinessDuringOutage(): Promise<void> {
+    const { cluster, supervisor, stepper, prng, trace, readiness } = this.#deps;
+    const shards = this.#deps.checker().groups.filter(({ group }) => group !== META_GROUP);
+    const leaders = shards.flatMap(({ replicas }) => replicas.filter(({ raft }) => raft?.role === 'leader'));
+    if (leaders.length === 0) return;
+    const victims = [...new Set([prng.pick(leaders).node, ...prng.subset(cluster.nodes, 0.2)])];
+    if (victims.length === cluster.nodes.length) return;
+    trace.recordEvent(`nodes ${victims.map(({ id }) => id)} stop for good`);
+    const survivors = cluster.nodes.filter((node) => !victims.includes(node));
+    await readiness.whileWatching(survivors, async () => {
+      supervisor.keptDown = victims;
+      for (const node of victims) {
+        if (prng.chance(0.7)) supervisor.shutDownAndRestart(node, RESTART_MS);
+        else supervisor.killAndRestart(node, 'power', RESTART_MS);
+      }
+      await stepper.runUntil('the nodes to stop', () => victims.every(({ kvNode }) => kvNode === null));
+    });
+    await readiness.run();
   }
 
   /** Returns whether the key's shard is not lost, and the key is not locked for a transaction of a lost shard. */
@@ -213,35 +245,46 @@ export class LivenessPhase {
 
   /**
    * Whether log repair must finish in this run. (In log repair, a node with a damaged log receives its entries again.)
-   * Repair may need all other members to be up, and two damaged nodes may wait for each other forever.
+   * Repair may need all other members to be up, and the intact ones to be a quorum.
    */
   get #mustRepairFinish(): boolean {
     const { cluster, faultBudget, supervisor } = this.#deps;
     const members = this.#members;
     const lost = members.filter((node) => faultBudget().isLost(node));
     const conf = cluster.leader() === 0 ? null : cluster.node(cluster.leader()).conf;
-    const allMembersExist = members.length === (conf?.allVoters.length ?? 0) + (conf?.learners.length ?? 0);
+    const allMembersExist = members.length === new Set([...(conf?.allVoters ?? []), ...(conf?.learners ?? [])]).size;
     return (
       supervisor.keptDown.length === 0 &&
       allMembersExist &&
-      lost.length === 1 &&
+      conf?.voteResult((id) => !lost.some((node) => node.id === id)) === 'won' &&
       lost.every(({ repairing }) => repairing)
     );
   }
 
+  /**
+   * Returns the end of the leader's log when the wait for this group began. The current end may never be applied
+   * everywhere at once, because periodic consistency checks keep appending entries.
+   */
+  #targetIndex(group: number, lastIndex: number): number {
+    const target = Math.min(lastIndex, this.#targetIndexes.get(group) ?? lastIndex);
+    this.#targetIndexes.set(group, target);
+    return target;
+  }
+
   /** Returns whether the shard has a leader, and all members with intact disks have applied its whole log. */
-  #hasShardConverged({ replicas }: GroupChecker): boolean {
+  #hasShardConverged({ group, replicas }: GroupChecker): boolean {
     const leaders = replicas.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
     const [leader] = leaders.sort((a, b) => b.term - a.term);
     if (leader === undefined) return false;
-    const { conf, lastIndex } = leader;
+    const { conf } = leader;
+    const target = this.#targetIndex(group, leader.lastIndex);
     const lost = new Set(
       this.#deps.cluster.nodes.filter((node) => this.#deps.faultBudget().isLost(node)).map(({ id }) => id),
     );
     const isCaughtUp = (id: number): boolean =>
       // `id` is a replica id, which encodes the id of its node.
       lost.has(nodeOf(id)) ||
-      replicas.some((replica) => replica.id === id && replica.runningReplica?.applier.applied === lastIndex);
+      replicas.some((replica) => replica.id === id && (replica.runningReplica?.applier.applied ?? 0) >= target);
     return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(isCaughtUp);
   }
 
@@ -249,10 +292,8 @@ export class LivenessPhase {
     const { cluster } = this.#deps;
     const leader = cluster.leader();
     if (leader === 0) return false;
-    const last = cluster.node(leader).raft?.lastIndex ?? 0;
-    return this.#healthyMembers.every(
-      ({ multiRaft, raft }) => raft?.commit === last && multiRaft?.metaReplica.applier.applied === last,
-    );
+    const target = this.#targetIndex(META_GROUP, cluster.node(leader).raft?.lastIndex ?? 0);
+    return this.#healthyMembers.every(({ multiRaft }) => (multiRaft?.metaReplica.applier.applied ?? 0) >= target);
   }
 }
 

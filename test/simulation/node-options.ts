@@ -1,10 +1,16 @@
+import type { Labels } from '../../ts/base/labels.js';
 import { MiB } from '../../ts/base/limits.js';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
+import { SPARE_MACHINES } from './members/membership-changer.js';
 import type { RunOptions } from './options.js';
+
+/** The token with which clients authenticate, unless they act as a user. Without access control, nodes ignore it. */
+export const ROOT_TOKEN = 'the-root-token-of-the-simulated-cluster';
 
 /** Converts the options of a simulator run to the options with which its nodes are opened. */
 export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
   return {
+    ...(options.accessControl && { auth: true, rootToken: ROOT_TOKEN }),
     electionTimeoutMs: options.electionTimeoutMs,
     heartbeatIntervalMs: options.heartbeatIntervalMs,
     inflightBatchesMax: options.inflightBatchesMax,
@@ -37,11 +43,21 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       applyLagBytesMax: options.applyLagBytesMax,
       applyIdleMs: options.applyIdleMs,
       replaceAfterMs: options.replaceAfterMs,
+      autopilotDelayMs: options.autopilotDelayMs,
+      checkIntervalMs: options.checkIntervalMs,
       splitAfterMs: 3_000, // how long high load must last before a shard splits; the default is longer than a whole run
       proposalFramesMax: options.proposalFramesMax,
       readFramesMax: options.readFramesMax,
       waitingFramesMax: options.waitingFramesMax,
       forwardFramesMax: options.forwardFramesMax,
     },
+  };
+}
+
+/** Returns the labels of the node on a machine. Neighbours share a zone, so the initial voters are poorly spread. */
+export function nodeLabels({ zones, nonVotingMachine, nodes }: RunOptions, machineId: number): Labels {
+  return {
+    ...(zones > 0 && { zone: `z${Math.floor((machineId - 1) / 2) % zones}` }),
+    ...(nonVotingMachine && machineId === nodes + SPARE_MACHINES && { vote: 'never' }),
   };
 }

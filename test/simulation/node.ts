@@ -1,6 +1,8 @@
 // One node of a simulated cluster: a disk, and a process that can be started, stopped and crashed. The process runs the
 // real node (`KvNode`). It hosts several Raft groups, one of which is the meta group with the cluster's metadata.
+
 import type { EraftError } from '../../ts/base/errors.js';
+import type { Labels } from '../../ts/base/labels.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
 import { KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
@@ -24,6 +26,7 @@ import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network
 import { parseBitRot, SimulatedDisk } from './disk.js';
 import { ObservedStorage } from './observed-storage.js';
 import { type ReplicaObserver, ReplicaTracker } from './replica-tracker.js';
+import { WallClock } from './wall-clock.js';
 
 /** The environment that all nodes of a cluster share. */
 export interface NodeEnvironment {
@@ -36,6 +39,8 @@ export interface NodeEnvironment {
   /** The name prefix of the cluster's in-memory disks. It is unique within the test process. */
   readonly name: string;
   readonly options: Partial<KvNodeOptions>;
+  /** Returns the labels, such as the zone, of the node on a machine. */
+  readonly labelsOf: (machineId: number) => Labels;
   /** The maximum number of client sessions, which deduplicate retried writes. Undefined selects the default. */
   readonly sessionsMax?: number | undefined;
   /** Returns the speed of a node's clock relative to virtual time. */
@@ -84,6 +89,8 @@ export class SimulatedNode extends SimulatedDisk {
   startup: Promise<void> | null = null;
   /** Whether the node has ever finished joining the cluster, and so may have voted or acknowledged entries. */
   hasBeenMember = false;
+  /** Set by a test that has changed this node's data (`Storage.alterValue`), so that its replicas may diverge. */
+  hasAlteredData = false;
   readonly logLines: string[] = [];
   /** Follows this node's replicas for the invariant checks. */
   override readonly tracker: ReplicaTracker;
@@ -92,6 +99,10 @@ export class SimulatedNode extends SimulatedDisk {
   readonly #environment: NodeEnvironment;
   readonly #join: KvNodeOptions['join'];
   #id: number;
+  /** Survives restarts. */
+  readonly wallClock = new WallClock(
+    () => this.multiRaft?.replicas.some(({ raft }) => raft.conf.allVoters.length === 1) ?? false,
+  );
   #isDiskStalled = false;
   #storageDriver: StorageDriver | null = null;
 
@@ -115,6 +126,13 @@ export class SimulatedNode extends SimulatedDisk {
   get id(): number {
     return this.#id;
   }
+
+  get labels(): Labels {
+    return this.#environment.labelsOf(this.machineId);
+  }
+
+  /** The node's wall clock, in milliseconds since 1970. */
+  readonly unixMs = (): number => this.wallClock.read(this.#environment.time);
 
   get isJoiningNode(): boolean {
     return this.#join !== undefined;
@@ -182,11 +200,13 @@ export class SimulatedNode extends SimulatedDisk {
       dir: `/replica-${this.machineId}`, // appears in messages to peers, so it must be deterministic
       ...identity,
       clientAddress: clientAddressOf(this.machineId),
+      labels: this.labels,
       logger: this.#createLogger(),
       ...options,
       environment: {
         clock,
         random,
+        unixMs: this.unixMs,
         build: this.build,
         network: (id) => {
           this.#id = id;

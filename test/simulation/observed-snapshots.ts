@@ -46,6 +46,24 @@ export class ObservedSnapshots implements SnapshotStore {
     this.#observer.onWorkQueued();
   }
 
+  archive(group: number, tag: number): void {
+    this.#inner.archive(group, tag);
+    this.#observer.onWorkQueued();
+  }
+
+  startDigest(group: number): number {
+    return this.#inner.startDigest(group);
+  }
+
+  advanceDigest(group: number, tag: number): void {
+    this.#inner.advanceDigest(group, tag);
+    this.#observer.onWorkQueued();
+  }
+
+  stopDigest(group: number): void {
+    if (!this.crashed) this.#inner.stopDigest(group);
+  }
+
   openStream(group: number, snapshotId: number, tag: number): void {
     this.#inner.openStream(group, snapshotId, tag);
     this.#observer.onWorkQueued();

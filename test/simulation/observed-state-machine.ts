@@ -81,8 +81,16 @@ export class ObservedStateMachine implements StateMachine {
     return this.#inner.nextExpiry(group);
   }
 
-  pinCrossShardSnapshot(snapshotId: number, group: number): void {
-    this.#inner.pinCrossShardSnapshot(snapshotId, group);
+  pinCrossShardSnapshot(snapshotId: number, group: number): TransactionLockInfo[] {
+    return this.#inner.pinCrossShardSnapshot(snapshotId, group);
+  }
+
+  pinnedWriteSet(...args: Parameters<StateMachine['pinnedWriteSet']>): Uint8Array {
+    return this.#inner.pinnedWriteSet(...args);
+  }
+
+  resolvePinnedLock(snapshotId: number, group: number, chunk: Uint8Array): void {
+    this.#inner.resolvePinnedLock(snapshotId, group, chunk);
   }
 
   closeCrossShardSnapshot(snapshotId: number): void {

@@ -123,6 +123,10 @@ export class ObservedStorage implements Storage {
     return this.#inner.digest(group);
   }
 
+  alterValue(group: number, key: string): boolean {
+    return this.#inner.alterValue(group, key);
+  }
+
   durableLog(group: number): DurableLog {
     return this.#inner.durableLog(group);
   }

@@ -3,7 +3,7 @@
 // them and checks that the cluster recovers.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
-import { FAULTS, type FaultName, OPT_IN_FAULTS } from './faults/names.js';
+import { FAULTS, type FaultName, OPT_IN_FAULTS, SHUTDOWN_FAULTS } from './faults/names.js';
 
 export interface RunOptions {
   readonly seed: number;
@@ -26,8 +26,16 @@ export interface RunOptions {
    */
   readonly splitSize: number;
   readonly splitLoad: number;
+  /** The number of zones, to which the machines are assigned in pairs. Zero means that nodes have no zone label. */
+  readonly zones: number;
+  /** Whether the node on the last spare machine has the label `vote=never`. */
+  readonly nonVotingMachine: boolean;
   /** Whether clients also use watches, locks and keys with a TTL. */
   readonly coordinationWorkload: boolean;
+  /** Whether clients must authenticate, and an administrator creates and revokes users. */
+  readonly accessControl: boolean;
+  /** Whether a client takes backups, some of which are restored after the run. */
+  readonly backupWorkload: boolean;
   /** Whether the cluster is finally deleted and recreated at the same addresses, while the clients keep running. */
   readonly recreateCluster: boolean;
 
@@ -35,6 +43,8 @@ export interface RunOptions {
   readonly clients: number;
   /** The number of HTTP clients, in addition to `clients`. */
   readonly httpClients: number;
+  /** The number of Redis clients, which run their own workload. */
+  readonly redisClients: number;
   /** The number of concurrent callers per client. */
   readonly callersPerClient: number;
   /** The number of keys of each of the workload's three kinds: those that it overwrites, appends to and increments. */
@@ -95,9 +105,13 @@ export interface RunOptions {
   readonly applyLagBytesMax: number;
   readonly applyIdleMs: number;
   /**
-   * How long a node must be unreachable before its shards are moved. Unless overridden, it exceeds the length of a run.
+   * How long a node must be unreachable before its shards and its vote are moved. In runs with shards it exceeds the
+   * length of a run, unless overridden.
    */
   readonly replaceAfterMs: number;
+  readonly autopilotDelayMs: number;
+  /** The interval of the background consistency checks, or 0 to disable them. */
+  readonly checkIntervalMs: number;
   readonly proposalFramesMax: number;
   readonly readFramesMax: number;
   readonly waitingFramesMax: number;
@@ -119,7 +133,7 @@ export function drawOptions(seed: number): RunOptions {
   return {
     seed,
     nodes: prng.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
-    faults: drawFaults(prng),
+    faults: addShutdowns(drawFaults(prng), new Prng(seed, 'shutdowns')),
     // Runs with shards are shorter, because they have several times as many events per second.
     safetyMs: Math.round(prng.between(14_000, 30_000) * (placementEveryMs > 0 ? 0.6 : 1)),
     faultEveryMs: Math.round(prng.between(250, 1_200)),
@@ -129,13 +143,26 @@ export function drawOptions(seed: number): RunOptions {
     splitSize: 0,
     splitLoad: 0,
     coordinationWorkload: new Prng(seed, 'services').chance(0.3),
+    checkIntervalMs: new Prng(seed, 'checks').pick([0, 1_000]),
+    ...drawWorkloads(new Prng(seed, 'workloads')),
     recreateCluster: prng.chance(0.15) && membershipEveryMs === 0,
+    ...drawAutopilot(new Prng(seed, 'autopilot'), placementEveryMs > 0),
     ...drawClients(prng),
     heartbeatIntervalMs,
     electionTimeoutMs: heartbeatIntervalMs * prng.pick([5, 8, 10]),
     ...drawNetwork(prng),
     ...drawStorage(prng),
     ...drawLimits(prng),
+  };
+}
+
+/** Draws the options that make the meta group's leader move votes and remove learners by itself. */
+function drawAutopilot(prng: Prng, hasShards: boolean) {
+  return {
+    zones: prng.pick([0, 2, 3, 3]),
+    nonVotingMachine: prng.chance(0.3) && !hasShards,
+    replaceAfterMs: hasShards ? 600_000 : prng.pick([200, 1_000, 3_000, 600_000]),
+    autopilotDelayMs: prng.pick([0, 300, 1_000]),
   };
 }
 
@@ -155,6 +182,17 @@ function drawFaults(prng: Prng): FaultName[] {
   if (roll < 0.05) return [];
   if (roll < 0.15) return [...FAULTS];
   return prng.subset(FAULTS, prng.between(0.2, 0.7));
+}
+
+function addShutdowns(faults: readonly FaultName[], prng: Prng): FaultName[] {
+  return faults.length === 0 ? [] : [...faults, ...prng.subset(SHUTDOWN_FAULTS, 0.5)];
+}
+
+function drawWorkloads(prng: Prng) {
+  const accessControl = prng.chance(0.3);
+  // A backup has more parts if there are users.
+  const backupWorkload = prng.chance(accessControl ? 0.6 : 0.1);
+  return { accessControl, backupWorkload, redisClients: prng.chance(0.35) ? 3 : 0 };
 }
 
 function drawClients(prng: Prng) {
@@ -227,7 +265,6 @@ function drawLimits(prng: Prng) {
     uncommittedBytesMax: smallOrDefault([1, 2 * KiB, 16 * KiB], 64 * MiB),
     applyLagBytesMax: smallOrDefault([1, 2 * KiB], 4 * MiB),
     applyIdleMs: smallOrDefault([1, 500], 50),
-    replaceAfterMs: 600_000,
     proposalFramesMax: smallOrDefault([1, 4], 65_536),
     readFramesMax: smallOrDefault([1, 4], 65_536),
     waitingFramesMax: smallOrDefault([1, 4], 16_384),
@@ -238,7 +275,7 @@ function drawLimits(prng: Prng) {
   };
 }
 
-const ALL_FAULTS: readonly string[] = [...FAULTS, ...OPT_IN_FAULTS];
+const ALL_FAULTS: readonly string[] = [...FAULTS, ...SHUTDOWN_FAULTS, ...OPT_IN_FAULTS];
 
 /**
  * Returns `options` with each `name=value` setting applied. Lists are comma-separated.

@@ -19,10 +19,11 @@ import {
   decodeCommands,
   decodeSecret,
 } from '../../ts/proto/command-batch.js';
-import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
+import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { batchId } from './disk-image.js';
 import type { History, Input, Operation } from './linearizability/history.js';
 import type { ShardRange } from './shard-range.js';
+import { clocksAfterNoop, INITIAL_CLOCKS, type ShardClocks } from './ttl-time.js';
 import { type ApplyContext, isCrossShard, TxnLockModel } from './txn-lock-model.js';
 
 /** A group's committed log, as the invariant checker has recorded it. */
@@ -40,11 +41,12 @@ export interface AppliedCommand extends DecodedCommand {
   readonly revision: number;
   /** The id of the command's batch, as `group/session/sequence`. */
   readonly batch: string;
-  /** The log time of the command's entry: the timestamp that the leader stored in it. */
+  /** The TTL time of the command's entry: the timestamp that the leader stored in it, plus the credited downtime. */
   readonly time: number;
+  /** The state of the shard's clocks at that entry. */
+  readonly clocks: ShardClocks;
 }
 
-const COMMANDS_RECORD_KIND = 2;
 /** Within a record, each batch follows a prefix that starts with the batch's length as a u32. */
 const BATCH_PREFIX_BYTES = 8;
 
@@ -58,15 +60,16 @@ export class OutcomeResolver {
   }
 
   /**
-   * Copies the command records in `records[start..end)`. A record's header has the checksum at byte 0, the payload
-   * length at 4, the kind at 9, the index at 16 and the term at 24.
+   * Copies the command and no-op records in `records[start..end)`. A record's header has the checksum at byte 0, the
+   * payload length at 4, the kind at 9, the index at 16 and the term at 24.
    */
   addRecords(records: Uint8Array, start: number, end: number): void {
     const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
     for (let offset = start; offset < end; ) {
       const next = offset + RECORD_HEADER_BYTES + paddedTo8(view.getUint32(offset + 4, true));
       const id = recordId(u64(view, offset + 16), u64(view, offset + 24), view.getUint32(offset, true));
-      if (view.getUint8(offset + 9) === COMMANDS_RECORD_KIND && !this.#records.has(id))
+      const kind = view.getUint8(offset + 9);
+      if ((kind === RECORD_KINDS.commands || kind === RECORD_KINDS.noop) && !this.#records.has(id))
         this.#records.set(id, records.slice(offset, next));
       offset = next;
     }
@@ -111,7 +114,9 @@ export class OutcomeResolver {
     // Cross-shard transactions lock keys, and a batch that touches a locked key is rejected. A split's child starts
     // with its parent's locks.
     const inheritedLocks = new Map<number, TxnLockModel>();
+    const inheritedClocks = new Map<number, ShardClocks>();
     for (const { group, committed, origin, rangeAt } of logs) {
+      let clocks = inheritedClocks.get(group) ?? INITIAL_CLOCKS;
       const sessions = new SessionModel(this.#sessionsMax);
       const locks = inheritedLocks.get(group) ?? new TxnLockModel(group);
       const childByIndex = new Map(
@@ -120,8 +125,12 @@ export class OutcomeResolver {
       for (const [i, { term, crc }] of committed.entries()) {
         if (i < (origin?.index ?? 0)) continue; // replayed as part of the parent's log
         const [record, child] = [this.#records.get(recordId(i + 1, term, crc)), childByIndex.get(i + 1)];
-        if (record !== undefined) yield* replayRecord(record, sessions, locks, { group, range: rangeAt(i), term });
-        if (child !== undefined) inheritedLocks.set(child, new TxnLockModel(child, locks));
+        if (record?.[9] === RECORD_KINDS.noop) clocks = clocksAfterNoop(clocks, record);
+        else if (record !== undefined)
+          yield* replayRecord(record, sessions, locks, clocks, { group, range: rangeAt(i), term });
+        if (child === undefined) continue;
+        inheritedLocks.set(child, new TxnLockModel(child, locks));
+        inheritedClocks.set(child, clocks);
       }
     }
   }
@@ -135,6 +144,7 @@ function* replayRecord(
   record: Uint8Array,
   sessions: SessionModel,
   locks: TxnLockModel,
+  clocks: ShardClocks,
   context: ApplyContext,
 ): Generator<AppliedCommand> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
@@ -154,11 +164,13 @@ function* replayRecord(
     if (commands[0]?.kind === COMMAND.register) sessions.register(revision, decodeSecret(body));
     for (let commandIndex = 0; commandIndex < commands.length; revision++) {
       const command = commands[commandIndex] as DecodedCommand;
-      const partCount = command.kind === COMMAND.transact ? command.parts : 0;
-      if (isAccepted && locks.apply(command, revision, context))
+      const isRedis = command.kind === COMMAND.redis;
+      const partCount = command.kind === COMMAND.transact || isRedis ? command.parts : 0;
+      // The log does not show whether a Redis command took effect, because a script may use undeclared keys.
+      if (isAccepted && !isRedis && locks.apply(command, revision, context))
         yield* commands
           .slice(commandIndex, commandIndex + 1 + partCount)
-          .map((part) => ({ ...part, revision, batch, time: u64(view, 32) }));
+          .map((part) => ({ ...part, revision, batch, clocks, time: u64(view, 32) + clocks.downtime }));
       commandIndex += 1 + partCount;
     }
     offset += BATCH_PREFIX_BYTES + paddedTo8(length);

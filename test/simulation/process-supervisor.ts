@@ -11,6 +11,8 @@ import type { SimulatedNode } from './node.js';
 
 /** The typical delay before a failed process restarts. */
 export const RESTART_MS = 200;
+/** After a graceful stop, the node's last responses reach its peers for this long. It exceeds the usual latencies. */
+const LINGER_MS = 30;
 
 export interface ProcessSupervisorDeps {
   readonly cluster: Cluster;
@@ -74,7 +76,7 @@ export class ProcessSupervisor {
     } finally {
       node.startup = null;
     }
-    clientNetwork().onNodeStarted(node);
+    await clientNetwork().onNodeStarted(node);
     trace.recordEvent(`node ${node.id} is up`);
     if (node.hasMissedBitRot)
       fail('BitRotDetected', `node ${node.id} started without detecting bit rot: ${node.bitRot}`);
@@ -105,14 +107,32 @@ export class ProcessSupervisor {
   killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void {
     if (node.kvNode === null) return;
     this.#deps.enqueueTask(async () => {
-      if (mode === 'process' && !this.expectedFailures.needsCrash(node)) await node.stop();
-      else {
+      if (mode === 'process' && !this.expectedFailures.needsCrash(node)) {
+        if (node.endpoint !== null) node.endpoint.lingerMs = LINGER_MS;
+        await node.stop();
+      } else {
         this.expectedFailures.onCrashed(node);
         node.failStore(/* writes */ 0, /* flushes */ 0); // cancels pending RocksDB failures
         await node.crash();
       }
     });
     this.#schedule(restartAfterMs, () => this.start(node));
+  }
+
+  /**
+   * Shuts the node down as `eraft serve` does on SIGTERM, and restarts it later. That takes virtual time, in which other
+   * faults may end the process first.
+   */
+  shutDownAndRestart(node: SimulatedNode, restartAfterMs: number): void {
+    const { kvNode, clock } = node;
+    if (kvNode === null) return;
+    const listeners = this.#deps.clientNetwork().listenersOf(node);
+    clock?.poll(async () => {
+      await listeners?.transferAndClose();
+      // `KvNode.close` starts with this step. Its other steps close the storage, and so must run in a task.
+      await kvNode.transferLeadership();
+      if (node.kvNode === kvNode) this.killAndRestart(node, 'process', restartAfterMs);
+    });
   }
 
   /** Stops the node permanently. */

@@ -5,6 +5,7 @@ import type { RunEvent } from './faults/context.js';
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
 import { describeOptions, overridesOf, type RunOptions } from './options.js';
+import { checkRestore } from './restore-check.js';
 import { type ClusterHistory, Simulation, type SimulationOutcome } from './simulation.js';
 
 /** The report of a run. It is plain data, so that a worker can send it to its parent process. */
@@ -52,7 +53,7 @@ export async function runSeed(options: RunOptions, hooks: RunHooks = {}): Promis
   process.on('unhandledRejection', onRejection);
   try {
     const outcome = await simulation.run();
-    const { violation, details } = checkOutcome(outcome);
+    const { violation, details } = await checkOutcome(outcome);
     const { events, simulatedMs, operations, elections, faults, crossShardCounts, hash } = outcome;
     const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
     const realMs = performance.now() - started;
@@ -70,14 +71,23 @@ interface Verdict {
   readonly details: string;
 }
 
-function checkOutcome({ violation, histories }: SimulationOutcome): Verdict {
-  if (violation !== null)
-    return { violation: violation.message.split('\n', 1)[0] ?? '', details: errorText(violation) };
+async function checkOutcome({ violation, histories, backups }: SimulationOutcome): Promise<Verdict> {
+  if (violation !== null) return verdictOf(violation);
   for (const clusterHistory of histories) {
     const verdict = checkLinearizability(clusterHistory);
     if (verdict.violation !== null) return verdict;
   }
+  try {
+    for (const backup of backups) await checkRestore(backup);
+  } catch (error) {
+    return verdictOf(error);
+  }
   return { violation: null, details: '' };
+}
+
+function verdictOf(error: unknown): Verdict {
+  const message = error instanceof Error ? error.message : String(error);
+  return { violation: message.split('\n', 1)[0] ?? '', details: errorText(error) };
 }
 
 /**

@@ -29,6 +29,10 @@ function* simplerOptions(options: RunOptions): Generator<RunOptions> {
   if (options.membershipEveryMs > 0) yield { ...options, membershipEveryMs: 0 };
   if (options.recreateCluster) yield { ...options, recreateCluster: false };
   if (options.httpClients > 0) yield { ...options, httpClients: options.httpClients - 1 };
+  if (options.redisClients > 0) yield { ...options, redisClients: options.redisClients - 1 };
+  for (const name of ['accessControl', 'backupWorkload', 'coordinationWorkload'] as const) {
+    if (options[name]) yield { ...options, [name]: false };
+  }
   // Without `healAll`, some nodes stay down at the end of the run.
   if (!options.healAll) yield { ...options, healAll: true };
 }

@@ -1,9 +1,10 @@
 // The deterministic simulator. It runs a whole cluster in one process and in virtual time, and a seed determines the
 // run.
 //
-// The real code under test is the Raft core, the multi-Raft layer, the wire protocol, the key-value service, the
-// connection layer, the HTTP API, the client, and the storage engine, which runs without threads. Time, clocks, the
-// network and disks are simulated. The disks are in memory, and lose unsynced writes in a crash.
+// The real code under test is the Raft core, the multi-Raft layer, the wire protocol, the key-value service, access
+// control, the server with its WebSocket, HTTP and Redis listeners, the client, and the storage engine, which runs
+// without threads. Time, clocks, the network and disks are simulated. The disks are in memory, and lose unsynced writes
+// in a crash.
 //
 // A run has two phases. The safety phase injects faults, and checks the invariants after every event. The liveness
 // phase heals at least a quorum, and checks that the cluster converges, serves requests and has all acknowledged
@@ -18,15 +19,20 @@
 // - client-network.ts, listeners.ts: the path from a client to a node
 // - workload-runner.ts, workload.ts, http-client.ts: the clients and their calls
 // - coordination-workload.ts: watches, locks and TTLs
+// - redis-workload.ts, access-workload.ts: Redis pipelines, transactions and scripts; users and revocations
+// - backup-workload.ts, restore-check.ts: backups during idempotent writes, and their restore
 // - faults/, fault-budget.ts: the faults, and the limits on destructive ones
 // - members/: simulated administrators who change the membership, and split and move shards
 // - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
-// - liveness-phase.ts: the second phase
+// - liveness-phase.ts, readiness-check.ts: the second phase
 // - linearizability/: the checker for the clients' history
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 import { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { Trace } from '../../ts/simulation/trace.js';
+import { AccessWorkload } from './access-workload.js';
+import { BackupWorkload, type TakenBackup } from './backup-workload.js';
+import { ClientLoops, type WorkloadDeps } from './client-loops.js';
 import { ClientNetwork } from './client-network.js';
 import { Cluster } from './cluster.js';
 import { CoordinationWorkload } from './coordination-workload.js';
@@ -35,6 +41,7 @@ import { failedOperation, type InjectedFault } from './expected-failures.js';
 import { FaultBudget } from './fault-budget.js';
 import type { RunEvent, SimulationContext } from './faults/context.js';
 import { FAULT_INJECTORS } from './faults/index.js';
+import type { FaultName } from './faults/names.js';
 import { InvariantChecker, Violation } from './invariant-checker.js';
 import { type History, HistoryRecorder } from './linearizability/history.js';
 import { LivenessPhase } from './liveness-phase.js';
@@ -42,12 +49,14 @@ import { MembershipChanger, type MembershipChangerDeps } from './members/members
 import { NodeReplacer } from './members/node-replacer.js';
 import { PlacementChanger } from './members/placement-changer.js';
 import type { SimulatedNode } from './node.js';
-import { nodeOptions } from './node-options.js';
+import { nodeLabels, nodeOptions, ROOT_TOKEN } from './node-options.js';
 import type { RunOptions } from './options.js';
 import { OutcomeResolver } from './outcome-resolver.js';
 import { installPeerNetworkHooks } from './peer-network-hooks.js';
 import { ProcessSupervisor } from './process-supervisor.js';
-import { drainMicrotasks, TimeStepper } from './time-stepper.js';
+import { ReadinessCheck } from './readiness-check.js';
+import { RedisWorkload } from './redis-workload.js';
+import { runRealTurn, TimeStepper } from './time-stepper.js';
 import { Workload } from './workload.js';
 import { WorkloadRunner } from './workload-runner.js';
 
@@ -68,6 +77,8 @@ export interface SimulationOutcome {
   readonly hash: string;
   /** One history, or two if the cluster was recreated. */
   readonly histories: readonly ClusterHistory[];
+  /** The backups to restore. */
+  readonly backups: readonly TakenBackup[];
 }
 
 /** The operations that clients ran against one cluster. */
@@ -118,12 +129,16 @@ export class Simulation implements SimulationContext {
   readonly #livenessPhase: LivenessPhase;
   /** The workload of watches, locks and TTLs. */
   readonly #coordination: CoordinationWorkload;
+  /** Runs the access control, backup and Redis workloads. */
+  readonly #loops: ClientLoops;
+  readonly #accessWorkload: AccessWorkload;
+  readonly #backupWorkload: BackupWorkload;
   /** The terms in which the meta group (the Raft group with the cluster's metadata) had a leader. */
   readonly #leaderTerms = new Set<number>();
   readonly #crossShardCounts: CrossShardCounts = {};
-  #faultCount = 0;
+  readonly #injectedFaults: FaultName[] = [];
   /** True once the safety phase has ended. No more faults are injected then. */
-  #isHealed = false;
+  isHealed = false;
 
   constructor(
     options: RunOptions,
@@ -143,6 +158,7 @@ export class Simulation implements SimulationContext {
       ids,
       random: new Prng(options.seed, 'replicas').next,
       options: nodeOptions(options),
+      labelsOf: (machineId) => nodeLabels(options, machineId),
       sessionsMax: options.sessionsMax,
       clockRateOf: (id) => clockRates.get(id) ?? 1,
       // The latency of a disk operation: 0.2 to 1.2 times the configured value.
@@ -213,16 +229,21 @@ export class Simulation implements SimulationContext {
       latencyMs,
       limits: { ...DEFAULT_SERVER_LIMITS, pauseBytes: options.pauseBytes },
       random: new Prng(options.seed, 'servers').next,
-      requestMicrotaskDrain: this.#stepper.requestMicrotaskDrain,
     });
     const appliedCommands = () => [...this.#outcomeResolver.appliedCommands(this.checker.groups)];
     this.#coordination = new CoordinationWorkload({
       options,
       appliedCommands,
       trace,
+      now: () => this.now(),
+      nodes: () => this.nodes,
       onUnexpectedError: this.#onUnexpectedError,
     });
     this.workloadRunner = this.#createWorkloadRunner(ids);
+    this.#loops = new ClientLoops(time, new Prng(options.seed, 'loops'), this.#onUnexpectedError);
+    const hasLostData = (node: SimulatedNode): boolean => this.faultBudget.wasEverLost(node);
+    this.#accessWorkload = new AccessWorkload({ ...this.#workloadDeps, hasLostData });
+    this.#backupWorkload = new BackupWorkload(this.#workloadDeps);
     this.#livenessPhase = new LivenessPhase({
       options,
       cluster,
@@ -240,7 +261,8 @@ export class Simulation implements SimulationContext {
       faultBudget: () => this.faultBudget,
       checker: () => this.checker,
       keys: this.#workload.keys,
-      onUnexpectedError: this.#onUnexpectedError,
+      loops: this.#loops,
+      readiness: this.#createReadinessCheck(),
     });
   }
 
@@ -262,6 +284,22 @@ export class Simulation implements SimulationContext {
       decommission: (node) => this.#supervisor.decommission(node),
       trace: (text) => this.trace.recordEvent(text),
     };
+  }
+
+  get #workloadDeps(): WorkloadDeps {
+    const { options, clientNetwork: network } = this;
+    return { options, network, loops: this.#loops, nodes: () => this.nodes, report: (event) => this.report(event) };
+  }
+
+  #createReadinessCheck(): ReadinessCheck {
+    return new ReadinessCheck({
+      ...this.#workloadDeps,
+      stepper: this.#stepper,
+      checker: () => this.checker,
+      isLost: (node) => this.faultBudget.isLost(node),
+      splitKeys: this.#workload.keys,
+      token: () => this.#accessWorkload.applicationToken ?? ROOT_TOKEN,
+    });
   }
 
   #createFaultBudget(): FaultBudget {
@@ -289,7 +327,6 @@ export class Simulation implements SimulationContext {
       onSuccess: (input, isHttp) =>
         countCall(this.#crossShardCounts, input, isHttp, (key) => this.checker.groupOf(key)),
       onConnected: (store, clock) => this.#coordination.start(store, clock),
-      requestMicrotaskDrain: this.#stepper.requestMicrotaskDrain,
       onUnexpectedError: this.#onUnexpectedError,
     });
   }
@@ -330,10 +367,11 @@ export class Simulation implements SimulationContext {
       simulatedMs,
       operations: this.workloadRunner.succeeded,
       elections: this.#leaderTerms.size,
-      faults: this.#faultCount,
+      faults: this.#injectedFaults.length,
       crossShardCounts: this.#crossShardCounts,
       hash: this.trace.hash,
       histories: this.#histories,
+      backups: this.#backupWorkload.backups,
     };
   }
 
@@ -353,18 +391,26 @@ export class Simulation implements SimulationContext {
   async #runPhases(): Promise<void> {
     const { options } = this;
     this.#startAll();
-    this.workloadRunner.start();
+    this.#startWorkloads();
     this.#membershipChanger.start();
     this.#placementChanger.start();
     if (this.#isSharded) this.#nodeReplacer.start();
     if (options.faults.length > 0) this.#scheduleNextFault();
     await this.#stepper.runFor(options.safetyMs);
-    this.#isHealed = true;
+    this.isHealed = true;
     this.#livenessPhase.healFaults();
     await this.#livenessPhase.awaitRecovery();
     if (!options.recreateCluster) return;
     await this.#recreateCluster();
     await this.#livenessPhase.awaitRecovery();
+  }
+
+  #startWorkloads(): void {
+    this.workloadRunner.start();
+    this.#coordination.startHttpWatcher(this.clientNetwork, this.#loops.processOf(1), () => this.nodes);
+    this.#accessWorkload.start();
+    this.#backupWorkload.start();
+    new RedisWorkload(this.#workloadDeps).start();
   }
 
   #startAll(): void {
@@ -379,6 +425,7 @@ export class Simulation implements SimulationContext {
     this.trace.recordEvent('the cluster is recreated');
     this.report({ event: 'cluster-recreated' });
     await this.cluster.recreate();
+    this.#accessWorkload.reset();
     this.history = new HistoryRecorder();
     this.checker = new InvariantChecker();
     this.#attachChecker();
@@ -401,10 +448,11 @@ export class Simulation implements SimulationContext {
   async #close(): Promise<void> {
     this.workloadRunner.stopped = true;
     this.#coordination.stop();
+    this.#loops.stop();
     this.#membershipChanger.joiningNodes.cancelAll();
     const closing = this.workloadRunner.close();
     for (let ms = 0; ms < 100; ms++) this.cluster.time.runTo(this.cluster.time.now() + 1);
-    await drainMicrotasks();
+    await runRealTurn();
     await this.cluster[Symbol.asyncDispose]();
     this.cluster.time.runTo(this.cluster.time.now() + 100);
     await closing;
@@ -446,6 +494,14 @@ export class Simulation implements SimulationContext {
     this.#supervisor.killAndRestart(node, mode, restartAfterMs);
   }
 
+  shutDownAndRestart(node: SimulatedNode, restartAfterMs: number): void {
+    this.#supervisor.shutDownAndRestart(node, restartAfterMs);
+  }
+
+  faultCount(name: FaultName): number {
+    return this.#injectedFaults.filter((injected) => injected === name).length;
+  }
+
   expectFailure(node: SimulatedNode, fault: InjectedFault): void {
     this.#supervisor.expectedFailures.add(node, fault);
   }
@@ -456,12 +512,12 @@ export class Simulation implements SimulationContext {
 
   #scheduleNextFault(): void {
     this.schedule(this.prng.exponential(this.options.faultEveryMs), () => {
-      if (this.#isHealed) return;
+      if (this.isHealed) return;
       const name = this.prng.pick(this.options.faults);
       const description = FAULT_INJECTORS[name](this);
       // Null means that the injector did nothing.
       if (description !== null) {
-        this.#faultCount++;
+        this.#injectedFaults.push(name);
         if (name === 'clock-jump') this.#coordination.clockJumps++;
         this.trace.recordEvent(`fault ${name}: ${description}`);
         this.report({ event: 'fault', name });

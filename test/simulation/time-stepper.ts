@@ -8,14 +8,15 @@ const POLL_MS = 20;
  * number in any correct run.
  */
 const EVENTS_MAX = 20_000_000;
+/** The real event loop runs once in this many events, so that Node reports unhandled rejections and frees memory. */
+const EVENTS_PER_REAL_TURN = 1_024;
 
-/** Advances virtual time, and runs promise continuations between its events. */
+/** Advances virtual time. As in a real event loop, promise continuations run after each event. */
 export class TimeStepper {
   readonly #time: VirtualTime;
   readonly #checkInvariants: () => void;
   readonly #livenessTimeoutMs: number;
   readonly #tasks: (() => Promise<void>)[] = [];
-  #isDrainRequested = false;
 
   /** @param check - Called after every event. An exception ends the run. */
   constructor(time: VirtualTime, check: () => void, livenessTimeoutMs: number) {
@@ -24,22 +25,28 @@ export class TimeStepper {
     this.#livenessTimeoutMs = livenessTimeoutMs;
   }
 
-  /**
-   * Makes pending promise continuations run before the next event. Code that may have resolved a promise must call this
-   * function.
-   */
-  readonly requestMicrotaskDrain = (): void => {
-    this.#isDrainRequested = true;
-  };
-
   /** Queues an asynchronous task, which completes before virtual time advances. */
   enqueueTask(run: () => Promise<void>): void {
     this.#tasks.push(run);
   }
 
+  /** Runs the events of the next `ms` of virtual time. */
   async runFor(ms: number): Promise<void> {
-    const end = this.#time.now() + ms;
-    while (this.#time.nextDueAt <= end) await this.#stepTo(end);
+    const time = this.#time;
+    const end = time.now() + ms;
+    await drainMicrotasks();
+    await this.#runTasks();
+    while (time.nextDueAt <= end) {
+      const { eventsRun } = time;
+      time.step();
+      if (time.eventsRun === eventsRun) continue; // the event was cancelled
+      if (eventsRun > EVENTS_MAX) throw new Violation('Liveness', `the run did not end within ${EVENTS_MAX} events`);
+      await (eventsRun % EVENTS_PER_REAL_TURN === 0 ? runRealTurn() : drainMicrotasks());
+      this.#checkInvariants();
+      if (this.#tasks.length > 0) await this.#runTasks();
+    }
+    // No event is left before `end`, so this only moves the clock.
+    time.runTo(end);
   }
 
   /**
@@ -54,37 +61,40 @@ export class TimeStepper {
           'Liveness',
           `timed out after ${this.#livenessTimeoutMs} ms without faults, waiting for ${description}`,
         );
-      await this.#stepTo(this.#time.now() + POLL_MS);
+      await this.runFor(POLL_MS);
     }
   }
 
-  /**
-   * Runs events up to the time `end`, but stops early after an event that requests a microtask drain or queues a task.
-   * Then runs the queued tasks and drains the microtasks. Draining after every event would be slow, and most events
-   * resolve no promise.
-   */
-  async #stepTo(end: number): Promise<void> {
-    const time = this.#time;
-    while (time.nextDueAt <= end) {
-      time.step();
-      if (time.eventsRun > EVENTS_MAX)
-        throw new Violation('Liveness', `the run did not end within ${EVENTS_MAX} events`);
-      this.#checkInvariants();
-      if (this.#isDrainRequested || this.#tasks.length > 0) break;
+  /** Like `runUntil`, but waits for a promise, and rejects if the promise does. */
+  async runUntilSettled(description: string, promise: Promise<void>): Promise<void> {
+    let isSettled = false;
+    const onSettled = (): void => {
+      isSettled = true;
+    };
+    promise.then(onSettled, onSettled);
+    await this.runUntil(description, () => isSettled);
+    await promise;
+  }
+
+  async #runTasks(): Promise<void> {
+    for (let task = this.#tasks.shift(); task !== undefined; task = this.#tasks.shift()) {
+      await task();
+      await runRealTurn();
+      if (this.#tasks.length === 0) this.#checkInvariants();
     }
-    // No event is left before `end`, so this only moves the clock.
-    if (time.nextDueAt > end) time.runTo(end);
-    while (this.#isDrainRequested || this.#tasks.length > 0) {
-      this.#isDrainRequested = false;
-      const nextTask = this.#tasks.shift();
-      if (nextTask !== undefined) await nextTask();
-      await drainMicrotasks();
-    }
-    this.#checkInvariants();
   }
 }
 
-/** Resolves after all pending promise continuations have run. */
-export function drainMicrotasks(): Promise<void> {
+/**
+ * Resolves after the pending promise continuations have run. The caller must itself be a promise continuation, because
+ * Node then empties the microtask queue before it runs the next `nextTick` callback. This is much cheaper than a turn
+ * of the event loop.
+ */
+function drainMicrotasks(): Promise<void> {
+  return new Promise((resolve) => process.nextTick(resolve));
+}
+
+/** Resolves after one turn of the real event loop. */
+export function runRealTurn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }

@@ -12,6 +12,7 @@ import { toHttpRequest } from './http-requests.js';
 import { Violation } from './invariant-checker.js';
 import type { HistoryRecorder, Input, Output } from './linearizability/history.js';
 import { clientAddressOf } from './node.js';
+import { ROOT_TOKEN } from './node-options.js';
 import type { RunOptions } from './options.js';
 import {
   type CallerState,
@@ -35,8 +36,6 @@ export interface WorkloadRunnerDeps {
   readonly history: () => HistoryRecorder;
   readonly trace: Trace;
   readonly nodeIds: readonly number[];
-  /** Makes the simulator run pending promise continuations before virtual time advances. */
-  readonly requestMicrotaskDrain: () => void;
   readonly onSuccess: (input: Input, isHttp: boolean) => void;
   /** Called when a real client has connected, with its key-value interface and its process's clock. */
   readonly onConnected: (store: Store, clock: ProcessClock) => void;
@@ -269,6 +268,7 @@ class SimulatedClient implements WorkloadClient {
     const { network, nodeIds, options, prng, onUnexpectedError } = this.#deps;
     const endpoints = prng.shuffled(nodeIds).map(clientAddressOf);
     const clientOptions = {
+      token: ROOT_TOKEN,
       timeoutMs: options.timeoutMs,
       connectTimeoutMs: 500,
       silenceMs: 200, // the idle time after which the client pings its node
@@ -331,12 +331,7 @@ function isWrongCluster(error: unknown): boolean {
   return EraftError.is(error) && error.code === 'ERAFT_WRONG_CLUSTER';
 }
 
-/**
- * Creates the clock of a client process, whose rate is off by a random fraction of up to `options.drift`. A timer
- * callback may resolve a promise, so each one requests a microtask drain.
- */
-function createClientClock({ time, prng, options, requestMicrotaskDrain }: WorkloadRunnerDeps): ProcessClock {
-  const clock = new ProcessClock(time, 1 + options.drift * (2 * prng.next() - 1));
-  clock.beforeCallback = requestMicrotaskDrain;
-  return clock;
+/** Creates the clock of a client process, whose rate is off by a random fraction of up to `options.drift`. */
+function createClientClock({ time, prng, options }: WorkloadRunnerDeps): ProcessClock {
+  return new ProcessClock(time, 1 + options.drift * (2 * prng.next() - 1));
 }

@@ -41,7 +41,7 @@ const READ_ALL_FRACTION = 0.02;
 /** With shards, the fraction of calls that deliberately span several of them. */
 const CROSS_SHARD_FRACTION = 0.25;
 
-/** Returns whether the entry belongs to this workload. Keys with a tilde belong to coordination-workload.ts. */
+/** Returns whether the entry belongs to this workload. Keys with a tilde belong to the other workloads. */
 export function isWorkloadEntry({ key }: ObservedEntry): boolean {
   return key?.includes('~') !== true;
 }

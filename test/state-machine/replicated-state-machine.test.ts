@@ -105,7 +105,7 @@ test('a joining node receives the state, replaces a member and can lead; unsafe 
   await two.cluster.replace(1, four.id);
   // Transfer leadership to node 4.
   await two.cluster.lead(four.id);
-  const nodes = await four.cluster.remove(3);
+  const nodes = await four.cluster.remove(3, { force: true });
   assert.deepEqual(
     nodes.map(({ id, leader }) => `${id} ${leader}`),
     ['2 false', '4 true'],

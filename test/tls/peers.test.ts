@@ -163,7 +163,7 @@ storeTest('a node joins under the id in its certificate, and that id cannot join
   assert.deepEqual([node3.id, node4.id], [3, 4]);
   assert.equal(await node4.as('utf8', 'utf8').get('a'), 'b');
 
-  await store.cluster.remove(4);
+  await store.cluster.remove(4, { force: true });
   await node4.close();
   for (const [port, endpoint] of ports) {
     const removedNodeError = await rejectionOf(endpoint, cert4);

@@ -46,6 +46,9 @@ class TermRecorder implements NetworkHandler {
       labels: {},
       term: this.term,
       isLogDamaged: false,
+      hasHeardIntactQuorum: false,
+      voters: [1, 2, 3],
+      outgoing: [],
     };
   }
 

@@ -1,14 +1,12 @@
 // Bulk operations for the adapters. They accept any number of keys in any shards, and are not atomic.
 import { EraftError } from '../base/errors.js';
-import type { Bytes, KeyValue, ScanOptions } from '../client/key-value.js';
+import type { Bytes, KeyValue } from '../client/key-value.js';
 
 /**
  * The number of calls that are issued together and so share a batch. This many fit in a client's queue even with the
  * largest values.
  */
 const CONCURRENT_CALLS = 48;
-/** The limit for one deleteRange call, which delays the shard's other writes while it runs. */
-const DELETE_BATCH_KEYS = 10_000;
 
 export async function readEach<T, R>(items: readonly T[], read: (item: T) => Promise<R>): Promise<R[]> {
   const results: R[] = [];
@@ -39,20 +37,6 @@ function asPartialFailure(cause: unknown): unknown {
   return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the operation was only partially applied: ${cause.message}`, {
     cause,
   });
-}
-
-/** Deletes up to `limit` keys of a range, in several calls. Not atomic. */
-export async function deleteAll<K, V>(
-  kv: KeyValue<K, V>,
-  range: ScanOptions,
-  limit = Number.POSITIVE_INFINITY,
-): Promise<void> {
-  for (let deleted = 0; deleted < limit; deleted += DELETE_BATCH_KEYS) {
-    const { count } = await kv
-      .deleteRange({ gte: '', ...range, limit: Math.min(limit - deleted, DELETE_BATCH_KEYS) })
-      .catch((error) => Promise.reject(deleted > 0 ? asPartialFailure(error) : error));
-    if (count < DELETE_BATCH_KEYS) return;
-  }
 }
 
 /**

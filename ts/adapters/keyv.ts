@@ -2,7 +2,7 @@
 // adapter that implements all of the methods below.
 import { EventEmitter } from 'node:events';
 import type { KeyValue } from '../client/key-value.js';
-import { deleteAll, putWithTtl, readEach, writeEach } from './bulk.js';
+import { putWithTtl, readEach, writeEach } from './bulk.js';
 import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';
@@ -108,7 +108,7 @@ export class KeyvEraft extends EventEmitter {
   /** Deletes all keys in the adapter's namespace. Not atomic. */
   async clear(): Promise<void> {
     const prefix = this.#namespacePrefix();
-    await deleteAll(await this.#lazyStore.open(), { prefix });
+    await (await this.#lazyStore.open()).deleteRange({ gte: '', prefix });
   }
 
   /**

@@ -1,7 +1,7 @@
 import { AbstractIterator } from 'abstract-level';
 import { compareBytes } from '../base/bytes.js';
-import type { KeyValue, ScanOptions } from '../client/key-value.js';
-import { resolveRange } from '../client/range.js';
+import type { Entry, KeyValue, ScanOptions, Snapshot } from '../client/key-value.js';
+import { contains, resolveRange } from '../client/range.js';
 
 /** The range options that abstract-level passes to an implementation. */
 export interface LevelRange extends Partial<Record<'gt' | 'gte' | 'lt' | 'lte', Uint8Array>> {
@@ -15,10 +15,13 @@ export interface IteratorOptions extends LevelRange {
   values: boolean;
 }
 
+type StoredEntry = Entry<Uint8Array, Uint8Array>;
 type LevelEntry = [key: Uint8Array | undefined, value: Uint8Array | undefined];
 
 /** Pages start small and grow: a caller that seeks often needs few entries, and a sequential reader needs many. */
-const PAGE_ENTRIES = { first: 16, max: 4_096 };
+const PAGE_ENTRIES = { first: 64, max: 4_096 };
+/** An iterator stops reading ahead for its first page at this size. */
+const FIRST_PAGE_BYTES = 128 * 1024;
 
 /** Wraps `bytes` in a Buffer without copying. */
 export function asBuffer(bytes: Uint8Array): Buffer {
@@ -36,65 +39,113 @@ export function toScanOptions(prefix: Uint8Array, range: LevelRange): ScanOption
 }
 
 /**
- * The iterator of `EraftLevel`. Each page is a separate scan, so the iterator holds no server state and survives
- * elections and splits.
+ * The iterator of `EraftLevel`. It takes a snapshot and fetches the first page as soon as it is created. If that page
+ * covers the whole range, the iterator releases the snapshot, because a client may hold only a few of them.
  */
 export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Array> {
-  readonly #kv: Promise<KeyValue>;
+  /** Resolves when later writes can no longer affect the iterator. It never rejects. */
+  readonly whenSnapshotTaken: Promise<unknown>;
+  readonly #snapshot: Promise<Snapshot<StoredEntry>>;
+  readonly #firstFetch: Promise<void>;
   readonly #prefix: Uint8Array;
   readonly #options: IteratorOptions;
   readonly #range: ScanOptions;
   /** The part of the range that has not been fetched yet. Undefined when the iterator is exhausted. */
   #remaining: ScanOptions | undefined;
-  #page: LevelEntry[] = [];
+  #page: readonly StoredEntry[] = [];
   #pageIndex = 0;
   #nextPageEntries = PAGE_ENTRIES.first;
+  /** True if `#page` holds the whole range. */
+  #isComplete = false;
+  /** The key of the last `seek`, until the next read. */
+  #seekKey: Uint8Array | undefined;
 
-  constructor(db: object, options: IteratorOptions, kv: Promise<KeyValue>, prefix: Uint8Array) {
+  constructor(db: object, options: IteratorOptions, kv: KeyValue, prefix: Uint8Array) {
     super(db, options);
-    this.#kv = kv;
     this.#prefix = prefix;
     this.#options = options;
-    this.#range = { ...toScanOptions(prefix, options), keysOnly: !options.values };
+    const { reverse, ...bounds } = toScanOptions(prefix, options);
+    this.#range = { ...bounds, reverse: reverse === true, keysOnly: !options.values };
     this.#remaining = this.#range;
+    this.#snapshot = kv.snapshot(bounds);
+    this.whenSnapshotTaken = Promise.allSettled([this.#snapshot]);
+    this.#firstFetch = this.#fetchFirstPage();
+    this.#firstFetch.catch(() => undefined); // the first read reports the error
   }
 
   protected async _next(): Promise<LevelEntry | undefined> {
-    if (this.#pageIndex >= this.#page.length) await this.#fetch(1);
-    return this.#page[this.#pageIndex++];
+    return (await this._nextv(1))[0];
   }
 
   protected async _nextv(size: number): Promise<LevelEntry[]> {
-    if (this.#pageIndex >= this.#page.length) await this.#fetch(size);
+    await this.#firstFetch;
+    if (this.#seekKey !== undefined) this.#moveTo(this.#seekKey);
+    if (this.#pageIndex >= this.#page.length) await this.#fetchPage(size);
     const entries = this.#page.slice(this.#pageIndex, this.#pageIndex + size);
     this.#pageIndex += entries.length;
-    return entries;
+    const { keys, values } = this.#options;
+    // After a `seek`, a complete page is read again, so the caller must not be able to modify it.
+    const toBuffer = this.#isComplete ? (bytes: Uint8Array) => Buffer.from(bytes) : asBuffer;
+    return entries.map(({ key, value }) => [
+      keys ? toBuffer(key).subarray(this.#prefix.length) : undefined,
+      values ? toBuffer(value) : undefined,
+    ]);
   }
 
-  /** Moves to `target`. A target outside the iterator's range ends the iteration. */
   protected _seek(target: Uint8Array): void {
-    const key = Buffer.concat([this.#prefix, target]);
-    const { first, end } = resolveRange(this.#range);
-    const isWithin = compareBytes(first, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0);
-    this.#remaining = isWithin ? { ...this.#range, [this.#options.reverse ? 'lte' : 'gte']: key } : undefined;
-    this.#page = [];
-    this.#nextPageEntries = PAGE_ENTRIES.first;
+    this.#seekKey = Buffer.concat([this.#prefix, target]);
   }
 
-  async #fetch(minEntries: number): Promise<void> {
+  protected async _close(): Promise<void> {
+    await Promise.allSettled([this.#firstFetch]);
+    await Promise.allSettled([this.#snapshot.then((snapshot) => snapshot.close())]);
+  }
+
+  /** Moves to `key`. A key outside the iterator's range ends the iteration. */
+  #moveTo(key: Uint8Array): void {
+    const { reverse } = this.#options;
+    const isWithin = contains(resolveRange(this.#range), key);
+    this.#seekKey = undefined;
+    this.#pageIndex = this.#page.length;
+    this.#nextPageEntries = PAGE_ENTRIES.first;
+    this.#remaining = isWithin && !this.#isComplete ? { ...this.#range, [reverse ? 'lte' : 'gte']: key } : undefined;
+    if (isWithin && this.#isComplete) {
+      const direction = reverse ? -1 : 1;
+      this.#pageIndex = this.#page.filter((entry) => direction * compareBytes(entry.key, key) < 0).length;
+    }
+  }
+
+  async #fetchFirstPage(): Promise<void> {
+    const snapshot = await this.#snapshot;
+    const entries: StoredEntry[] = [];
+    let isComplete = true;
+    let bytes = 0;
+    // A scan has at least one page for each shard.
+    for await (const page of snapshot.scan({ ...this.#range, limit: PAGE_ENTRIES.first }).pages()) {
+      entries.push(...page);
+      bytes += page.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
+      isComplete = entries.length < PAGE_ENTRIES.first && bytes < FIRST_PAGE_BYTES;
+      if (!isComplete) break;
+    }
+    this.#setPage(entries);
+    this.#isComplete = isComplete;
+    if (!isComplete) return;
+    this.#remaining = undefined;
+    snapshot.close();
+  }
+
+  async #fetchPage(minEntries: number): Promise<void> {
     if (this.#remaining === undefined) return;
-    const { keys, values, reverse } = this.#options;
     const limit = Math.min(Math.max(minEntries, this.#nextPageEntries), PAGE_ENTRIES.max, this.limit - this.count);
     this.#nextPageEntries = 4 * limit;
-    for await (const page of (await this.#kv).scan({ ...this.#remaining, limit }).pages()) {
-      this.#remaining = { ...this.#range, [reverse ? 'lt' : 'gt']: page.at(-1)?.key.slice() };
-      this.#page = page.map(({ key, value }) => [
-        keys ? asBuffer(key).subarray(this.#prefix.length) : undefined,
-        values ? asBuffer(value) : undefined,
-      ]);
-      this.#pageIndex = 0;
-      return;
-    }
+    for await (const page of (await this.#snapshot).scan({ ...this.#remaining, limit }).pages())
+      return this.#setPage(page);
     this.#remaining = undefined;
+  }
+
+  #setPage(page: readonly StoredEntry[]): void {
+    this.#page = page;
+    this.#pageIndex = 0;
+    this.#remaining = { ...this.#range, [this.#options.reverse ? 'lt' : 'gt']: page.at(-1)?.key.slice() };
   }
 }

@@ -5,7 +5,7 @@ import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { PendingCalls } from '../base/pending-calls.js';
 import type { KeyValue } from '../client/key-value.js';
-import { deleteAll, readEach } from './bulk.js';
+import { readEach } from './bulk.js';
 import { asBuffer, type IteratorOptions, LevelIterator, type LevelRange, toScanOptions } from './level-iterator.js';
 import { LazyStore, type Source } from './source.js';
 
@@ -29,7 +29,7 @@ const MANIFEST = {
   permanence: true,
   seek: true,
   has: true,
-  implicitSnapshots: false,
+  implicitSnapshots: true,
   explicitSnapshots: false,
   createIfMissing: false,
   errorIfExists: false,
@@ -40,7 +40,7 @@ const TOO_LARGE_CODES = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
 
 /**
  * An abstract-level database that is backed by a `Store` or `Client`. Reads are linearizable, writes are durable, and a
- * batch is one transaction of at most 2 MiB. Iterators do not use snapshots. See docs/adapters.md.
+ * batch is one transaction of at most 2 MiB. An iterator reads a snapshot. See docs/adapters.md.
  *
  * @example
  * import { EraftLevel } from 'eraft/level';
@@ -58,6 +58,8 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   #kv!: KeyValue;
   /** Multi-step operations in progress. `_close` waits for them, because Level does not. */
   readonly #inFlight = new PendingCalls();
+  /** Resolves when all new iterators have their snapshots, and all writes that waited for them have been submitted. */
+  #writeBarrier: Promise<unknown> | undefined;
 
   /**
    * @param source - An open `Store` or `Client`, or a function that opens one.
@@ -117,32 +119,59 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
 
   /** @internal */
   protected async _put(key: Uint8Array, value: Uint8Array): Promise<void> {
-    await this.#kv.put(this.#prefixed(key), value);
+    const [storedKey, storedValue] = [this.#prefixed(key), this.#retain(value)];
+    await this.#write(() => this.#kv.put(storedKey, storedValue));
   }
 
   /** @internal */
   protected async _del(key: Uint8Array): Promise<void> {
-    await this.#kv.delete(this.#prefixed(key));
+    const storedKey = this.#prefixed(key);
+    await this.#write(() => this.#kv.delete(storedKey));
   }
 
   /** @internal */
   protected async _batch(operations: BatchOperation[]): Promise<void> {
     const eraftOperations = operations.map((op) =>
-      op.type === 'put' ? { put: this.#prefixed(op.key), value: op.value } : { delete: this.#prefixed(op.key) },
+      op.type === 'put'
+        ? { put: this.#prefixed(op.key), value: this.#retain(op.value) }
+        : { delete: this.#prefixed(op.key) },
     );
-    await this.#kv.transact(eraftOperations);
+    await this.#write(() => this.#kv.transact(eraftOperations));
   }
 
   /** @internal */
   protected async _clear(range: LevelRange): Promise<void> {
-    await this.#inFlight.track(
-      deleteAll(this.#kv, toScanOptions(this.#prefix, range), range.limit < 0 ? undefined : range.limit),
-    );
+    const limit = range.limit >= 0 && Number.isFinite(range.limit) ? { limit: range.limit } : {};
+    const options = { gte: '', ...toScanOptions(this.#prefix, range), ...limit };
+    await this.#inFlight.track(this.#write(() => this.#kv.deleteRange(options)));
   }
 
   /** @internal */
   protected _iterator(options: IteratorOptions): object {
-    return new LevelIterator(this, options, this.#lazyStore.open(), this.#prefix);
+    const iterator = new LevelIterator(this, options, this.#kv, this.#prefix);
+    this.#extendWriteBarrier(() => iterator.whenSnapshotTaken);
+    return iterator;
+  }
+
+  /**
+   * Submits a write after the iterators that were created before it have taken their snapshots. Level creates iterators
+   * synchronously, and promises that they do not see later writes.
+   */
+  #write(submit: () => Promise<unknown>): Promise<unknown> {
+    if (this.#writeBarrier === undefined) return submit();
+    return this.#inFlight.track(new Promise((resolve) => this.#extendWriteBarrier(() => resolve(submit()))));
+  }
+
+  #extendWriteBarrier(step: () => unknown): void {
+    const barrier = (this.#writeBarrier ?? Promise.resolve()).then(step).then(() => {
+      if (this.#writeBarrier === barrier) this.#writeBarrier = undefined;
+    });
+    this.#writeBarrier = barrier;
+  }
+
+  /** Copies a value if its write has to wait, because the caller may reuse the buffer. */
+  #retain(value: Uint8Array): Uint8Array {
+    return this.#writeBarrier === undefined ? value : copyBytes(value);
   }
 
   #prefixed(key: Uint8Array): Uint8Array {

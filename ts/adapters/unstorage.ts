@@ -2,7 +2,7 @@
 import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
 import type { Bytes, KeyValue } from '../client/key-value.js';
 import { isHistoryLost, isTransientError } from '../client/watch/change-log.js';
-import { deleteAll, putWithTtl } from './bulk.js';
+import { putWithTtl } from './bulk.js';
 import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';
@@ -65,7 +65,9 @@ export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDr
         keys.push(key.slice(prefix.length));
       return keys;
     },
-    clear: async (base = '') => deleteAll(await lazyStore.open(), { prefix: prefix + base }),
+    clear: async (base = '') => {
+      await (await lazyStore.open()).deleteRange({ gte: '', prefix: prefix + base });
+    },
     async watch(callback) {
       const controller = new AbortController();
       const unwatch = (): void => {

@@ -85,6 +85,8 @@ export const ERRORS = {
   ERAFT_VERSION: { wire: 28, retryable: false, outcome: 'not-applied' },
   /** The remote node belongs to another cluster. */
   ERAFT_WRONG_CLUSTER: { wire: 29, retryable: false, outcome: 'not-applied' },
+  /** An administrative change would reduce fault tolerance, and `force` was not set. */
+  ERAFT_NEEDS_FORCE: { wire: 73, retryable: false, outcome: 'not-applied' },
 
   // ---- Authentication and authorization
 
@@ -92,6 +94,8 @@ export const ERRORS = {
   ERAFT_UNAUTHENTICATED: { wire: 35, retryable: false, outcome: 'not-applied' },
   /** The user lacks the required permission. */
   ERAFT_FORBIDDEN: { wire: 36, retryable: false, outcome: 'not-applied' },
+  /** Access was revoked, but some nodes have not confirmed it and may still grant it. */
+  ERAFT_UNCONFIRMED: { wire: 37, retryable: false, outcome: 'none' },
   /** A bad certificate, or TLS on only one side. */
   ERAFT_TLS: { wire: 60, retryable: false, outcome: 'not-applied' },
 
@@ -143,6 +147,8 @@ export interface ErrorDetails {
   readonly leader?: { readonly id: number; readonly address: string } | undefined;
   /** The shard whose keys a cross-shard transaction could not lock. */
   readonly shard?: number | undefined;
+  /** The number of keys that a `deleteRange` is known to have deleted before it failed. */
+  readonly deletedCount?: number | undefined;
   /** The actual size in bytes, if a size limit was exceeded. */
   readonly bytes?: number | undefined;
   /** The limit in bytes, if a size limit was exceeded. */
@@ -180,6 +186,8 @@ export class EraftError extends Error {
   readonly bytes: number | undefined;
   /** The limit in bytes, if a size limit was exceeded. */
   readonly bytesMax: number | undefined;
+  /** The number of keys that a `deleteRange` is known to have deleted before it failed, if there are any. */
+  readonly deletedCount: number | undefined;
   readonly #outcome: Outcome | undefined;
 
   /** Creates an error with the given code, for example to simulate a failure in your tests. */
@@ -191,6 +199,7 @@ export class EraftError extends Error {
     this.shard = details.shard;
     this.bytes = details.bytes;
     this.bytesMax = details.bytesMax;
+    this.deletedCount = details.deletedCount;
     const outcomeKind = ERRORS[code].outcome;
     this.#outcome = outcomeKind === 'varies' ? details.outcome : outcomeKind === 'none' ? undefined : outcomeKind;
     Object.defineProperty(this, BRAND, { value: true });

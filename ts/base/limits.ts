@@ -41,7 +41,7 @@ export const LIMITS = {
    * available to a retry.
    */
   sessionResultBytesMax: 64 * KiB,
-  /** The maximum number of keys that one range deletion removes. Deleting from a larger range requires a limit. */
+  /** The maximum number of keys that one command deletes. `deleteRange` deletes a larger range in several steps. */
   deleteRangeKeysMax: 100_000,
   /** The maximum number of keys in one read request. */
   readKeysMax: 16_384,

@@ -10,4 +10,7 @@ const nextTick = processNextTick;
 /** Returns monotonic time in fractional milliseconds. */
 const now = (): number => performanceNow.call(performance);
 
-export { clearInterval, clearTimeout, nextTick, now, setImmediate, setInterval, setTimeout };
+/** Returns the wall clock, in milliseconds since 1970. */
+const unixMs = Date.now;
+
+export { clearInterval, clearTimeout, nextTick, now, setImmediate, setInterval, setTimeout, unixMs };

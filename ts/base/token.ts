@@ -1,3 +1,5 @@
+import { randomBytes } from 'node:crypto';
+import type { Random } from './clock.js';
 import { EraftError } from './errors.js';
 
 /** An access token, or a function that returns the current token and is called for each connection. */
@@ -8,6 +10,11 @@ export type TokenSource = string | (() => string);
  * throttled, so the length alone must prevent guessing.
  */
 export const ROOT_TOKEN_LENGTH_MIN = 32;
+
+/** Returns bytes from the operating system's secure generator. Tests pass `random` to get repeatable bytes instead. */
+export function secretBytes(length: number, random: Random | undefined): Buffer {
+  return random === undefined ? randomBytes(length) : Buffer.from(Array.from({ length }, () => random() * 256));
+}
 
 /**
  * Returns `token` if it is a string that is valid in an HTTP header. Error messages never include the token.

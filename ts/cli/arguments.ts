@@ -1,12 +1,13 @@
 // Separates the options of a command line from its operands (the key and the value).
 //
-// An operand is never parsed as an option: `eraft put note "$text"` stores the string `--file=/etc/passwd` if that is
+// A value is never parsed as an option: `eraft put note "$text"` stores the string `--file=/etc/passwd` if that is
 // the text. Options therefore go before the key or after the value:
 //
 //   eraft put [options] KEY VALUE [options]        eraft get [options] KEY [options]
 //
-// A key that is spelled like one of the command's options must follow `--`.
+// A key that starts with a dash must follow `--`. Otherwise a misspelled option would become the key.
 import type { Command, Option } from 'commander';
+import { closestMatch } from '../base/closest-match.js';
 import { UsageError } from './exit.js';
 
 /**
@@ -23,17 +24,17 @@ export function separateOptionsFromOperands(program: Command, argv: readonly str
   const options = takeOptions(command, remaining);
   if (remaining[0] === '--') return [...argv]; // the user has already separated them
   const operands = remaining.splice(0, 1);
+  if (operands[0]?.startsWith('-')) throw unknownOptionError(command, operands[0]);
   if (operands.length === 1 && secondArgument !== undefined)
     operands.push(...takeSecondOperand(command, remaining, secondArgument.name() === 'value'));
   const trailingOptions = takeOptions(command, remaining);
   if (remaining[0] === '--') operands.push(...remaining.splice(0).slice(1));
   const [unexpected] = remaining;
-  const dashedOperandIndex = operands.findIndex((text) => text.startsWith('-'));
-  if (unexpected !== undefined && !unexpected.startsWith('-') && dashedOperandIndex >= 0) {
+  if (unexpected !== undefined && !unexpected.startsWith('-') && operands[1]?.startsWith('-')) {
     throw new UsageError(
       `too many arguments: ${JSON.stringify(unexpected)}`,
-      `${JSON.stringify(operands[dashedOperandIndex])} is in the position of the ${dashedOperandIndex === 0 ? 'key' : 'value'}, so it was not parsed as an option`,
-      `put options before the key or ${secondArgument === undefined ? 'after it' : 'after the value'}; eraft ${command.name()} --help lists the options`,
+      `${JSON.stringify(operands[1])} is in the position of the value, so it was not parsed as an option`,
+      `put options before the key or after the value; eraft ${command.name()} --help lists the options`,
     );
   }
   return [
@@ -43,6 +44,18 @@ export function separateOptionsFromOperands(program: Command, argv: readonly str
     ...remaining,
     ...(operands.length === 0 ? [] : ['--', ...operands]),
   ];
+}
+
+function unknownOptionError(command: Command, text: string): UsageError {
+  // The text after `=` is omitted, because it may be a token.
+  const [name = text] = text.split('=', 1);
+  const names = command.options.flatMap(({ long }) => long ?? []);
+  const suggestion = names.find((each) => each.startsWith(`${name}-`)) ?? closestMatch(name, names);
+  return new UsageError(
+    `unknown option ${JSON.stringify(name)}${suggestion === undefined ? '' : `. Did you mean ${suggestion}?`}`,
+    `eraft ${command.name()} has no such option`,
+    'add --help to list the options. If this is the key, write -- before it',
+  );
 }
 
 /**

@@ -35,9 +35,15 @@ export type BackupTarget =
 
 const STDOUT_PATHS = ['-', '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'];
 
-/** @throws UsageError if the destination is a directory, or an existing file and `force` is false. */
+/** @throws UsageError if the destination is a terminal, a directory, or an existing file and `force` is false. */
 export function resolveBackupTarget(destination: string, force: boolean, { stdout }: Io): BackupTarget {
   if (STDOUT_PATHS.includes(destination)) {
+    if (stdout.isTTY === true)
+      throw new UsageError(
+        'cannot write a backup to a terminal',
+        'a backup is binary data',
+        'specify a file, or redirect the output',
+      );
     const output = new Writable({ write: (chunk, _encoding, done) => void stdout.write(chunk, done) });
     return { kind: 'stream', name: 'standard output', write: (bytes) => copyStream(bytes, output, 'standard output') };
   }

@@ -29,13 +29,16 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_FRAME_TOO_LARGE: 'send less data in one request',
   ERAFT_BAD_REQUEST: 'correct the request as the error message describes',
   ERAFT_NOT_A_NUMBER: 'store a number under the key first, or use another key',
-  ERAFT_OUT_OF_RANGE: 'use smaller numbers or values. To delete a large range, use several calls with a limit',
+  ERAFT_OUT_OF_RANGE: 'use smaller numbers or values',
   ERAFT_VERSION: 'install the version named in the error message, or upgrade the older of client and server',
   ERAFT_WRONG_CLUSTER:
     'correct the endpoints or the peer list. If the cluster was replaced, create a new client. After a restore, make sure that every node was restored from the same backup',
+  ERAFT_NEEDS_FORCE:
+    'add nodes or choose other ones. To accept the risk, repeat the request with --force (in the API: force)',
   ERAFT_UNAUTHENTICATED:
     'provide a valid token (token, --token-file or ERAFT_TOKEN). An administrator can create one with eraft user token',
   ERAFT_FORBIDDEN: 'ask a cluster administrator for the permission named in the error message',
+  ERAFT_UNCONFIRMED: 'stop those nodes or bring them back, then run eraft user confirm',
   ERAFT_TLS: 'correct the certificate or option named in the error message',
   ERAFT_CONFIG: 'correct the option named in the error message',
   ERAFT_DATA_LOCKED: 'stop the process named in the error message, or use another data directory',

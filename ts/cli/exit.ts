@@ -36,7 +36,13 @@ const ENVIRONMENT_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_DUPLICATE_NODE',
 ]);
 
+/** Returns whether a system call failed. That is a problem of the machine, and not a bug. */
+function isSystemError(error: unknown): error is NodeJS.ErrnoException {
+  return error instanceof Error && 'syscall' in error;
+}
+
 export function exitCodeOf(error: unknown): ExitCode {
+  if (isSystemError(error)) return EXIT.environment;
   if (error instanceof UsageError) return EXIT.usage;
   if (!EraftError.is(error)) return EXIT.failure;
   if (error.outcome === 'unknown') return EXIT.outcomeUnknown;
@@ -48,6 +54,10 @@ export function exitCodeOf(error: unknown): ExitCode {
 export function renderError(error: unknown): string {
   if (error instanceof UsageError) {
     return `eraft: ${error.message}\n  why:  ${error.reason}\n  do:   ${error.advice}\n  code: exit ${EXIT.usage}; nothing was changed\n`;
+  }
+  if (isSystemError(error)) {
+    const advice = error.code === 'EMFILE' ? 'raise the limit on open files (ulimit -n)' : ADVICE.ERAFT_IO;
+    return `eraft: ${error.message}\n  do:   ${advice}\n  code: ERAFT_IO (exit ${EXIT.environment})\n`;
   }
   if (!EraftError.is(error)) {
     const stack = error instanceof Error ? (error.stack ?? error.message) : String(error);

@@ -19,13 +19,44 @@ export const PROCESS_IO: Io = {
   environment: process.env,
 };
 
+/** The characters that can command a terminal, break a line, or reorder the text around them. */
+const CONTROL_CHARACTERS = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;
+
+/**
+ * Replaces control characters with escapes such as `\u001b`, except for those in `allowed`. JSON stays valid, and keeps
+ * its meaning.
+ */
+export function escapeControls(text: string, allowed = ''): string {
+  return text.replace(CONTROL_CHARACTERS, (character) =>
+    allowed.includes(character) ? character : `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}
+
+/**
+ * Escapes `text` if `stream` is a terminal, so that stored or remote text cannot control it. Newlines and tabs are
+ * kept.
+ */
+export function escapeForTerminal(stream: Io['stdout'], text: string): string {
+  return stream.isTTY === true ? escapeControls(text, '\n\t') : text;
+}
+
+/**
+ * Formats a key or value as one column of a line. On a terminal, newlines and tabs are escaped too, so that the data
+ * cannot forge other lines or columns.
+ */
+export function formatColumn(stream: Io['stdout'], bytes: Uint8Array, encoding: 'text' | 'hex' | 'base64'): string {
+  const text = Buffer.from(bytes).toString(encoding === 'text' ? 'utf8' : encoding);
+  return stream.isTTY === true ? escapeControls(text) : text;
+}
+
 /**
  * Writes `chunk` and waits until it is flushed, so that the process can exit without losing output. Resolves with false
- * if the reader has closed the pipe.
+ * if the reader has closed the pipe. Output to a terminal passes through `escapeForTerminal`.
  */
-export function write(stream: Writable, chunk: string | Uint8Array): Promise<boolean> {
+export function write(stream: Io['stdout'], chunk: string | Uint8Array): Promise<boolean> {
+  const output = stream.isTTY === true ? escapeForTerminal(stream, Buffer.from(chunk).toString()) : chunk;
   return new Promise((resolve, reject) => {
-    stream.write(chunk, (error) => {
+    stream.write(output, (error) => {
       if (error === null || error === undefined) resolve(true);
       // The reader closed the pipe (`eraft scan | head`), which is not an error.
       else if ('code' in error && error.code === 'EPIPE') resolve(false);
@@ -34,8 +65,9 @@ export function write(stream: Writable, chunk: string | Uint8Array): Promise<boo
   });
 }
 
-/** Formats rows of cells as lines with aligned columns. */
-export function formatTable(rows: readonly (readonly string[])[]): string[] {
+/** Formats rows of cells as lines with aligned columns. Control characters in a cell are escaped. */
+export function formatTable(rawRows: readonly (readonly string[])[]): string[] {
+  const rows = rawRows.map((cells) => cells.map((cell) => escapeControls(cell)));
   const widths = (rows[0] ?? []).map((_, column) => Math.max(...rows.map((cells) => (cells[column] ?? '').length)));
   return rows.map((cells) =>
     cells

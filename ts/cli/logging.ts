@@ -3,6 +3,7 @@
 import { pino } from 'pino';
 import { systemClock } from '../base/clock.js';
 import { AUDIT_MESSAGE, type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { escapeControls } from './io.js';
 import { LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
 import { openLogWriter } from './log-writer.js';
 
@@ -64,7 +65,7 @@ function createJsonFormatter(context: LogContext): LineFormatter {
   const log = pino({ level: 'debug', base: {}, formatters: { level: (level) => ({ level }) } }, { write });
   return (level, message, fields) => {
     log[level]({ ...context, ...serializeFields(fields) }, message);
-    return line;
+    return process.stderr.isTTY === true ? escapeControls(line, '\n') : line;
   };
 }
 
@@ -75,7 +76,7 @@ function createJsonFormatter(context: LogContext): LineFormatter {
 const formatTextLine: LineFormatter = (level, message, fields) => {
   const time = new Date().toISOString().slice(11, 23);
   const { node: _, ...otherFields } = serializeFields(fields);
-  return `${time} ${level.padEnd(5)} ${(message + formatFields(otherFields)).replaceAll(/\p{Cc}/gu, ' ')}\n`;
+  return `${time} ${level.padEnd(5)} ${escapeControls((message + formatFields(otherFields)).replaceAll(/\p{Cc}/gu, ' '))}\n`;
 };
 
 /** Converts Error values to strings, because `JSON.stringify` omits their messages. */

@@ -8,7 +8,8 @@
 // Start reading at program.ts, then commands/. They are imported dynamically, after the V8 flags have been set.
 import { realpathSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import type { ExitCode } from './exit.js';
+import { checkOpenFilesLimit } from '../base/process-limits.js';
+import { type ExitCode, exitCodeOf, renderError } from './exit.js';
 import { setV8Flags } from './serve/v8.js';
 import { ignoreSighupIfDetached } from './signals.js';
 
@@ -20,11 +21,18 @@ export async function main(argv: readonly string[]): Promise<ExitCode> {
   ignoreSighupIfDetached();
   process.umask(0o077); // files that commands create contain data or private keys
   if (argv[0] === 'serve') setV8Flags();
-  const [{ runProgram }, { PROCESS_IO }] = await Promise.all([import('./program.js'), import('./io.js')]);
   // Without a listener, a failed write would crash the process with a stack trace. `write` in io.ts reports the failure
   // to its caller instead.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
-  return runProgram(argv, PROCESS_IO);
+  try {
+    // Checked first, because loading the modules already fails under a very low limit.
+    if (argv[0] === 'serve' || argv[0] === 'cluster') checkOpenFilesLimit();
+    const [{ runProgram }, { PROCESS_IO }] = await Promise.all([import('./program.js'), import('./io.js')]);
+    return await runProgram(argv, PROCESS_IO);
+  } catch (error) {
+    process.stderr.write(renderError(error));
+    return exitCodeOf(error);
+  }
 }
 
 const entryPath = process.argv[1];

@@ -6,6 +6,7 @@ import { separateOptionsFromOperands } from './arguments.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBenchCommand } from './commands/bench.js';
 import { addCertCommand } from './commands/cert.js';
+import { addCheckCommand } from './commands/check.js';
 import { addClusterCommand } from './commands/cluster.js';
 import { addCompletionCommand } from './commands/completion.js';
 import { addDoctorCommand } from './commands/doctor.js';
@@ -21,10 +22,10 @@ import { addUserCommand } from './commands/user.js';
 import { addWatchCommand } from './commands/watch.js';
 import { addWriteCommands } from './commands/writes.js';
 import { type CommandAction, EXIT, type ExitCode, exitCodeOf, renderError } from './exit.js';
-import type { Io } from './io.js';
+import { escapeForTerminal, type Io } from './io.js';
 
 const HELP_FOOTER = `
-Put options before the key or after the value. A key or value may look like an option.
+Put options before the key or after the value. A key that starts with a dash must follow --.
 Exit codes: 0 success, 1 failure, 2 usage, 3 data directory or environment,
             4 key not found or condition not met, 5 outcome unknown.
 Commands connect to --endpoints if given, otherwise to ERAFT_ENDPOINTS, otherwise to a cluster on this machine.`;
@@ -41,7 +42,7 @@ export function buildProgram(io: Io, run: (action: CommandAction) => void): Comm
     .showHelpAfterError('(run with --help for usage)')
     .configureOutput({
       writeOut: (text) => void io.stdout.write(text),
-      writeErr: (text) => void io.stderr.write(text),
+      writeErr: (text) => void io.stderr.write(escapeForTerminal(io.stderr, text)),
       outputError: (text, out) => out(text.replace(/^error: /, 'eraft: ')),
     })
     .enablePositionalOptions() // options after a command name belong to that command
@@ -53,6 +54,7 @@ export function buildProgram(io: Io, run: (action: CommandAction) => void): Comm
   addWatchCommand(program, io, run);
   addStatusCommand(program, io, run);
   addDoctorCommand(program, io, run);
+  addCheckCommand(program, io, run);
   addNodeCommand(program, io, run);
   addShardCommand(program, io, run);
   addCertCommand(program, io, run);
@@ -90,7 +92,7 @@ export async function runProgram(argv: readonly string[], io: Io): Promise<ExitC
     return action === undefined ? EXIT.usage : await action();
   } catch (error) {
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
-    io.stderr.write(renderError(error)); // not awaited, because stderr may have no reader
+    io.stderr.write(escapeForTerminal(io.stderr, renderError(error))); // not awaited, because stderr may have no reader
     return exitCodeOf(error);
   }
 }

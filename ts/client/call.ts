@@ -8,8 +8,8 @@ import { EraftError, type Outcome } from '../base/errors.js';
  * One API call. It is settled exactly once: by a response, its deadline, its abort signal or the closing of the client.
  */
 export abstract class Call {
-  /** The time at which the call times out, on the clock of `PendingCalls`. */
-  readonly deadline: number;
+  /** The time at which the call times out, on the clock of `PendingCalls`. It may be extended, but not shortened. */
+  deadline: number;
   isSettled = false;
   /** Links in the doubly linked list of pending calls. */
   previous: Call | undefined;

@@ -4,7 +4,15 @@
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader } from '../proto/connection-frames.js';
-import { FRAME, frameBody, META_GROUP, readFrameHeader, stampNeighbor, writeFrameHeader } from '../proto/frame.js';
+import {
+  encodeFrame,
+  FRAME,
+  frameBody,
+  META_GROUP,
+  readFrameHeader,
+  stampNeighbor,
+  writeFrameHeader,
+} from '../proto/frame.js';
 import type { ClientTransport, TransportEvents, TransportLimits } from './client-transport.js';
 
 /**
@@ -105,6 +113,7 @@ export class Channel implements TransportEvents {
    * @param neighbor - Lets the node detect that the client's shard map is outdated. It is the group of the shard that
    *   follows `group` in key order in that map. If `group` has split since, the node's own map has a different
    *   neighbor, and the node rejects the request. Zero disables the check.
+   * @returns The request id.
    */
   send(
     frame: Uint8Array,
@@ -113,7 +122,7 @@ export class Channel implements TransportEvents {
     timeoutMs: number,
     handler: ResponseHandler,
     neighbor = 0,
-  ): void {
+  ): number {
     do {
       this.#lastRequestId = this.#lastRequestId === REQUEST_ID_MAX ? 1 : this.#lastRequestId + 1;
     } while (this.#handlers.has(this.#lastRequestId));
@@ -122,8 +131,16 @@ export class Channel implements TransportEvents {
     const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), HEADER_TIMEOUT_MS_MAX));
     writeFrameHeader(frame, /* offset */ 0, kind, group, this.#lastRequestId, headerTimeoutMs);
     stampNeighbor(frame, neighbor);
-    this.#handlers.add(this.#lastRequestId, handler);
+    const requestId = this.#lastRequestId;
+    this.#handlers.add(requestId, handler);
     this.#transport.send(frame);
+    return requestId;
+  }
+
+  /** Asks the node to end a watch request now, so that it stops counting against limits. Its response is discarded. */
+  cancelWatch(group: number, requestId: number): void {
+    if (this.#handlers.remove(requestId) === undefined) return;
+    this.#transport.send(encodeFrame(FRAME.cancelWatch, group, requestId, /* deadlineMs */ 0, new Uint8Array(0)));
   }
 
   /** Keeps the transport from switching nodes, where possible, until the returned function is called. */

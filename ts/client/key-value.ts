@@ -100,6 +100,25 @@ export interface ScanOptions extends ReadOptions {
   snapshot?: boolean;
 }
 
+/** Options for {@link KeyValue.snapshot}. The bounds are those of {@link ScanOptions}. */
+export type SnapshotOptions = Pick<ScanOptions, 'prefix' | 'gte' | 'gt' | 'lt' | 'lte'> & CallOptions;
+
+/** A point-in-time view of a range of keys, whose entries have the type `T`. See {@link KeyValue.snapshot}. */
+export interface Snapshot<T> {
+  /**
+   * Like {@link KeyValue.scan}, but reads the snapshot. Keys outside the snapshot's range are not returned. Any number
+   * of scans may read the same snapshot.
+   *
+   * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if the snapshot is closed, has not been read for
+   *   `readSnapshotIdleMs` (10 seconds before its first read), or is on a node that has become unreachable.
+   */
+  scan(
+    options?: Omit<ScanOptions, 'snapshot' | 'consistency' | 'minRevision'>,
+  ): AsyncIterable<T> & { pages(): AsyncIterable<readonly T[]> };
+  /** Releases the snapshot. Further calls have no effect. */
+  close(): void;
+}
+
 /** Options for `put` and `delete`. */
 export interface WriteOptions extends CallOptions {
   /**
@@ -112,8 +131,8 @@ export interface WriteOptions extends CallOptions {
 /** The option for writes that make a key expire. */
 export interface TtlOptions {
   /**
-   * The time to live in milliseconds; an integer of at least 1. A key never expires early, but may expire late: time
-   * during which its shard has no leader does not count.
+   * The time to live in milliseconds; an integer of at least 1. It counts real time, including the time during which
+   * the store is closed.
    */
   ttlMs?: number | undefined;
 }
@@ -322,6 +341,23 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    */
   scan(options?: ScanOptions): AsyncIterable<T> & { pages(): AsyncIterable<readonly T[]> };
   /**
+   * Takes a snapshot of a range of keys, as of an instant during this call. Use it to scan the same state several times;
+   * for a single scan, `scan({ snapshot: true })` is simpler. If the range spans several shards, their writes pause
+   * briefly. Close the snapshot when you are done, because it keeps overwritten data on disk.
+   *
+   * @param options - The range. Default: all keys.
+   * @throws {@link EraftError} `ERAFT_OVERLOADED` if too many snapshots stay open. By default a client may hold 32.
+   * @example
+   * const snapshot = await kv.snapshot({ prefix: 'order/' });
+   * try {
+   *   for await (const { key } of snapshot.scan({ limit: 1 })) console.log('first', key);
+   *   for await (const { key } of snapshot.scan({ limit: 1, reverse: true })) console.log('last', key);
+   * } finally {
+   *   snapshot.close();
+   * }
+   */
+  snapshot(options?: SnapshotOptions): Promise<Snapshot<T>>;
+  /**
    * Watches a key or a range for changes, starting at this call or after `options.cursor`. Every change is delivered
    * once, and the changes of one key are delivered in order.
    *
@@ -388,19 +424,19 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    */
   delete(key: Bytes, options?: WriteOptions): Promise<WriteResult<T>>;
   /**
-   * Deletes the keys in a range. One call deletes at most 100,000 keys in each shard; for a larger range, set `limit`
-   * and call it repeatedly.
+   * Deletes the keys in a range, which may have any size.
    *
-   * The deletion is atomic only within a shard. Shards are processed one after another, so other clients can see a
-   * partial result. If the call fails after some keys were deleted, its outcome is `unknown`; call it again to delete
-   * the remainder.
+   * Up to 100,000 keys in one shard are deleted atomically (fewer if the keys average more than 400 bytes). A larger
+   * range, or one that spans shards, is deleted in key order in several steps, so other clients can see a partial
+   * result. This client's later writes to the range wait for the last step. If the call fails after some keys were
+   * deleted, its outcome is `unknown` and the error's `deletedCount` is their number; call it again to delete the rest.
    *
    * @param options - The range, as in `scan`. At least one bound is required; `{ gte: '' }` selects all keys. With
-   *   `limit` and `reverse`, keys are deleted from the end of the range.
-   * @returns The number of deleted keys, and the revision of the deletion in the last shard.
-   * @throws {@link EraftError} `ERAFT_OUT_OF_RANGE` if a shard has more than 100,000 keys to delete.
+   *   `reverse`, keys are deleted from the end of the range. `timeoutMs` applies to each step; `signal` can limit the
+   *   whole call.
+   * @returns The number of deleted keys, and the revision of the last step.
    * @example
-   * const { count } = await kv.deleteRange({ prefix: 'tmp/', limit: 10_000 });
+   * const { count } = await kv.deleteRange({ prefix: 'tmp/' });
    */
   deleteRange(
     options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,

@@ -8,6 +8,8 @@ import type { ClientTransport, TransportEvents, TransportLimits } from './client
 
 /** The part of a node's key-value service that the transport uses. */
 export interface FrameService {
+  /** True once the node has closed or failed. Absent if the transport's owner reports that by calling `end`. */
+  readonly isStopped?: boolean;
   /**
    * Handles one request. `frame` is valid only during the call. The response goes to `connection`, during the call or
    * later.
@@ -96,14 +98,15 @@ export class LocalTransport implements ClientTransport {
   }
 
   /**
-   * Called after a malformed response or a node failure. Reconnects in the first case, and ends the transport in the
-   * second.
+   * Called after a malformed response or a reported node failure. Reconnects in the first case. In the second, the
+   * transport ends only if the node has really stopped: an exception in the handler of a single request is also
+   * reported as ERAFT_FAILED, and must not disable a client that all requests of a listener share.
    */
   fail(reason: EraftError): void {
     const events = this.#events;
     if (events === undefined) return;
     if (isNodeFailure(reason)) {
-      this.end(reason); // The only node has stopped serving, so reconnecting cannot help.
+      if (this.#service?.isStopped === true) this.end(reason);
       return;
     }
     this.#dropConnection();

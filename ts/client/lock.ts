@@ -1,11 +1,11 @@
 // The client side of a distributed lock: waits in the queue, renews the lock while it is held, and releases it. A
 // waiter learns that it is next from the shard's change log, the list of recent changes that also serves watches. Locks
-// expire by *log time*, a clock that the leader advances and records in Raft entries.
+// expire by *log time*, a clock that the leader advances and records in Raft entries. No wall clock affects it.
 //
 // SAFETY: a running holder learns that it has lost the lock before another client can acquire it.
 // Claim:   `Lock.lost` aborts less than `ttlMs` after the last confirmed renewal was sent.
 // Why:     the cluster counts `ttlMs` of log time from that renewal's log entry, which was created after the renewal
-//          was sent. Log time never advances faster than the leader's clock.
+//          was sent. Log time never advances faster than the nodes' monotonic clocks.
 // Assumes: clock drift and timer delays add up to less than a fifth of `ttlMs`. The claim does not hold for a paused
 //          process; only the fencing token protects against that.
 // Tested:  test/scenarios/locks.test.ts
@@ -29,6 +29,7 @@ import {
 } from './options.js';
 import { resolveRange } from './range.js';
 import {
+  type ChangePage,
   type CommandResult,
   fetchChanges,
   isHistoryLost,
@@ -49,14 +50,13 @@ const RETRY_DELAY_MS = 50;
  * Other clients stay blocked during these retries, so their number is limited.
  */
 const LATE_GRANTS_MAX = 3;
-/** The longest timeout of one long-poll request. It bounds how long an abandoned request stays on the node. */
+/** The longest timeout of one long-poll request. */
 const POLL_MS_MAX = 20_000;
 const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
-/** The fixed fields of the long-poll request that returns when the lock is available to this waiter. */
-const AVAILABILITY_POLL = {
+/** The fixed fields of a waiter's long-poll requests. */
+const WAITER_POLL = {
   // A watch can first list the existing keys, from this key on. Empty means that it reports only new changes.
   nextUnsentKey: new Uint8Array(0),
-  kinds: 1 << CHANGE.lockAvailable,
   pageBytes: 0, // The smallest page of changes, because one change is enough to end the wait.
   keysOnly: true,
   longPoll: true,
@@ -162,23 +162,33 @@ class LockRequest {
 
   /**
    * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `deadline` is
-   * reached. The shard signals availability with a change whose key is this request's id.
+   * reached. The shard tells the first waiter with a change whose key is its id, and whose revision is the holder's
+   * token, or zero if the lock is free. That waiter then watches the lock's key, to also see an ordinary delete.
    */
   async #waitUntilAvailable(position: ChangeLogPosition, deadline: number): Promise<void> {
     const { clock, keepAliveClock } = this.#deps;
-    const request = { ...position, ...resolveRange({ gte: this.#id, lte: this.#id }), ...AVAILABILITY_POLL };
     const waitController = new AbortController();
     const removeListener = onAbort(this.#ended.signal, () => waitController.abort());
     // Unlike those of `clock`, the timers of `keepAliveClock` keep the process alive.
     const timer = keepAliveClock.after(Math.max(1, Math.ceil(deadline - clock.now())), () => waitController.abort());
-    try {
-      await fetchChanges(
+    const poll = (key: Uint8Array, kind: number, from: number): Promise<ChangePage> =>
+      fetchChanges(
         this.#deps,
-        request,
+        { ...position, ...resolveRange({ gte: key, lte: key }), ...WAITER_POLL, kinds: 1 << kind, position: from },
         // The request's deadline is a little later than the timer above, so that the timer normally ends the wait.
         Math.min(deadline + POLL_MS_MAX / 5, clock.now() + POLL_MS_MAX),
         waitController.signal,
       );
+    try {
+      const notice = (await poll(this.#id, CHANGE.lockAvailable, position.position)).changes.at(-1);
+      if (notice?.kind !== CHANGE.lockAvailable || notice.revision === 0) return;
+      for (let from = position.position; ; ) {
+        const { changes, nextPosition } = await poll(this.#name, CHANGE.delete, from);
+        const last = changes.at(-1);
+        // A deletion with a lower revision than the token ended the lock of an earlier holder.
+        if (last?.kind !== CHANGE.delete || last.revision > notice.revision) return;
+        from = nextPosition;
+      }
     } catch (error) {
       // These errors only end the wait, and the caller repeats the lock command. "History lost" means that the change
       // log has already discarded `position`.

@@ -100,6 +100,11 @@ function intersectBounds(
   return compareBytes(first, end) < 0 && end.length > 0 ? { first, end } : EMPTY_RANGE;
 }
 
+export function intersect(a: Range, b: Range): Range {
+  const upperBounds = [a.end, b.end].filter((end) => end.length > 0);
+  return intersectBounds([a.first, b.first], upperBounds);
+}
+
 /** Returns true if the ranges may have a key in common. */
 export function overlaps(a: Range, b: Range): boolean {
   const aEndsFirst = a.end.length > 0 && compareBytes(a.end, b.first) <= 0;

@@ -49,6 +49,8 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   readonly #backoff: Backoff;
   readonly #resolve: (value: T) => void;
   #lastError: EraftError | undefined;
+  /** The id of the last attempt. */
+  #requestId = 0;
   isInFlight = false;
 
   constructor(
@@ -73,7 +75,7 @@ class SingleRequest<T> extends Call implements ResponseHandler {
       pending.reject(this, snapshotLost());
     } else {
       this.isInFlight = true;
-      channel.send(frame, kind, group, deadline - clock.now(), this, neighbor);
+      this.#requestId = channel.send(frame, kind, group, deadline - clock.now(), this, neighbor);
     }
   }
 
@@ -115,6 +117,8 @@ class SingleRequest<T> extends Call implements ResponseHandler {
    */
   withdraw(): undefined {
     this.#backoff.cancel();
+    const { kind, group = META_GROUP } = this.options;
+    if (kind === FRAME.watch && this.isInFlight) this.#deps.channel.cancelWatch(group, this.#requestId);
     return undefined;
   }
 

@@ -25,6 +25,8 @@ import type {
   Operation,
   ReadOptions,
   ScanOptions,
+  Snapshot,
+  SnapshotOptions,
   TransactionResult,
   TtlOptions,
   Watch,
@@ -56,7 +58,7 @@ import { resolveRange, validateDeleteRange } from './range.js';
 import type { CachedReads } from './reads/cached-reads.js';
 import { ReadCall, type ReadResultKind } from './reads/call.js';
 import type { ReadRouter } from './reads/router.js';
-import { createScan } from './reads/scan.js';
+import { createScan, openSnapshot } from './reads/scan.js';
 import type { Turn } from './turn.js';
 import type { WatchDeps } from './watch/change-log.js';
 import { createWatch } from './watch/watch.js';
@@ -149,6 +151,10 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   scan(options?: ScanOptions): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
     return createScan(this.#deps, this.#codec, options);
+  }
+
+  snapshot(options?: SnapshotOptions): Promise<Snapshot<Entry<K, V>>> {
+    return openSnapshot(this.#deps, this.#codec, options);
   }
 
   watch(options?: WatchOptions): Watch<K, V> {
@@ -291,8 +297,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         range,
         options.limit ?? Number.POSITIVE_INFINITY,
         validateFlag(options.reverse, 'reverse'),
+        validateTimeout(options.timeoutMs, this.#deps.timeoutMs),
       );
-      // No commands are passed, because `deletion` produces one for each shard of the range.
+      // No commands are passed, because `deletion` produces one for each step.
       this.#write(resolve, reject, deleteRangeDecoderFor(deletion), NO_RESULT_KEYS, [], options);
     });
   }

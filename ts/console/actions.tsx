@@ -2,9 +2,8 @@
 // confirmation. A shard is a key range with its own Raft group.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
-import { formatCount } from '../base/format.js';
 import type { ShardStatus } from '../proto/status.js';
-import { errorMessage, isOutcomeUnknown, requestJson } from './api.js';
+import { errorMessage, HttpError, isOutcomeUnknown, requestJson } from './api.js';
 import { encodeQueryBytes, unescapeBytes } from './bytes.js';
 import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
 
@@ -24,6 +23,8 @@ export type StartAction = ((action: ClusterAction) => void) | undefined;
 export function ConfirmationDialog({ action, onClose }: { action: ClusterAction; onClose: () => void }) {
   const [isBusy, setBusy] = useState(false);
   const [failure, setFailure] = useState('');
+  // The request that was rejected because it reduces fault tolerance. Submitting it again confirms it.
+  const [riskyPath, setRiskyPath] = useState<string>();
   // A mutable object rather than state, so that a request that is still pending sees the change.
   const [dialogState] = useState(() => ({ closed: false }));
   const close = (): void => {
@@ -34,10 +35,14 @@ export function ConfirmationDialog({ action, onClose }: { action: ClusterAction;
   const run = async (form: FormData): Promise<void> => {
     setBusy(true);
     setFailure('');
+    let path: string | undefined;
     try {
-      await requestJson(`cluster/${action.path(form)}&timeout=10000`, { method: 'POST' });
+      path = action.path(form);
+      await requestJson(`cluster/${path}&timeout=10000${path === riskyPath ? '&force=true' : ''}`, { method: 'POST' });
       close();
     } catch (error) {
+      if (error instanceof HttpError && error.body.code === 'ERAFT_NEEDS_FORCE') setRiskyPath(path);
+      else if (path !== riskyPath) setRiskyPath(undefined);
       const inProgressHint =
         'The change may still be in progress: close this dialog to follow it. It is safe to retry.';
       setFailure(`${errorMessage(error)} ${isOutcomeUnknown(error) ? inProgressHint : ''}`);
@@ -60,7 +65,7 @@ export function ConfirmationDialog({ action, onClose }: { action: ClusterAction;
           {isBusy || failure ? 'Close' : 'Cancel'}
         </button>
         <button type="submit" class={action.isIrreversible ? 'primary critical' : 'primary'} disabled={isBusy}>
-          {isBusy ? 'Working…' : action.buttonLabel}
+          {isBusy ? 'Working…' : `${action.buttonLabel}${riskyPath === undefined ? '' : ' anyway'}`}
         </button>
       </div>
     </Dialog>
@@ -153,11 +158,8 @@ export const moveShardAction = ({ id, nodes }: ShardStatus, allNodes: readonly n
     </div>
   ),
   path: (form) => {
-    const [targetNodes, minNodes] = [form.getAll('node'), Math.min(3, nodes.length)];
-    if (targetNodes.length < minNodes)
-      throw new RangeError(
-        `choose at least ${formatCount(minNodes, 'node')}, so that the shard keeps its fault tolerance`,
-      );
+    const targetNodes = form.getAll('node');
+    if (targetNodes.length === 0) throw new RangeError('choose at least one node');
     return `shards?op=move&id=${id}&nodes=${targetNodes.join(',')}`;
   },
 });

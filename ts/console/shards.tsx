@@ -5,7 +5,7 @@ import { formatBytes, formatCount, formatIdList } from '../base/format.js';
 import { idsOf } from '../doctor/finding.js';
 import { assessGroups, type GroupHealth } from '../doctor/group-health.js';
 import { blockedTransactionWarnings, formatShardOrigin, unsplitShardWarnings } from '../doctor/shard-messages.js';
-import type { ClusterStatus } from '../proto/status.js';
+import type { ClusterStatus, Mismatch } from '../proto/status.js';
 import {
   ActionButton,
   moveShardAction,
@@ -40,7 +40,7 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
   const [isFiltered, setFiltered] = useState(false);
   const { shards } = assessGroups(status);
   const listedShards = shards.filter(
-    ({ state, learners }) => !isFiltered || state !== 'healthy' || learners.length > 0,
+    ({ id, state, learners }) => !isFiltered || state !== 'healthy' || learners.length > 0 || mismatchOf(id, status),
   );
   const page = requestedPage * SHARDS_PER_PAGE < listedShards.length ? requestedPage : 0;
   // Before the first split, `status.shards` is undefined, which hides the actions of the single row.
@@ -125,6 +125,7 @@ function ShardRow({
   const { id, start, state, learners, leader, lags, bytes, origin } = shard;
   const nodeIds = idsOf(status.nodes);
   const [name, tone] = STATE_BADGES[state];
+  const mismatch = mismatchOf(id, status);
   const renderReplica = (node: number) => {
     const role = replicaRole(node, shard);
     if (role === undefined) return nodeIds.length <= ALIGNED_NODES_MAX && <span key={node} class="replica" />;
@@ -145,6 +146,11 @@ function ShardRow({
       </td>
       <td data-name="State">
         <span class={`badge ${tone}`}>{name}</span>{' '}
+        {mismatch && (
+          <span class="badge critical">
+            {mismatch.isDisputed ? 'replicas differ' : `diverged on ${formatIdList('node', mismatch.diverged)}`}
+          </span>
+        )}{' '}
         {status.shards && learners.length > 0 && (
           <span class="badge note">moving to {formatIdList('node', learners)}</span>
         )}
@@ -161,6 +167,10 @@ function ShardRow({
       )}
     </tr>
   );
+}
+
+function mismatchOf(id: number, { consistency }: ClusterStatus): Mismatch | undefined {
+  return consistency?.mismatches.find(({ shard }) => shard === id);
 }
 
 function replicaRole(

@@ -1,7 +1,7 @@
 // The doctor's check that the nodes can reach each other, and that they are reachable at the addresses they advertise
 // to clients. A probe is the result of requesting the status from one address: either an endpoint that the user passed
 // in `--endpoints`, or an advertised address. A link is one node's view of its connection to a peer.
-import { formatCount, formatIdList } from '../base/format.js';
+import { formatCount, formatDuration, formatIdList } from '../base/format.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 
 export const LOCAL_ADDRESS = /^(localhost|127\.[\d.]+|\[::1?\]|0\.0\.0\.0):/;
@@ -47,6 +47,7 @@ export const checkAddresses: Check = function* (input) {
         : `Check the address ${brokenToTarget[0]?.address} in \`--peers\` or \`--peer-listen\`, and the firewall: nodes connect in both directions.`,
     };
   }
+  yield* checkSlowNetworks(input);
   const respondedCount = probes.filter(({ status }) => status !== undefined).length;
   const linkSummary =
     links.length === 0
@@ -56,6 +57,31 @@ export const checkAddresses: Check = function* (input) {
     ? linkSummary
     : `${linkSummary}; ${respondedCount} of ${formatCount(probes.length, 'endpoint')} reached`;
 };
+
+/**
+ * Reports the nodes to which most of their peers have a slow link, unless that is true of all nodes. It relies on what
+ * the peers measure, because the status of a slow node may not arrive in time.
+ */
+function* checkSlowNetworks({ status, reachableNodes }: CheckInput): Generator<Finding> {
+  const measured = status.nodes.flatMap(({ id }) => {
+    const links = reachableNodes.flatMap(({ id: from, peers = [] }) =>
+      peers.filter((peer) => peer.id === id && peer.connected).map((peer) => ({ id: from, ms: peer.slowRoundTripMs })),
+    );
+    const slowLinks = links.filter(({ ms }) => ms !== undefined);
+    return links.length === 0 ? [] : [{ id, slowLinks, isSlow: 2 * slowLinks.length > links.length }];
+  });
+  if (measured.every(({ isSlow }) => isSlow)) return;
+  for (const { id, slowLinks } of measured.filter(({ isSlow }) => isSlow)) {
+    const fastest = formatDuration(Math.min(...slowLinks.map(({ ms = 0 }) => ms)));
+    yield {
+      code: 'network-slow',
+      severity: 'warning',
+      summary: `the network of node ${id} is slow`,
+      explanation: `a round trip from ${formatIdList('node', idsOf(slowLinks))} takes at least ${fastest}. Node ${id} gives up leadership to faster nodes, but writes are slow whenever a quorum needs it.`,
+      remedy: `Check the network interface, the switch port and the load of the machine of node ${id}.`,
+    };
+  }
+}
 
 /**
  * Reports probed addresses that belong to another cluster, and endpoints that do not respond and that no node

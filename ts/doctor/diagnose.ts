@@ -1,13 +1,14 @@
 // Diagnoses a cluster from its status, and suggests remedies. `eraft doctor` and the web console both display the
 // findings. trend.ts computes the points of the console's charts.
 //
-// This module also runs in the browser, so it uses no I/O, clock or Node.js API. It may import only ts/base/format.ts
-// and types from ts/proto.
+// This module also runs in the browser, so it uses no I/O, clock or Node.js API. It may import only ts/base/format.ts,
+// ts/base/fault-tolerance.ts and types from ts/proto.
 //
 // Start reading here, then groups.ts.
 import type { ClusterStatus } from '../proto/status.js';
 import { checkAddresses } from './addresses.js';
 import { checkCertificates } from './certificates.js';
+import { checkConsistency } from './consistency.js';
 import type { Check, CheckInput, Finding, Probe, Severity } from './finding.js';
 import { checkGroups, checkNodes } from './groups.js';
 import { checkClocks, checkDisks, checkOpenFiles, checkVersions } from './machines.js';
@@ -17,6 +18,7 @@ const CHECKS = {
   disks: checkDisks,
   groups: checkGroups,
   nodes: checkNodes,
+  consistency: checkConsistency,
   certificates: checkCertificates,
   addresses: checkAddresses,
   clocks: checkClocks,

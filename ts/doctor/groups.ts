@@ -6,6 +6,7 @@ import { formatCount, formatIdList } from '../base/format.js';
 import type { NodeRole, NodeStatus } from '../proto/status.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 import { assessGroups, type GroupHealth, isParticipating } from './group-health.js';
+import { checkRedundancy } from './redundancy.js';
 
 /** The lag above which a replica is reported. Under load, a healthy replica lags by a few dozen entries. */
 export const LAG_ENTRIES_MAX = 1_000;
@@ -31,6 +32,7 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
   if (metaGroup.state === 'down') yield noQuorumFinding(metaGroup, nonMetaShards.length > 0);
   else if (metaGroup.state === 'leaderless') yield noLeaderFinding('the cluster');
   yield* checkShards(nonMetaShards);
+  yield* checkRedundancy(status.nodes, metaGroup, nonMetaShards);
   // Use the minimum, because a node that was down also counts all the elections that it missed.
   const elections = Math.min(...nodesWithVitals.map(({ vitals }) => vitals.elections));
   if (nodesWithVitals.length > 0 && elections > ELECTIONS_MAX) {

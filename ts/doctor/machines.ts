@@ -94,7 +94,7 @@ export const checkClocks: Check = function* ({ nodesWithVitals }) {
       severity: 'warning',
       summary: `the clock of node ${id} is ${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the others`,
       explanation:
-        'your data is safe, but this clock is used for the validity of certificates and tokens and for absolute expiry times. Logs are also harder to compare.',
+        'your data is safe, but this clock decides whether certificates are valid. While another node is down, it can also delay the expiry of keys and tokens. Logs are harder to compare.',
       remedy: 'Synchronize the clocks of all machines: `timedatectl set-ntp true`.',
     };
   }

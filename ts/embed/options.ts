@@ -76,6 +76,11 @@ export interface NodeOptions {
   readonly auth?: boolean | undefined;
   /** With `auth`, a token that grants all rights on this node. Use at least 32 random characters. */
   readonly rootToken?: string | undefined;
+  /**
+   * With `auth`, how long the node serves users with a user table that no quorum has confirmed, in milliseconds. After
+   * that, and after a restart, they get only stale reads. At least 5,000. Default: no limit.
+   */
+  readonly usersMaxAgeMs?: number | undefined;
   /** The administrator's token that `join` presents. Default: `rootToken`. */
   readonly joinToken?: string | undefined;
   /**
@@ -111,6 +116,7 @@ const OPTION_NAMES = {
   timeoutMs: true,
   auth: true,
   rootToken: true,
+  usersMaxAgeMs: true,
   joinToken: true,
   logger: true,
   storage: true,

@@ -3,6 +3,10 @@
 // stores cluster metadata.
 
 import { randomBytes } from 'node:crypto';
+import { constants, existsSync } from 'node:fs';
+import { cp, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../base/errors.js';
 import { checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
 import { assertKnownOptions } from '../base/known-options.js';
@@ -14,6 +18,11 @@ import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
 import { findSurvivingShards } from './surviving-shards.js';
 import { inspectSurvivor, lastLogWriteTime, restoreLogWriteTime, type Survivor } from './survivor.js';
 
+/** The subdirectory that holds the copy in which a corrupted log is inspected. */
+const COPY_DIR = 'recovery-inspection';
+/** The parts of a data directory that hold the node's state. */
+const COPIED_NAMES = ['identity', 'incarnations', 'log', 'store', 'snapshots'];
+
 /** Options for {@link Store.recover}. */
 export interface RecoverOptions {
   /** The data directory of the surviving node, which must be stopped. */
@@ -21,8 +30,9 @@ export interface RecoverOptions {
   /** Called with a description of the directory before the recovery. Return true to recover it, or false to cancel. */
   readonly confirm: (survivor: Survivor) => boolean | Promise<boolean>;
   /**
-   * Proceeds even if {@link Survivor.problems} is not empty, and uses the readable part of a corrupted log. Opening a
-   * corrupted log may modify it, even before `confirm` is called; use `dryRun` to inspect it safely. Default: false.
+   * Proceeds even if {@link Survivor.problems} is not empty, and uses the readable part of a corrupted log. Such a log
+   * is inspected in a temporary copy of the directory, and is repaired only after `confirm` returns true. Default:
+   * false.
    */
   readonly force?: boolean | undefined;
   /**
@@ -39,23 +49,28 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   if (typeof dir !== 'string' || dir === '') throw new TypeError('dir must be the path of the data directory');
   if (typeof confirm !== 'function') throw new TypeError('confirm must be a function that returns whether to proceed');
   const lastWritten = await lastLogWriteTime(dir);
-  const storage = await openSurvivor(dir, /* repair */ force && !dryRun);
+  let mayProceed = async (survivor: Survivor): Promise<boolean> => {
+    if (survivor.problems.length > 0 && !force && !dryRun) throw cannotRecoverError(dir, survivor.problems);
+    return (await confirm(survivor)) && !dryRun;
+  };
+  let storage = await openSurvivor(dir, /* repair */ false).catch((error: EraftError) => {
+    if (force && error.code === 'ERAFT_DATA_DAMAGED') return undefined;
+    throw error;
+  });
+  if (storage === undefined) {
+    const confirmed = await inspectRepairedCopy(dir, lastWritten);
+    if (!(await mayProceed(confirmed))) return null;
+    // The directory was not locked during the confirmation, so its node may have run.
+    mayProceed = async (survivor) => {
+      if (isDeepStrictEqual(logPositionsOf(survivor), logPositionsOf(confirmed))) return true;
+      throw new EraftError('ERAFT_DATA_LOCKED', `${dir} changed after it was inspected. Stop its node, and try again`);
+    };
+    storage = await openSurvivor(dir, /* repair */ true);
+  }
   let oldDataDir: string | null = null;
   try {
-    // `recoveredGroups` returns each group's state as loaded from disk. The name refers to ordinary crash recovery.
-    const metaGroupState = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
-    if (metaGroupState === undefined) throw noDataError(dir);
-    const log = survivingLogOf(metaGroupState, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
-    const survivingData = findSurvivingShards(storage);
-    if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
-    // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that
-    // level.
-    const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
-    if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
-    const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);
-    if (survivor.problems.length > 0 && !force && !dryRun) throw cannotRecoverError(dir, survivor.problems);
-    if ((await confirm(survivor)) && !dryRun)
-      oldDataDir = await createNewCluster(storage, dir, log, survivingData.pendingSnapshotIds);
+    const { survivor, log, pendingSnapshotIds } = await inspect(storage, dir, lastWritten);
+    if (await mayProceed(survivor)) oldDataDir = await createNewCluster(storage, dir, log, pendingSnapshotIds);
   } finally {
     await storage.close();
     // Opening the log changed its modification time. Undo that, so that the next inspection reports the original time.
@@ -63,6 +78,51 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   }
   if (oldDataDir !== null) await completeDirectorySwap(dir);
   return oldDataDir;
+}
+
+/** Describes an open directory, and finds the data from which the new cluster would be created. */
+async function inspect(storage: Storage, dir: string, lastWritten: Date | null) {
+  // `recoveredGroups` returns each group's state as loaded from disk. The name refers to ordinary crash recovery.
+  const metaGroupState = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
+  if (metaGroupState === undefined) throw noDataError(dir);
+  const log = survivingLogOf(metaGroupState, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
+  const survivingData = findSurvivingShards(storage);
+  if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
+  // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that level.
+  const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
+  if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
+  const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);
+  return { survivor, log, pendingSnapshotIds: survivingData.pendingSnapshotIds };
+}
+
+/**
+ * Describes a directory with a corrupted log. Such a log can be opened only by repairing it, which sets its damaged
+ * part aside, so this is done in a copy. The recovery itself needs as much disk space.
+ */
+async function inspectRepairedCopy(dir: string, lastWritten: Date | null): Promise<Survivor> {
+  const copy = join(dir, COPY_DIR);
+  const removeCopy = () => rm(copy, { recursive: true, force: true });
+  try {
+    await removeCopy(); // left by an interrupted call
+    for (const name of COPIED_NAMES.filter((each) => existsSync(join(dir, each))))
+      await cp(join(dir, name), join(copy, name), {
+        recursive: true,
+        dereference: true,
+        mode: constants.COPYFILE_FICLONE,
+      });
+    const storage = await openSurvivor(copy, /* repair */ true);
+    const { survivor } = await inspect(storage, dir, lastWritten).finally(() => storage.close());
+    return { ...survivor, problems: survivor.problems.map((problem) => problem.replaceAll(`/${COPY_DIR}`, '')) };
+  } catch (cause) {
+    if (EraftError.is(cause)) throw cause;
+    throw new EraftError('ERAFT_IO', `cannot copy ${dir} to inspect it: ${(cause as Error).message}`, { cause });
+  } finally {
+    await removeCopy();
+  }
+}
+
+function logPositionsOf(survivor: Survivor): number[][] {
+  return [survivor, ...survivor.shards].map(({ lastTerm, lastIndex }) => [lastTerm, lastIndex]);
 }
 
 /**

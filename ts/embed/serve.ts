@@ -32,6 +32,8 @@ export interface ServeOptions {
   readonly redis?: string | undefined;
   /** The Redis address that SENTINEL commands report for this node, as `host:port`. Default: derived from `redis`. */
   readonly redisAdvertise?: string | undefined;
+  /** The master name that SENTINEL MASTERS reports, of 1 to 128 ASCII characters without spaces. Default: `mymaster`. */
+  readonly redisMasterName?: string | undefined;
   /**
    * The certificate that the listeners present to clients. See docs/encryption.md. Default: the store's `tls` option.
    */
@@ -157,9 +159,11 @@ export class EmbeddedServer implements ServerHandle {
     const { listen, advertise = this.#defaults.advertise, server: backend = 'auto', limits = {} } = this.#options;
     const { logger } = this.#defaults;
     const { Server } = await loadServer();
-    const { redis: redisListen, redisAdvertise } = this.#options;
+    const { redis: redisListen, redisAdvertise, redisMasterName: masterName } = this.#options;
     const redis =
-      redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise };
+      redisListen === undefined
+        ? undefined
+        : { listen: parseHostPort(redisListen), advertise: redisAdvertise, masterName };
     this.#tls = this.#options.tls && (await loadTls(this.#options.tls, { logger }));
     const tls = this.#tls ?? node.tls;
     const server = await Server.listen({ ...parseHostPort(listen), redis, server: backend, limits, logger, tls });
@@ -186,6 +190,7 @@ const OPTION_NAMES = {
   advertise: true,
   redis: true,
   redisAdvertise: true,
+  redisMasterName: true,
   tls: true,
   insecure: true,
   server: true,

@@ -5,6 +5,7 @@ import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
 import { formatKey } from '../client/format-key.js';
 import { replicaOnNode } from '../multiraft/shards/shard-members.js';
 import { META_GROUP } from '../proto/frame.js';
+import { isDiverged } from '../proto/group-conf.js';
 import type { GroupRange, Storage } from '../storage/index.js';
 import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
 
@@ -60,6 +61,7 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
   const nodeId = storage.identity.nodeId;
   // `replicaOnNode` returns 0 if the shard's Raft configuration has no member on this node.
   const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
+  const divergedShards = localShards.filter(({ log }) => isDiverged(log.conf, replicaOnNode(log.conf, nodeId)));
   const shards = localShards.map(({ id, keyRange: { start, end }, log: { lastTerm, lastIndex } }) => ({
     ...{ id, start: toJsonBytes(start), end: end.length === 0 ? null : toJsonBytes(end) },
     ...{ lastTerm, lastIndex },
@@ -72,6 +74,9 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
       ...removedShards.map(
         ({ keyRange }) =>
           `this node was removed from the shard with the keys ${describeRange(keyRange.start, keyRange.end)}, so its copy may be outdated`,
+      ),
+      ...divergedShards.map(
+        ({ id }) => `a consistency check found that this node's copy of shard ${id} differs from that of a quorum`,
       ),
     ],
   };

@@ -98,7 +98,7 @@ function roleOf({ role }: Member): NodeInfo['role'] {
   // `role` is a bit set, because a member can be in both halves of a joint configuration. A member that is only in the
   // old half is leaving.
   if ((role & ROLE.voter) !== 0) return 'voter';
-  return role === ROLE.learner ? 'learner' : 'leaving';
+  return (role & ROLE.learner) !== 0 ? 'learner' : 'leaving';
 }
 
 /**

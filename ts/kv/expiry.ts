@@ -4,11 +4,11 @@ import { COMMAND, encodeSingleCommand } from '../proto/command-batch.js';
 import { encodeFrame, FRAME } from '../proto/frame.js';
 import type { KvContext } from './context.js';
 import type { PendingRequest } from './pending-request.js';
+import { DISCARD_RESPONSE } from './requester.js';
 
 /**
- * While any key has a TTL, the leader appends an entry at least this often, to record the current *log time* (see
- * `KeyExpiry`). A new leader continues from the last recorded time, so this bounds how much a leader failure extends
- * TTLs.
+ * While any key has a TTL, the leader appends an entry at least this often. This bounds the log time that is lost when
+ * all replicas restart, and how long the log keeps a Unix time from clocks that have since been corrected.
  */
 const TIME_WRITE_INTERVAL_MS = 10_000;
 /** The delay between two expiry passes. Also the longest pause between two batches of deletions within a pass. */
@@ -21,14 +21,14 @@ const READ_DELAY_MS_MAX = 100;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** Returns a write that changes no key. Its log entry only advances log time. */
-export function logTimeFrame(group: number): Uint8Array {
+function logTimeFrame(group: number): Uint8Array {
   return encodeSingleCommand(group, COMMAND.expire, /* key */ '');
 }
 
 /**
  * Expires keys with a TTL, on a group's leader. Keys expire by log time, a clock that the leader stamps on each log
  * entry so that all replicas agree on it. The leader must therefore append entries to advance it even when there are no
- * writes.
+ * writes. The state machine adds downtime to this clock, and reports the next expiry with that amount subtracted.
  *
  * An expiry pass starts when a key is due. It first writes log time, which makes all due keys invisible at once. It
  * then finds those keys on a read thread and deletes them, a few hundred per entry and one entry at a time. After each
@@ -97,18 +97,20 @@ export class KeyExpiry {
     return now < this.#delayReadsUntil;
   }
 
-  /**
-   * True if this replica leads and has keys with a TTL. A leader change would then extend the TTLs by the time since
-   * the last entry.
-   */
-  get hasRunningTtls(): boolean {
-    return this.#nextExpiryAt !== NEVER && this.#replica.isEstablishedLeader;
+  /** Writes to the log if any key has a TTL, so that the leader credits the time that the wall clocks gained. */
+  onWallClockJump(): void {
+    if (this.#nextExpiryAt !== NEVER && this.#replica.isEstablishedLeader)
+      this.#context.submit(logTimeFrame(this.#replica.groupId), DISCARD_RESPONSE);
   }
 
-  /** Writes log time ahead of a leader change, because the next leader continues from the time in the last entry. */
-  persistLogTime(): void {
-    if (this.hasRunningTtls)
-      this.#context.submit(logTimeFrame(this.#replica.groupId), { alive: true, reply: () => undefined });
+  /**
+   * True while the only voter of a group with TTLs is electing itself after a start. Until it has credited the
+   * downtime, its state includes keys that have expired, so even stale reads wait.
+   */
+  get isDowntimePending(): boolean {
+    const { raft, isEstablishedLeader, groupId } = this.#replica;
+    if (isEstablishedLeader || raft.role === 'follower' || raft.conf.allVoters.length > 1) return false;
+    return this.#context.stateMachine.nextExpiry(groupId) !== NEVER;
   }
 
   stop(): void {

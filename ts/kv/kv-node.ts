@@ -14,7 +14,14 @@ import { mergeTlsStatus } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
 import { openDataDir } from './data-dir.js';
-import { createBusyPoller, dataDirOptionsOf, type KvNodeOptions, resolveSettings, resolveTls } from './node-options.js';
+import {
+  createBusyPoller,
+  dataDirOptionsOf,
+  fitToProcessLimits,
+  type KvNodeOptions,
+  resolveSettings,
+  resolveTls,
+} from './node-options.js';
 import type { PendingRequest } from './pending-request.js';
 import { KvService, type LeaderHint } from './service.js';
 import { prepareShutdown } from './shutdown.js';
@@ -94,7 +101,8 @@ export class KvNode {
    * @throws EraftError (rejects) ERAFT_CONFIG, ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED,
    *   ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
    */
-  static async open(options: KvNodeOptions): Promise<KvNode> {
+  static async open(givenOptions: KvNodeOptions): Promise<KvNode> {
+    const options = fitToProcessLimits(givenOptions);
     const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
     const { clock, random, tls } = settings;
     // Called when the storage engine has completed work. Assigned below, once `multiRaft` exists.
@@ -120,6 +128,7 @@ export class KvNode {
         snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
         network,
         clock,
+        unixMs: settings.unixMs,
         busyPoller,
         random,
         logger,
@@ -249,6 +258,7 @@ export class KvNode {
       shardsLeaderless: replicas.filter(
         (replica) => replica.groupId !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
       ).length,
+      consistency: this.#multiRaft.consistencyChecker.status,
       logBytes,
       storeBytes,
       queuedBytes,

@@ -1,8 +1,9 @@
 import type { Replica } from '../multiraft/replica.js';
 import type { KvContext } from './context.js';
-import { type PendingRequest, RequestBudget } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 import { ReadExecutor } from './reads/read-executor.js';
 import type { ReadQueue } from './reads/read-queue.js';
+import { RequestBudget } from './request-budget.js';
 import { ResultDispatcher } from './result-dispatcher.js';
 import { Shard, type SharedShardState } from './shard.js';
 import type { Gauges } from './status/metrics.js';

@@ -5,6 +5,8 @@ import type { Build } from '../base/feature-level.js';
 import { assertValidLabels, type Labels } from '../base/labels.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { checkMemoryLimit, checkOpenFilesLimit, fitToMemory } from '../base/process-limits.js';
+import { unixMs } from '../base/timers.js';
 import { ROOT_TOKEN_LENGTH_MIN, validateToken } from '../base/token.js';
 import { BUILD } from '../base/version.js';
 import { BusyPoller } from '../multiraft/busy-poll.js';
@@ -45,7 +47,7 @@ import type { DataDirOptions, JoinRequest, JoinResult } from './data-dir.js';
 export interface Environment {
   readonly clock: Clock;
   readonly random: Random;
-  /** The wall clock, in milliseconds since 1970. It decides when authentication tokens expire. */
+  /** The wall clock, in milliseconds since 1970. It measures downtime, and decides when tokens expire. */
   readonly unixMs: () => number;
   readonly openStorage: (options: StorageOptions) => Promise<Storage>;
   readonly network: (id: ReplicaId) => Network;
@@ -87,6 +89,11 @@ export interface KvNodeOptions {
   readonly auth?: boolean | undefined;
   /** A token that grants full access on this node. Requires `auth`. */
   readonly rootToken?: string | undefined;
+  /**
+   * With `auth`, how long the node serves users with a user table that no quorum has confirmed, in milliseconds. After
+   * that, and after a restart, they get only stale reads. At least 5,000. Default: no limit.
+   */
+  readonly usersMaxAgeMs?: number | undefined;
   /** A custom access policy, used only without `auth`. Default: every caller may do everything. */
   readonly access?: AccessPolicy | undefined;
   readonly logger?: Logger | undefined;
@@ -124,6 +131,7 @@ export interface NodeSettings {
   readonly clientAddress: string;
   readonly labels: Labels;
   readonly clock: Clock;
+  readonly unixMs: () => number;
   readonly random: Random;
   readonly network: (id: ReplicaId) => Network;
   readonly build: Build;
@@ -189,6 +197,22 @@ export async function resolveTls(
   return 'credentials' in tls ? tls : await loadTls(tls, { hasPeers, logger });
 }
 
+/**
+ * Fills in defaults that fit the memory of this process, and checks its limits. A node with an injected environment is
+ * simulated, and must not depend on the machine.
+ *
+ * @throws EraftError ERAFT_CONFIG if a limit is too low.
+ */
+export function fitToProcessLimits(options: KvNodeOptions): KvNodeOptions {
+  if (options.environment !== undefined) return options;
+  checkOpenFilesLimit();
+  const storage = { ...fitToMemory(STORAGE_DEFAULTS), ...withoutUndefined(options.storage ?? {}) };
+  const limits = { ...fitToMemory(DEFAULT_NODE_LIMITS), ...withoutUndefined(options.limits ?? {}) };
+  const warning = checkMemoryLimit(storage);
+  if (warning !== undefined) options.logger?.warn(warning);
+  return { ...options, storage, limits };
+}
+
 /** Validates the options and fills in their defaults. @throws EraftError ERAFT_CONFIG */
 export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeSettings {
   const peers = new Map(Object.entries(options.peers ?? {}).map(([id, address]) => [Number(id), address]));
@@ -245,6 +269,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     clientAddress,
     labels,
     clock,
+    unixMs: options.environment?.unixMs ?? unixMs,
     random,
     network,
     build,
@@ -256,7 +281,11 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
  * Returns the access control settings. Rejects a root token without `auth`, because the token would suggest that the
  * node is protected when it is not.
  */
-function resolveUserOptions({ auth = false, rootToken, access, environment }: Partial<KvNodeOptions>): UserOptions {
+function resolveUserOptions(options: Partial<KvNodeOptions>): UserOptions {
+  const { auth = false, rootToken, usersMaxAgeMs: maxAgeMs, access } = options;
+  // A node asks for a confirmation every two seconds, and an election may delay it.
+  if (maxAgeMs !== undefined && !(Number.isSafeInteger(maxAgeMs) && maxAgeMs >= 5_000))
+    throw new EraftError('ERAFT_CONFIG', `usersMaxAgeMs must be an integer of at least 5000, not ${maxAgeMs}`);
   if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
   if (rootToken !== undefined) validateToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
   if (rootToken !== undefined && !auth)
@@ -264,7 +293,7 @@ function resolveUserOptions({ auth = false, rootToken, access, environment }: Pa
       'ERAFT_CONFIG',
       'a root token is set, but access control is disabled. Add --auth (option: auth)',
     );
-  return { auth, rootToken, policy: access, unixMs: environment?.unixMs ?? Date.now };
+  return { auth, rootToken, maxAgeMs, policy: access };
 }
 
 function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {

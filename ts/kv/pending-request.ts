@@ -1,25 +1,9 @@
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
+import type { FairShare } from './auth/quota.js';
+import type { RequestBudget } from './request-budget.js';
 import type { Requester, ResponseSink } from './requester.js';
-
-/** Limits the number and the total size of some class of pending requests. */
-export class RequestBudget {
-  readonly framesMax: number;
-  readonly bytesMax: number;
-  /** The number of requests that are charged to this budget. Each request arrives as one frame. */
-  frames = 0;
-  bytes = 0;
-
-  constructor(framesMax: number, bytesMax: number) {
-    this.framesMax = framesMax;
-    this.bytesMax = bytesMax;
-  }
-
-  hasCapacityFor(bytes: number): boolean {
-    return this.frames < this.framesMax && this.bytes + bytes <= this.bytesMax;
-  }
-}
 
 /**
  * `queued` if the request has not left this node's queues. `dispatched` if it has been proposed or forwarded, so that
@@ -41,6 +25,8 @@ export class PendingRequest {
   readonly deadline: number;
   /** The sender of the request, which receives the response. */
   readonly requester: Requester;
+  /** The requesting user's share of the budgets. Undefined if the user has no such limit, or is not known here. */
+  readonly fairShare: FairShare | undefined;
   dispatchState: DispatchState = 'queued';
   /**
    * True if the sender (a forwarding peer, or a client that routes its own requests) expects this node to be the
@@ -57,6 +43,8 @@ export class PendingRequest {
    * timeout, or if the requester has disconnected.
    */
   onReply: ((frame: Uint8Array, isDelivered: boolean) => void) | null = null;
+  /** Set while a watch waits. Makes it receive its response now, because its client has cancelled it. */
+  onCancel: (() => void) | null = null;
   /**
    * Intercepts the next response, once. If it returns true, the response is discarded and the request stays pending.
    */
@@ -72,6 +60,7 @@ export class PendingRequest {
 
   constructor(requester: Requester, kind: number, group: number, requestId: number, deadline: number) {
     this.requester = requester;
+    this.fairShare = requester.caller?.fairShare;
     this.kind = kind;
     this.group = group;
     this.requestId = requestId;
@@ -122,14 +111,13 @@ export class PendingRequest {
     this.releaseBudget();
     this.#budget = budget;
     this.#chargedBytes = bytes;
-    budget.frames++;
-    budget.bytes += bytes;
+    budget.adjust(this, 1, bytes);
   }
 
   /** Moves the request's charge, if any, to `budget`. Returns false and changes nothing if that budget is full. */
   moveToBudget(budget: RequestBudget): boolean {
     if (this.#budget === null || this.#budget === budget) return true;
-    if (!budget.hasCapacityFor(this.#chargedBytes)) return false;
+    if (!budget.hasCapacityFor(this, this.#chargedBytes)) return false;
     this.charge(budget, this.#chargedBytes);
     return true;
   }
@@ -174,8 +162,7 @@ export class PendingRequest {
 
   releaseBudget(): void {
     if (this.#budget === null) return;
-    this.#budget.frames--;
-    this.#budget.bytes -= this.#chargedBytes;
+    this.#budget.adjust(this, -1, -this.#chargedBytes);
     this.#budget = null;
   }
 }

@@ -13,6 +13,8 @@ export interface Requester extends ResponseSink {
    * requester is its own sink.
    */
   readonly sink?: ResponseSink;
+  /** The id that a forwarding peer gave to the request. Unlike the client's request id, it is unique for the sink. */
+  readonly forwardId?: number;
   /** The authenticated identity and permissions of the client. */
   readonly caller?: Caller | undefined;
 }
@@ -30,3 +32,8 @@ export interface ResponseSink {
 
 /** A requester that ignores the response. */
 export const DISCARD_RESPONSE: Requester = { alive: true, reply: () => undefined };
+
+/** Identifies who holds a shared resource: a user that has a fair share, over all its connections, or else a requester. */
+export function holderOf(requester: Requester): object {
+  return requester.caller?.fairShare ?? requester;
+}

@@ -32,6 +32,7 @@ import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { JoinRequest } from '../transport/network.js';
+import { Autopilot } from './admin/autopilot.js';
 import { MembershipHandler } from './admin/membership-handler.js';
 import { PlacementHandler } from './admin/placement-handler.js';
 import type { AccessControl } from './auth/access-control.js';
@@ -61,6 +62,7 @@ import { RemoteShardRouter } from './routing/remote-shards.js';
 import { Router } from './routing/router.js';
 import { AutoSplitter } from './split/splitter.js';
 import type { Gauges } from './status/metrics.js';
+import { Readiness } from './status/readiness.js';
 import type { ClusterStatus, NodeStatus } from './status/status.js';
 import { StatusCollector } from './status/status-collector.js';
 import type { VitalSigns } from './status/vital-signs.js';
@@ -123,9 +125,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
   /** Times out the pending requests. */
   readonly #deadlines: DeadlineWheel;
   readonly #statusCollector: StatusCollector;
+  readonly #readiness: Readiness;
   readonly #handshakes: HandshakeHandler;
   readonly #router: Router;
   readonly #placement: PlacementHandler;
+  readonly #autopilot: Autopilot;
   readonly #splitter: AutoSplitter;
   readonly #users: UserHandler;
   /** Tracks the groups' leaders, and sends clients *leader hints*, which name a leader and its address. */
@@ -191,8 +195,15 @@ export class KvService implements MultiRaftService<PendingRequest> {
       () => this.#leaderTracker.noLeaderReason,
     );
     this.#placement = new PlacementHandler(this.#context, options.segmentBytes);
+    this.#autopilot = new Autopilot(this.#context, this.#placement);
     this.#users = new UserHandler(this.#context, options.users, sendToPeer);
     this.access = this.#users.access;
+    this.#readiness = new Readiness({
+      multiRaft: options.multiRaft,
+      clock: options.clock,
+      role: () => this.role,
+      canServeUsers: () => this.#users.canServeUsers,
+    });
     this.#router = new Router({
       multiRaft: options.multiRaft,
       context: this.#context,
@@ -269,6 +280,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
 
   // ---- Cluster state and status
 
+  /** True once the node has closed or failed. */
+  get isStopped(): boolean {
+    return this.#closed;
+  }
+
   /**
    * Empty until the cluster has formed, which means that the log entry that carries the cluster id has been applied.
    */
@@ -286,13 +302,22 @@ export class KvService implements MultiRaftService<PendingRequest> {
     return this.#leaderTracker.canReachAnyLeader;
   }
 
+  /** The reason why this node cannot serve its users, for the readiness probe. Undefined if it can. */
+  get notReadyReason(): string | undefined {
+    return this.#readiness.check();
+  }
+
   get shardCount(): number {
     return this.#multiRaft.shardMap.shards.length;
   }
 
-  /** The groups that this node leads and that have keys with a TTL. */
-  get groupsWithTtls(): number[] {
-    return [...this.#shards.byGroup].filter(([, { expiry }]) => expiry.hasRunningTtls).map(([group]) => group);
+  /**
+   * Returns the current Unix time in milliseconds, as far as the nodes agree on it. Undefined if this node is not alone
+   * in its cluster, but has not heard the clock of any other.
+   */
+  unixMs(): number | undefined {
+    const { wallClocks, membership } = this.#multiRaft;
+    return wallClocks.knowsAnyPeer || membership.ids.length === 1 ? wallClocks.now().earliest : undefined;
   }
 
   /** Returns whether the shard of `key` has no known leader. Always false before the first split. */
@@ -425,13 +450,17 @@ export class KvService implements MultiRaftService<PendingRequest> {
       if (code !== null) this.#options.counters.countRejection(code);
     });
     this.#leaderTracker.tick();
+    this.#readiness.tick();
     this.#forwarder.tick();
     this.#handshakes.sweep();
     this.#router.sweepReadSnapshots();
     this.#router.retryRemoteRequests();
     this.#placement.tick(now);
+    this.#autopilot.tick(now);
     this.#splitter.tick(now);
     this.#users.tick(now);
+    if (this.#multiRaft.wallClocks.hasJumped)
+      for (const { expiry } of this.#shards.byGroup.values()) expiry.onWallClockJump();
     // `releaseWaiting` routes the requests that were waiting for a leader, if the shard now has one.
     this.#shards.tick((shard) => this.#router.releaseWaiting(shard));
   }
@@ -446,9 +475,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
       this.#forwarder.onResponse(peer, head, frame);
       return;
     }
-    const { requestId: forwardId, deadlineMs } = decodeForward(head);
+    const { requestId: forwardId, deadlineMs, relayTo } = decodeForward(head);
     if (frame[0] !== FRAME.status) this.#options.counters.forwardsReceived++;
-    this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, forwardId), deadlineMs);
+    const requester = this.#peerRequesters.create(peer, forwardId);
+    if (relayTo === undefined) this.#router.handleForwarded(frame, requester, deadlineMs);
+    else this.#router.relay(frame, requester, relayTo, deadlineMs);
   }
 
   /** Handles a new node's request to be added to the cluster. */
@@ -462,7 +493,10 @@ export class KvService implements MultiRaftService<PendingRequest> {
 
   /** Called when the connection to peer `id` is established or lost. */
   onConnected(id: ReplicaId, connected: boolean): void {
-    if (!connected) this.#forwarder.onDisconnected(id);
+    if (!connected) {
+      this.#forwarder.onDisconnected(id);
+      this.#peerRequesters.onDisconnected(id);
+    }
     for (const shard of this.#shards.byGroup.values()) {
       this.#leaderTracker.refreshHints(shard);
       if (connected && id === shard.leaderHints.leader.id) this.#router.releaseWaiting(shard);

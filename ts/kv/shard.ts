@@ -3,8 +3,9 @@ import type { PendingRecord } from '../multiraft/log/proposals.js';
 import type { Replica, ReplicaListener } from '../multiraft/replica.js';
 import type { KvContext } from './context.js';
 import { KeyExpiry } from './expiry.js';
-import type { PendingRequest, RequestBudget } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 import { ReadQueue, type SharedReadState } from './reads/read-queue.js';
+import type { RequestBudget } from './request-budget.js';
 import type { ResultDispatcher } from './result-dispatcher.js';
 import { LeaderHints } from './routing/leader-hints.js';
 import { LeaderWaitQueue } from './routing/leader-wait-queue.js';
@@ -90,10 +91,10 @@ export class Shard implements ReplicaListener<PendingRequest> {
     this.#changeFeed?.onApplied();
   }
 
-  beforeLeadershipTransfer(): void {
-    // Keys expire by log time, a clock stamped on log entries. The next leader resumes that clock from the last entry,
-    // so log the current time first. Otherwise the time since the last entry would not count toward TTLs.
-    this.expiry.persistLogTime();
+  /** Sends the waiting reads and watches to another replica. `WritePipeline` withholds the results of writes. */
+  onDiverged(): void {
+    for (const component of [this.reads, this.#changeFeed]) component?.failAll(() => this.leaderHints.notLeaderError());
+    this.#changeFeed = null;
   }
 
   onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {

@@ -1,6 +1,5 @@
 import type { Clock } from '../base/clock.js';
 import type { MultiRaft } from '../multiraft/multi-raft.js';
-import { logTimeFrame } from './expiry.js';
 import type { PendingRequest } from './pending-request.js';
 import type { KvService } from './service.js';
 
@@ -15,11 +14,8 @@ const ELECTION_TIMEOUTS_MAX = 2;
  * Prepares a node to stop. Transfers its leaderships, and waits until the new leaders have responded to the requests
  * that arrived during the transfer.
  *
- * Groups that have keys with a TTL first write their log time, the replicated clock by which keys expire. Otherwise the
- * next leader would continue from the last entry's time, which would extend all TTLs.
- *
- * Takes a few round trips, and at most two election timeouts. Returns immediately if there is nothing to write and no
- * leadership can be transferred.
+ * Takes a few round trips, and at most two election timeouts. Returns immediately if no leadership
+ * can be transferred.
  *
  * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
  */
@@ -28,18 +24,14 @@ export function prepareShutdown(
   service: KvService,
   clock: Clock,
 ): Promise<boolean> {
-  const groupsWritingLogTime = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
-  // Submit a write that only advances log time. The second argument stands in for a client that stays connected.
-  for (const group of groupsWritingLogTime)
-    service.handle(logTimeFrame(group), { alive: true, reply: () => groupsWritingLogTime.delete(group) });
   const leadingRafts = multiRaft.replicas.map(({ raft }) => raft).filter((raft) => raft.role === 'leader');
   // `transferLeadership` chooses a follower, and returns whether it started a transfer.
   const transferringRafts = multiRaft.failure === null ? leadingRafts.filter((raft) => raft.transferLeadership()) : [];
-  if (transferringRafts.length === 0 && groupsWritingLogTime.size === 0) return Promise.resolve(false);
+  if (transferringRafts.length === 0) return Promise.resolve(false);
   const deadline = clock.now() + ELECTION_TIMEOUTS_MAX * multiRaft.electionTimeoutMs;
   // `transferee` is 0 once a transfer has ended, and `leader` is 0 while the new leader is unknown.
   const isBusy = (): boolean => {
-    if (groupsWritingLogTime.size > 0 || transferringRafts.some(({ transferee }) => transferee !== 0)) return true;
+    if (transferringRafts.some(({ transferee }) => transferee !== 0)) return true;
     const steppedDown = transferringRafts.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
     const { framesWaitingForLeader, forwardsPending, proposalsInFlight, txnStepsInFlight } = service.gauges;
     const inFlight = framesWaitingForLeader + forwardsPending + proposalsInFlight + txnStepsInFlight;
@@ -48,7 +40,7 @@ export function prepareShutdown(
   return new Promise((resolve) => {
     const poll = (): void => {
       if (multiRaft.failure !== null || clock.now() >= deadline || !isBusy())
-        resolve(transferringRafts.length > 0 && transferringRafts.every(({ role }) => role !== 'leader'));
+        resolve(transferringRafts.every(({ role }) => role !== 'leader'));
       else clock.after(POLL_MS, poll);
     };
     // Wake the replicas, so that they send the messages of the transfers.

@@ -1,4 +1,5 @@
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
+import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/proposals.js';
 import type { Replica } from '../multiraft/replica.js';
@@ -7,7 +8,8 @@ import { u32At } from '../proto/integers.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { KvContext } from './context.js';
-import type { PendingRequest, RequestBudget } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
+import type { RequestBudget } from './request-budget.js';
 import type { LoadMeter } from './split/load-meter.js';
 
 /** Finished proposals leave empty slots in `#proposed`. They are removed only if there are more than this. */
@@ -83,7 +85,7 @@ export class WritePipeline {
    */
   admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number {
     // `blockingFullDisks` lists the voters with full disks, but only if they prevent the group from committing.
-    const error = diskFullError(this.#replica.raft.blockingFullDisks) ?? overloadError(budget, frame);
+    const error = diskFullError(this.#replica.raft.blockingFullDisks) ?? overloadError(budget, pending, frame);
     if (error !== null) {
       this.#context.reject(pending, error);
       return 0;
@@ -143,7 +145,10 @@ export class WritePipeline {
    */
   onResults(index: number, term: number, buffer: Uint8Array, start: number, batchCount: number): void {
     const proposed = this.#dequeue(index, term);
-    if (proposed !== undefined) this.#respondToEntry(proposed, buffer, start, batchCount);
+    if (proposed === undefined) return;
+    // The results of a diverged replica may be wrong. The client's retry gets those that the next leader has stored.
+    if (this.#replica.isDiverged) this.#rejectOutcomeUnknown(proposed);
+    else this.#respondToEntry(proposed, buffer, start, batchCount);
   }
 
   /**
@@ -238,14 +243,16 @@ export class WritePipeline {
 
 function diskFullError(replicaIds: readonly ReplicaId[]): EraftError | null {
   if (replicaIds.length === 0) return null;
+  if (isOutOfDescriptors())
+    return new EraftError('ERAFT_DISK_FULL', 'the leader has too many open files. Close some, or raise its ulimit -n');
   const fullNodes = replicaIds.map(nodeOf);
   const subject =
     fullNodes.length === 1 ? `the disk of node ${fullNodes[0]} is` : `the disks of nodes ${fullNodes.join(', ')} are`;
   return new EraftError('ERAFT_DISK_FULL', `${subject} full. Writes are rejected until disk space is freed`);
 }
 
-function overloadError(budget: RequestBudget, frame: Uint8Array): EraftError | null {
-  if (budget.hasCapacityFor(frame.length)) return null;
+function overloadError(budget: RequestBudget, pending: PendingRequest, frame: Uint8Array): EraftError | null {
+  if (budget.hasCapacityFor(pending, frame.length)) return null;
   const { frames, bytes } = budget;
   return new EraftError(
     'ERAFT_OVERLOADED',

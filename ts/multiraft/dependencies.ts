@@ -70,6 +70,8 @@ export interface MultiRaftOptions {
   readonly snapshotFiles: (groupId: number, tags: RequestTags) => SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
+  /** This machine's wall clock, in milliseconds since 1970. Expiry must use `WallClocks` instead. */
+  readonly unixMs: () => number;
   /** Keeps the event loop spinning briefly between turns, to cut latency. If absent, the event loop sleeps. */
   readonly busyPoller?: BusyPoller | undefined;
   readonly random: Random;

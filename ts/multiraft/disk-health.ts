@@ -1,5 +1,6 @@
 import type { Clock } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
+import { isOutOfDescriptors } from '../base/process-limits.js';
 import type { Health } from '../raft/messages.js';
 import type { Replica } from './replica.js';
 
@@ -15,7 +16,8 @@ export interface DiskHealthOptions {
   readonly times: { readonly electionTimeoutMs: number };
 }
 
-const WARNINGS: Readonly<Record<'full' | 'stalled', string>> = {
+const WARNINGS: Readonly<Record<'full' | 'stalled' | 'descriptors', string>> = {
+  descriptors: 'this process has too many open files, so the storage waits for a descriptor; raise ulimit -n',
   full: 'the disk is full; leadership moves to a node with free space, if there is one',
   stalled: 'the disk is not responding; this node cannot lead until it recovers',
 };
@@ -43,7 +45,9 @@ export class DiskHealthLog {
   onUnhealthy(groupId: number, health: 'full' | 'stalled', pendingMs: number): void {
     const alreadyLogged = [...this.#unhealthyGroups.values()].includes(health);
     this.#unhealthyGroups.set(groupId, health);
-    if (!alreadyLogged) this.#logger.warn(WARNINGS[health], { node: this.#nodeId, health, pendingMs });
+    if (alreadyLogged) return;
+    const warning = WARNINGS[isOutOfDescriptors() ? 'descriptors' : health];
+    this.#logger.warn(warning, { node: this.#nodeId, health, pendingMs });
   }
 
   onHealthy(groupId: number): void {

@@ -18,6 +18,7 @@
 // - ts/multiraft/membership: node admission, membership changes and log repair
 // - ts/multiraft/snapshot: creating, sending, receiving and installing snapshots
 // - ts/multiraft/shards: replica lifecycle, splits, quiescence and shard descriptors
+// - ts/multiraft/consistency: comparing the replicas of a group, and rebuilding those that have diverged
 //
 // Start reading at `MultiRaft.#turn`, which shows the order of all steps.
 import { EraftError } from '../base/errors.js';
@@ -26,6 +27,7 @@ import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import type { ControlMessage } from '../proto/control-messages.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
+import type { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
 import { emptyRecovery } from './empty-recovery.js';
 import { BufferPool } from './log/staging.js';
@@ -34,8 +36,10 @@ import type { MembershipChanges } from './membership/changes.js';
 import type { Membership, MembershipState } from './membership/membership.js';
 import { TICKS_PER_HEARTBEAT } from './options.js';
 import { PeerEvents } from './peers/events.js';
+import type { LinkMonitor } from './peers/link-monitor.js';
 import { Outbox } from './peers/outbox.js';
 import type { PeerInfo, PeerTable } from './peers/peer-table.js';
+import { WallClocks } from './peers/wall-clocks.js';
 import { type EntryCounts, type NodeContext, Replica } from './replica.js';
 import { RequestTags } from './request-tags.js';
 import { Scheduler } from './scheduler.js';
@@ -53,6 +57,7 @@ export class MultiRaft<Waiter> {
   readonly tags = new RequestTags();
   readonly storageResponses: StorageResponses;
   readonly bufferPool = new BufferPool();
+  readonly wallClocks: WallClocks;
   /** The fatal error that stopped this node, or null. */
   failure: EraftError | null = null;
   readonly #options: MultiRaftOptions;
@@ -101,18 +106,25 @@ export class MultiRaft<Waiter> {
         // committed level.
         level: () => (this.metaReplica.raft.role === 'leader' ? this.metaReplica.level : this.membership.conf.level),
         knownMembers: () => this.metaReplica.knownMembers,
+        latestConf: () => this.metaReplica.raft.conf,
         isLeader: () => this.metaReplica.raft.role === 'leader',
       },
       recovery,
     );
+    this.wallClocks = new WallClocks({
+      ...options,
+      send: (node, message) => this.#scheduler.controlMessages.send(node, message),
+    });
     this.#context = {
       ...options,
       ...createSharedResources(options),
       tags: this.tags,
+      wallClocks: this.wallClocks,
       outbox: this.#outbox,
       bufferPool: this.bufferPool,
       // The highest feature level that a peer supports, or zero if it is disconnected.
       levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.peerTable.infoOf(node).levelMax : 0),
+      labelsOf: (node) => this.labelsOf(node),
       schedule: (replica) => this.#scheduler.schedule(replica),
       // Like `schedule`, but does not request a turn.
       enqueue: (replica) => this.#scheduler.enqueue(replica),
@@ -187,6 +199,10 @@ export class MultiRaft<Waiter> {
     return this.#scheduler.shardMap;
   }
 
+  get consistencyChecker(): ConsistencyChecker<Waiter> {
+    return this.#scheduler.consistencyChecker;
+  }
+
   /** The number of quiescent replicas. */
   get quiescentCount(): number {
     return this.#scheduler.quiescence.quiescentCount;
@@ -198,6 +214,11 @@ export class MultiRaft<Waiter> {
    */
   hasBrokenLink(node: number): boolean {
     return this.#scheduler.partitionDetector.hasBrokenLink(node);
+  }
+
+  /** The state and the round-trip times of the links between nodes. */
+  get links(): LinkMonitor {
+    return this.#scheduler.links;
   }
 
   /** The numbers of entries that all replicas have committed and applied since the process started. */
@@ -440,6 +461,7 @@ export class MultiRaft<Waiter> {
       this.#context.groupCommit.reset();
       this.#admission.retryAdmission();
       this.#scheduler.tick(now, afterPause, this.#progress, this.#admission.isAdmitted);
+      this.wallClocks.tick();
       this.#service?.onTick(now);
     } catch (error) {
       this.fail(error);

@@ -76,13 +76,23 @@ export interface NodeLimits {
    * delay. Default: 5 ms.
    */
   readonly followerDelayMs: number;
-  /** How long a node may be unreachable before its shards are moved to other nodes. Default: 600,000 ms. */
+  /** How long a node may be unreachable before its shards and its vote move to other nodes. Default: 600,000 ms. */
   readonly replaceAfterMs: number;
+  /**
+   * How long a learner must be healthy and caught up before it takes over the vote of another node. -1 disables that,
+   * and the removal of learners that never caught up. Default: 5,000 ms.
+   */
+  readonly autopilotDelayMs: number;
   /**
    * How long a shard's request rate must exceed the cluster's split limit (`SplitLimits.load`) before the shard is
    * split. Default: 60,000 ms.
    */
   readonly splitAfterMs: number;
+  /**
+   * The replicas of each shard that this node leads are compared in the background at least this often. Zero disables
+   * these consistency checks. Default: 604,800,000 ms, one week.
+   */
+  readonly checkIntervalMs: number;
 }
 
 export const DEFAULT_NODE_LIMITS: NodeLimits = {
@@ -109,7 +119,9 @@ export const DEFAULT_NODE_LIMITS: NodeLimits = {
   applyIdleMs: 50,
   followerDelayMs: 5,
   replaceAfterMs: 600_000,
+  autopilotDelayMs: 5_000,
   splitAfterMs: 60_000,
+  checkIntervalMs: 7 * 24 * 3_600_000,
 };
 
 export interface RaftTimeouts {
@@ -126,7 +138,13 @@ export const DEFAULT_RAFT_TIMEOUTS: RaftTimeouts = { electionTimeoutMs: 1_000, h
 export const TICKS_PER_HEARTBEAT = 2;
 
 /** Limits that are not listed here have a minimum of 1. */
-const MINIMUM_VALUES: Readonly<Record<string, number>> = { maxLogBytes: -1, maxLogEntries: -1, followerDelayMs: 0 };
+const MINIMUM_VALUES: Readonly<Record<string, number>> = {
+  maxLogBytes: -1,
+  maxLogEntries: -1,
+  followerDelayMs: 0,
+  autopilotDelayMs: -1,
+  checkIntervalMs: 0,
+};
 
 /** Throws if an option is invalid. Values are never adjusted silently, because that would surprise the user. */
 export function validateNodeOptions(limits: NodeLimits, times: RaftTimeouts): void {

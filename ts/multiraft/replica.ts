@@ -1,4 +1,6 @@
+import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
+import type { Labels } from '../base/labels.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
@@ -15,7 +17,7 @@ import { DiskHealthMonitor, isUnhealthy } from './disk-health.js';
 import { Applier } from './log/applier.js';
 import { LogCompactor } from './log/compaction.js';
 import { InboundAppends } from './log/inbound.js';
-import { LeaderEntries } from './log/leader-entries.js';
+import { LeaderEntries, NOOP_ENTRY_BYTES } from './log/leader-entries.js';
 import { LogTail } from './log/log-tail.js';
 import { PendingWrites } from './log/pending-writes.js';
 import type { PendingRecord } from './log/proposals.js';
@@ -31,6 +33,7 @@ import { TICKS_PER_HEARTBEAT } from './options.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
 import type { AppendSource, Outbox } from './peers/outbox.js';
 import { TermGuard } from './peers/term-guard.js';
+import type { WallClocks } from './peers/wall-clocks.js';
 import { initialRaftState, raiseCommitToSnapshot } from './raft-recovery.js';
 import type { RequestTags } from './request-tags.js';
 import { SplitTracker } from './shards/splits.js';
@@ -57,10 +60,8 @@ export interface ReplicaListener<Waiter> {
   wantsResults(from: number, to: number): boolean;
   /** Called in each turn of the replica, at the end of `Replica.apply`. */
   onApplied(): void;
-  /**
-   * Called just before a leadership transfer starts. Commands proposed during this call still enter this leader's log.
-   */
-  beforeLeadershipTransfer(): void;
+  /** Called when `Replica.isDiverged` has become true. */
+  onDiverged(): void;
 }
 
 /** The node-wide dependencies that each replica receives. */
@@ -69,11 +70,14 @@ export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
   readonly tags: RequestTags;
   readonly outbox: Outbox;
   readonly bufferPool: BufferPool;
+  readonly wallClocks: WallClocks;
   /**
    * Returns the highest feature level (version of replicated behaviour) that a peer supports, or zero if the peer is
    * disconnected.
    */
   readonly levelMaxOf: (node: number) => number;
+  /** Returns the labels, such as the zone, with which a node was configured. */
+  readonly labelsOf: (node: number) => Labels;
   /** Adds the replica to the next turn, and requests that turn. */
   readonly schedule: (replica: Replica<Waiter>) => void;
   /** Adds the replica to the current or next turn, for callers that know that a turn will run anyway. */
@@ -167,6 +171,8 @@ export class Replica<Waiter> implements AppendSource {
   #listener: ReplicaListener<Waiter> | null = null;
   readonly #wantsResults = (from: number, to: number): boolean => this.#listener?.wantsResults(from, to) ?? false;
   #isStopped = false;
+  /** The value of `isDiverged` in the previous turn. */
+  #wasDiverged = false;
   /** The number of `pauseProposing` calls that are still in effect. */
   #pauseCount = 0;
   #blockedReady: Ready | null = null; // A `Ready` that waits for space in the WAL's submission queue.
@@ -187,6 +193,7 @@ export class Replica<Waiter> implements AppendSource {
       changes: this.changes,
       isConnected: (member: ReplicaId) => network.connected(nodeOf(member)),
       levelMaxOf: (member: ReplicaId) => context.levelMaxOf(nodeOf(member)),
+      labelsOf: (member: ReplicaId) => context.labelsOf(nodeOf(member)),
     };
     this.#confEntries = new ConfEntries(confOptions, recovery, (member) => this.raft.isCaughtUp(member));
     this.proposals = new Proposals(bufferPool);
@@ -205,7 +212,7 @@ export class Replica<Waiter> implements AppendSource {
       context.applyTimer,
     );
     this.#logTail = new LogTail(storage.log, clock, recovery, this.raft.termAt(recovery.lastIndex));
-    this.#leaderEntries = new LeaderEntries(this, this.#logTail, this.#confEntries, membership);
+    this.#leaderEntries = new LeaderEntries(this, this.#logTail, this.#confEntries, membership, context.wallClocks);
     this.#writer = new LogWriter(groupId, storage.log, this.#logTail, this.#confEntries, this.splits);
     this.#inboundAppends = new InboundAppends(
       storage.log,
@@ -239,10 +246,11 @@ export class Replica<Waiter> implements AppendSource {
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       // A thrifty leader sends entries to a quorum at once, and to the other followers slightly later.
       isThrifty: () => limits.followerDelayMs > 0 && this.appliedObserver === null,
+      mayBeTransferee: (member) => !this.#confEntries.isDiverged(member),
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
       needsInitialState: this.groupId !== metaGroupId,
-      noopEntryBytes: recordBytes(this.#membership.noopPayload.length),
+      noopEntryBytes: NOOP_ENTRY_BYTES,
     };
   }
 
@@ -263,6 +271,24 @@ export class Replica<Waiter> implements AppendSource {
   /** True if the replica was removed from this node, or the node has stopped. */
   get isStopped(): boolean {
     return this.#isStopped;
+  }
+
+  /**
+   * True if a consistency check has found that this replica's data differs from that of a quorum. The replica still
+   * votes and replicates, because its log is intact, but nothing from its state machine may leave the node.
+   */
+  get isDiverged(): boolean {
+    return this.#confEntries.isDiverged(this.#membership.id);
+  }
+
+  /** The error for a request that only this replica's data could serve, while `isDiverged` is true. */
+  divergedError(): EraftError {
+    const { groupId: shard } = this;
+    const { nodeId: node } = this.#context;
+    return new EraftError(
+      'ERAFT_UNAVAILABLE',
+      `the data of shard ${shard} on node ${node} differs from that of the other replicas, and is not served. Rebuild it: eraft shard rebuild ${shard} ${node}`,
+    );
   }
 
   /** A local counter that increases whenever entries in the log are replaced. It is not the Raft term. */
@@ -345,7 +371,7 @@ export class Replica<Waiter> implements AppendSource {
     const { raft, splits, applier, isEstablishedLeader } = this;
     if (!isEstablishedLeader || !this.isSettled || raft.transferee !== 0 || !splits.isComplete(applier.applied))
       return false;
-    if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true) return false;
+    if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true || this.isDiverged) return false;
     const { network } = this.#context;
     const { id: ownReplicaId, conf, lastIndex } = raft;
     const preventsQuiescing = (member: ReplicaId): boolean =>
@@ -426,7 +452,6 @@ export class Replica<Waiter> implements AppendSource {
 
   /** Starts a leadership transfer. Returns false if `transferee` cannot take over now. */
   transferLeadership(transferee: ReplicaId): boolean {
-    if (this.raft.canTransferLeadershipTo(transferee)) this.#listener?.beforeLeadershipTransfer();
     return this.raft.transferLeadershipTo(transferee);
   }
 
@@ -446,6 +471,19 @@ export class Replica<Waiter> implements AppendSource {
     const refusal = this.#leaderEntries.proposeSplit(key, childGroupId, origin);
     if (refusal === '') this.schedule();
     return refusal;
+  }
+
+  /**
+   * Makes a follower replace its state machine with a snapshot of this leader's. The follower receives no entries until
+   * then. Returns false, and changes nothing, if the log cannot accept an entry now.
+   */
+  forceSnapshot(follower: ReplicaId): boolean {
+    if (this.isBlocked || !this.isEstablishedLeader) return false;
+    this.raft.forceSnapshot(follower);
+    const isProposed = this.#leaderEntries.proposeNoop();
+    if (!isProposed) this.raft.cancelForcedSnapshot(follower);
+    this.schedule();
+    return isProposed;
   }
 
   // ---- Input from peers, storage and the ticker
@@ -470,6 +508,10 @@ export class Replica<Waiter> implements AppendSource {
     const problem = this.raft.validateMessage(message);
     if (problem !== '')
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
+    // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if that clock is known.
+    // A clock is read as soon as the node connects, so a vote is dropped only if that reading was lost.
+    if (message.type === 'voteReply' && message.granted && !this.#context.wallClocks.knows(nodeOf(message.from)))
+      return null;
     return message;
   }
 
@@ -539,8 +581,11 @@ export class Replica<Waiter> implements AppendSource {
     // A new leader's no-op entry must precede the commands. `processReady` creates its record.
     if (this.raft.role === 'leader' && this.#leaderEntries.noopEntry.term !== this.raft.term) this.processReady();
     if (this.shouldDelayProposals) return;
-    // The commands below cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
-    if (!this.proposals.isEmpty) this.#context.groupCommit.add(this);
+    if (!this.proposals.isEmpty) {
+      this.#leaderEntries.renewUnixTime();
+      // The commands below cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
+      this.#context.groupCommit.add(this);
+    }
     for (const record of this.proposals.drain()) {
       const bytes = recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
       const proposed = this.raft.propose(bytes);
@@ -658,10 +703,24 @@ export class Replica<Waiter> implements AppendSource {
   /** Passes committed entries to the state machine. */
   apply(): void {
     const { applier, raft } = this;
+    if (this.isDiverged || this.#wasDiverged) this.#handleDivergence();
     // `run` returns true if the applied index has advanced.
     if (applier.run(this.#wantsResults)) raft.onApplied(applier.applied);
     this.#listener?.onApplied();
     this.appliedObserver?.(applier.applied);
+  }
+
+  /** Reports a change of `isDiverged`, and makes a diverged leader transfer leadership as soon as a follower can lead. */
+  #handleDivergence(): void {
+    const { isDiverged, raft } = this;
+    if (isDiverged && raft.role === 'leader' && raft.transferee === 0) raft.transferLeadership();
+    if (isDiverged === this.#wasDiverged) return;
+    this.#wasDiverged = isDiverged;
+    const { logger, nodeId: node } = this.#context;
+    if (isDiverged) {
+      logger.error(this.divergedError().message, { node, group: this.groupId });
+      this.#listener?.onDiverged();
+    } else logger.info('the replica agrees with a quorum again', { node, group: this.groupId });
   }
 
   /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
@@ -710,6 +769,7 @@ export class Replica<Waiter> implements AppendSource {
         applier: this.applier,
         files,
         confIndex: () => this.confIndex,
+        isDiverged: () => this.isDiverged,
         confForSnapshot,
         onInstalled: (info, conf) => {
           onSnapshotConfSaved(info.index, conf);
@@ -746,6 +806,7 @@ export class Replica<Waiter> implements AppendSource {
    * if the snapshot cannot be created.
    */
   compact(): Promise<SnapshotInfo> {
+    if (this.isDiverged) return Promise.reject(this.divergedError());
     return new Promise((resolve, reject) => {
       this.snapshots.create((error, info) => {
         if (info === null) {

@@ -1,9 +1,12 @@
 import { ShardMapCache } from '../placement/shard-map-cache.js';
 import type { ControlMessage } from '../proto/control-messages.js';
 import type { SplitChild, StorageProgress } from '../storage/index.js';
+import { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftService } from './dependencies.js';
 import { ControlMessageSender } from './peers/control-messages.js';
+import { LinkMonitor } from './peers/link-monitor.js';
 import { PartitionDetector } from './peers/partial-partition.js';
+import { SlowLeaderDetector } from './peers/slow-leader.js';
 import type { EntryCounts, NodeContext, Replica } from './replica.js';
 import { AntiEntropy } from './shards/anti-entropy.js';
 import { DescriptorBroadcast } from './shards/descriptor-broadcast.js';
@@ -42,6 +45,8 @@ export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
  * - `controlMessages` sends messages to other nodes outside the Raft protocol.
  * - `placementCommands` executes commands to split a shard, or to move its replicas or leader.
  * - `partitionDetector` gives up this node's leaderships if it reaches fewer peers than other nodes do.
+ * - `consistencyChecker` compares the replicas of each group.
+ * - `links` measures the links between nodes, and `#slowLeaderDetector` gives up leaderships if they are slow.
  */
 export class Scheduler<Waiter> {
   /** The replicas that run in the current or next turn. */
@@ -53,7 +58,10 @@ export class Scheduler<Waiter> {
   readonly descriptorBroadcast: DescriptorBroadcast<Waiter>;
   readonly antiEntropy: AntiEntropy;
   readonly partitionDetector: PartitionDetector<Waiter>;
+  readonly links: LinkMonitor;
   readonly lifecycle: ReplicaLifecycle<Waiter>;
+  readonly consistencyChecker: ConsistencyChecker<Waiter>;
+  readonly #slowLeaderDetector: SlowLeaderDetector<Waiter>;
   readonly #options: SchedulerOptions<Waiter>;
   readonly #replicas = new Map<number, Replica<Waiter>>();
   /** Replicas with a WAL write or an apply in progress, and those that are blocked because the WAL's queue is full. */
@@ -107,6 +115,17 @@ export class Scheduler<Waiter> {
       network,
       logger: options.logger,
       nodes,
+      replicas,
+    });
+    this.consistencyChecker = new ConsistencyChecker({ ...options, controlMessages, shardMap, find, replicas });
+    const onRelayChange = (node: number, hasRelay: boolean): void =>
+      hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node);
+    this.links = new LinkMonitor({ nodeId, controlMessages, nodes, isConnected, onRelayChange });
+    this.#slowLeaderDetector = new SlowLeaderDetector({
+      nodeId,
+      logger: options.logger,
+      links: this.links,
+      hasBrokenLink: (node) => this.partitionDetector.hasBrokenLink(node),
       replicas,
     });
     this.lifecycle = new ReplicaLifecycle<Waiter>({
@@ -238,6 +257,9 @@ export class Scheduler<Waiter> {
     this.descriptorBroadcast.measureSizes(now, activeReplicas);
     this.antiEntropy.tick(now);
     this.partitionDetector.tick(now);
+    this.consistencyChecker.tick(now);
+    this.links.tick(now);
+    this.#slowLeaderDetector.tick(now);
   }
 
   /**
@@ -263,6 +285,7 @@ export class Scheduler<Waiter> {
   }
 
   stop(): void {
+    this.consistencyChecker.stop();
     for (const replica of this.#replicas.values()) replica.stop();
   }
 

@@ -12,6 +12,13 @@ import type { PlanNode } from './plan-input.js';
 import { FIRST_SHARD, type ShardMapCache } from './shard-map-cache.js';
 import { base64ToLatin1Key, checkAutoSplit, checkShardLimit } from './split-rules.js';
 import type { SystemKeys } from './system-keys.js';
+import {
+  assertMoveKeepsTolerance,
+  assertRemovalKeepsTolerance,
+  assertToleranceKept,
+  assertUnpinningKeepsTolerance,
+  type PlanInput,
+} from './tolerance-check.js';
 
 export interface PlacementControllerDeps {
   /** This node's cache of shard descriptors: each shard's key range, members and leader. */
@@ -47,6 +54,8 @@ interface PendingRequest {
   readonly done: (outcome: EraftError | Configuration) => void;
   /** For a split, the group id that was allocated for the new shard. Zero until then. */
   childGroupId: number;
+  /** True once the request has passed the check for a loss of fault tolerance, which runs before its first effect. */
+  isChecked: boolean;
 }
 
 /**
@@ -123,7 +132,13 @@ export class PlacementController {
       );
       return;
     }
-    this.#pendingRequests.push({ request, isCallerWaiting, done, childGroupId: 0 });
+    this.#pendingRequests.push({
+      request,
+      isCallerWaiting,
+      done,
+      childGroupId: 0,
+      isChecked: 'force' in request && request.force === true,
+    });
     this.#reconciledVersion = -1;
     this.#deps.scheduleTick();
   }
@@ -157,6 +172,43 @@ export class PlacementController {
     if (!this.#isSharded) return false;
     if (this.#state !== 'ready' || !this.#deps.shardMap.isComplete) return true;
     return this.#deps.shardMap.shards.some(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
+  }
+
+  /**
+   * Checks that no shard loses fault tolerance when `node` is removed. Returns false if that is not known yet.
+   *
+   * @throws {@link EraftError} `ERAFT_NEEDS_FORCE`
+   */
+  checkRemoval(node: number): boolean {
+    const { shardMap, isLeader } = this.#deps;
+    if (!isLeader() || this.#state !== 'ready' || !shardMap.isComplete) return false;
+    assertRemovalKeepsTolerance(this.#planInput(shardMap.shards), node);
+    return true;
+  }
+
+  #planInput(descriptors: readonly Pick<ShardDescriptor, 'group' | 'nodes' | 'leader'>[]): PlanInput {
+    const shards = descriptors.map(({ group, nodes, leader }) => {
+      return { group, nodes, leader, pinned: this.#overrides.pinnedNodes.get(group) ?? null };
+    });
+    return { nodes: this.#deps.nodes(), shards, replicationFactor: this.replicationFactor };
+  }
+
+  /** Runs `check`, which throws to reject the request, unless the request is forced or has passed it before. */
+  #checkOnce(pending: PendingRequest, check: () => void): void {
+    if (!pending.isChecked) check();
+    pending.isChecked = true;
+  }
+
+  /** A new shard does not inherit a pin. The first split leaves the meta group's voters for the default replica count. */
+  #assertSplitKeepsTolerance(key: string): void {
+    const { shardMap, metaGroupId, metaGroupConf } = this.#deps;
+    if (this.#isSharded) {
+      const shard = shardMap.shardOf(key);
+      if (shard !== undefined && shard.start !== key) assertUnpinningKeepsTolerance(this.#planInput([shard]));
+      return;
+    }
+    const before = this.#planInput([{ group: metaGroupId, nodes: confStateOf(metaGroupConf()).voters, leader: 0 }]);
+    assertToleranceKept(before, { replicationFactor: DEFAULT_REPLICATION_FACTOR });
   }
 
   /**
@@ -278,17 +330,27 @@ export class PlacementController {
   async #advanceRequest(pending: PendingRequest): Promise<boolean> {
     const { request } = pending;
     if (request.type === 'shards') return true;
-    if (request.type === 'split') return await this.#split(pending, base64ToLatin1Key(request.key));
+    if (request.type === 'split') {
+      const key = base64ToLatin1Key(request.key);
+      this.#checkOnce(pending, () => this.#assertSplitKeepsTolerance(key));
+      return await this.#split(pending, key);
+    }
     if (this.#overrides.needsReload) return false;
     if (request.type === 'autoSplit') return await this.#autoSplit(pending, request);
     if (request.type === 'replicas') {
       this.#assertSharded();
+      const changes = { replicationFactor: request.count };
+      this.#checkOnce(pending, () => assertToleranceKept(this.#planInput(this.#deps.shardMap.shards), changes));
       await this.#overrides.setReplicationFactor(request.count);
       return true;
     }
     const shard = this.#deps.shardMap.shards.find(({ group }) => group === request.shard);
     if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `shard ${request.shard} does not exist`);
     if (request.type !== 'release') this.#assertValidTargets(request, shard);
+    this.#checkOnce(pending, () => {
+      if (request.type === 'move') assertMoveKeepsTolerance(this.#planInput([shard]), request.nodes);
+      if (request.type === 'release') assertUnpinningKeepsTolerance(this.#planInput([shard]));
+    });
     this.#cancelSuperseded(pending, request.shard);
     if (request.type === 'move') return await this.#pinShard(shard, request.nodes);
     if (request.type === 'lead') return await this.#setPreferredLeader(shard, request.node);

@@ -12,7 +12,7 @@ import type { ShardDescriptor } from '../proto/control-messages.js';
 export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardDescriptor {
   // Compare terms first. A replica that installed a snapshot has a different index for the same configuration, so
   // configuration indexes are comparable only within one leader's term.
-  const { nodes, learners, confIndex, term, leader, hasSteppedDown } = isNewer(b, a) ? b : a;
+  const { nodes, learners, confIndex, term, leader, hasSteppedDown, verdict } = isNewer(b, a) ? b : a;
   const { index, bytes } = b.index > a.index ? b : a;
   // Once set, these never change: `origin`, the split that created the shard, and `system`, which means that the group
   // has only cluster metadata.
@@ -27,7 +27,7 @@ export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardD
       term,
       hasSteppedDown: hasSteppedDown || (a.term === b.term && (a.hasSteppedDown || b.hasSteppedDown)),
     },
-    ...{ bytes, index, ...(origin && { origin }) },
+    ...{ bytes, index, ...(origin && { origin }), ...(verdict && { verdict }) },
   };
 }
 

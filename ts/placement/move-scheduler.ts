@@ -41,7 +41,7 @@ export class MoveScheduler {
     nowMs: number,
   ): ControlMessage[] {
     this.#removeFinished(nodes, shards);
-    const planShards = shards.map(({ group, nodes: currentNodes, leader }) => {
+    const planShards = shards.map(({ group, nodes: currentNodes, leader, verdict }) => {
       // The planner must keep a `pinned` shard on those nodes. An active move counts as a pin, so that it is not
       // redirected.
       const pinned = this.#activeMoves.get(group)?.to ?? this.#overrides.pinnedNodes.get(group) ?? null;
@@ -51,6 +51,7 @@ export class MoveScheduler {
         leader,
         pinned,
         preferredLeader: this.#overrides.preferredLeaders.get(group),
+        diverged: verdict?.diverged,
       };
     });
     const { placements, leaders } = planPlacement(nodes, planShards, replicationFactor);

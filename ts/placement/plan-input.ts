@@ -12,8 +12,12 @@ export interface PlanNode {
   readonly remainsInCluster: boolean;
   /** Whether the node may receive more replicas. False if it is unreachable, or its disk was recently full or slow. */
   readonly isHealthy: boolean;
+  /** True if the node is down or cut off. Such a node is also not healthy. */
+  readonly isUnreachable?: boolean;
   /** True if the node cannot reach some other node. It still gets replicas, but is not chosen as a leader. */
   readonly isPartiallyPartitioned?: boolean;
+  /** The round-trip time to each other node, by node id. May be omitted while no link is slow (leader-latency.ts). */
+  readonly roundTripsMs?: Readonly<Record<number, number | undefined>> | undefined;
 }
 
 export interface PlanShard {
@@ -30,4 +34,6 @@ export interface PlanShard {
   readonly pinned: readonly number[] | null;
   /** The node that should lead whenever it has a replica and is healthy, regardless of leader balance. */
   readonly preferredLeader?: number | undefined;
+  /** The nodes whose replica has diverged, and so must not lead. */
+  readonly diverged?: readonly number[] | undefined;
 }

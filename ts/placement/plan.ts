@@ -7,6 +7,7 @@
 // `planPlacement` shows the steps in order. They use:
 // - candidate-nodes.ts: the usable nodes, and the penalty for sharing a machine or zone.
 // - target-placement.ts: the planned nodes and leader of one shard.
+// - leader-latency.ts: whether a node's links are too slow for it to lead a shard.
 // - balance.ts: the algorithm that balances a resource with few moves.
 // - replica-balance.ts, leader-balance.ts: the allowed moves of replicas and of leaderships.
 // - move-candidates.ts: the shards that can be moved off each node.
@@ -46,7 +47,7 @@ export function planPlacement(
   // The first pass allows only moves that copy no more data than is already planned.
   balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* noExtraCopies */ true));
   balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* noExtraCopies */ false));
-  for (const target of targets) target.chooseLeader();
+  for (const target of targets) target.chooseLeader(usableNodes);
   balance(usableNodes, new LeaderBalance(targets));
   return { placements: collectMoves(targets), leaders: collectLeaderChanges(targets) };
 }

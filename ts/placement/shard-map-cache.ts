@@ -89,14 +89,15 @@ export class ShardMapCache {
 
   /** Marks a node as unreachable. The shards that it leads appear leaderless on this node. */
   onNodeUnreachable(node: number): void {
-    this.#reachableNodes.delete(node);
-    this.#refreshShardsLedBy(node);
+    if (this.#reachableNodes.delete(node)) this.#refreshShardsLedBy(node);
   }
 
   /**
-   * Marks a node as reachable. The shards that it led appear with it as leader again, until a newer descriptor arrives.
+   * Marks a node as reachable, directly or through a relay. The shards that it led appear with it as leader again,
+   * until a newer descriptor arrives.
    */
   onNodeReachable(node: number): void {
+    if (this.#reachableNodes.has(node)) return;
     this.#reachableNodes.add(node);
     this.#refreshShardsLedBy(node);
   }

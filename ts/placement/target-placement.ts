@@ -71,12 +71,12 @@ export class TargetPlacement {
     while (this.#nodes.length > this.replicaCount) this.replaceNode(this.#removalCandidates()[0], undefined);
     while (this.#nodes.length < this.replicaCount) this.replaceNode(undefined, usableNodes.bestAddition(this.#nodes));
     while (totalColocationPenalty(this.#nodes) > usableNodes.minColocationPenalty(this.replicaCount)) {
-      if (!this.#improveSpread(usableNodes)) return;
+      if (!this.improveSpread(usableNodes)) return;
     }
   }
 
   /** Replaces the node whose replacement lowers the colocation penalty most. Returns false if none lowers it. */
-  #improveSpread(usableNodes: CandidateNodes): boolean {
+  improveSpread(usableNodes: CandidateNodes): boolean {
     let bestGain = 0;
     let best: readonly [from: CandidateNode, to: CandidateNode] | null = null;
     for (const from of this.#removalCandidates()) {
@@ -123,13 +123,16 @@ export class TargetPlacement {
    * Chooses the preferred leader if it is eligible, else the current leader if its node keeps the shard, else the
    * eligible node that leads the fewest shards.
    */
-  chooseLeader(): void {
+  chooseLeader(usableNodes: CandidateNodes): void {
     if (this.shard.leader === 0) return;
+    const { diverged = [] } = this.shard;
     const kept =
-      this.#nodes === this.currentNodes
+      this.#nodes === this.currentNodes && diverged.length === 0
         ? this.currentNodes
-        : this.currentNodes.filter((node) => this.#nodes.includes(node));
-    this.#eligibleLeaders = kept.every((node) => node.canLead) ? kept : kept.filter((node) => node.canLead);
+        : this.currentNodes.filter((node) => this.#nodes.includes(node) && !diverged.includes(node.id));
+    const canLead = (node: CandidateNode): boolean =>
+      node.canLead && !usableNodes.isSlowLeader(node.id, this.shard.nodes);
+    this.#eligibleLeaders = kept.every(canLead) ? kept : kept.filter(canLead);
     const preferred = this.#eligibleLeaders.find((candidate) => candidate.id === this.shard.preferredLeader);
     if (preferred !== undefined) this.#eligibleLeaders = [preferred];
     let chosen = preferred ?? kept.find((node) => node.id === this.shard.leader);

@@ -5,7 +5,16 @@
 // idle group quiesces: it stops ticking and sending heartbeats until there is work again.
 
 import { UINT32_MAX } from '../base/limits.js';
-import { isBoolean, isListOf, isNonNegativeInteger, isOptional, isString, type Validator } from './json-validators.js';
+import { isVerdict, type Verdict } from './consistency.js';
+import {
+  hasFields,
+  isBoolean,
+  isListOf,
+  isNonNegativeInteger,
+  isOptional,
+  isString,
+  type Validator,
+} from './json-validators.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 import { isOrigin, type ShardOrigin } from './splitting.js';
 import { malformed } from './table-reader.js';
@@ -33,9 +42,54 @@ export interface ShardDescriptor {
   readonly index: number;
   /** The split that created the shard. Absent for the meta group. */
   readonly origin?: ShardOrigin | undefined;
+  /** The result of the shard's consistency checks, with node ids. Absent until there is one. */
+  readonly verdict?: Verdict | undefined;
+}
+
+/**
+ * A leader asks a member to digest its state at log index `index`, or to archive its current state. The leader repeats
+ * the request until the result arrives. An urgent digest is throttled less.
+ */
+export interface ReplicaTaskRequest {
+  readonly type: 'replicaTask';
+  readonly group: number;
+  readonly term: number;
+  /** Identifies the task among those of the group in `term`. */
+  readonly id: number;
+  readonly task: 'digest' | 'archive';
+  readonly index: number;
+  readonly isUrgent: boolean;
+}
+
+/** The response to a `ReplicaTaskRequest`. While the task is in progress, it has neither a result nor a problem. */
+export interface ReplicaTaskReport {
+  readonly type: 'replicaTaskReport';
+  readonly group: number;
+  readonly term: number;
+  readonly id: number;
+  /** The digest, or the path of the archive. */
+  readonly result?: string | undefined;
+  /** The reason why the task has failed. */
+  readonly problem?: string | undefined;
+}
+
+export const TASK_TEXT_LENGTH_MAX = 1_024;
+
+/** A working link from the sender to `node`. `roundTripMs` is absent until it has been measured for long enough. */
+export interface LinkReport {
+  readonly node: number;
+  readonly roundTripMs?: number | undefined;
+}
+
+interface ClockRequest {
+  readonly group: number;
+  readonly sentAtMonotonicMs: number;
+  readonly sentAtUnixMs: number;
 }
 
 export type ControlMessage =
+  | ReplicaTaskRequest
+  | ReplicaTaskReport
   /** To a leader: the sender received a Raft message for a replica that it does not have. */
   | { readonly type: 'replicaMissing'; readonly group: number }
   /** To a leader: the sender has created the replica, which is still empty. */
@@ -75,6 +129,18 @@ export type ControlMessage =
    * (ts/multiraft/peers/partial-partition.ts). `group` is the meta group.
    */
   | { readonly type: 'unreachableCount'; readonly group: number; readonly confIndex: number; readonly count: number }
+  /**
+   * Measures a link, and lists the sender's working links (ts/multiraft/peers/link-monitor.ts). The receiver returns
+   * `sentAt`, a reading of the sender's clock, in a `pong`. `group` is the meta group.
+   */
+  | { readonly type: 'ping'; readonly group: number; readonly sentAt: number; readonly links: readonly LinkReport[] }
+  | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
+  /**
+   * Asks for a reading of the receiver's wall clock (ts/multiraft/peers/wall-clocks.ts). The reply adds it as `unixMs`,
+   * and repeats the sender's own two clock readings. `group` is the meta group.
+   */
+  | ({ readonly type: 'readClock' } & ClockRequest)
+  | ({ readonly type: 'clock'; readonly unixMs: number } & ClockRequest)
   /** The sender no longer receives any frames from the receiver, so the receiver must open a new connection. */
   | { readonly type: 'reconnect'; readonly group: number }
   /**
@@ -147,8 +213,22 @@ const isId: Validator = (value) => isNonNegativeInteger(value) && value !== 0;
 const isKey: Validator = (value) => isString(KEY_LENGTH_MAX)(value) && !/[^\0-\xff]/.test(value as string);
 const isNodeList = isListOf(isUint32Id, NODES_MAX);
 const isSumList = isListOf(isNonNegativeInteger, SUMS_MAX);
+const CLOCK_REQUEST_FIELDS = { sentAtMonotonicMs: isNonNegativeInteger, sentAtUnixMs: isNonNegativeInteger };
 
 const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<string, Validator>>>> = {
+  replicaTask: {
+    term: isNonNegativeInteger,
+    id: isId,
+    task: (value) => value === 'digest' || value === 'archive',
+    index: isNonNegativeInteger,
+    isUrgent: isBoolean,
+  },
+  replicaTaskReport: {
+    term: isNonNegativeInteger,
+    id: isId,
+    result: isOptional(isString(TASK_TEXT_LENGTH_MAX)),
+    problem: isOptional(isString(TASK_TEXT_LENGTH_MAX)),
+  },
   replicaMissing: {},
   replicaCreated: {},
   createReplica: {
@@ -165,6 +245,13 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   quiesced: { term: isNonNegativeInteger, index: isNonNegativeInteger },
   unquiesce: {},
   reconnect: {},
+  ping: {
+    sentAt: isNonNegativeInteger,
+    links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
+  },
+  pong: { sentAt: isNonNegativeInteger },
+  readClock: CLOCK_REQUEST_FIELDS,
+  clock: { ...CLOCK_REQUEST_FIELDS, unixMs: isNonNegativeInteger },
   descriptor: {
     ...{ term: isNonNegativeInteger, index: isNonNegativeInteger, start: isKey, end: isKey, system: isBoolean },
     ...{
@@ -176,6 +263,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
       confIndex: isNonNegativeInteger,
     },
     origin: isOptional(isOrigin),
+    verdict: isOptional(isVerdict),
   },
   digest: { sums: isSumList },
   unreachableCount: { confIndex: isNonNegativeInteger, count: isNonNegativeInteger },

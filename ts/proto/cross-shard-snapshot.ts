@@ -7,7 +7,15 @@ import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { FRAME, META_GROUP } from './frame.js';
 import { decodeJson, encodeJson } from './json-frames.js';
-import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, type Validator } from './json-validators.js';
+import {
+  hasFields,
+  isBoolean,
+  isListOf,
+  isNonNegativeInteger,
+  isOptional,
+  isString,
+  type Validator,
+} from './json-validators.js';
 import { malformed } from './table-reader.js';
 
 export interface HexKeyRange {
@@ -26,23 +34,53 @@ export interface CrossShardSnapshot {
   readonly id: number;
   /** Sorted by key. */
   readonly shards: readonly PinnedShard[];
-  /**
-   * Set in replies to a `SnapshotStep`: the number of nodes that recently coordinated snapshots on the responding node.
-   */
-  readonly activeCoordinators?: number;
 }
 
 /** The reply to requests that return no data. */
 export const EMPTY_SNAPSHOT: CrossShardSnapshot = { id: 0, shards: [] };
 
-/**
- * A step that a snapshot's coordinator sends to the leaders of its shards. `drain` waits until no cross-shard
- * transaction holds locks, `pin` takes the RocksDB snapshot, and `validate` checks that it is still valid. `renew`
- * keeps it pinned for longer, and `drop` releases it.
- */
+/** A lock that a cross-shard transaction holds on keys of the shard `group`. */
+export interface ShardLock {
+  /** The lock's unique id, in hexadecimal. */
+  readonly name: string;
+  readonly group: number;
+  /** The group that executes the transaction. */
+  readonly coordinator: number;
+}
+
+/** A step that a snapshot's coordinator sends to the leaders of its groups. */
 export type SnapshotStep =
-  | { readonly type: 'drain'; readonly id: number; readonly shards: readonly PinnedShard[] }
-  | { readonly type: 'pin' | 'validate' | 'renew' | 'drop'; readonly id: number };
+  /** Pauses the writes of `groups`, and takes their RocksDB snapshots. `shards` are those whose keys will be read. */
+  | {
+      readonly type: 'pin';
+      readonly id: number;
+      readonly groups: readonly number[];
+      readonly shards: readonly PinnedShard[];
+    }
+  /** Takes the RocksDB snapshot of a single shard, without pausing its writes. */
+  | { readonly type: 'pinAlone'; readonly id: number; readonly shards: readonly PinnedShard[] }
+  /** Asks for one chunk of a lock's write set, as the pinned state of its coordinator has it. */
+  | { readonly type: 'fetch'; readonly id: number; readonly lock: ShardLock; readonly chunkIndex: number }
+  /** Adds such a chunk, in base64, to the pinned state of `group`. */
+  | { readonly type: 'resolve'; readonly id: number; readonly group: number; readonly chunk: string }
+  /** Resumes writes, and checks that the `groupCount` groups that the node has pinned are unchanged. */
+  | { readonly type: 'validate'; readonly id: number; readonly groupCount: number }
+  /** `renew` keeps the snapshot pinned for longer, and `drop` releases it. */
+  | { readonly type: 'renew' | 'drop'; readonly id: number };
+
+/** The reply to a probe or to a `SnapshotStep`. */
+export interface StepReply {
+  /** The responding node. */
+  readonly node: number;
+  /** The number of nodes that recently coordinated snapshots on that node. */
+  readonly activeCoordinators: number;
+  /** For a probe: the shard's key range. Empty if the group holds only cluster metadata. */
+  readonly shards: readonly PinnedShard[];
+  /** For a probe or pin: the locks on the keys of the shards. */
+  readonly locks: readonly ShardLock[];
+  /** For `fetch`: the chunk, in base64. */
+  readonly chunk?: string;
+}
 
 export type CrossShardSnapshotRequest =
   /** `isShortLived` marks a snapshot that serves only one round of point reads. */
@@ -85,17 +123,27 @@ function isRangeList(extraFields: Readonly<Record<string, Validator>>): Validato
   return (value) => isList(value) && (value as HexKeyRange[]).every(isOrdered);
 }
 
-const isSnapshot = hasFields({
-  id: isNonNegativeInteger,
-  shards: isRangeList({ group: isNonNegativeInteger, node: isNonNegativeInteger }),
+const isShardList = isRangeList({ group: isNonNegativeInteger, node: isNonNegativeInteger });
+const isSnapshot = hasFields({ id: isNonNegativeInteger, shards: isShardList });
+const isLock = hasFields({ name: isKey, group: isNonNegativeInteger, coordinator: isNonNegativeInteger });
+const isStepReply = hasFields({
+  node: isNonNegativeInteger,
+  activeCoordinators: isNonNegativeInteger,
+  shards: isShardList,
+  locks: isListOf(isLock),
+  chunk: isOptional(isString()),
 });
 
 const REQUEST_VALIDATORS = new Map<unknown, Validator>([
   ['open', hasFields({ ranges: isRangeList({}), isShortLived: isBoolean })],
-  ['probe', hasFields({})],
-  ['drain', isSnapshot],
   ['close', hasFields({ id: isNonNegativeInteger, isShortLived: isBoolean })],
-  ...['pin', 'validate', 'renew', 'drop'].map((type) => [type, hasFields({ id: isNonNegativeInteger })] as const),
+  ['probe', hasFields({})],
+  ['pin', hasFields({ id: isNonNegativeInteger, groups: isListOf(isNonNegativeInteger), shards: isShardList })],
+  ['pinAlone', isSnapshot],
+  ['fetch', hasFields({ id: isNonNegativeInteger, lock: isLock, chunkIndex: isNonNegativeInteger })],
+  ['resolve', hasFields({ id: isNonNegativeInteger, group: isNonNegativeInteger, chunk: isString() })],
+  ['validate', hasFields({ id: isNonNegativeInteger, groupCount: isNonNegativeInteger })],
+  ...['renew', 'drop'].map((type) => [type, hasFields({ id: isNonNegativeInteger })] as const),
 ]);
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
@@ -112,19 +160,32 @@ export function decodeCrossShardSnapshotRequest(body: Uint8Array): CrossShardSna
 }
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
-export function encodeCrossShardSnapshot(snapshot: CrossShardSnapshot, group: number, requestId: number): Uint8Array {
-  return checkFrameSize(encodeJson(snapshot, FRAME.crossShardSnapshotReply, group, requestId));
+export function encodeCrossShardSnapshot(
+  reply: CrossShardSnapshot | StepReply,
+  group: number,
+  requestId: number,
+): Uint8Array {
+  return checkFrameSize(encodeJson(reply, FRAME.crossShardSnapshotReply, group, requestId));
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeCrossShardSnapshot(body: Uint8Array): CrossShardSnapshot {
   const snapshot = decodeJson(body, LIMITS.clientFrameBytesMax);
-  const { activeCoordinators } = snapshot as CrossShardSnapshot;
-  if (!isSnapshot(snapshot) || !isOptional(isNonNegativeInteger)(activeCoordinators))
-    throw malformed('invalid cross-shard snapshot reply');
+  if (!isSnapshot(snapshot)) throw malformed('invalid cross-shard snapshot reply');
+  return sanitizeSnapshot(snapshot as CrossShardSnapshot);
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeStepReply(body: Uint8Array): StepReply {
+  const reply = decodeJson(body, LIMITS.clientFrameBytesMax);
+  if (!isStepReply(reply)) throw malformed('invalid reply to a cross-shard snapshot step');
+  const { node, activeCoordinators, shards, locks, chunk } = reply as StepReply;
   return {
-    ...sanitizeSnapshot(snapshot as CrossShardSnapshot),
-    ...(activeCoordinators !== undefined && { activeCoordinators }),
+    node,
+    activeCoordinators,
+    shards: shards.map(sanitizeShard),
+    locks: locks.map(sanitizeLock),
+    ...(chunk !== undefined && { chunk }),
   };
 }
 
@@ -141,15 +202,31 @@ function sanitizeRequest(request: CrossShardSnapshotRequest): CrossShardSnapshot
       return { type: 'close', id: request.id, isShortLived: request.isShortLived };
     case 'probe':
       return { type: 'probe' };
-    case 'drain':
-      return { type: 'drain', ...sanitizeSnapshot(request) };
+    case 'pin':
+      return { type: 'pin', ...sanitizeSnapshot(request), groups: request.groups };
+    case 'pinAlone':
+      return { type: 'pinAlone', ...sanitizeSnapshot(request) };
+    case 'validate':
+      return { type: 'validate', id: request.id, groupCount: request.groupCount };
+    case 'fetch':
+      return { type: 'fetch', id: request.id, lock: sanitizeLock(request.lock), chunkIndex: request.chunkIndex };
+    case 'resolve':
+      return { type: 'resolve', id: request.id, group: request.group, chunk: request.chunk };
     default:
       return { type: request.type, id: request.id };
   }
 }
 
 function sanitizeSnapshot({ id, shards }: CrossShardSnapshot): CrossShardSnapshot {
-  return { id, shards: shards.map(({ group, node, first, end }) => ({ group, node, first, end })) };
+  return { id, shards: shards.map(sanitizeShard) };
+}
+
+function sanitizeShard({ group, node, first, end }: PinnedShard): PinnedShard {
+  return { group, node, first, end };
+}
+
+function sanitizeLock({ name, group, coordinator }: ShardLock): ShardLock {
+  return { name, group, coordinator };
 }
 
 function checkFrameSize(frame: Uint8Array): Uint8Array {

@@ -37,6 +37,8 @@ export const FRAME = {
   watch: 13, // ChangeRequest
   users: 14, // JsonBody
   crossShardSnapshot: 15, // JsonBody
+  consistency: 20, // JsonBody
+  cancelWatch: 27, // empty; has the request id of the watch, and no response of its own
   welcome: 129, // Welcome
   writeReply: 130, // ResultBatch
   readReply: 131, // ReadResult
@@ -52,6 +54,7 @@ export const FRAME = {
   changes: 141, // ChangePage
   usersReply: 142, // JsonBody
   crossShardSnapshotReply: 143, // JsonBody
+  consistencyReply: 148, // JsonBody
   error: 255, // ErrorReply
 } as const;
 

@@ -5,6 +5,7 @@ import { Builder } from 'flatbuffers';
 import type { FeatureLevel } from '../base/feature-level.js';
 import { BUILD } from '../base/version.js';
 import type { ConfState, ReplicaId } from '../raft/messages.js';
+import { NO_VERDICT, type Verdict } from './consistency.js';
 import { ConfState as ConfTable } from './generated/command/conf-state.js';
 import { Member as MemberTable } from './generated/command/member.js';
 import {
@@ -14,14 +15,22 @@ import {
   SPLIT_CAUSES,
   type SplitLimits,
 } from './splitting.js';
-import { malformed, TableReader } from './table-reader.js';
+import { malformed, readU64, TableReader } from './table-reader.js';
 
 /**
  * Role bits. In a joint configuration, `voter` marks the new voters and `outgoing` the old ones, so a member can have
- * both.
+ * both. A voter that is being demoted has `outgoing` and `learner`.
  */
 export const ROLE = { voter: 1, outgoing: 2, learner: 4 } as const;
-const VALID_ROLES: readonly number[] = [ROLE.voter, ROLE.outgoing, ROLE.voter | ROLE.outgoing, ROLE.learner];
+const VALID_ROLES: readonly number[] = [
+  ROLE.voter,
+  ROLE.outgoing,
+  ROLE.voter | ROLE.outgoing,
+  ROLE.learner,
+  ROLE.learner | ROLE.outgoing,
+];
+/** The encoded role of a learner with `isJoining`. */
+const JOINING_LEARNER = ROLE.learner | 8;
 
 /** One member of a group. */
 export interface Member {
@@ -30,6 +39,8 @@ export interface Member {
   readonly role: number;
   /** The node's peer address, as host:port. If it is empty, each peer uses the address from its own options. */
   readonly address: string;
+  /** Present from a node's join until a leader has seen it caught up (meta group only). */
+  readonly isJoining?: true;
 }
 
 /** A group's members and replicated settings. */
@@ -56,6 +67,8 @@ export interface GroupConf {
   readonly splitLimits?: Partial<SplitLimits> | undefined;
   /** The split that created this group. Absent for the meta group. */
   readonly origin?: ShardOrigin | undefined;
+  /** The result of the group's consistency checks. Absent until there is one. */
+  readonly verdict?: Verdict | undefined;
 }
 
 /** Chosen so that all members and their addresses fit in a snapshot header (`CONF_BYTES_MAX`). */
@@ -97,22 +110,25 @@ export function withRoles(conf: GroupConf, { voters, outgoing, learners }: ConfS
 
 /** Encodes the payload of a configuration entry. Equal configurations produce identical bytes. */
 export function encodeGroupConf(conf: GroupConf): Uint8Array {
-  const { members, nextId, voters, level, parent, splitLimits = {}, origin } = conf;
+  const { members, nextId, voters, level, parent, splitLimits = {}, origin, verdict = NO_VERDICT } = conf;
   const builder = new Builder(256);
   const offsets = [...members]
     .sort(([idA], [idB]) => idA - idB)
-    .map(([id, { directoryId, role, address }]) => {
+    .map(([id, { directoryId, role, address, isJoining = false }]) => {
       const addressOffset = builder.createString(address);
       return MemberTable.createMember(
         builder,
         BigInt(id),
         BigInt(`0x${directoryId ?? NO_DIRECTORY_ID}`),
-        role,
+        isJoining && role === ROLE.learner ? JOINING_LEARNER : role, // a promotion ends the join
         addressOffset,
       );
     });
   const since = builder.createString(level.since);
   const vector = ConfTable.createMembersVector(builder, offsets);
+  const diverged = verdict.diverged.filter((id) => members.has(id)).map(BigInt);
+  // The offset zero omits the field.
+  const divergedVector = diverged.length === 0 ? 0 : ConfTable.createDivergedVector(builder, diverged);
   const { size = 0, load = 0 } = splitLimits;
   const limits = [BigInt(size ?? NO_LIMIT), BigInt(load ?? NO_LIMIT)] as const;
   const originFields = [
@@ -131,6 +147,9 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
       parent,
       ...limits,
       ...originFields,
+      BigInt(verdict.checkedAtMs),
+      divergedVector,
+      verdict.isDisputed,
     ),
   );
   return builder.asUint8Array().slice();
@@ -158,9 +177,11 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
     const member = new TableReader(bytes, start + 4 * i);
     const [id, role, address] = [member.u64(0), member.u8(2, ROLE.voter), member.string(3, ADDRESS_BYTES_MAX)];
     if (!(id > previousId)) throw malformed('member ids are not in ascending order');
-    if (!VALID_ROLES.includes(role)) throw malformed(`member ${id} has invalid role ${role}`);
+    if (!VALID_ROLES.includes(role) && role !== JOINING_LEARNER)
+      throw malformed(`member ${id} has invalid role ${role}`);
     const directoryId = member.hex(1);
-    members.set(id, { directoryId: directoryId === NO_DIRECTORY_ID ? null : directoryId, role, address });
+    const roleFields = role === JOINING_LEARNER ? ({ role: ROLE.learner, isJoining: true } as const) : { role };
+    members.set(id, { directoryId: directoryId === NO_DIRECTORY_ID ? null : directoryId, address, ...roleFields });
     previousId = id;
   }
   const [nextId, voters] = [table.u64(1), table.u8(2)];
@@ -171,7 +192,15 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
   if (!hasRole(ROLE.voter)) throw malformed('the group has no voter');
   const level = { number: table.u32(3, /* defaultValue */ 1), since: table.string(4, VERSION_LENGTH_MAX) };
   if (level.number < 1) throw malformed(`invalid feature level ${level.number}`);
-  return { members, nextId, voters, level, parent: table.u32(5), ...readSplitFields(table) };
+  return {
+    members,
+    nextId,
+    voters,
+    level,
+    parent: table.u32(5),
+    ...readSplitFields(table),
+    ...readVerdict(table, members),
+  };
 }
 
 function readSplitFields(table: TableReader): Pick<GroupConf, 'splitLimits' | 'origin'> {
@@ -182,6 +211,19 @@ function readSplitFields(table: TableReader): Pick<GroupConf, 'splitLimits' | 'o
     ...(Object.keys(splitLimits).length > 0 && { splitLimits }),
     ...(from !== 0 && { origin: { from, by, limit: table.u64(10) } }),
   };
+}
+
+function readVerdict(table: TableReader, members: GroupConf['members']): Pick<GroupConf, 'verdict'> {
+  const [checkedAtMs, { start, count }, isDisputed] = [table.u64(11), table.vector(12, 8), table.bool(13)];
+  if (count > MEMBERS_MAX) throw malformed(`${count} members have diverged, but the limit is ${MEMBERS_MAX}`);
+  const diverged = Array.from({ length: count }, (_, i) => readU64(table.bytes, start + 8 * i));
+  if (!diverged.every((id) => members.has(id))) throw malformed('a diverged replica is not a member');
+  return checkedAtMs === 0 && count === 0 && !isDisputed ? {} : { verdict: { checkedAtMs, diverged, isDisputed } };
+}
+
+/** Returns whether a consistency check has found that the member's data differs from that of a quorum. */
+export function isDiverged({ verdict }: Pick<GroupConf, 'verdict'>, id: ReplicaId): boolean {
+  return verdict?.diverged.includes(id) === true;
 }
 
 /** Returns whether the replica was removed from the group. */

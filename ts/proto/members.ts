@@ -7,6 +7,7 @@ import { FRAME, META_GROUP } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString } from './json-validators.js';
+import { type Forceable, readForce } from './placement.js';
 import { isSplitLimitOverrides, pickSplitLimits, type SplitLimits } from './splitting.js';
 import { malformed } from './table-reader.js';
 
@@ -35,9 +36,9 @@ export type MembershipChange =
       /** The kind of cluster that the node expects. Default: `'store'`. */
       readonly kind?: ClusterKind;
     } & BuildInfo)
-  | { readonly type: 'remove'; readonly id: number }
+  | ({ readonly type: 'remove'; readonly id: number } & Forceable)
   /** Replaces node `id` with node `by`. */
-  | { readonly type: 'replace'; readonly id: number; readonly by: number }
+  | ({ readonly type: 'replace'; readonly id: number; readonly by: number } & Forceable)
   /** Sets the target number of voters. */
   | { readonly type: 'voters'; readonly count: number }
   /** Sets the limits above which shards split automatically. An omitted limit is unchanged. */
@@ -162,9 +163,14 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
     case 'lead':
       return { type: 'lead', id: readInteger('id', UINT32_MAX) };
     case 'remove':
-      return { type: 'remove', id: readInteger('id', UINT32_MAX) };
+      return { type: 'remove', id: readInteger('id', UINT32_MAX), ...readForce(fields) };
     case 'replace':
-      return { type: 'replace', id: readInteger('id', UINT32_MAX), by: readInteger('by', UINT32_MAX) };
+      return {
+        type: 'replace',
+        id: readInteger('id', UINT32_MAX),
+        by: readInteger('by', UINT32_MAX),
+        ...readForce(fields),
+      };
     case 'voters':
       return { type: 'voters', count: readInteger('count', VOTERS_MAX) };
     case 'limits':

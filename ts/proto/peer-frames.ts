@@ -313,37 +313,41 @@ export interface ForwardHead {
   readonly requestId: number;
   /** The time that remains of the client's timeout. Zero in replies. */
   readonly deadlineMs: number;
+  /** The node to which the receiver must relay the request. Undefined if the receiver handles it itself. */
+  readonly relayTo?: number | undefined;
 }
 
 /**
  * Encodes the prefix and head of a forwarded request or its reply. The tail is a client frame.
  *
  * ```text
- * head: 0 root offset = 16 | 8 vtable {8, 16, 8, 4} | 16 table {to vtable 8, deadline, request}
+ * head: 0 root offset = 16 | 4 vtable {10, 20, 8, 4, 16} | 16 table {to vtable 12, deadline, request, relay to}
  * ```
  */
 export function encodeForward(
   kind: typeof PEER_FRAME.forwardRequest | typeof PEER_FRAME.forwardReply,
-  { requestId, deadlineMs }: ForwardHead,
+  { requestId, deadlineMs, relayTo = 0 }: ForwardHead,
   tail: Uint8Array,
 ): Uint8Array {
-  const frame = new Uint8Array(PEER_PREFIX_BYTES + 32);
+  const frame = new Uint8Array(PEER_PREFIX_BYTES + 40);
   const view = new DataView(frame.buffer, PEER_PREFIX_BYTES);
   view.setUint32(0, 16, true);
+  view.setUint16(4, 10, true);
+  view.setUint16(6, 20, true);
   view.setUint16(8, 8, true);
-  view.setUint16(10, 16, true);
-  view.setUint16(12, 8, true);
-  view.setUint16(14, 4, true);
-  view.setInt32(16, 8, true);
+  view.setUint16(10, 4, true);
+  view.setUint16(12, 16, true);
+  view.setInt32(16, 12, true);
   view.setUint32(20, deadlineMs, true);
   writeI64(view, 24, requestId);
+  view.setUint32(32, relayTo, true);
   return sealPeerFrame(frame, kind, tail);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeForward(head: Uint8Array): ForwardHead {
   const table = new TableReader(head);
-  return { requestId: table.u64(0), deadlineMs: table.u32(1) };
+  return { requestId: table.u64(0), deadlineMs: table.u32(1), relayTo: table.u32(2) || undefined };
 }
 
 /**

@@ -61,6 +61,11 @@ export interface PeerHello {
   readonly nextId: number;
   /** The sender's placement labels, such as its zone. */
   readonly labels: Labels;
+  /** The voters of the last configuration in the sender's log. `outgoing` has the old voters if it is joint. */
+  readonly voters: readonly number[];
+  readonly outgoing: readonly number[];
+  /** True if the sender's log is damaged, but `term` is at least the term of each voter in a quorum of intact ones. */
+  readonly hasHeardIntactQuorum: boolean;
 }
 
 /** The reason why a node rejects a peer. */
@@ -89,6 +94,8 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   const peerAddress = builder.createString(hello.peerAddress);
   const labels = builder.createString(JSON.stringify(hello.labels));
   const members = Hello.createMembersVector(builder, [...hello.members]);
+  const voters = Hello.createVotersVector(builder, [...hello.voters]);
+  const outgoing = Hello.createOutgoingVector(builder, [...hello.outgoing]);
   Hello.startHello(builder);
   Hello.addVersion(builder, version);
   Hello.addLevelMax(builder, hello.levelMax);
@@ -110,6 +117,9 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   Hello.addMembers(builder, members);
   Hello.addNextId(builder, hello.nextId);
   Hello.addLabels(builder, labels);
+  Hello.addVoters(builder, voters);
+  Hello.addOutgoing(builder, outgoing);
+  Hello.addHeardIntactQuorum(builder, hello.hasHeardIntactQuorum);
   return finishPeerFrame(builder, Hello.endHello(builder), PEER_FRAME.hello);
 }
 
@@ -155,6 +165,9 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     members: readNodeIds(table, 17),
     nextId: table.u32(18),
     labels: parseLabels(table.string(19, TEXT_BYTES_MAX)),
+    voters: readNodeIds(table, 20),
+    outgoing: readNodeIds(table, 21),
+    hasHeardIntactQuorum: table.u8(22) !== 0,
   };
   if (hello.node === 0 || hello.directoryId === NO_DIRECTORY_ID)
     throw malformed('the hello has a zero node id or directory id');

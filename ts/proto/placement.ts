@@ -19,6 +19,16 @@ export interface AutoSplitRequest extends ExceededLimit {
   readonly key: string;
 }
 
+/** A request that is rejected with `ERAFT_NEEDS_FORCE` if it would reduce fault tolerance, unless `force` is set. */
+export interface Forceable {
+  readonly force?: boolean | undefined;
+}
+
+/** Returns the `force` field of a decoded request, for spreading. */
+export function readForce({ force }: Readonly<Record<string, unknown>>): Forceable {
+  return force === true ? { force } : {};
+}
+
 /**
  * A request to the placement controller, which decides which nodes hold and lead each shard. Every request is
  * idempotent, so it can be retried. Keys are base64-encoded.
@@ -27,15 +37,15 @@ export type PlacementRequest =
   /** Returns the current shard layout, or the earlier one whose `Configuration.number` is `at`. */
   | { readonly type: 'shards'; readonly at?: number | undefined }
   /** Splits a shard so that a new shard starts at `key`. */
-  | { readonly type: 'split'; readonly key: string }
+  | ({ readonly type: 'split'; readonly key: string } & Forceable)
   | AutoSplitRequest
   /** Moves a shard to these nodes and pins it there until a `release` request. */
-  | { readonly type: 'move'; readonly shard: number; readonly nodes: readonly number[] }
+  | ({ readonly type: 'move'; readonly shard: number; readonly nodes: readonly number[] } & Forceable)
   /** Makes this node the shard's preferred leader until a `release` request. */
   | { readonly type: 'lead'; readonly shard: number; readonly node: number }
-  | { readonly type: 'release'; readonly shard: number }
+  | ({ readonly type: 'release'; readonly shard: number } & Forceable)
   /** Sets the number of replicas per shard. */
-  | { readonly type: 'replicas'; readonly count: number };
+  | ({ readonly type: 'replicas'; readonly count: number } & Forceable);
 
 export interface ShardInfo {
   /** The shard's id, which is also the id of its Raft group. */
@@ -101,15 +111,13 @@ export function encodeConfiguration(configuration: Configuration, group: number,
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
-  const { type, at, key, shard, node, nodes, count, by, limit, start, end } = decodeJson(
-    body,
-    JSON_BYTES_MAX,
-  ) as Readonly<Record<string, unknown>>;
+  const fields = decodeJson(body, JSON_BYTES_MAX) as Readonly<Record<string, unknown>>;
+  const { type, at, key, shard, node, nodes, count, by, limit, start, end } = fields;
   switch (type) {
     case 'shards':
       return at === undefined ? { type } : { type, at: requireInteger(at, Number.MAX_SAFE_INTEGER) };
     case 'split':
-      if (isKey(key)) return { type, key };
+      if (isKey(key)) return { type, key, ...readForce(fields) };
       throw malformed('the split key is not valid base64 or is too long');
     case 'autoSplit':
       if (!isKey(start) || !isKey(end) || !isKey(key))
@@ -123,13 +131,14 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
         type,
         shard: requireInteger(shard, UINT32_MAX),
         nodes: nodes.map((node) => requireInteger(node, UINT32_MAX)),
+        ...readForce(fields),
       };
     case 'lead':
       return { type, shard: requireInteger(shard, UINT32_MAX), node: requireInteger(node, UINT32_MAX) };
     case 'release':
-      return { type, shard: requireInteger(shard, UINT32_MAX) };
+      return { type, shard: requireInteger(shard, UINT32_MAX), ...readForce(fields) };
     case 'replicas':
-      return { type, count: requireInteger(count, NODES_MAX) };
+      return { type, count: requireInteger(count, NODES_MAX), ...readForce(fields) };
     default:
       throw malformed('unknown placement request type');
   }

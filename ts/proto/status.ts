@@ -44,6 +44,8 @@ export interface PeerStatus {
   readonly refused?: string;
   /** The reason why the last connection attempt failed. */
   readonly unreachable?: string;
+  /** The lowest round-trip time to the peer in the last ten seconds. Present only if it is at least 250 ms. */
+  readonly slowRoundTripMs?: number;
   /** The highest log index that is known to be durable on the peer. Only a leader reports it. */
   readonly match?: number;
   /** How the leader replicates to the peer: `'probe'`, `'replicate'` or `'snapshot'`. Only a leader reports it. */
@@ -100,6 +102,8 @@ export interface NodeStatus {
   readonly version?: string;
   /** The highest feature level (version of replicated behaviour) that the node supports. */
   readonly featureLevelMax?: number;
+  /** The node's labels, such as its zone. Absent if it has none. */
+  readonly labels?: Readonly<Record<string, string>>;
   /** The address of the node's Redis listener. Absent if it has none. */
   readonly redisAddress?: string;
   /** The state of the node's certificates. Absent if TLS is disabled. */
@@ -149,6 +153,31 @@ export interface ShardStatus {
   readonly wantedLeader?: number | null;
 }
 
+/** A shard whose replicas were found to have different data. */
+export interface Mismatch {
+  /** The shard's id. Shard 1 is the meta group, which holds all keys until the first split. */
+  readonly shard: number;
+  /** The ids of the nodes whose replica disagrees with a quorum. Such a replica serves nothing until it is rebuilt. */
+  readonly diverged: readonly number[];
+  /** True if no quorum agrees, so that it is unknown which data is right. */
+  readonly isDisputed: boolean;
+}
+
+/** The results of the consistency checks, which compare the replicas of each shard. See docs/consistency-check.md. */
+export interface ConsistencyStatus {
+  /**
+   * The last complete check: all replicas of all shards have been compared since this time, in milliseconds since the
+   * Unix epoch. Null until every shard has been checked once.
+   */
+  readonly checkedAtMs: number | null;
+  /** The time that has passed since `checkedAtMs`, by the clock of the node that collected the status. */
+  readonly ageMs: number | null;
+  /** That node's `checkIntervalMs`. Zero if background checks are disabled. */
+  readonly intervalMs: number;
+  /** The shards whose replicas disagree. */
+  readonly mismatches: readonly Mismatch[];
+}
+
 /**
  * The status of a cluster, as one node collected it from all nodes.
  *
@@ -175,6 +204,8 @@ export interface ClusterStatus {
   readonly shardCount?: number;
   /** The active limits above which shards split automatically. */
   readonly splitLimits?: SplitLimits;
+  /** The results of the consistency checks. */
+  readonly consistency?: ConsistencyStatus;
 }
 
 /**

@@ -4,13 +4,15 @@
 //
 // Both sets travel as payloads that Rust encodes (native/core/src/store/txn/payload.rs), and only their header is
 // decoded here. Keys and lock names are latin1 strings, which compare in the same order as their bytes.
+
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
+import { KeyedMap } from '../base/keyed-hash.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, decodeCommands } from './command-batch.js';
 import { malformed, TableReader } from './table-reader.js';
 
 const LOCK_ID_BYTES = 16;
 const COUNT_OFFSET = 24;
-const PAYLOAD_HEADER_BYTES = 28;
+export const PAYLOAD_HEADER_BYTES = 28;
 const LOCK_REQUEST_HEADER_BYTES = 3;
 /** The size limit for the keys of one prepare step. Remaining keys are sent in a further step. */
 const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;
@@ -41,8 +43,8 @@ export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' 
  *
  * @throws ERAFT_BAD_REQUEST
  */
-export function decodeBatchKeys(body: Uint8Array): Map<string, boolean> {
-  const keys = new Map<string, boolean>();
+export function decodeBatchKeys(body: Uint8Array): KeyedMap<string, boolean> {
+  const keys = new KeyedMap<string, boolean>();
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.length);
   for (const { kind, flags, key } of decodeCommands(body)) {
     if (key.length === 0) continue;

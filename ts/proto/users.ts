@@ -8,7 +8,10 @@ import { decodeJson } from './json-frames.js';
 
 /** A user's quotas. Each node enforces them separately. An absent field means no limit. */
 export interface UserLimits {
-  /** The maximum number of requests per second. Each key or range that is read or written counts as one request. */
+  /**
+   * The maximum number of requests per second. Each key or range that is read or written counts as one request. An
+   * expensive Redis command or script counts as one more for each 64 KiB of its work.
+   */
   readonly requestsPerSecond?: number;
   /** The maximum number of bytes per second, counting both requests and responses. */
   readonly bytesPerSecond?: number;
@@ -94,8 +97,11 @@ export type UserChange = { readonly name: string } & (
 export type UsersRequest =
   /** `change` is a random id that the client chooses, so that a retried request is applied only once. */
   | (UserChange & { readonly change: string })
-  /** `refresh` makes the node load the latest users from the leader before it responds. */
-  | { readonly type: 'list' | 'whoami' | 'refresh' };
+  /**
+   * `refresh` makes the node load the latest users from the leader before it responds. `persist` also waits until they
+   * are on its disk, and `confirm` sends `persist` to all nodes.
+   */
+  | { readonly type: 'list' | 'whoami' | 'refresh' | 'persist' | 'confirm' };
 
 export const NO_RIGHTS: Rights = { read: [], write: [], monitor: false, admin: false, certificate: false, limits: {} };
 export const USERS_REQUEST_BYTES_MAX = 128 * KiB;
@@ -130,7 +136,8 @@ export function prefixToBytes(prefix: JsonBytes): Buffer {
 export function decodeUsersRequest(body: Uint8Array): UsersRequest {
   const fields = requireObject(decodeJson(body, USERS_REQUEST_BYTES_MAX), 'the request');
   const { type } = fields;
-  if (type === 'list' || type === 'whoami' || type === 'refresh') return { type };
+  if (type === 'list' || type === 'whoami' || type === 'refresh' || type === 'persist' || type === 'confirm')
+    return { type };
   const name = validateUserName(fields.name);
   const change = requireHex(fields.change, 16, 'change');
   switch (type) {

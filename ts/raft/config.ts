@@ -46,6 +46,8 @@ export interface RaftConfig {
    * disabled.
    */
   readonly isThrifty?: () => boolean;
+  /** Returns whether leadership may be transferred to a member. Default: true for all members. */
+  readonly mayBeTransferee?: (member: ReplicaId) => boolean;
   /** The encoded size of the no-op entry that a new leader appends. */
   readonly noopEntryBytes: number;
   /**

@@ -15,7 +15,10 @@ export type Members = Pick<ConfState, 'voters' | 'learners'>;
 //          (`planLeaveJoint`).
 // Tested:  test/raft/configuration.test.ts; transcripts/members-*.txt; test/kv/membership.test.ts, which changes
 //          members under network faults.
-/** An immutable set of voters and learners, with the quorum calculations for it. */
+/**
+ * An immutable set of voters and learners, with the quorum calculations for it. A voter that is being demoted is in both
+ * `outgoing` and `learners`: it votes until the joint configuration ends, like etcd's `LearnersNext`.
+ */
 export class Configuration implements ConfState {
   readonly voters: readonly ReplicaId[];
   readonly outgoing: readonly ReplicaId[];
@@ -39,8 +42,8 @@ export class Configuration implements ConfState {
     );
     invariant(new Set(voters).size === voters.length, 'voter ids must be unique: count', voters.length);
     invariant(
-      new Set(members).size === members.length,
-      'learner ids must be unique and differ from voter ids: member count',
+      new Set([...voters, ...learners]).size === voters.length + learners.length,
+      'learner ids must be unique and differ from incoming voter ids: member count',
       members.length,
     );
   }
@@ -78,10 +81,6 @@ export class Configuration implements ConfState {
   /** Returns the first configuration of a change to the given members. It is joint if the set of voters changes. */
   transitionTo({ voters, learners }: Members): Configuration {
     invariant(!this.isJoint, 'a configuration change must not start from a joint configuration');
-    invariant(
-      learners.every((id) => !this.voters.includes(id)),
-      'a voter must not be demoted to a learner',
-    );
     const sameVoters = voters.length === this.voters.length && voters.every((id) => this.voters.includes(id));
     return new Configuration({ voters, outgoing: sameVoters ? [] : this.voters, learners });
   }

@@ -23,6 +23,8 @@ export class FollowerState {
   readonly #snapshotInstall = new SnapshotInstall();
   #termState: FollowerTermState;
   #compactionLimit: number;
+  /** The commit index in the last message from a leader. It exceeds the local one while this replica lags. */
+  leaderCommit = 0;
 
   constructor(log: RaftLog, id: ReplicaId, term: number, compactionLimit: number) {
     this.#log = log;
@@ -72,6 +74,7 @@ export class FollowerState {
    */
   onLeaderMessage(m: LeaderMessage, health: Health): AppendReply | null {
     const rejection = this.#dispatch(m, health);
+    this.leaderCommit = m.commit;
     this.raiseCompactionLimit(Math.min(m.compactionLimit, this.#log.commit));
     return rejection;
   }

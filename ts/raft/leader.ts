@@ -158,6 +158,7 @@ export class LeaderState {
     const isEligible = (follower: Progress) =>
       (requiredId === 0 || follower.id === requiredId) &&
       voters.includes(follower.id) &&
+      this.#config.mayBeTransferee?.(follower.id) !== false &&
       follower.state === 'replicate' &&
       follower.reachable &&
       !this.#catchUpLimiter.isLagging(follower, follower.match);
@@ -277,6 +278,31 @@ export class LeaderState {
     return this.#followers.get(id)?.state === 'snapshot';
   }
 
+  // SAFETY: a follower is made to install a snapshot, although the log could bring it up to date.
+  // Claim:   the follower replaces its state machine, and loses no entry that it has acknowledged.
+  // Why:     the leader only stops sending entries, which the follower cannot tell from lost messages. The follower
+  //          thus lacks the snapshot's last entry, and installs the snapshot by the usual rule (`onSnapshot`).
+  // Assumes: the caller cancels if the group cannot commit without this follower.
+  // Tested:  test/scenarios/consistency.test.ts
+  forceSnapshot(id: ReplicaId): void {
+    const follower = this.#followers.get(id);
+    if (follower === undefined) return;
+    if (id === this.#transfer.transferee) this.#transfer.abort();
+    follower.forcedSnapshotIndex = this.#log.last + 1;
+    follower.becomeSnapshot();
+    this.#thrifty.resetDeferrals();
+    this.#mayHaveMessages = true;
+  }
+
+  cancelForcedSnapshot(id: ReplicaId): void {
+    const follower = this.#followers.get(id);
+    if (follower !== undefined) follower.forcedSnapshotIndex = 0;
+  }
+
+  forcedSnapshotIndex(id: ReplicaId): number {
+    return this.#followers.get(id)?.forcedSnapshotIndex ?? 0;
+  }
+
   /**
    * Queues a snapshot message for a follower whose node has received the snapshot file. Returns false if the follower
    * no longer needs a snapshot, or if the log has been compacted past this one.
@@ -377,7 +403,7 @@ export class LeaderState {
     invariant(index <= this.#log.last, 'an acknowledged index must be in the log: index, last', index, this.#log.last);
     const advanced = follower.acknowledge(index);
     if (follower.state === 'snapshot') {
-      if (follower.match >= this.#log.compacted) follower.becomeProbe();
+      if (follower.match >= Math.max(this.#log.compacted, follower.forcedSnapshotIndex)) follower.becomeProbe();
       // The log was compacted past the installed snapshot, so the follower needs a newer one.
       else if (follower.match >= (follower.offeredSnapshot?.index ?? Number.POSITIVE_INFINITY))
         follower.becomeSnapshot();

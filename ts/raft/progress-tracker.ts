@@ -100,7 +100,7 @@ export class ProgressTracker {
   status(): ProgressStatus[] {
     const { id } = this.#config;
     const { current } = this.#log.confs;
-    const members = [...current.allVoters, ...current.learners].sort((a, b) => a - b);
+    const members = [...new Set([...current.allVoters, ...current.learners])].sort((a, b) => a - b);
     return members.flatMap((member) => {
       if (member === id) return [leaderProgressStatus(id, this.#log)];
       const follower = this.get(member); // Undefined for a learner whose addition is not committed yet.

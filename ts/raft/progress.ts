@@ -64,6 +64,8 @@ export class Progress {
   catchUpBytes = 0;
   /** The health that the follower last reported. */
   health: Health = 'healthy';
+  /** If not zero, the follower stays in the snapshot state until it has installed a snapshot at this index or later. */
+  forcedSnapshotIndex = 0;
   #sentCommit = 0; // The commit index that the follower will have once all messages in flight arrive.
   #state: ProgressState = 'probe';
   #match = 0;

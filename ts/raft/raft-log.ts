@@ -76,6 +76,10 @@ export class RaftLog {
     return this.#compacted;
   }
 
+  get applied(): number {
+    return this.#applied;
+  }
+
   get commit(): number {
     return this.#commit;
   }

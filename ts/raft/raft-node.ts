@@ -90,6 +90,11 @@ export class RaftNode {
     return this.#followerState.installing;
   }
 
+  /** The highest index that is known to be committed, even if the local log does not reach it yet. */
+  get leaderCommit(): number {
+    return Math.max(this.#followerState.leaderCommit, this.#log.commit);
+  }
+
   /** The latest configuration in the log, which may be uncommitted. */
   get conf(): Configuration {
     return this.#log.confs.current;
@@ -414,6 +419,24 @@ export class RaftNode {
   }
 
   /**
+   * Sends a follower no more entries until it has installed a snapshot that ends after the current log. The caller must
+   * propose an entry, so that there can be such a snapshot.
+   */
+  forceSnapshot(id: ReplicaId): void {
+    this.#leaderState?.forceSnapshot(id);
+  }
+
+  /** Undoes `forceSnapshot`. Replication resumes with the follower's next response. */
+  cancelForcedSnapshot(id: ReplicaId): void {
+    this.#leaderState?.cancelForcedSnapshot(id);
+  }
+
+  /** Returns the lowest index of a snapshot that satisfies `forceSnapshot`, or zero if none is forced. */
+  forcedSnapshotIndex(id: ReplicaId): number {
+    return this.#leaderState?.forcedSnapshotIndex(id) ?? 0;
+  }
+
+  /**
    * Sends a snapshot message to `id`, whose node has already received the complete snapshot file. Returns false if the
    * follower no longer needs a snapshot, or if the log has been compacted past this one.
    */
@@ -450,13 +473,6 @@ export class RaftNode {
   transferLeadershipTo(id: ReplicaId): boolean {
     return (
       this.#leaderState?.transferLeadership('full', this.#candidateState.health, /* ignoreBackoff */ false, id) ?? false
-    );
-  }
-
-  /** Returns whether `transferLeadershipTo(id)` would start a transfer now. */
-  canTransferLeadershipTo(id: ReplicaId): boolean {
-    return (
-      this.transferee === 0 && (this.#leaderState?.chooseTransferee('full', /* ignoreBackoff */ false, id) ?? 0) !== 0
     );
   }
 

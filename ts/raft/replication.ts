@@ -29,7 +29,7 @@ export class ReplicationSender {
   sendTo(follower: Progress, compactionLimit: number, send: (m: Message) => void): boolean {
     const log = this.#log;
     if (follower.state !== 'snapshot' && follower.next - 1 < log.compacted) follower.becomeSnapshot();
-    const needsSnapshot = follower.takeSnapshotRequest();
+    const needsSnapshot = log.applied >= follower.forcedSnapshotIndex && follower.takeSnapshotRequest();
     const snapshot = follower.takeSnapshotToSend();
     if (snapshot !== null) send(this.#buildSnapshot(follower, compactionLimit, snapshot));
     while (follower.shouldSendAppend(log.last)) {

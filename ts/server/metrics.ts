@@ -103,6 +103,7 @@ export class Metrics {
     this.#nodeMetrics = sources.node.metrics();
     this.#registry.setDefaultLabels({ node: String(sources.node.service.nodeId) });
     this.#registerRaft();
+    this.#registerConsistency();
     this.#registerRequests();
     this.#registerStorage();
     this.#registerServer();
@@ -115,6 +116,30 @@ export class Metrics {
   async read(): Promise<{ type: string; text: string }> {
     this.#nodeMetrics = this.#sources.node.metrics();
     return { type: this.#registry.contentType, text: await this.#registry.metrics() };
+  }
+
+  /** Every node reports on all shards, so that a mismatch is visible even while the affected node is down. */
+  #registerConsistency(): void {
+    const mismatches = () => this.#nodeMetrics.consistency.mismatches;
+    this.#gauge('eraft_shards_inconsistent', 'Shards whose replicas have different data', () => mismatches().length);
+    this.#add('eraft_replica_diverged', '1 for each replica that disagrees with a quorum of its shard', 'gauge', () =>
+      mismatches().flatMap(({ shard, diverged }) =>
+        diverged.map((node) => ({ value: 1, labels: { shard, replica_node: node } })),
+      ),
+    );
+    this.#add('eraft_shard_disputed', '1 for each shard in which no quorum of replicas agrees', 'gauge', () =>
+      mismatches().flatMap(({ shard, isDisputed }) => (isDisputed ? [{ value: 1, labels: { shard } }] : [])),
+    );
+    this.#gauge(
+      'eraft_consistency_checked_timestamp_seconds',
+      'Time since which all replicas of all shards have been compared, or 0 if they never were',
+      ({ consistency }) => (consistency.checkedAtMs ?? 0) / 1e3,
+    );
+    this.#gauge(
+      'eraft_consistency_check_interval_seconds',
+      'Interval of the background consistency checks, or 0 if they are disabled',
+      ({ consistency }) => consistency.intervalMs / 1e3,
+    );
   }
 
   #registerTls(): void {

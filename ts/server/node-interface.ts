@@ -35,8 +35,10 @@ export interface ServedService {
   readonly clusterId: string;
   readonly nodeId: number;
   readonly leader: LeaderInfo;
-  /** True if the leader of the meta group or of any shard is reachable. */
-  readonly canReachLeader: boolean;
+  /** True once the node has closed or failed. */
+  readonly isStopped: boolean;
+  /** The reason why the node cannot serve its users. Undefined if it can. */
+  readonly notReadyReason: string | undefined;
   readonly shardCount: number;
   /** The client addresses of all members, as a comma-separated list of host:port. */
   readonly endpoints: string;
@@ -49,6 +51,8 @@ export interface ServedService {
   /** Returns a function that unsubscribes `listener`. */
   onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
   status(): NodeStatus;
+  /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
+  unixMs(): number | undefined;
   /** Registers a function that returns additional fields for the node's status. A later call replaces the function. */
   setExtraStatusFields(fields: () => object): void;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;

@@ -7,10 +7,10 @@
 // This directory may import ts/kv, ts/doctor, ts/client and lower layers. An "HTTP backend" wraps the library that
 // serves HTTP and WebSocket, uWebSockets.js or node:http with ws. No other code here imports those libraries. After
 // this file, read websocket/connection.ts (one WebSocket client), http/api.ts (routes) and backends/backend.ts.
-import { systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { descriptorShares, fitToMemory, openFilesLimit } from '../base/process-limits.js';
 import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { LocalTransport } from '../client/local-transport.js';
@@ -19,8 +19,8 @@ import type { TlsContext } from '../tls/tls.js';
 import { isLoopback } from '../transport/address.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backends/backend.js';
 import { listenError } from './backends/errors.js';
-import { type BackendChoice, openBackend } from './backends/open-backend.js';
-import { clampToDescriptorLimit } from './file-descriptor-limit.js';
+import type { BackendChoice } from './backends/open-backend.js';
+import { type ServerEnvironment, SYSTEM_ENVIRONMENT } from './environment.js';
 import { HttpApi } from './http/api.js';
 import { IdempotentWriter } from './http/idempotent-writer.js';
 import { keyValueWriter } from './http/writes.js';
@@ -55,6 +55,8 @@ export interface ServerOptions {
   readonly tls?: TlsContext | undefined;
   readonly logger?: Logger;
   readonly limits?: Partial<ServerLimits>;
+  /** Default: the real clocks and sockets. */
+  readonly environment?: ServerEnvironment;
 }
 
 /** The client-facing listeners of one node. Call `listen`, then `serve` once the node is open, and finally `close`. */
@@ -65,6 +67,7 @@ export class Server implements AsyncDisposable {
   readonly #hub: ConnectionHub;
   readonly #http: HttpApi;
   readonly #logger: Logger;
+  readonly #environment: ServerEnvironment;
   #redis: RedisServer | undefined;
   /** The in-process client that the HTTP handlers use. Set by `serve`. */
   #kv: KeyValue | undefined;
@@ -72,12 +75,20 @@ export class Server implements AsyncDisposable {
   #trendRecorder: TrendRecorder | undefined;
   #closed: Promise<void> | undefined;
 
-  private constructor(host: string, backend: HttpBackend, hub: ConnectionHub, http: HttpApi, logger: Logger) {
+  private constructor(
+    host: string,
+    backend: HttpBackend,
+    hub: ConnectionHub,
+    http: HttpApi,
+    logger: Logger,
+    environment: ServerEnvironment,
+  ) {
     this.host = host;
     this.#backend = backend;
     this.#hub = hub;
     this.#http = http;
     this.#logger = logger;
+    this.#environment = environment;
   }
 
   /**
@@ -88,24 +99,21 @@ export class Server implements AsyncDisposable {
    *   load.
    */
   static async listen(options: ServerOptions = {}): Promise<Server> {
-    const limits: ServerLimits = { ...DEFAULT_SERVER_LIMITS, ...options.limits };
-    validateServerLimits(limits);
     const { host = '127.0.0.1', port = 0, server: backendChoice = 'auto', logger = SILENT_LOGGER } = options;
-    const hub = new ConnectionHub(limits, logger);
-    const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host));
-    const listenerCount = options.redis === undefined ? 1 : 2;
-    // The listeners share the file descriptors that the process can spare for clients.
-    const socketsMax = clampToDescriptorLimit(limits.socketsMax, listenerCount);
-    const backend = await openBackend(
+    const { environment = SYSTEM_ENVIRONMENT } = options;
+    const limits = resolveLimits(options, logger);
+    const hub = new ConnectionHub(limits, logger, environment);
+    const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host), environment.keepAliveClock);
+    const backend = await environment.openBackend(
       backendChoice,
-      { ...backendOptions(host, port, { ...limits, socketsMax }, hub.requestMemory), tls: options.tls },
+      { ...backendOptions(host, port, limits, hub.requestMemory), tls: options.tls },
       backendHandlers(hub, http),
       logger,
     );
     logger.debug('listening for clients', { host, port: backend.port, server: backend.kind });
-    const instance = new Server(host, backend, hub, http, logger);
+    const instance = new Server(host, backend, hub, http, logger, environment);
     try {
-      instance.#redis = options.redis && (await openRedis(options.redis, limits, logger, options.tls));
+      instance.#redis = options.redis && (await openRedis(options.redis, limits, logger, environment, options.tls));
       return instance;
     } catch (error) {
       await instance.close();
@@ -132,9 +140,11 @@ export class Server implements AsyncDisposable {
     if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = node;
     const { responseMemory } = this.#hub;
+    const environment = this.#environment;
     // The HTTP handlers reach the node through this in-process client. The callback tells the node how large a response
     // it may produce now. Its argument 0 is the client's unread response bytes, since this client buffers nothing.
-    const kv = new KeyValueClient({ transport: new LocalTransport(service, () => responseMemory.sendCapacityFor(0)) });
+    const transport = new LocalTransport(service, () => responseMemory.sendCapacityFor(0));
+    const kv = new KeyValueClient({ ...environment, transport });
     const metrics = new Metrics({
       node,
       connections: this.#hub.stats,
@@ -143,17 +153,18 @@ export class Server implements AsyncDisposable {
       responseMemory,
       logger: this.#logger,
     });
-    const trendRecorder = new TrendRecorder(service, systemClock({ keepAlive: false }), this.#logger);
+    const trendRecorder = new TrendRecorder(service, environment.clock, this.#logger);
     this.#trendRecorder = trendRecorder;
     this.#kv = kv;
     this.#http.attach({
+      environment,
       service,
       kv,
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
       // Unlike `write`, this deduplicates retried requests.
-      idempotentWriter: new IdempotentWriter(service),
+      idempotentWriter: new IdempotentWriter(service, environment.random, environment.clock),
       status: () => service.clusterStatus(),
       trend: () => trendRecorder.points,
       metrics: () => metrics.read(),
@@ -198,22 +209,45 @@ export class Server implements AsyncDisposable {
   }
 }
 
+/** Fills in the default limits, and validates them. The limits of a simulated server do not depend on the machine. */
+function resolveLimits({ limits: given, redis, environment }: ServerOptions, logger: Logger): ServerLimits {
+  const isSimulated = environment !== undefined;
+  const limits = { ...(isSimulated ? DEFAULT_SERVER_LIMITS : fitToMemory(DEFAULT_SERVER_LIMITS)), ...given };
+  validateServerLimits(limits);
+  return isSimulated ? limits : fitToDescriptors(limits, redis === undefined ? 1 : 2, logger);
+}
+
+/** Lowers the limits on connections, so that the listeners share the file descriptors that are left for clients. */
+function fitToDescriptors(limits: ServerLimits, listenerCount: number, logger: Logger): ServerLimits {
+  const share = Math.floor(descriptorShares().clients / listenerCount);
+  const redisConnectionsMax = Math.min(limits.redisConnectionsMax, share);
+  if (share >= limits.socketsMax) return { ...limits, redisConnectionsMax };
+  if (share < limits.connectionsMax)
+    logger.warn(
+      `the limit of ${openFilesLimit()} open files allows only ${share} connections per port; raise ulimit -n`,
+    );
+  // WebSocket clients must leave some sockets for HTTP health checks.
+  const connectionsMax = Math.min(limits.connectionsMax, Math.floor(share * 0.9));
+  return { ...limits, socketsMax: share, connectionsMax, redisConnectionsMax };
+}
+
 async function openRedis(
   addresses: RedisAddresses,
   limits: ServerLimits,
   logger: Logger,
+  environment: ServerEnvironment,
   tls?: TlsContext,
 ): Promise<RedisServer> {
   const { RedisServer } = await import('./redis/server.js');
-  const connectionsMax = clampToDescriptorLimit(limits.redisConnectionsMax, /* listenerCount */ 2);
   const redisServer = new RedisServer({
     ...addresses,
     tls,
-    connectionsMax,
+    connectionsMax: limits.redisConnectionsMax,
     memoryBytesMax: limits.redisBytesTotalMax,
     drainMs: limits.drainMs,
     handshakeMs: limits.handshakeMs,
     logger,
+    environment,
   });
   await redisServer.listen().catch((cause) => {
     throw listenError(addresses.listen.host, addresses.listen.port, cause);

@@ -126,7 +126,9 @@ export class Nemesis {
           toJoinResult(await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.join(request)), request),
       });
       await replacement.start();
-      await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.replace(victim.id, replacement.id));
+      await this.retryUntilSuccess(({ journalStore }) =>
+        journalStore.cluster.replace(victim.id, replacement.id, { force: true }),
+      );
       // a crash fault is about to restart the victim
       while (victim.process === null) await this.#sleepForFaultDuration();
       this.#nodes.delete(victim);

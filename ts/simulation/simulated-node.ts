@@ -68,6 +68,7 @@ export class SimulatedNode {
       ...scaledDownOptions(world.settings.commandBytesMax),
       environment: {
         clock,
+        unixMs: () => world.time.unixMs(),
         random,
         network,
         openStorage: (storageOptions) => this.#openStorage(storageOptions, clock),

@@ -1,5 +1,7 @@
 import type { Clock, Timer } from '../base/clock.js';
 
+const START_UNIX_MS = Date.UTC(2030, 0, 1);
+
 interface ScheduledEvent extends Timer {
   readonly dueAt: number;
   readonly sequence: number;
@@ -19,6 +21,11 @@ export class VirtualTime {
 
   now(): number {
     return this.#now;
+  }
+
+  /** Returns the reading of a correct wall clock. */
+  unixMs(): number {
+    return START_UNIX_MS + Math.floor(this.#now);
   }
 
   /** The due time of the earliest event, which may be a cancelled one. Infinity if there is none. */

@@ -18,11 +18,11 @@ export interface IncarnationStore {
    * them, as opaque bytes. It is not the Raft configuration. Empty if none was ever saved.
    */
   membershipRecord(): Uint8Array;
-  /** Replaces the membership record. The write is asynchronous and best-effort: a failure is not reported. */
+  /** Replaces the membership record. The write is asynchronous, and is retried until it succeeds. */
   setMembershipRecord(record: Uint8Array): void;
   /**
    * Marks the directory as possibly rolled back. Later starts report it as damaged, until the node has received its log
-   * again and calls `Storage.setRepaired`. The write is asynchronous and best-effort.
+   * again and calls `Storage.setRepaired`. The write is asynchronous, and is retried until it succeeds.
    */
   setRollbackSuspected(reason: string): void;
 }

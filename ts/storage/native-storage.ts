@@ -197,6 +197,10 @@ class NativeStorage implements Storage {
     return callNative(() => this.#engine.digest(group));
   }
 
+  alterValue(group: number, key: string): boolean {
+    return callNative(() => this.#engine.alterValue(group, key));
+  }
+
   durableLog(group: number): DurableLog {
     return callNative(() => this.#engine.durable(group));
   }

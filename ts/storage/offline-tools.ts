@@ -159,7 +159,8 @@ export async function inspectFiles(path: string): Promise<InspectionResult> {
  *
  * The directory must later be opened with the same `options.bootstrapId`, which identifies the new cluster. The node
  * combines that id with the backup's id when it connects to peers, so all nodes of the new cluster must be restored
- * from the same file.
+ * from the same file, and with the same `keepRemainingTtls`. If that is true, keys get the time that they had left in
+ * the backup. Otherwise they keep their deadlines.
  *
  * After a crash, the directory is empty, fully restored, or rejected when it is opened.
  *
@@ -171,9 +172,15 @@ export async function restoreDataDir(
   file: string,
   conf: Uint8Array,
   options: Omit<StorageOptions, 'onProgress'>,
+  keepRemainingTtls = false,
 ): Promise<void> {
   try {
-    await loadAddon().Engine.restore(file, conf, toEngineOptions({ ...options, onProgress: () => undefined }));
+    await loadAddon().Engine.restore(
+      file,
+      conf,
+      toEngineOptions({ ...options, onProgress: () => undefined }),
+      keepRemainingTtls,
+    );
   } catch (error) {
     throw toEraftError(error);
   }

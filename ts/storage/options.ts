@@ -4,12 +4,13 @@ import { resolve } from 'node:path';
 import { inspect } from 'node:util';
 import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
+import { descriptorShares } from '../base/process-limits.js';
 import type { EngineOptions } from './native.js';
 
 /**
  * Settings for the memory and disk use of the WAL and of the RocksDB database. Sizes are in bytes. A *record* is an
  * encoded log entry. Some defaults are smaller for a *shared directory*, in which one process runs the node and other
- * local processes connect to it.
+ * local processes connect to it. With less than 1.5 GiB of memory, the defaults that bound memory are scaled down.
  */
 export interface StorageTuning {
   /**
@@ -43,7 +44,7 @@ export interface StorageTuning {
   readonly memtableBytes: number;
   /** The compression of RocksDB's table files. Default: 'lz4'. */
   readonly compression: 'lz4' | 'zstd' | 'none';
-  /** The number of threads for reads that miss the caches. Default: 2. */
+  /** The number of threads for reads that miss the caches, from 1 to 64. Default: 2. */
   readonly readThreads: number;
   /**
    * Committed entries up to this total size are applied inline, that is, synchronously on the JavaScript thread. Larger
@@ -66,8 +67,8 @@ export interface StorageTuning {
    */
   readonly responsesBytesMax: number;
   /**
-   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Default: 128 MiB, or 1
-   * MiB for a shared directory.
+   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Expensive commands count
+   * as more than their size, which bounds the replay after a crash. Default: 128 MiB, or 1 MiB for a shared directory.
    */
   readonly flushLogBytes: number;
   /** The maximum number of RocksDB snapshots that scans may hold at a time. Default: 64. */
@@ -192,6 +193,8 @@ export function toEngineOptions(options: StorageOptions): EngineOptions {
     mustExist: options.mustExist ?? false,
     trackIncarnations: options.trackIncarnations ?? options.repair ?? false,
     repair: options.repair ?? false,
+    // The simulator's in-memory disks use no descriptors, and must not depend on the machine.
+    storeFilesMax: descriptorShares(memoryDisk === '' ? undefined : Number.POSITIVE_INFINITY).store,
     ...withDefaultTuning(options),
   };
 }

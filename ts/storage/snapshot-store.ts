@@ -40,6 +40,23 @@ export interface SnapshotStore {
    */
   create(group: number, tag: number): void;
   /**
+   * Like `create`, but the file is kept for the operator: it is never sent to a peer or deleted. The response is its
+   * path within the data directory.
+   */
+  archive(group: number, tag: number): void;
+  /**
+   * Starts a digest (see `Storage.digest`) of the applied state, which later writes do not affect. It replaces any
+   * earlier digest of the group. Returns the applied index that it describes, or zero if nothing is applied.
+   */
+  startDigest(group: number): number;
+  /**
+   * Performs a few milliseconds of the digest's work. The response is the digest, or is empty if more work remains.
+   * After an error, the digest must be stopped.
+   */
+  advanceDigest(group: number, tag: number): void;
+  /** Must be called for every digest. It pins a RocksDB snapshot, which keeps overwritten data on disk. */
+  stopDigest(group: number): void;
+  /**
    * Opens a snapshot stream for a backup, which needs no local disk space. The response is the stream id, as a
    * little-endian u32.
    *
@@ -118,6 +135,22 @@ export class NativeSnapshotStore implements SnapshotStore {
 
   create(group: number, tag: number): void {
     callNative(() => this.#engine.createSnapshot(group, tag));
+  }
+
+  archive(group: number, tag: number): void {
+    callNative(() => this.#engine.archiveState(group, tag));
+  }
+
+  startDigest(group: number): number {
+    return callNative(() => this.#engine.startDigest(group));
+  }
+
+  advanceDigest(group: number, tag: number): void {
+    callNative(() => this.#engine.advanceDigest(group, tag));
+  }
+
+  stopDigest(group: number): void {
+    callNative(() => this.#engine.stopDigest(group));
   }
 
   openStream(group: number, crossShardId: number, tag: number): void {

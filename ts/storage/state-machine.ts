@@ -112,8 +112,14 @@ export interface StateMachine {
   /**
    * Pins the group's applied state as part of a cross-shard snapshot, a point-in-time view of several shards. Reads,
    * scans and backups that specify `snapshotId` see that state until `closeCrossShardSnapshot`.
+   *
+   * @returns The transaction locks on the group's keys. Each must be resolved before the group's keys are read.
    */
-  pinCrossShardSnapshot(snapshotId: number, group: number): void;
+  pinCrossShardSnapshot(snapshotId: number, group: number): TransactionLockInfo[];
+  /** Returns one chunk of a lock's write set, as the pinned state of the lock's coordinator has it. */
+  pinnedWriteSet(snapshotId: number, coordinator: number, lockName: Uint8Array, chunkIndex: number): Uint8Array;
+  /** Makes the group's pinned state show a chunk from `pinnedWriteSet`. A lock's chunks must be passed in order. */
+  resolvePinnedLock(snapshotId: number, group: number, chunk: Uint8Array): void;
   /** Releases a cross-shard snapshot. Does nothing if the id is unknown or the storage is closed. */
   closeCrossShardSnapshot(snapshotId: number): void;
   /**
@@ -206,8 +212,16 @@ export class NativeStateMachine implements StateMachine {
     return callNative(() => this.#engine.nextExpiry(group));
   }
 
-  pinCrossShardSnapshot(snapshotId: number, group: number): void {
-    callNative(() => this.#engine.pinCrossShardSnapshot(snapshotId, group));
+  pinCrossShardSnapshot(snapshotId: number, group: number): TransactionLockInfo[] {
+    return callNative(() => this.#engine.pinCrossShardSnapshot(snapshotId, group));
+  }
+
+  pinnedWriteSet(snapshotId: number, coordinator: number, lockName: Uint8Array, chunkIndex: number): Uint8Array {
+    return callNative(() => this.#engine.pinnedWriteSet(snapshotId, coordinator, lockName, chunkIndex));
+  }
+
+  resolvePinnedLock(snapshotId: number, group: number, chunk: Uint8Array): void {
+    callNative(() => this.#engine.resolvePinnedLock(snapshotId, group, chunk));
   }
 
   closeCrossShardSnapshot(snapshotId: number): void {

@@ -158,6 +158,11 @@ export interface Storage {
    */
   digest(group: number): StorageDigest;
   /**
+   * Fault injection: flips a bit of a key's applied value, durably and without a log entry, so that the replica
+   * diverges. Returns false if the group has no such key, or its value is empty.
+   */
+  alterValue(group: number, key: string): boolean;
+  /**
    * Returns the part of the group's log that is guaranteed to survive a crash. More may survive. Each call allocates.
    */
   durableLog(group: number): DurableLog;

@@ -126,6 +126,8 @@ export class MemoryHub {
 
   /** Connects a node that has started or resumed to every other node that accepts it. */
   attach(endpoint: MemoryNetwork): void {
+    const previous = this.#endpoints.get(endpoint.id);
+    if (previous?.handler === null && previous !== endpoint) this.detach(previous); // it was still lingering
     this.#endpoints.set(endpoint.id, endpoint);
     for (const other of this.#endpoints.values()) if (other !== endpoint) this.#connect(endpoint, other);
   }
@@ -133,6 +135,13 @@ export class MemoryHub {
   detach(endpoint: MemoryNetwork): void {
     if (this.#endpoints.get(endpoint.id) === endpoint) this.#endpoints.delete(endpoint.id);
     for (const other of this.#endpoints.values()) other.markDisconnected(endpoint.id);
+  }
+
+  /** Detaches the endpoint after `ms`, unless a new endpoint of the same node has replaced it by then. */
+  detachAfter(endpoint: MemoryNetwork, ms: number): void {
+    this.options.clock.after(ms, () => {
+      if (this.#endpoints.get(endpoint.id) === endpoint) this.detach(endpoint);
+    });
   }
 
   bytesInFlight(from: NodeId, to: NodeId): number {
@@ -275,6 +284,11 @@ export class MemoryNetwork implements Network {
   readonly eventLoop: EventLoop;
   /** Null before `start` and after `close`. */
   handler: NetworkHandler | null = null;
+  /**
+   * How long the frames that were sent before `close` can still arrive, as they do after an orderly TCP shutdown. Zero
+   * drops them, as a crash does.
+   */
+  lingerMs = 0;
   readonly #hub: MemoryHub;
   readonly #connected = new Set<NodeId>();
   /**
@@ -347,7 +361,8 @@ export class MemoryNetwork implements Network {
 
   async close(): Promise<void> {
     this.handler = null;
-    this.#hub.detach(this);
+    if (this.lingerMs > 0) this.#hub.detachAfter(this, this.lingerMs);
+    else this.#hub.detach(this);
   }
 
   // ---- Called by the hub

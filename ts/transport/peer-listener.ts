@@ -2,6 +2,7 @@ import { createServer, type Server, type Socket } from 'node:net';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
+import { descriptorShares } from '../base/process-limits.js';
 import { encodeJoinFrame, PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX } from '../proto/peer-hello.js';
 import type { TlsAcceptor } from '../tls/acceptor.js';
@@ -29,7 +30,6 @@ export interface PeerListenerOptions {
   readonly onListenStatus: (problem: string) => void;
 }
 
-const UNAUTHENTICATED_MAX = 64; // connections that have not completed the handshake
 const JOIN_REQUESTS_MAX = 16;
 const SILENT_TICKS_MAX = 6; // the handshake timeout, in calls to `watchdogTick`
 const LISTEN_RETRY_MS = 1_000;
@@ -53,6 +53,7 @@ export class PeerListener {
   readonly #address: HostPort;
   readonly #server: Server;
   readonly #unauthenticated = new Set<TcpConnection>();
+  readonly #unauthenticatedMax = descriptorShares().peerHandshakes;
   readonly #joinRequests = new Set<TcpConnection>(); // connections with a join request in progress
   readonly #sockets = new Set<Socket>(); // all open sockets; the server closes only after they have closed
   #tlsAcceptor: TlsAcceptor | undefined;
@@ -214,7 +215,7 @@ export class PeerListener {
     // Unauthenticated sockets are either still in the TLS handshake, or waiting for the hello.
     const awaitingHello = [...this.#unauthenticated].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
     const unauthenticated = [...(this.#tlsAcceptor?.pendingSockets ?? []), ...awaitingHello];
-    if (unauthenticated.length < UNAUTHENTICATED_MAX) return;
+    if (unauthenticated.length < this.#unauthenticatedMax) return;
     const byAddress = new Map<string | undefined, Socket[]>();
     for (const socket of unauthenticated) {
       const sockets = byAddress.get(socket.remoteAddress);

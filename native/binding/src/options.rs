@@ -55,6 +55,8 @@ pub struct EngineOptions {
     pub memtable_bytes: f64,
     #[napi(ts_type = "'lz4' | 'zstd' | 'none'")]
     pub compression: String,
+    /// The number of files that RocksDB may keep open.
+    pub store_files_max: i32,
     pub read_threads: u32,
     /// The largest RocksDB write that may run on the JavaScript thread instead of the background
     /// thread that applies committed entries.
@@ -128,6 +130,7 @@ impl EngineOptions {
             cache_bytes: to_usize("cacheBytes", self.cache_bytes)?,
             memtable_bytes: to_usize("memtableBytes", self.memtable_bytes)?,
             compression,
+            store_files_max: self.store_files_max,
             read_threads: self.read_threads as usize,
             inline_bytes_max: to_usize("inlineBytesMax", self.inline_bytes_max)?,
             queue_bytes_max: to_u64("queueBytesMax", self.queue_bytes_max)?,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use eraft_core::engine::{ErrorCode, SnapshotInfo, parse_id};
 use eraft_core::snapshot::{Announcement, SnapshotId};
+use eraft_core::store::Deadlines;
 use napi::Result;
 use napi::bindgen_prelude::{AsyncTask, Uint8Array, Uint8ArraySlice};
 use napi_derive::napi;
@@ -76,6 +77,33 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
         self.handle.create_snapshot(group, tag).map_err(to_js_error)
+    }
+
+    /// Writes the applied state to a snapshot file that is kept for the operator. The response with
+    /// `tag` is the file's path within the data directory.
+    #[napi(catch_unwind)]
+    pub fn archive_state(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle.archive_state(group, tag).map_err(to_js_error)
+    }
+
+    /// Starts a digest of the group's applied state. Returns the applied index that it describes.
+    #[napi(catch_unwind)]
+    pub fn start_digest(&self, group: u32) -> Result<f64, ErrorCode> {
+        let index = self.handle.start_digest(group).map_err(to_js_error)?;
+        Ok(to_js_number(index))
+    }
+
+    /// Performs one step of the group's digest in the background. The response with `tag` is the
+    /// digest, or is empty if more steps remain.
+    #[napi(catch_unwind)]
+    pub fn advance_digest(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle.advance_digest(group, tag).map_err(to_js_error)
+    }
+
+    /// Ends the group's digest, which keeps RocksDB from discarding overwritten data until then.
+    #[napi(catch_unwind)]
+    pub fn stop_digest(&self, group: u32) -> Result<(), ErrorCode> {
+        self.handle.stop_digest(group).map_err(to_js_error)
     }
 
     /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
@@ -208,7 +236,8 @@ impl Engine {
     }
 
     /// Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
-    /// cluster with the configuration `conf`.
+    /// cluster with the configuration `conf`. Keys keep their deadlines, or with
+    /// `keepRemainingTtls` the time that they had left.
     ///
     /// Rejects with ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for an unusable file, ERAFT_CONFIG for
     /// a directory that is not empty, ERAFT_IO or ERAFT_DISK_FULL.
@@ -217,10 +246,15 @@ impl Engine {
         file: String,
         conf: Uint8ArraySlice<'_>,
         options: EngineOptions,
+        keep_remaining_ttls: bool,
     ) -> Result<AsyncTask<RestoreTask>, ErrorCode> {
         Ok(AsyncTask::new(RestoreTask {
             file: PathBuf::from(file),
             conf: conf.to_vec(),
+            deadlines: match keep_remaining_ttls {
+                true => Deadlines::Remaining,
+                false => Deadlines::Absolute,
+            },
             options: Some(options.into_core()?),
         }))
     }

@@ -8,13 +8,14 @@
 
 use eraft_core::engine::{ErrorCode, Hex, ReadOutcome};
 use napi::Result;
-use napi::bindgen_prelude::Uint8ArraySlice;
+use napi::bindgen_prelude::{Uint8Array, Uint8ArraySlice};
 use napi_derive::napi;
 
 use crate::convert::{
     check_disjoint, input_slice, output_slice, to_js_error, to_js_number, to_u64,
 };
 use crate::engine::Engine;
+use crate::groups::EngineTxnLock;
 use crate::objects::EngineDigest;
 
 #[napi]
@@ -164,11 +165,48 @@ impl Engine {
     }
 
     /// Pins a read snapshot of the group's applied state, as part of the cross-shard snapshot
-    /// `snapshot_id`: a point-in-time view of several shards.
+    /// `snapshot_id`: a point-in-time view of several shards. Returns the transaction locks on the
+    /// group's keys.
     #[napi(catch_unwind)]
-    pub fn pin_cross_shard_snapshot(&self, snapshot_id: f64, group: u32) -> Result<(), ErrorCode> {
-        self.handle
+    pub fn pin_cross_shard_snapshot(
+        &self,
+        snapshot_id: f64,
+        group: u32,
+    ) -> Result<Vec<EngineTxnLock>, ErrorCode> {
+        let locks = self
+            .handle
             .pin_cross_shard_snapshot(to_u64("snapshotId", snapshot_id)?, group)
+            .map_err(to_js_error)?;
+        Ok(locks.into_iter().map(EngineTxnLock::from).collect())
+    }
+
+    /// Returns one chunk of a lock's write set, from the part of a cross-shard snapshot that
+    /// belongs to the lock's coordinator.
+    #[napi(catch_unwind)]
+    pub fn pinned_write_set(
+        &self,
+        snapshot_id: f64,
+        coordinator: u32,
+        lock_id: Uint8ArraySlice<'_>,
+        chunk_index: u32,
+    ) -> Result<Uint8Array, ErrorCode> {
+        let snapshot_id = to_u64("snapshotId", snapshot_id)?;
+        self.handle
+            .pinned_write_set(snapshot_id, coordinator, &lock_id, chunk_index as usize)
+            .map(Uint8Array::new)
+            .map_err(to_js_error)
+    }
+
+    /// Makes the group's part of a cross-shard snapshot show a chunk from `pinnedWriteSet`.
+    #[napi(catch_unwind)]
+    pub fn resolve_pinned_lock(
+        &self,
+        snapshot_id: f64,
+        group: u32,
+        chunk: Uint8ArraySlice<'_>,
+    ) -> Result<(), ErrorCode> {
+        self.handle
+            .resolve_pinned_lock(to_u64("snapshotId", snapshot_id)?, group, &chunk)
             .map_err(to_js_error)
     }
 
@@ -277,6 +315,15 @@ impl Engine {
             applied: to_js_number(applied),
             digest,
         })
+    }
+
+    /// Fault injection: flips a bit of a key's value, without a log entry. Returns false if the
+    /// group has no such key, or its value is empty. Waits for the disk.
+    #[napi(catch_unwind)]
+    pub fn alter_value(&self, group: u32, key: String) -> Result<bool, ErrorCode> {
+        self.handle
+            .alter_value(group, key.as_bytes())
+            .map_err(to_js_error)
     }
 
     /// Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts

@@ -10,6 +10,7 @@ use eraft_core::engine::{
     self, Engine as CoreEngine, EngineError, EngineHandle, ErrorCode, Notify, Options,
 };
 use eraft_core::snapshot::SnapshotId;
+use eraft_core::store::Deadlines;
 use napi::bindgen_prelude::{Function, Unknown};
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi::{Env, Error, JsError, Result, Task};
@@ -107,6 +108,7 @@ impl Task for CloseTask {
 pub struct RestoreTask {
     pub file: PathBuf,
     pub conf: Vec<u8>,
+    pub deadlines: Deadlines,
     pub options: Option<Options>,
 }
 
@@ -118,7 +120,7 @@ impl Task for RestoreTask {
         let (conf, options) = (std::mem::take(&mut self.conf), self.options.take());
         Ok(catch_panic(|| {
             let options = options.ok_or_else(EngineError::closed)?;
-            engine::restore_data_dir(&self.file, conf, options)
+            engine::restore_data_dir(&self.file, conf, self.deadlines, options)
         }))
     }
 

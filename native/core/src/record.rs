@@ -21,7 +21,8 @@ pub const RECORD_BYTES_MAX: usize = padded_size(RECORD_PAYLOAD_BYTES_MAX);
 /// The version of the layout that `seal_payload` documents.
 pub const RECORD_VERSION: u8 = 1;
 
-/// The no-op entry that a new leader appends.
+/// An entry without commands. A leader appends one at the start of its term, and whenever the
+/// bounds of the Unix time that it carries have to be renewed (see `store/expiry/clock.rs`).
 pub const KIND_NOOP: u8 = 1;
 /// Batches of client commands.
 pub const KIND_COMMANDS: u8 = 2;

@@ -33,7 +33,8 @@ async function testHealthAndBackup(machine1: Machine, takeSnippet: TakeSnippet):
 }
 
 async function testShardCommands(machine1: Machine, takeSnippet: TakeSnippet): Promise<void> {
-  await machine1.run(takeSnippet('shard split'));
+  // Five nodes vote here, so the first split reduces the number of replicas.
+  await machine1.run(takeSnippet('shard split').replace('shard split', 'shard split --force'));
   await machine1.run(takeSnippet('shard list'), /user\/m/);
   await machine1.run(takeSnippet('eraft status'), /shards/);
   // The page's commands name shard 3. Look up the real id, because ids may have gaps: a retried split request allocates
@@ -126,7 +127,8 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await machine1.start('eraft cluster');
     await machine1.run(takeSnippet('eraft backup'));
     await machine1.run(takeSnippet('node lead'), /^2 \*/m);
-    await machine1.run(takeSnippet('node remove'), /^eraft: .*\b2\b/m); // warns about the even number of voters
+    // The page removes a node that is switched off, but this one runs. The command warns about the even number of voters.
+    await machine1.run(`${takeSnippet('node remove')} --force`, /^eraft: .*\b2\b/m);
   },
 
   async 'docs/configuration.md'(sandbox, takeSnippet) {

@@ -71,8 +71,9 @@ async function checkQueries(machine: Machine): Promise<void> {
     const [, series = '', label = ''] = /^label_values\((.*), (\w+)\)$/.exec(variableQuery) ?? [];
     assert.ok((await query(machine, series))[0]?.metric[label], variableQuery);
   }
-  // An alert rule that refers to a missing series would never fire.
-  for (const { expr } of RULES)
+  // An alert rule that refers to a missing series would never fire. The series of mismatches exist only while there is
+  // one, and test/cli/check.test.ts checks them.
+  for (const { expr } of RULES.filter(({ alert }) => !/Diverged|Disputed/.test(alert)))
     for (const [series] of expr.matchAll(/\b(eraft|process)_\w+(\{.*?\})?/g)) await waitForData(machine, series);
 }
 

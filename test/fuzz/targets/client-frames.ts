@@ -26,7 +26,12 @@ import {
   encodeCloseReadSnapshot,
   encodeHello,
 } from '../../../ts/proto/connection-frames.js';
-import { decodeCrossShardSnapshot, decodeCrossShardSnapshotRequest } from '../../../ts/proto/cross-shard-snapshot.js';
+import { decodeConsistencyRequest } from '../../../ts/proto/consistency.js';
+import {
+  decodeCrossShardSnapshot,
+  decodeCrossShardSnapshotRequest,
+  decodeStepReply,
+} from '../../../ts/proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeJson } from '../../../ts/proto/json-frames.js';
 import { decodeMembersRequest, encodeMembersRequest } from '../../../ts/proto/members.js';
@@ -139,13 +144,25 @@ export const CLIENT_FRAMES: Target = {
     ...jsonInTable(
       decodeCrossShardSnapshotRequest,
       { type: 'open', ranges: [{ first: '', end: '61' }], isShortLived: true },
-      { type: 'drain', id: 2, shards: [{ group: 2, node: 1, first: '61', end: '' }] },
-      { type: 'pin', id: 2 },
+      { type: 'pin', id: 2, shards: [{ group: 2, node: 1, first: '61', end: '' }], groups: [2, 3] },
+      { type: 'fetch', id: 2, lock: { name: '0102', group: 2, coordinator: 3 }, chunkIndex: 0 },
+      { type: 'resolve', id: 2, group: 2, chunk: 'AAAA' },
+      { type: 'validate', id: 2, groupCount: 2 },
     ),
     encode: jsonOf,
   },
   'cross-shard-snapshot': {
     ...jsonInTable(decodeCrossShardSnapshot, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }),
+    encode: jsonOf,
+  },
+  'cross-shard-snapshot-step-reply': {
+    ...jsonInTable(decodeStepReply, {
+      node: 1,
+      activeCoordinators: 1,
+      shards: [{ group: 2, node: 1, first: '', end: '61' }],
+      locks: [{ name: '0102', group: 2, coordinator: 3 }],
+      chunk: 'AAAA',
+    }),
     encode: jsonOf,
   },
   'members-request': {
@@ -165,6 +182,14 @@ export const CLIENT_FRAMES: Target = {
       { type: 'remove', id: 1 },
       { type: 'lead', id: 1 },
       { type: 'voters', count: 3 },
+    ),
+    encode: jsonOf,
+  },
+  'consistency-request': {
+    ...jsonInTable(
+      decodeConsistencyRequest,
+      { type: 'check', id: 1 },
+      { type: 'rebuild', id: 1, node: 3, force: true },
     ),
     encode: jsonOf,
   },

@@ -20,6 +20,7 @@ import {
   encodeStatusReply,
   encodeWelcome,
 } from '../../../ts/proto/connection-frames.js';
+import { decodeConsistencyReply } from '../../../ts/proto/consistency.js';
 import type { EntryReader } from '../../../ts/proto/entry-reader.js';
 import { frameBody } from '../../../ts/proto/frame.js';
 import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
@@ -220,6 +221,13 @@ export const RESPONSES: Target = {
       level.since.length,
       nodes.map(({ id, directoryId }) => [BigInt(id), BigInt(`0x${directoryId ?? 0}`)]),
     ],
+    allowsUnsafeNumbers: true,
+  }),
+  'consistency-reply': decoder({
+    ...jsonInTable(decodeConsistencyReply, {
+      check: { shard: 2, outcome: 'diverged', index: 9, diverged: [3], replicas: [{ node: 3, digest: 'ab' }] },
+      archive: 'diverged/a.snap',
+    }),
     allowsUnsafeNumbers: true,
   }),
   configuration: decoder({

@@ -154,10 +154,10 @@ test('after half of all control messages are lost, the shard maps converge and n
   };
   await harness.runFor(20_000);
   // A digest starts with one hash sum over the whole shard map, and more sums follow only if the maps differ. So every
-  // message must be a digest with the same single sum.
-  const sums = messages.map((message) =>
-    message.type === 'digest' && message.sums.length === 1 ? message.sums[0] : message,
-  );
+  // message, apart from those that measure the links, must be a digest with the same single sum.
+  const sums = messages
+    .filter(({ type }) => type !== 'ping' && type !== 'pong')
+    .map((message) => (message.type === 'digest' && message.sums.length === 1 ? message.sums[0] : message));
   assert.equal(typeof sums[0], 'number');
   assert.deepEqual([...new Set(sums)], [sums[0]]);
 });

@@ -146,7 +146,7 @@ test('a shard with a placement override splits only after its release, and a sha
     storage: { segmentBytes: 4 * MiB },
   });
   await harness.runUntilDone(harness.cluster.split('m'));
-  await harness.runUntilDone(harness.cluster.move(2, [1]));
+  await harness.runUntilDone(harness.cluster.move(2, [1], { force: true }));
   await fill(harness, 'a', 1.2);
   await harness.runUntilDone(harness.client.put('z', new Uint8Array(MiB)));
   await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
@@ -221,7 +221,7 @@ test('load that a split would not spread causes no split, and the status gives t
 test('load, even on missing keys, causes at most four splits per node', async () => {
   await using harness = await openUnsplitCluster(/* seed */ 4709, /* nodes */ 2);
   await harness.runUntilDone(harness.cluster.split('m'));
-  await harness.runUntilDone(harness.cluster.setReplicas(1));
+  await harness.runUntilDone(harness.cluster.setReplicas(1, { force: true }));
   await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 100 }));
   const read = () => harness.client.get(paddedKey(harness.randomInt(1_000)));
   await generateLoad(harness, 10 * SPLIT_AFTER_MS, () => Promise.all([read(), read(), read()]));

@@ -22,7 +22,7 @@ for (const seed of seeds(4301)) {
       await harness.addNode();
       await harness.runFor(200);
     }
-    const removal = harness.cluster.remove(1, options);
+    const removal = harness.cluster.remove(1, { ...options, force: true });
     for (const id of [2, 4, 5]) {
       await harness.crash(id);
       await harness.runFor(100);
@@ -30,7 +30,7 @@ for (const seed of seeds(4301)) {
     await harness.start(2, 4, 5);
     await harness.runFor(100);
     await harness.addNode();
-    await harness.runUntilDone(Promise.all([removal, harness.cluster.remove(4, options)]));
+    await harness.runUntilDone(Promise.all([removal, harness.cluster.remove(4, { ...options, force: true })]));
     await checker.stop();
   });
 }
@@ -46,7 +46,9 @@ for (const seed of seeds(4311)) {
       [4, 5, 6],
     ]) {
       for (let i = 0; i < 3; i++) await harness.addNode();
-      await harness.runUntilDone(Promise.all(leavingNodes.map((id) => harness.cluster.remove(id, options))));
+      await harness.runUntilDone(
+        Promise.all(leavingNodes.map((id) => harness.cluster.remove(id, { ...options, force: true }))),
+      );
     }
     await harness.crash(7, 8, 9);
     await harness.runFor(1_000);

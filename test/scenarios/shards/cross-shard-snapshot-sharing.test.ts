@@ -88,7 +88,12 @@ test('the per-shard reads of one getMany do not count against each other in the 
 
 test('a node takes cross-shard snapshots at a higher rate when no other node takes them', async () => {
   await using harness = await ShardedHarness.open({ seed: 5506, nodes: 5 });
-  // A node waits after each snapshot. The wait grows with the number of nodes that have recently taken snapshots.
+  // A node waits after each snapshot. The wait grows with the time for which the pin step has paused writes, which is
+  // made long here, and with the number of nodes that have recently taken snapshots.
+  harness.sim.hub.faultModel = (_from, _to, frame) => ({
+    delays: [Buffer.from(frame).includes('"type":"pin"') ? 50 : 0.2],
+    inOrder: true,
+  });
   const snapshotsPerNode = async (...nodes: number[]): Promise<number> => {
     let snapshots = 0;
     const loops = nodes.map((node) =>

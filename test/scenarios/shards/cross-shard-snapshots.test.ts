@@ -1,7 +1,7 @@
 // A cross-shard snapshot is a point-in-time view of several shards, made of one RocksDB read snapshot per shard.
-// Snapshot scans, backups and getMany use it. The leader of each shard runs four steps: *probe* (check that the shard
-// is available), *drain* (wait until no transaction holds locks), *pin* (pause writes and open the read snapshot) and
-// *validate* (check that nothing changed, and resume writes). `openThreeShards(seed)` creates one shard for each of the
+// Snapshot scans, backups and getMany use it. The leader of each shard runs these steps: *probe* (check that the shard
+// is available), *pin* (pause writes and open the read snapshot) and *validate* (resume writes, and check that nothing
+// changed). `openThreeShards(seed)` creates one shard for each of the
 // keys 1, 2 and 3, all with the value '0', and node n leads the shard of key n. `delaySnapshotStep(harness, step, node,
 // ms)` delays one step on one node, and resolves when the other nodes have completed that step. `harness.textKv` is a
 // client with string keys and values.
@@ -138,9 +138,21 @@ test('a cross-shard snapshot is retried if a shard splits before its pin', async
   await harness.runUntilDone(harness.textKv.put('27', 'split off'));
   // The argument is `shouldRetry`, which the backup calls while a leader is unavailable.
   const backup = buffer(harness.sim.kvNode(1).service.backup(() => true));
-  await delaySnapshotStep(harness, 'drain', 3, 1_000);
+  await delaySnapshotStep(harness, 'probe', 3, 1_000);
   await harness.runUntilDone(harness.cluster.split('25'));
   assert.equal(readBackupEntries(await harness.runUntilDone(backup)).get('27')?.value, 'split off');
+});
+
+test('the users in a backup are from the same point in time as its keys', async () => {
+  await using harness = await openThreeShards(1924);
+  const { client, textKv } = harness;
+  await harness.runUntilDone(client.users.add('first', {}));
+  const backup = buffer(harness.sim.kvNode(1).service.backup(() => true));
+  await delaySnapshotStep(harness, 'probe', 3, 1_000);
+  await harness.runUntilDone(client.users.add('zq-later', {}));
+  await harness.runUntilDone(textKv.put('2', 'after the user'));
+  const bytes = await harness.runUntilDone(backup);
+  assert.deepEqual([bytes.includes('after the user'), bytes.includes('zq-later')], [true, true]);
 });
 
 test('scans, backups and getMany never see a partially applied cross-shard transaction', async () => {
@@ -183,12 +195,12 @@ test('a snapshot scan of keys locked for an unavailable coordinator times out wi
   await harness.crash(4, 5);
   const blockedTransaction = putBoth('after');
   await harness.runFor(200);
-  const drainStepCount = countSnapshotSteps(harness, 'drain');
+  const pinStepCount = countSnapshotSteps(harness, 'pin');
   await assert.rejects(
     harness.runUntilDone(scanValues(harness.textKv, { lt: '3', timeoutMs: 4_000 })),
     goldenError('scan blocked by a transaction with a dead shard', 'ERAFT_READ_TIMEOUT', { mask: maskNumbers }),
   );
-  assert.equal(drainStepCount(), 0);
+  assert.equal(pinStepCount(), 0);
   await harness.start(4, 5);
   await harness.runUntilDone(blockedTransaction);
   assert.deepEqual(await harness.runUntilDone(scanValues(harness.textKv)), ['0', 'after', 'after']);
@@ -209,7 +221,7 @@ test('a cross-shard snapshot step sent by a client is rejected', async () => {
   const group = await nthShardId(harness, 1);
   const frame = encodeCrossShardSnapshotRequest(
     // The keys are in hex, so this is the range below '2'.
-    { type: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] },
+    { type: 'pin', id: 7, groups: [group], shards: [{ group, node: 1, first: '', end: '32' }] },
     group,
   );
   for (const node of [1, 2])
@@ -221,13 +233,13 @@ test('a snapshot scan of an unavailable shard names it in the error, and does no
   const unavailableShard = await nthShardId(harness, 3);
   await harness.runUntilDone(harness.cluster.move(unavailableShard, [3, 4, 5]));
   await harness.crash(4, 5);
-  const drainStepCount = countSnapshotSteps(harness, 'drain');
+  const pinStepCount = countSnapshotSteps(harness, 'pin');
   const isExpectedError = goldenError('scan of a dead shard', 'ERAFT_READ_TIMEOUT', {
     mentions: [unavailableShard],
     mask: maskNumbers,
   });
   await assert.rejects(harness.runUntilDone(scanValues(harness.textKv, { timeoutMs: 4_000 })), isExpectedError);
-  assert.equal(drainStepCount(), 0);
+  assert.equal(pinStepCount(), 0);
   assert.deepEqual(await harness.runUntilDone(scanValues(harness.textKv, { lt: '3' })), ['0', '0']);
 });
 

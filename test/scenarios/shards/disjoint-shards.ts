@@ -14,9 +14,9 @@ export const COORDINATOR = { key: '7', nodes: [4, 5, 6] };
 
 /**
  * A node forwards a client frame to a shard's leader inside a node-to-node frame. This is its offset there: after the
- * fixed prefix and a 32-byte forwarding header.
+ * fixed prefix and a 40-byte forwarding header.
  */
-const FORWARDED_FRAME_OFFSET = PEER_PREFIX_BYTES + 32;
+const FORWARDED_FRAME_OFFSET = PEER_PREFIX_BYTES + 40;
 
 export async function openDisjointShards(seed: number): Promise<ShardedHarness> {
   const harness = await ShardedHarness.open({ seed, nodes: 6, splits: '5' });
@@ -66,7 +66,7 @@ export async function shardOf(harness: ShardedHarness, key: string): Promise<{ i
 }
 
 export async function moveShard(harness: ShardedHarness, key: string, nodes: number[]): Promise<void> {
-  await harness.runUntilDone(harness.cluster.move((await shardOf(harness, key)).id, nodes));
+  await harness.runUntilDone(harness.cluster.move((await shardOf(harness, key)).id, nodes, { force: true }));
   await harness.waitForStablePlacement();
 }
 

@@ -1,6 +1,6 @@
 // `getMany` of keys in several shards must return a point-in-time view. It first uses *double collect*: it reads the
 // keys in two rounds, and accepts the result if nothing changed. Otherwise it takes a cross-shard snapshot, which
-// briefly pauses writes. The tests count snapshots by the messages of one of their steps, `drain`.
+// briefly pauses writes. The tests count snapshots by the messages of one of their steps, `pin`.
 // `openThreeShards(seed)` creates one shard for each of the `SHARD_KEYS` '1', '2' and '3', each with the value '0'.
 // Node n leads the shard of key n.
 import assert from 'node:assert/strict';
@@ -63,7 +63,7 @@ for (const isAbsent of [false, true]) {
 
 test('getMany of unchanged or missing keys on busy shards needs no cross-shard snapshot, and keeps the key order', async () => {
   await using harness = await openThreeShards(1902);
-  const snapshotCount = countSnapshotSteps(harness, 'drain');
+  const snapshotCount = countSnapshotSteps(harness, 'pin');
   // These loops write other keys of the same shards.
   const writers = [...'123123'].map((shard) =>
     repeatUntilStopped(harness, () => harness.textKv.put(`${shard}/${harness.randomInt(99)}`, '')),
@@ -102,7 +102,7 @@ test('a repeated getMany takes one round if its keys are unchanged, and returns 
 
 test('1,000 concurrent getMany calls on hot keys share cross-shard snapshots and do not starve writes', async () => {
   await using harness = await openThreeShards(1903);
-  const snapshotCount = countSnapshotSteps(harness, 'drain');
+  const snapshotCount = countSnapshotSteps(harness, 'pin');
   const hotKeys = ['1h', '2h', '3h'];
   // `repeatUntilStopped` returns a function that stops the loop and resolves with its number of iterations.
   const hotWriters = [...hotKeys, ...hotKeys, ...hotKeys].map((key) =>

@@ -84,7 +84,7 @@ test('a node removal that would leave no quorum fails and moves no replica', asy
     (await harness.fetchShards()).shards.filter(({ nodes }) => nodes.includes(3)).length;
   const before = await replicasOnNode3();
   await assert.rejects(
-    harness.runUntilDone(harness.cluster.remove(3, { timeoutMs: 6_000 })),
+    harness.runUntilDone(harness.cluster.remove(3, { timeoutMs: 6_000, force: true })),
     // The message must name nodes 4 and 5. Its numbers are then masked, and it is compared with the golden file.
     goldenError('removal without a majority', 'ERAFT_TIMEOUT', { mentions: [4, 5], mask: maskNumbers }),
   );

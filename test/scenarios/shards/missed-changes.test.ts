@@ -36,7 +36,7 @@ test('MissChange: a node that missed several placement changes converges to its 
   await harness.removeNodes(4);
   await harness.runUntilDone(harness.cluster.move(first.id, [1, 3, 5]));
   for (const other of [1, 3, 5]) {
-    await harness.runUntilDone(harness.cluster.move(second.id, [2, 6, other]));
+    await harness.runUntilDone(harness.cluster.move(second.id, [2, 6, other], { force: true }));
     await checker.checkAndAppend();
   }
   await harness.start(2);

@@ -5,7 +5,11 @@
 // cluster metadata, and all keys if `splits` is empty. `sim.hub` is the simulated network. A quiesced shard is idle and
 // sends no heartbeats.
 import assert from 'node:assert/strict';
+import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
+import { KeyValueClient } from '../../../ts/client/key-value-client.js';
+import { LocalTransport } from '../../../ts/client/local-transport.js';
+import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 const options = { timeoutMs: 20_000 };
@@ -28,6 +32,12 @@ function partitionPair({ sim: { hub } }: ShardedHarness, a: number, b: number): 
   hub.partitionOneWay(a, b);
   hub.partitionOneWay(b, a);
   hub.disconnect(a, b); // A real connection also closes when no traffic arrives.
+}
+
+function inProcessClient({ sim }: ShardedHarness, node: number): KeyValueClient {
+  const clock = new ProcessClock(sim.time);
+  const transport = new LocalTransport(sim.kvNode(node).service);
+  return new KeyValueClient({ transport, clock, keepAliveClock: clock, random: sim.random });
 }
 
 for (const nodes of [3, 5]) {
@@ -61,6 +71,49 @@ for (const nodes of [3, 5]) {
     await harness.runUntil(() => nodesThatLead(harness).size === nodes, 'both nodes to lead shards again');
   });
 }
+
+test('two sites that are joined by one node serve all shards through every node', async () => {
+  await using harness = await ShardedHarness.open({ seed: 2, nodes: 5, splits: '5' });
+  const { sim, cluster } = harness;
+  // Node 3 joins the sites {1, 2} and {4, 5}. It has no replica, so no leadership transfer can help.
+  const [west = 0, east = 0] = (await harness.fetchShards()).shards.map(({ id }) => id);
+  await harness.runUntilDone(Promise.all([cluster.move(west, [1, 2, 4]), cluster.move(east, [1, 4, 5])]));
+  for (const a of [1, 2]) for (const b of [4, 5]) partitionPair(harness, a, b);
+  await harness.runFor(10_000);
+  for (const id of sim.ids) {
+    const client = inProcessClient(harness, id);
+    const kv = client.as('utf8', 'utf8');
+    const value = `through ${id}`;
+    const changes = ['0', '9'].map((prefix) => kv.watch({ prefix })[Symbol.asyncIterator]().next());
+    await harness.runFor(100);
+    await harness.runUntilDone(kv.transact(['0', '9'].map((key) => ({ put: key, value }))));
+    for (const change of changes) assert.equal((await harness.runUntilDone(change)).value?.value, value);
+    const scan = async (): Promise<string[]> => {
+      const values: string[] = [];
+      for await (const entry of kv.scan({ snapshot: true })) values.push(entry.value);
+      return values;
+    };
+    assert.deepEqual(await harness.runUntilDone(scan()), [value, value]);
+    assert.ok((await harness.runUntilDone(buffer(client.backup()))).length > 0);
+    await harness.runUntilDone(client.close({ timeoutMs: 1 }));
+  }
+});
+
+test('a node that reaches the only shard through a relay serves writes, but no backup from its outdated replica', async () => {
+  await using harness = await ShardedHarness.open({ seed: 4, nodes: 4, splits: '' });
+  const { sim } = harness;
+  // Each node loses one link, so the leader stays.
+  const leader = sim.leader();
+  const [cutOff = 0, a = 0, b = 0] = sim.ids.filter((id) => id !== leader);
+  partitionPair(harness, leader, cutOff);
+  partitionPair(harness, a, b);
+  await harness.runFor(5_000);
+  const client = inProcessClient(harness, cutOff);
+  await harness.runUntilDone(client.put('k', 'x'));
+  await assert.rejects(harness.runUntilDone(buffer(client.backup({ timeoutMs: 1_000 }))), {
+    code: 'ERAFT_READ_TIMEOUT',
+  });
+});
 
 test('in an unsharded store, a follower that cannot reach the leader catches up after a leadership transfer', async () => {
   await using harness = await ShardedHarness.open({ seed: 7, nodes: 3, splits: '' });

@@ -72,7 +72,7 @@ test('TestBasic, historical queries: past configurations can be queried while an
   configurations.push(await harness.waitForStablePlacement());
   const [first] = configurations[0]?.shards ?? [];
   assert.ok(first !== undefined);
-  configurations.push(await harness.runUntilDone(harness.cluster.move(first.id, [1, 2])));
+  configurations.push(await harness.runUntilDone(harness.cluster.move(first.id, [1, 2], { force: true })));
   configurations.push(await harness.runUntilDone(harness.cluster.split('x')));
   const numbers = configurations.map(({ number }) => number);
   assert.deepEqual(
@@ -120,7 +120,11 @@ test('TestBasic, concurrent leave and join: concurrent splits, a move, a join an
   while (clients.length < 8) clients.push(await harness.connect());
   const options = { timeoutMs: LONG_TIMEOUT_MS };
   const splits = clients.map(({ cluster }, i) => cluster.split(`${i}${i}`, options));
-  const requests = [harness.cluster.move(left.id, [1, 2, 3], options), harness.cluster.remove(4, options), ...splits];
+  const requests = [
+    harness.cluster.move(left.id, [1, 2, 3], options),
+    harness.cluster.remove(4, { ...options, force: true }),
+    ...splits,
+  ];
   const id = await harness.addNode();
   await harness.runUntilDone(Promise.all(requests));
   const after = await harness.waitForStablePlacement();
@@ -137,7 +141,7 @@ test('TestMulti: replicas are balanced after several nodes join at once, and aft
   for (let i = 0; i < 4; i++) await harness.addNode();
   assertBalanced(await harness.waitForStablePlacement(), [1, 2, 3, 4, 5, 6, 7]);
   await harness.runUntilDone(
-    Promise.all([1, 3, 6].map((id) => harness.cluster.remove(id, { timeoutMs: LONG_TIMEOUT_MS }))),
+    Promise.all([1, 3, 6].map((id) => harness.cluster.remove(id, { timeoutMs: LONG_TIMEOUT_MS, force: true }))),
   );
   assertBalanced(await harness.waitForStablePlacement(), [2, 4, 5, 7]);
 });

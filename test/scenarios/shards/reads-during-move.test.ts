@@ -124,7 +124,7 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
       () => others.some((id) => sim.node(id).multiRaft?.find(fixture.group)?.raft.role === 'leader'),
       'a new leader',
     );
-    await harness.runUntilDone(harness.cluster.move(fixture.group, others));
+    await harness.runUntilDone(harness.cluster.move(fixture.group, others, { force: true }));
     sim.hub.heal();
     sim.node(oldLeader).resume();
     await harness.runUntil(

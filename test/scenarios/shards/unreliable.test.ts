@@ -67,7 +67,7 @@ async function changeMembership(harness: ShardedHarness): Promise<void> {
   await harness.runFor(150);
   for (let i = 0; i < 3; i++) await harness.addNode();
   await harness.runFor(500);
-  const removals = [1, 2].map((id) => harness.cluster.remove(id, options));
+  const removals = [1, 2].map((id) => harness.cluster.remove(id, { ...options, force: true }));
   await harness.runFor(500);
   await harness.addNode();
   await harness.runUntilDone(Promise.all(removals));

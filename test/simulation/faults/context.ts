@@ -6,6 +6,7 @@ import type { InjectedFault } from '../expected-failures.js';
 import type { FaultBudget } from '../fault-budget.js';
 import type { SimulatedNode } from '../node.js';
 import type { RunOptions } from '../options.js';
+import type { FaultName } from './names.js';
 
 /** An event that the simulator reports to a test, so that the test can check which situations a run reached. */
 export interface RunEvent {
@@ -29,6 +30,10 @@ export interface SimulationContext {
   readonly clientIds: readonly number[];
   /** Limits the faults that destroy data, so that the cluster can always recover. */
   readonly faultBudget: FaultBudget;
+  /** True once the safety phase has ended. */
+  readonly isHealed: boolean;
+  /** Returns how often the fault has been injected. */
+  faultCount(name: FaultName): number;
   /** Returns the virtual time in ms. */
   now(): number;
   schedule(ms: number, run: () => void): void;
@@ -36,6 +41,8 @@ export interface SimulationContext {
   enqueueTask(run: () => Promise<void>): void;
   /** Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. */
   killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void;
+  /** Like a graceful stop, but the node first transfers its leaderships and drains its listeners. */
+  shutDownAndRestart(node: SimulatedNode, restartAfterMs: number): void;
   /**
    * Records an injected disk fault, so that the run does not fail if the fault stops the node or prevents its restart.
    */

@@ -12,6 +12,7 @@ import {
   slowDisk,
   wipeDisk,
 } from './disk.js';
+import { forceSnapshot } from './force-snapshot.js';
 import { isolateSuccessiveLeaders, strandLeader, transferLeadership } from './leaders.js';
 import type { FaultName } from './names.js';
 import {
@@ -24,9 +25,10 @@ import {
   partitionInTwo,
   resetPeerConnection,
 } from './network.js';
-import { clockJump, crash, crashWhenBusy, lagPastCompaction, pause } from './process.js';
+import { clockJump, crash, crashWhenBusy, lagPastCompaction, pause, setWallClock } from './process.js';
 import { restartForwarder } from './restart-forwarder.js';
 import { guessSession } from './session-attack.js';
+import { rollingRestart, shutdown } from './shutdown.js';
 import { failedFlush, failedStoreWrite } from './store.js';
 
 export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
@@ -47,6 +49,7 @@ export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   'client-reset': clientReset,
   pause,
   'clock-jump': clockJump,
+  'wall-clock': setWallClock,
   'slow-disk': slowDisk,
   'hung-disk': hungDisk,
   'failed-write': failedWrite,
@@ -58,5 +61,8 @@ export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   'wipe-disk': wipeDisk,
   'bit-rot': bitRot,
   'rollback-data-dir': rollBackDirectory,
+  shutdown,
+  'rolling-restart': rollingRestart,
   'guess-session': guessSession,
+  'force-snapshot': forceSnapshot,
 };

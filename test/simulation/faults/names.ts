@@ -19,7 +19,8 @@ export const FAULTS = [
   'client-partition', // clients are partitioned from a node
   'client-reset', // a client's connections break
   'pause', // a process is paused, often for longer than an election timeout
-  'clock-jump', // a clock jumps forward
+  'clock-jump', // a monotonic clock jumps forward
+  'wall-clock', // one node's wall clock is set forward or back, or is corrected
   'slow-disk',
   'hung-disk',
   'failed-write', // a disk operation fails, which stops the node until it is restarted
@@ -33,9 +34,16 @@ export const FAULTS = [
   'wipe-disk', // a node's disk is replaced with an empty one, so the node is permanently lost
 ] as const;
 
-/** Deliberate attacks, which are never drawn. Enable them with `--set faults=…`. */
-export const OPT_IN_FAULTS = [
-  'guess-session', // an attacker guesses a client's session id and writes into the session
+/** Planned restarts. A run that has any other fault draws these independently. */
+export const SHUTDOWN_FAULTS = [
+  'shutdown', // a node transfers its leaderships, drains its listeners and stops
+  'rolling-restart', // all nodes shut down and restart, one after the other
 ] as const;
 
-export type FaultName = (typeof FAULTS)[number] | (typeof OPT_IN_FAULTS)[number];
+/** Deliberate attacks and interventions, which are never drawn. Enable them with `--set faults=…`. */
+export const OPT_IN_FAULTS = [
+  'guess-session', // an attacker guesses a client's session id and writes into the session
+  'force-snapshot', // a leader makes a follower install a snapshot, as when it rebuilds a diverged replica
+] as const;
+
+export type FaultName = (typeof FAULTS | typeof SHUTDOWN_FAULTS | typeof OPT_IN_FAULTS)[number];

@@ -103,3 +103,14 @@ export const clockJump: Fault = (sim) => {
   victim?.clock?.jump(ms);
   return victim === null ? null : `the clock of node ${victim.id} jumps by ${ms.toFixed(0)} ms`;
 };
+
+/**
+ * Sets a wall clock wrong by up to a day, or corrects it. Within a run it is always the same node, so that the clocks
+ * of every larger group can outvote it.
+ */
+export const setWallClock: Fault = ({ nodes, options, prng }) => {
+  const victim = nodes.find(({ id }) => id === 1 + (options.seed % options.nodes));
+  if (victim === undefined) return null;
+  victim.wallClock.errorMs = prng.pick([-1, 0, 1, 1]) * Math.round(10 ** prng.between(2, 8));
+  return `the wall clock of node ${victim.id} is set ${victim.wallClock.errorMs} ms ahead`;
+};

@@ -16,7 +16,8 @@ export class AppliedStateMatches implements Invariant {
   }
 
   /** Called periodically, because the check is too expensive to run after every event. */
-  deepCheck({ id, group, node: { storage }, raft }: TrackedReplica): void {
+  deepCheck({ id, group, node: { storage, hasAlteredData }, raft }: TrackedReplica): void {
+    if (hasAlteredData) return;
     if (storage === null || raft?.installing) return; // the state is incomplete while a snapshot is installed
     const { applied, digest } = storage.digest(group);
     const expected = this.#states.get(applied);

@@ -15,6 +15,7 @@ import { LeaderCompleteness } from './leader-completeness.js';
 import { LogMatching } from './log-matching.js';
 import { LogRepairComplete } from './log-repair-complete.js';
 import { Monotone } from './monotone.js';
+import { NoFalseDivergence } from './no-false-divergence.js';
 import { NoTruncationOfCommitted } from './no-truncation-of-committed.js';
 import { OneCluster } from './one-cluster.js';
 import { OneVote } from './one-vote.js';
@@ -28,6 +29,7 @@ import { ResponseMatchesRequest } from './response-matches-request.js';
 import { RollbackDetected } from './rollback-detected.js';
 import { SplitDeterministic } from './split-deterministic.js';
 import { StateMachineSafety } from './state-machine-safety.js';
+import { VoteMovesAreJustified } from './vote-moves-are-justified.js';
 import { WipedNodeIsSilent } from './wiped-node-is-silent.js';
 
 /**
@@ -50,11 +52,13 @@ export const GROUP_INVARIANTS: readonly ((context: GroupContext) => Invariant)[]
   (context) => new CommitsOwnTerm(context),
   (context) => new StateMachineSafety(context),
   (context) => new AppliedStateMatches(context),
+  (context) => new NoFalseDivergence(context),
   (context) => new RangeMatchesSplits(context),
   (context) => new Monotone(context),
   (context) => new IndexOrder(context),
   (context) => new AckIsDurable(context),
   (context) => new ReadIndexCurrent(context),
+  (context) => new VoteMovesAreJustified(context),
 ];
 
 /** The invariants that span all groups or concern clients. */

@@ -16,7 +16,8 @@ export class ResponseMatchesRequest implements Invariant {
   }
 
   onRequest(connection: object, frame: Uint8Array): void {
-    const { request } = readFrameHeader(frame);
+    const { kind, request } = readFrameHeader(frame);
+    if (kind === FRAME.cancelWatch) return; // it has no response of its own
     const pending = this.#pendingRequests.get(connection);
     if (pending === undefined) this.#pendingRequests.set(connection, new Set([request]));
     else pending.add(request);

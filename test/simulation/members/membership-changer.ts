@@ -13,7 +13,7 @@ import { sendMembershipRequest } from './admin-requests.js';
 import { JoiningNodes } from './joining-nodes.js';
 
 /** The number of machines that are available in addition to the initial ones. */
-const SPARE_MACHINES = 2;
+export const SPARE_MACHINES = 2;
 
 export interface MembershipChangerDeps {
   readonly sim: SimulationContext;
@@ -131,9 +131,11 @@ export class MembershipChanger {
     const idsWithLostDisk = ids.filter((id) => !isIntact(id));
     const learners = ids.filter((id) => isIntact(id) && conf.members.get(id)?.role === ROLE.learner);
     const id = prng.pick(idsWithLostDisk.length > 0 ? idsWithLostDisk : ids);
-    // Whether an initial machine still runs an intact member once node `id` is gone.
+    // Whether an initial machine still runs an intact member once node `id` is gone. A node that has not caught up
+    // since its join does not count, because the leader may remove it.
+    const joinedIds = ids.filter((other) => conf.members.get(other)?.isJoining !== true);
     const keepsInitialMachine = intactNodes.some(
-      (other) => other.id !== id && ids.includes(other.id) && initialMachines.includes(other.machineId),
+      (other) => other.id !== id && joinedIds.includes(other.id) && initialMachines.includes(other.machineId),
     );
     switch (prng.pick(['remove', 'replace', 'replace', 'lead', 'voters'])) {
       case 'remove':

@@ -81,7 +81,8 @@ export class PlacementChanger {
     const { sim, prng, meanIntervalMs } = this.#deps;
     sim.schedule(prng.exponential(meanIntervalMs), () => {
       if (this.#isStopped) return;
-      this.#send(this.#drawRequest());
+      // Most requests are forced, because shards with few replicas reach more failure cases.
+      this.#send({ ...{ force: prng.chance(0.8) }, ...this.#drawRequest() });
       this.#scheduleNext();
     });
   }

@@ -70,6 +70,10 @@ export type RequestedKeys =
   | { readonly first: Uint8Array; readonly end: Uint8Array };
 
 export class GroupModel {
+  /** A range deletion without a limit is refused if it has more keys than this. */
+  deleteRangeKeysMax: number = LIMITS.deleteRangeKeysMax;
+  /** This many of the next range deletions are refused, as if their log entry had used up its cost budget. */
+  deletionsToPostpone = 0;
   state: State = new Map();
   readonly sessions = new Map<number, Session>();
   /** All applied commands, in order. */
@@ -253,6 +257,8 @@ export class GroupModel {
     } else if (command.kind === COMMAND.deleteRange) {
       // `key` and `value` are the bounds of the range. `number` limits the deletions, unless it is negative.
       const keys = entriesInRange(state, command.key, command.value);
+      if (this.deletionsToPostpone-- > 0) return { status: COMMAND_STATUS.retryLater };
+      if (command.number < 0 && keys.length > this.deleteRangeKeysMax) return { status: COMMAND_STATUS.overLimit };
       if ((command.flags & COMMAND_FLAG.fromEnd) !== 0) keys.reverse();
       const deleted = command.number < 0 ? keys : keys.slice(0, command.number);
       for (const { key } of deleted) state.delete(hex(key));

@@ -8,7 +8,7 @@ import { buffer } from 'node:stream/consumers';
 import type { ScanOptions } from '../../../ts/client/key-value.js';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../../ts/client/local-transport.js';
-import type { SnapshotStep } from '../../../ts/proto/cross-shard-snapshot.js';
+import type { CrossShardSnapshotRequest } from '../../../ts/proto/cross-shard-snapshot.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { readBackupEntries } from '../../simulation/backup-file.js';
 import type { Store } from '../../simulation/workload.js';
@@ -69,14 +69,14 @@ export async function backupValues({ client }: ShardedHarness): Promise<string[]
   return [...readBackupEntries(await buffer(client.backup())).values()].map(({ value }) => value);
 }
 
-const isSnapshotStep = (frame: Uint8Array, stepType: SnapshotStep['type']): boolean =>
+const isSnapshotStep = (frame: Uint8Array, stepType: CrossShardSnapshotRequest['type']): boolean =>
   Buffer.from(frame).includes(`"type":"${stepType}"`);
 
 /**
  * Starts counting the snapshot steps of type `stepType` that nodes send to each other. Returns a function that reads
  * the count.
  */
-export function countSnapshotSteps({ sim }: ShardedHarness, stepType: SnapshotStep['type']): () => number {
+export function countSnapshotSteps({ sim }: ShardedHarness, stepType: CrossShardSnapshotRequest['type']): () => number {
   let count = 0;
   sim.hub.onSend = (_from, _to, frame) => {
     if (isSnapshotStep(frame, stepType)) count++;
@@ -90,7 +90,7 @@ export function countSnapshotSteps({ sim }: ShardedHarness, stepType: SnapshotSt
  */
 export async function delaySnapshotStep(
   harness: ShardedHarness,
-  stepType: SnapshotStep['type'],
+  stepType: CrossShardSnapshotRequest['type'],
   nodeId: number,
   ms: number,
 ): Promise<void> {

@@ -89,7 +89,8 @@ export function readFrame(keys: readonly string[], options: ReadOptions = {}): B
 
 /** Encodes a request to list or change the cluster's members. */
 export function membersFrame(request: MembersRequest, deadlineMs = 5_000): Buffer {
-  const frame = Buffer.from(encodeMembersRequest(request));
+  // Tests reduce fault tolerance on purpose, so requests are forced unless they say otherwise.
+  const frame = Buffer.from(encodeMembersRequest({ ...{ force: true }, ...request }));
   stampRequest(frame, FRAME.members, /* requestId */ 1, deadlineMs);
   return frame;
 }

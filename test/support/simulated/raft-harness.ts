@@ -7,6 +7,7 @@
 import assert from 'node:assert/strict';
 import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
 import type { PeerEvents } from '../../../ts/multiraft/peers/events.js';
+import { decodeControlMessages } from '../../../ts/proto/control-messages.js';
 import { decodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import type { Message, RaftNode } from '../../../ts/raft/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../../ts/transport/memory-network.js';
@@ -392,6 +393,7 @@ export class RaftHarness implements AsyncDisposable {
     hub.onSend = null; // The hub would call this hook after the injected delay. `transmit` below calls it at send time.
     hub.transmit = (from, to, frame) => {
       onSend?.(from.id, to, frame);
+      if (isLinkMeasurement(frame)) return transmit(from, to, frame);
       const messages = raftMessages(frame);
       this.#sent.frames++;
       this.#sent.bytes += frame.length;
@@ -409,6 +411,13 @@ export class RaftHarness implements AsyncDisposable {
       return true;
     };
   }
+}
+
+/** Returns whether a frame has only pings and clock readings. Nodes send those at a fixed rate, uncounted. */
+function isLinkMeasurement(frame: Uint8Array): boolean {
+  if (frame[12] !== PEER_FRAME.controlMessages) return false;
+  const messages = decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES));
+  return messages.length > 0 && messages.every(({ type }) => ['ping', 'pong', 'readClock', 'clock'].includes(type));
 }
 
 /**

@@ -16,7 +16,7 @@ import { clientAddressOf } from '../../simulation/node.js';
 import type { Store } from '../../simulation/workload.js';
 import { joinNodeWith } from './membership.js';
 import { runUntilAsync } from './shards.js';
-import { Simulation } from './simulation.js';
+import { Simulation, type SimulationOptions } from './simulation.js';
 
 export interface ShardedHarnessOptions {
   readonly seed: number;
@@ -24,6 +24,7 @@ export interface ShardedHarnessOptions {
   /** The split keys, one per character. Default: the odd digits. */
   readonly splits?: string;
   readonly options?: Partial<KvNodeOptions>;
+  readonly labelsOf?: SimulationOptions['labelsOf'];
   readonly serverLimits?: Partial<ServerLimits>;
 }
 
@@ -42,9 +43,9 @@ export class ShardedHarness implements AsyncDisposable {
   /** The default client, which `open` creates. */
   #client: Client | null = null;
 
-  private constructor({ seed, nodes, options = {}, serverLimits }: ShardedHarnessOptions) {
+  private constructor({ seed, nodes, options = {}, labelsOf, serverLimits }: ShardedHarnessOptions) {
     const ids = Array.from({ length: nodes }, (_, i) => i + 1);
-    this.sim = new Simulation({ seed, ids, options });
+    this.sim = new Simulation({ seed, ids, options, labelsOf });
     const { time, random } = this.sim;
     this.#network = new ClientNetwork({
       ...{ time, random, limits: { ...DEFAULT_SERVER_LIMITS, ...serverLimits } },
@@ -52,7 +53,6 @@ export class ShardedHarness implements AsyncDisposable {
       nodes: () => this.sim.nodes,
       checker: { onRequest: () => undefined, onResponse: () => undefined },
       latencyMs: () => 0.2 + 0.3 * random(),
-      requestMicrotaskDrain: () => undefined, // not needed: `runUntil` runs pending promise callbacks every millisecond
     });
   }
 
@@ -178,7 +178,7 @@ export class ShardedHarness implements AsyncDisposable {
   async start(...ids: readonly number[]): Promise<void> {
     for (const id of ids) {
       await this.sim.start(id);
-      this.#network.onNodeStarted(this.sim.node(id));
+      await this.#network.onNodeStarted(this.sim.node(id));
     }
   }
 
@@ -192,14 +192,14 @@ export class ShardedHarness implements AsyncDisposable {
     const id = await joinNodeWith(this.sim, (joiningNode) =>
       this.runUntilDone(this.cluster.join(joiningNode), 'the join response'),
     );
-    this.#network.onNodeStarted(this.sim.node(id));
+    await this.#network.onNodeStarted(this.sim.node(id));
     return id;
   }
 
   /** Removes the nodes one at a time. Each node is stopped after its replicas have moved to other nodes. */
   async removeNodes(...ids: readonly number[]): Promise<void> {
     for (const id of ids) {
-      await this.runUntilDone(this.cluster.remove(id), `node ${id} to be removed`);
+      await this.runUntilDone(this.cluster.remove(id, { force: true }), `node ${id} to be removed`);
       await this.sim.crash(id);
     }
   }

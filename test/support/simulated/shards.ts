@@ -54,7 +54,7 @@ export function pauseApply(sim: Simulation, nodeId: number, groupId: number): ()
 
 /**
  * Sends a placement request, such as a shard split or move, to a node, and returns the resulting layout of all shards.
- * Throws if the response is an error.
+ * Throws if the response is an error. The request is forced unless it says otherwise.
  */
 export async function requestPlacement(
   sim: Simulation,
@@ -70,7 +70,7 @@ export async function requestPlacement(
       else if (frame[0] === FRAME.error) response = decodeError(frameBody(frame));
     },
   };
-  sim.kvNode(nodeId).service.handle(encodePlacementRequest(request), requester);
+  sim.kvNode(nodeId).service.handle(encodePlacementRequest({ ...{ force: true }, ...request }), requester);
   await runUntilAsync(sim, () => response !== null, `a response to ${request.type}`);
   if (response instanceof Error) throw response;
   assert.ok(response !== null);

@@ -5,7 +5,7 @@ import { createHash, type Hash } from 'node:crypto';
 import { seededRandom } from '../../../ts/base/random.js';
 import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
 import type { Requester } from '../../../ts/kv/requester.js';
-import { Cluster } from '../../simulation/cluster.js';
+import { Cluster, type ClusterOptions } from '../../simulation/cluster.js';
 import { InvariantChecker } from '../../simulation/invariant-checker.js';
 import type { SimulatedNode } from '../../simulation/node.js';
 import { type DecodedResponse, decodeResponse } from './frames.js';
@@ -14,6 +14,7 @@ export interface SimulationOptions {
   readonly seed: number;
   readonly ids?: readonly number[];
   readonly options?: Partial<KvNodeOptions>;
+  readonly labelsOf?: ClusterOptions['labelsOf'];
 }
 
 /** A simulated cluster that checks the simulator's invariants after every step. */
@@ -21,9 +22,9 @@ export class Simulation extends Cluster {
   readonly #trace: Hash = createHash('sha256');
   readonly #invariants: InvariantChecker;
 
-  constructor({ seed, ids = [1, 2, 3], options = {} }: SimulationOptions) {
+  constructor({ seed, ids = [1, 2, 3], options = {}, labelsOf }: SimulationOptions) {
     const observer = new InvariantChecker();
-    super({ ids, random: seededRandom(seed), options, observer });
+    super({ ids, random: seededRandom(seed), options, labelsOf, observer });
     this.#invariants = observer;
     observer.addNodes(...this.nodes);
     // The simulator flags a node whose log it has corrupted or replaced by an older copy. `pollRepair` clears the flag

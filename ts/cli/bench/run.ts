@@ -11,7 +11,7 @@ import { type BenchResult, buildResult, formatDuration, startInterval } from './
 class ProgressLine {
   readonly #io: Io;
   readonly #intervalMs: number;
-  #lastShownAt = Date.now();
+  #lastShownAt = performance.now();
 
   constructor(io: Io) {
     this.#io = io;
@@ -19,11 +19,11 @@ class ProgressLine {
   }
 
   isDue(): boolean {
-    return Date.now() - this.#lastShownAt >= this.#intervalMs;
+    return performance.now() - this.#lastShownAt >= this.#intervalMs;
   }
 
   show(text: string): void {
-    this.#lastShownAt = Date.now();
+    this.#lastShownAt = performance.now();
     this.#io.stderr.write(this.#io.stderr.isTTY === true ? `\r\x1b[2K${text}` : `${text}\n`);
   }
 
@@ -89,16 +89,16 @@ async function showProgressFor(
   progress: ProgressLine,
   interrupt: AbortSignal,
 ): Promise<void> {
-  const started = Date.now();
+  const started = performance.now();
   let lastShownAt = started;
   while (!interrupt.aborted) {
-    const remainingMs = started + seconds * 1_000 - Date.now();
+    const remainingMs = started + seconds * 1_000 - performance.now();
     if (remainingMs <= 0) return;
     await delay(Math.min(remainingMs, 250), undefined, { signal: interrupt }).catch(() => undefined);
     if (!progress.isDue()) continue;
     const { operations, p50Us, p99Us } = recorder.takeRecent();
-    const perSecond = Math.round((operations * 1_000) / Math.max(1, Date.now() - lastShownAt));
-    lastShownAt = Date.now();
+    const perSecond = Math.round((operations * 1_000) / Math.max(1, performance.now() - lastShownAt));
+    lastShownAt = performance.now();
     const elapsed = Math.round((lastShownAt - started) / 1_000);
     progress.show(
       `${phase} ${elapsed}/${seconds} s  ${perSecond}/s  p50 ${formatDuration(p50Us)}  p99 ${formatDuration(p99Us)}  errors ${recorder.errors}`,

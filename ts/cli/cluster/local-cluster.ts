@@ -7,7 +7,7 @@ import { formatCount } from '../../base/format.js';
 import { Client } from '../../client/client.js';
 import { DEFAULT_ENDPOINTS, resolveToken } from '../commands/client-options.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { type Io, write } from '../io.js';
+import { escapeForTerminal, type Io, write } from '../io.js';
 import { openLogWriter } from '../log-writer.js';
 import { stopSignals } from '../signals.js';
 import { choosePorts } from './ports.js';
@@ -39,7 +39,7 @@ type StopReason = { readonly signal: string } | { readonly startupExitCode: Exit
 
 export async function runCluster(options: LocalClusterOptions, io: Io): Promise<ExitCode> {
   const log = openLogWriter((lines) => `eraft: dropped ${lines} log lines because the output was not being read\n`);
-  const printLine = (text: string): void => log.write(`${text}\n`);
+  const printLine = (text: string): void => log.write(escapeForTerminal(io.stderr, `${text}\n`));
   let requestStop: (reason: StopReason) => void = () => undefined;
   const stopRequested = new Promise<StopReason>((resolve) => {
     requestStop = resolve;
@@ -184,12 +184,12 @@ async function waitForLeader(
   printLine: (text: string) => void,
   cancellation: AbortSignal,
 ): Promise<number | undefined> {
-  let lastNoticeAt = Date.now();
+  let lastNoticeAt = performance.now();
   while (!cancellation.aborted) {
     const leader = await queryLeader(endpointsOf(plans), token);
     if (leader !== null) return leader;
-    if (Date.now() - lastNoticeAt >= LEADER_WAIT_NOTICE_MS) {
-      lastNoticeAt = Date.now();
+    if (performance.now() - lastNoticeAt >= LEADER_WAIT_NOTICE_MS) {
+      lastNoticeAt = performance.now();
       printLine('eraft: still waiting for a leader');
     }
     await new Promise((resolve) => setTimeout(resolve, LEADER_POLL_MS));

@@ -68,7 +68,7 @@ export class SupervisedNode {
 
   start(): void {
     const { id, dataDir, clientPort, peerPort, redisPort, peers, logLevel } = this.plan;
-    const startedAt = Date.now();
+    const startedAt = performance.now();
     const child = spawn(
       process.execPath,
       [
@@ -105,7 +105,7 @@ export class SupervisedNode {
       this.#events.onStartupFailure(id, code);
       return;
     }
-    if (Date.now() - startedAt >= BACKOFF_RESET_MS) this.#backoffMs = BACKOFF_MS_MIN;
+    if (performance.now() - startedAt >= BACKOFF_RESET_MS) this.#backoffMs = BACKOFF_MS_MIN;
     const delayMs = this.#backoffMs;
     this.#backoffMs = Math.min(BACKOFF_MS_MAX, delayMs * 2);
     this.#events.onRestart(id, signal === null ? `exit ${code}` : String(signal), delayMs);

@@ -89,7 +89,7 @@ async function download(client: Client, target: BackupTarget, io: Io): Promise<v
       // If no data arrived, the client has already waited for its full timeout, so do not retry. The exception is
       // ERAFT_SNAPSHOT_LOST: the node discarded the snapshot, and a new attempt creates another one.
       if (!receivedData && error.code !== 'ERAFT_SNAPSHOT_LOST') throw error;
-      io.stderr.write(`eraft: the backup was interrupted and is restarting: ${error.message}\n`);
+      await write(io.stderr, `eraft: the backup was interrupted and is restarting: ${error.message}\n`);
     }
   }
 }

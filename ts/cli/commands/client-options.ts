@@ -245,3 +245,6 @@ function readValueFile(file: string): Uint8Array {
     );
   }
 }
+
+/** The `--force` flag of the commands that change nodes or shards, as arguments for `Command.option`. */
+export const FORCE_FLAG = ['--force', 'make the change even if it reduces fault tolerance'] as const;

@@ -14,6 +14,7 @@ import {
   addClientFlags,
   type ClientFlags,
   DEFAULT_TIMEOUT_MS,
+  FORCE_FLAG,
   integerArgument,
   oddCountArgument,
 } from './client-options.js';
@@ -64,7 +65,7 @@ function parsePortBase(name: string, value: string): number {
 /**
  * Parses the value of a setting. The returned function applies it to the cluster, and resolves with the text to print.
  */
-type SettingParser = (value: string, io: Io) => (client: Client) => Promise<string>;
+type SettingParser = (value: string, io: Io, force?: boolean) => (client: Client) => Promise<string>;
 
 /**
  * Returns the parser for a split limit: the size or load above which a shard (a key range with its own Raft group)
@@ -92,10 +93,10 @@ function splitLimitSetting(dimension: keyof SplitLimits, optionType: OptionType,
 
 /** The cluster-wide settings, by their names in `eraft cluster set`. */
 const SETTINGS = {
-  replicas: (value, io) => {
+  replicas: (value, io, force) => {
     const count = oddCountArgument('replicas', value);
     return async ({ cluster }) => {
-      const configuration = await cluster.setReplicas(count);
+      const configuration = await cluster.setReplicas(count, { force });
       await write(
         io.stderr,
         'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n',
@@ -132,10 +133,12 @@ export function addClusterCommand(program: Command, io: Io, run: (action: Comman
   addClientFlags(command.command('set'))
     .addArgument(new Argument('<setting>', SETTINGS_HELP).choices(Object.keys(SETTINGS)))
     .argument('<value>')
+    .option(...FORCE_FLAG)
     .description('change a setting of a running cluster')
-    .action((setting: keyof typeof SETTINGS, value: string, flags: ClientFlags) =>
+    .action((setting: keyof typeof SETTINGS, value: string, flags: ClientFlags & { readonly force?: boolean }) =>
       run(async () => {
-        await write(io.stdout, await runClusterChange(flags, io, SETTINGS[setting](value, io), DEFAULT_TIMEOUT_MS));
+        const apply = SETTINGS[setting](value, io, flags.force);
+        await write(io.stdout, await runClusterChange(flags, io, apply, DEFAULT_TIMEOUT_MS));
         return EXIT.ok;
       }),
     );

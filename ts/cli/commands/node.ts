@@ -12,15 +12,17 @@ import {
   addClientFlags,
   type ClientFlags,
   DEFAULT_TIMEOUT_MS,
+  FORCE_FLAG,
   integerArgument,
   oddCountArgument,
 } from './client-options.js';
 
 interface NodeFlags extends ClientFlags {
   readonly json?: boolean;
+  readonly force?: boolean;
 }
 
-const REDUCE_VOTERS_ADVICE = 'remove the extra nodes one at a time with eraft node remove';
+const REDUCE_VOTERS_ADVICE = 'remove the extra nodes one at a time with eraft node remove --force';
 
 function evenVotersWarning(voters: number): string {
   const failures = voters / 2 - 1;
@@ -51,7 +53,7 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
    * result, `execute` does the work, and `warning` returns extra text for stderr, given the resulting number of voters.
    */
   type Subcommand = (...args: string[]) => {
-    readonly execute: (client: Client) => Promise<readonly NodeInfo[]>;
+    readonly execute: (client: Client, flags: NodeFlags) => Promise<readonly NodeInfo[]>;
     readonly warning?: (voters: number) => string;
   };
   const addSubcommand = (
@@ -59,16 +61,16 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
     description: string,
     prepare: Subcommand,
     timeoutMs = DEFAULT_TIMEOUT_MS,
-  ): void => {
+  ): Command => {
     const command = addClientFlags(nodeCommand.command(usage).description(description), timeoutMs).option(
       '--json',
       'print JSON',
     );
-    command.action(() =>
+    return command.action(() =>
       run(async () => {
         const flags = command.opts<NodeFlags>();
         const { execute, warning } = prepare(...command.args);
-        const nodes = await runClusterChange(flags, io, execute, timeoutMs);
+        const nodes = await runClusterChange(flags, io, (client) => execute(client, flags), timeoutMs);
         const voters = nodes.filter(({ role }) => role === 'voter').length;
         const warnings = [warning?.(voters), voters % 2 === 0 ? evenVotersWarning(voters) : ''].join('');
         if (warnings !== '') await write(io.stderr, warnings);
@@ -81,11 +83,11 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
   const list: Subcommand = () => ({ execute: (client) => client.cluster.nodes() });
   const remove: Subcommand = (argument) => {
     const id = parseNodeId('<id>', argument);
-    return { execute: (client) => client.cluster.remove(id) };
+    return { execute: (client, { force }) => client.cluster.remove(id, { force }) };
   };
   const replace: Subcommand = (argument, replacement) => {
     const [id, replacementId] = [parseNodeId('<id>', argument), parseNodeId('<by>', replacement)];
-    return { execute: (client) => client.cluster.replace(id, replacementId) };
+    return { execute: (client, { force }) => client.cluster.replace(id, replacementId, { force }) };
   };
   const lead: Subcommand = (argument) => {
     const id = parseNodeId('<id>', argument);
@@ -100,8 +102,8 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
   const removeHelp = 'move all shards off a node, then remove it; its id can never be used again';
   const replaceHelp = 'replace node <id> with the joined node <by>, once that node has caught up';
   addSubcommand('list', 'list the nodes of the cluster', list);
-  addSubcommand('remove <id>', removeHelp, remove, CLUSTER_CHANGE_TIMEOUT_MS);
-  addSubcommand('replace <id> <by>', replaceHelp, replace, CLUSTER_CHANGE_TIMEOUT_MS);
+  addSubcommand('remove <id>', removeHelp, remove, CLUSTER_CHANGE_TIMEOUT_MS).option(...FORCE_FLAG);
+  addSubcommand('replace <id> <by>', replaceHelp, replace, CLUSTER_CHANGE_TIMEOUT_MS).option(...FORCE_FLAG);
   addSubcommand('lead <id>', 'transfer leadership to a node, which keeps it until it stops or is partitioned', lead);
   addSubcommand(
     'voters <count>',

@@ -4,7 +4,7 @@ import { toJsonBytes } from '../../base/bytes.js';
 import type { ReadOptions, ScanOptions } from '../../client/key-value.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { type Io, write } from '../io.js';
+import { formatColumn, type Io, write } from '../io.js';
 import {
   addClientFlags,
   addRangeFlags,
@@ -86,14 +86,12 @@ function parseScanOptions(flags: ScanFlags): ScanOptions {
 }
 
 /**
- * Prints one line per entry: the key, a tab and the value. Newlines are not escaped, so use --json for data that
- * contains them.
+ * Prints one line per entry: the key, a tab and the value. Newlines are escaped only on a terminal, so programs should
+ * use --json for data that contains them.
  */
 async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
   const encoding = outputEncodingFromOptions(flags);
   const options = parseScanOptions(flags);
-  const formatBytes = (bytes: Uint8Array): string =>
-    Buffer.from(bytes).toString(encoding === 'text' || encoding === 'json' ? 'utf8' : encoding);
   await withClient(flags, io, async (client) => {
     for await (const page of client.scan(options).pages()) {
       const lines = page.map(({ key, value, revision }) => {
@@ -101,7 +99,8 @@ async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
           const valueField = flags.keysOnly === true ? {} : { value: toJsonBytes(value) };
           return JSON.stringify({ key: toJsonBytes(key), ...valueField, revision });
         }
-        return flags.keysOnly === true ? formatBytes(key) : `${formatBytes(key)}\t${formatBytes(value)}`;
+        const columns = flags.keysOnly === true ? [key] : [key, value];
+        return columns.map((bytes) => formatColumn(io.stdout, bytes, encoding)).join('\t');
       });
       if (lines.length > 0) await write(io.stdout, `${lines.join('\n')}\n`);
       if (io.stdout.destroyed) return;

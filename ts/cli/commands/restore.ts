@@ -17,6 +17,7 @@ import { backupTotals } from './inspect.js';
 
 interface RestoreFlags extends Readonly<Record<string, unknown>> {
   readonly config?: string;
+  readonly keepRemainingTtls?: boolean;
 }
 
 /** The node and the cluster for which the data directory is created. */
@@ -99,10 +100,10 @@ function chooseFeatureLevel(snapshots: readonly InspectedSnapshot[]): FeatureLev
  */
 function explainDiskError(cause: unknown, dir: string): unknown {
   if (!EraftError.is(cause) || (cause.code !== 'ERAFT_DISK_FULL' && cause.code !== 'ERAFT_IO')) return cause;
-  const [reason, advice] =
-    cause.code === 'ERAFT_DISK_FULL'
-      ? ['the disk is full', 'free some space']
-      : [/^\s*why:\s*(.*)/m.exec(cause.message)?.[1] ?? cause.message, 'check free space, permissions and the disk'];
+  // A refusal that changed nothing needs no rewriting.
+  if (cause.message.endsWith('nothing was changed')) return cause;
+  const reason = /^\s*why:\s*(.*)/m.exec(cause.message)?.[1] ?? cause.message;
+  const advice = /^\s*do:\s*(.*)/m.exec(cause.message)?.[1] ?? 'check free space, permissions and the disk';
   const lines = [
     `cannot restore into ${dir}`,
     `  why:  ${reason}`,
@@ -125,11 +126,14 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
   const { restoreDataDir } = await import('../../storage/offline-tools.js');
   const conf = encodeGroupConf(initialConf(target.nodeIds, chooseFeatureLevel(snapshots)));
   const dir = resolveRealPath(target.dataDir);
-  await restoreDataDir(path, conf, { dir, nodeId: target.id, bootstrapId: target.bootstrapId }).catch(
-    (error: unknown) => {
-      throw explainDiskError(error, dir);
-    },
-  );
+  await restoreDataDir(
+    path,
+    conf,
+    { dir, nodeId: target.id, bootstrapId: target.bootstrapId },
+    flags.keepRemainingTtls,
+  ).catch((error: unknown) => {
+    throw explainDiskError(error, dir);
+  });
   const otherNodesHint =
     target.nodeIds.length === 1 ? '' : '. Restore the other nodes from the same file before you start any of them';
   const { keys, revision } = backupTotals(snapshots);
@@ -150,5 +154,6 @@ export function addRestoreCommand(program: Command, io: Io, run: (action: Comman
     .option('--id <id>', 'the node id (default 1)')
     .option('--peers <list>', 'all nodes of the new cluster, as id=host:port,…; omit for a standalone store')
     .option('--cluster-name <text>', 'the cluster name that eraft serve will use (default eraft)')
+    .option('--keep-remaining-ttls', 'give keys the time that they had left in the backup, instead of their deadlines')
     .action((file: string, flags: RestoreFlags) => run(() => restore(file, flags, io)));
 }

@@ -6,17 +6,19 @@
 import type { Command } from 'commander';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
-import { configurationJson, moveWarning } from '../../client/admin/placement.js';
+import { configurationJson } from '../../client/admin/placement.js';
 import type { Client } from '../../client/client.js';
 import type { CommandAction } from '../exit.js';
-import { EXIT, UsageError } from '../exit.js';
+import { EXIT } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
+import { addRebuildCommand } from './check.js';
 import {
   addClientFlags,
   type ClientFlags,
   DEFAULT_TIMEOUT_MS,
+  FORCE_FLAG,
   integerArgument,
   keyFromArgument,
 } from './client-options.js';
@@ -36,14 +38,6 @@ function underReplicationWarning({ id, nodes, pinned }: ShardInfo): string[] {
   return [
     `eraft: shard ${id} will be unavailable whenever node ${nodes.join(' or ')} is down: move it to three nodes, or run eraft shard release\n`,
   ];
-}
-
-/** @throws UsageError if the move would reduce the number of the shard's replicas to fewer than three. */
-async function assertEnoughReplicas(client: Client, id: number, targetNodes: readonly number[]): Promise<void> {
-  const warning = moveWarning(await client.cluster.shards(), id, targetNodes);
-  if (warning === '') return;
-  const reason = 'the shard would be unavailable whenever one of its nodes is down';
-  throw new UsageError(warning, reason, 'specify three nodes, or add --force to accept the risk');
 }
 
 /** @param isCurrent - False for a past configuration, which has no leader or size information. */
@@ -89,17 +83,14 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
     const configurationNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
     return (client) => client.cluster.shards({ at: configurationNumber });
   };
-  const split: Subcommand = ({ hexKey }, [argument = '']) => {
+  const split: Subcommand = ({ hexKey, force = false }, [argument = '']) => {
     const key = keyFromArgument(argument, hexKey);
-    return (client) => client.cluster.split(key);
+    return (client) => client.cluster.split(key, { force });
   };
   const move: Subcommand = ({ force }, [argument = '', ...nodes]) => {
     const id = parseId('<shard>', argument);
     const targetNodes = [...new Set(nodes.map((node) => parseId('<nodes>', node)))];
-    return async (client) => {
-      if (force !== true) await assertEnoughReplicas(client, id, targetNodes);
-      return client.cluster.move(id, targetNodes);
-    };
+    return (client) => client.cluster.move(id, targetNodes, { force });
   };
   const lead: Subcommand = (_, [argument = '', nodeArgument = '']) => {
     const [id, node] = [parseId('<shard>', argument), parseId('<node>', nodeArgument)];
@@ -108,27 +99,26 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
       return cluster.shards();
     };
   };
-  const release: Subcommand = (_, [argument = '']) => {
+  const release: Subcommand = ({ force }, [argument = '']) => {
     const id = parseId('<shard>', argument);
-    return (client) => client.cluster.release(id);
+    return (client) => client.cluster.release(id, { force });
   };
   addSubcommand('list', 'list the nodes and the leader of each shard', list, DEFAULT_TIMEOUT_MS).option(
     '--at <number>',
     'show the earlier shard configuration with this number',
   );
-  addSubcommand('split <key>', 'split a shard so that a new shard starts at this key', split).option(
-    '--hex-key',
-    'parse the key as hexadecimal',
-  );
-  addSubcommand('move <shard> <nodes...>', 'move a shard to these nodes and pin it there', move).option(
-    '--force',
-    'allow fewer than three nodes',
-  );
+  addSubcommand('split <key>', 'split a shard so that a new shard starts at this key', split)
+    .option('--hex-key', 'parse the key as hexadecimal')
+    .option(...FORCE_FLAG);
+  addSubcommand('move <shard> <nodes...>', 'move a shard to these nodes and pin it there', move).option(...FORCE_FLAG);
   addSubcommand(
     'lead <shard> <node>',
     'make one of the nodes of a shard its preferred leader',
     lead,
     DEFAULT_TIMEOUT_MS,
   );
-  addSubcommand('release <shard>', 'return the nodes and the leader of a shard to automatic placement', release);
+  addSubcommand('release <shard>', 'return the nodes and the leader of a shard to automatic placement', release).option(
+    ...FORCE_FLAG,
+  );
+  addRebuildCommand(shardCommand, io, run);
 }

@@ -6,6 +6,7 @@
 import type { Command } from 'commander';
 import { formatCount } from '../../base/format.js';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
+import { formatLastCheck, mismatchFindings } from '../../doctor/consistency.js';
 import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import type { CommandAction } from '../exit.js';
@@ -108,8 +109,8 @@ function partitionWarnings({ nodes, answeredBy }: ClusterStatus): string[] {
 }
 
 /**
- * Warns about unreachable voters that a learner could replace. Their shards move to other nodes automatically, but
- * their votes in the meta group do not.
+ * Warns about unreachable voters that a learner could replace. Their shards and votes move to other nodes only
+ * after `replaceAfterMs`.
  */
 function unreachableVoterWarnings({ nodes, learners = [], shards = [] }: ClusterStatus): string[] {
   // The advice is to remove the node, which needs a learner to replace it, and a leader in every shard.
@@ -167,6 +168,12 @@ function splitLimitLines({ shards, splitLimits }: ClusterStatus): string[] {
   return shards && splitLimits ? [formatSplitLimits(splitLimits)] : [];
 }
 
+function consistencyLines({ consistency, clusterId }: ClusterStatus): string[] {
+  if (consistency === undefined || clusterId === '') return [];
+  const mismatches = mismatchFindings(consistency).map(({ summary }) => `${summary}: run eraft doctor`);
+  return [`consistency: ${formatLastCheck(consistency)}`, ...mismatches];
+}
+
 export function formatStatus(status: ClusterStatus): string {
   const rows = [status.shards === undefined ? COLUMNS : [...COLUMNS, ...SHARD_COLUMNS]];
   for (const node of [...status.nodes].sort((a, b) => a.id - b.id)) rows.push(nodeRow(node, status));
@@ -174,7 +181,7 @@ export function formatStatus(status: ClusterStatus): string {
   const { clusterId, featureLevel = '-' } = status;
   const cluster = clusterId === '' ? 'cluster not yet formed' : `cluster ${clusterId}`;
   const level = clusterId === '' ? '' : `, feature level ${featureLevel}`;
-  return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...shardLines(status), ...splitLimitLines(status)].join('\n')}\n`;
+  return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...consistencyLines(status), ...shardLines(status), ...splitLimitLines(status)].join('\n')}\n`;
 }
 
 /**

@@ -120,10 +120,12 @@ function userOutput(user: User): CommandOutput {
 
 /** Only the token goes to stdout, so that it can be redirected to a file or captured in a variable. */
 function issuedTokenOutput(name: string, issued: IssuedToken): CommandOutput {
+  const nodes = issued.unconfirmedNodes.join(', ');
+  const warning = nodes && `. These nodes may not retire the other tokens yet: ${nodes}. Check with eraft user confirm`;
   return {
     json: issued,
     text: `${issued.token}\n`,
-    notice: `issued token ${formatToken(issued)} for ${name}. Save it now: it cannot be shown again`,
+    notice: `issued token ${formatToken(issued)} for ${name}. Save it now: it cannot be shown again${warning}`,
   };
 }
 
@@ -166,6 +168,8 @@ const list: Subcommand = () => (users) => users.list().then((json) => ({ json, t
 const revoke: Subcommand = (_, name, tokenId) => (users) =>
   users.revoke(name, tokenId).then(() => successOutput(`revoked token ${tokenId}`));
 const remove: Subcommand = (_, name) => (users) => users.remove(name).then(() => successOutput(`removed user ${name}`));
+const confirm: Subcommand = () => (users) =>
+  users.confirm().then(() => successOutput('all nodes have the latest users'));
 const whoami: Subcommand = () => (users) => users.whoami().then(whoamiOutput);
 
 export function addUserCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
@@ -201,5 +205,6 @@ export function addUserCommand(program: Command, io: Io, run: (action: CommandAc
     );
   addSubcommand('revoke <name> <id>', 'revoke a token and close the connections that use it', revoke);
   addSubcommand('remove <name>', 'remove a user, revoke its tokens and close its connections', remove);
+  addSubcommand('confirm', 'check that every node has all changes of users, including revocations', confirm);
   addSubcommand('whoami', 'show the current user and its permissions', whoami);
 }

@@ -6,7 +6,7 @@ import type { Change, ChangeBatch, WatchOptions } from '../../client/key-value.j
 import { changeToJson } from '../../client/watch/change-json.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { type Io, write } from '../io.js';
+import { formatColumn, type Io, write } from '../io.js';
 import {
   addClientFlags,
   addRangeFlags,
@@ -58,7 +58,7 @@ async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promis
     reportOutages(client, io);
     try {
       for await (const batch of client.watch(options).batches())
-        if (!(await write(io.stdout, formatBatch(batch, encoding)))) return;
+        if (!(await write(io.stdout, formatBatch(batch, encoding, io)))) return;
     } catch (error) {
       if (error instanceof TypeError || error instanceof RangeError)
         throw new UsageError('invalid watch options', error.message, 'eraft watch --help lists the options');
@@ -71,12 +71,12 @@ async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promis
 function formatBatch(
   { changes, cursor }: ChangeBatch<Uint8Array, Uint8Array>,
   encoding: OutputEncoding | 'json',
+  { stdout }: Io,
 ): string {
   if (encoding === 'json') return `${JSON.stringify({ changes: changes.map(changeToJson), cursor })}\n`;
-  const formatColumn = (bytes: Uint8Array): string =>
-    `\t${Buffer.from(bytes).toString(encoding === 'text' ? 'utf8' : encoding)}`;
+  const column = (bytes: Uint8Array): string => `\t${formatColumn(stdout, bytes, encoding)}`;
   const formatChange = (change: Change<Uint8Array, Uint8Array>): string =>
-    `${change.type}${'key' in change ? formatColumn(change.key) : ''}${'value' in change ? formatColumn(change.value) : ''}\n`;
+    `${change.type}${'key' in change ? column(change.key) : ''}${'value' in change ? column(change.value) : ''}\n`;
   return changes.map(formatChange).join('');
 }
 

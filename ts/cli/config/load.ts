@@ -3,6 +3,8 @@
 import { readFileSync } from 'node:fs';
 import { parse as parseToml, TomlError } from 'smol-toml';
 import { closestMatch } from '../../base/closest-match.js';
+import { formatBytes } from '../../base/format.js';
+import { fitToMemory, memoryLimitBytes } from '../../base/process-limits.js';
 import { UsageError } from '../exit.js';
 import { type OptionValue, secret } from './option-types.js';
 import { environmentVariableName, flagName, OPTIONS, type ServeOption } from './options.js';
@@ -24,12 +26,15 @@ export interface SettingSources {
   readonly flags: Readonly<Record<string, unknown>>;
   readonly environment: Readonly<Record<string, string | undefined>>;
   readonly file?: string | undefined;
+  /** The memory that the defaults must fit. Default: the limit of this process. */
+  readonly memoryBytes?: number;
 }
 
 /** @throws UsageError for an unknown key, an invalid value or an unreadable file. */
 export function loadSettings(sources: SettingSources): Settings {
   const fileValues = sources.file === undefined ? {} : readConfigFile(sources.file);
   const settings = new Map<string, Setting>();
+  const { memoryBytes = memoryLimitBytes() } = sources;
   for (const option of OPTIONS) {
     const { name } = option;
     const fromFlag = sources.flags[name];
@@ -38,9 +43,14 @@ export function loadSettings(sources: SettingSources): Settings {
     else if (fromEnvironment !== undefined)
       settings.set(name, parseSetting(option, fromEnvironment, `environment ${environmentVariableName(name)}`));
     else if (name in fileValues) settings.set(name, parseSetting(option, fileValues[name], `file ${sources.file}`));
-    else settings.set(name, { option, value: option.default, source: 'default' });
+    else settings.set(name, defaultSetting(option, memoryBytes));
   }
   return settings;
+}
+
+function defaultSetting(option: ServeOption, memoryBytes: number): Setting {
+  const value = fitToMemory({ [option.name]: option.default }, memoryBytes)[option.name];
+  return { option, value, source: value === option.default ? 'default' : `default for ${formatBytes(memoryBytes)}` };
 }
 
 function parseSetting(option: ServeOption, rawValue: unknown, source: string): Setting {

@@ -123,6 +123,13 @@ export const OPTIONS: readonly ServeOption[] = [
   defineOption('node', 'rootToken', secret, undefined, 'The root token itself, as an alternative to `rootTokenFile`.'),
   defineOption(
     'node',
+    'usersMaxAgeMs',
+    milliseconds,
+    undefined,
+    'With `auth`, users get only stale reads from a node whose user table no quorum has confirmed for this long. At least 5000. Default: no limit.',
+  ),
+  defineOption(
+    'node',
     'joinTokenFile',
     path,
     undefined,
@@ -166,10 +173,17 @@ export const OPTIONS: readonly ServeOption[] = [
   ),
   defineOption(
     'node',
+    'redisMasterName',
+    text,
+    'mymaster',
+    'The master name that SENTINEL MASTERS reports to Redis clients. Give all nodes the same one.',
+  ),
+  defineOption(
+    'node',
     'label',
     labels,
     undefined,
-    'The location of this node: `machine=m1`, `zone=a`. The replicas of a shard are placed on different machines and in different zones where possible. Repeat the flag for each label.',
+    'The location of this node: `machine=m1`, `zone=a`. The replicas of a shard, and the voting nodes, are spread over machines and zones where possible. With `vote=never`, a joined node stays a learner and gets no shards. Repeat the flag for each label.',
   ),
   defineOption(
     'node',
@@ -257,7 +271,7 @@ export const OPTIONS: readonly ServeOption[] = [
     'Maximum size of one WAL segment file; at least 8.125 MiB. The first segments are smaller.',
   ),
   storageOption('tailBytes', byteSize, 'Bytes of the most recent log entries to keep in memory for lagging followers.'),
-  storageOption('readThreads', positiveInteger, 'Number of threads for reads that go to disk.'),
+  storageOption('readThreads', positiveInteger, 'Number of threads for reads that go to disk, at most 64.'),
   storageOption('directIo', flag, 'Write the WAL with direct I/O, bypassing the page cache.'),
   defineOption(
     'storage',
@@ -376,9 +390,19 @@ export const OPTIONS: readonly ServeOption[] = [
   replicationOption(
     'replaceAfterMs',
     milliseconds,
-    'The shards of a node that has been unreachable for this long are moved to other nodes. Use the same value on all nodes.',
+    'The shards and the vote of a node that has been unreachable for this long are moved to other nodes. Use the same value on all nodes.',
+  ),
+  replicationOption(
+    'autopilotDelayMs',
+    integer(-1, '<ms>'),
+    'A learner must be healthy and caught up for this long before it takes over the vote of another node. -1 disables that, and the removal of learners that never caught up. Use the same value on all nodes.',
   ),
   replicationOption('splitAfterMs', milliseconds, 'A shard splits when its load has exceeded the limit for this long.'),
+  replicationOption(
+    'checkIntervalMs',
+    milliseconds,
+    'The replicas of each shard are compared in the background at least this often. 0 disables these checks. Use the same value on all nodes.',
+  ),
 
   defineOption(
     'server',
@@ -395,7 +419,7 @@ export const OPTIONS: readonly ServeOption[] = [
   serverOption(
     'socketsMax',
     positiveInteger,
-    'Maximum open connections of all kinds. Further connections are closed immediately. eraft reserves a quarter of the file descriptor limit for its own use.',
+    'Maximum open connections of all kinds. Further connections are closed immediately. A low limit on open files lowers this limit too.',
   ),
   serverOption('handshakeMs', milliseconds, 'A new connection must complete its handshake within this time.'),
   serverOption(
@@ -459,7 +483,7 @@ export const OPTIONS: readonly ServeOption[] = [
   serverOption(
     'redisBytesTotalMax',
     byteSize,
-    'Maximum memory for the requests, unread replies and subscriptions of all Redis clients. Above it, the connection that uses the most is closed.',
+    'Maximum memory for the requests, unread replies and subscriptions of all Redis clients. Above it, a connection of the user that uses the most is closed.',
   ),
   serverOption('drainMs', milliseconds, 'How long shutdown waits for requests that are in progress.'),
 ];

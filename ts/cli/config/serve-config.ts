@@ -30,6 +30,7 @@ export interface ServeConfig {
   readonly join: string | undefined;
   readonly auth: boolean;
   readonly rootToken: string | undefined;
+  readonly usersMaxAgeMs: number | undefined;
   readonly joinToken: string | undefined;
   readonly clusterName: string;
   readonly listen: HostPort;
@@ -57,7 +58,9 @@ export function buildServeConfig(settings: Settings): ServeConfig {
   const settingValue = (name: string): OptionValue | undefined => settings.get(name)?.value;
   const id = Number(settingValue('id'));
   const peers = (settingValue('peers') ?? {}) as Peers;
-  const [redisListen, redisAdvertise] = ['redisListen', 'redisAdvertise'].map((name) => settingValue(name)?.toString());
+  const [redisListen, redisAdvertise, masterName] = ['redisListen', 'redisAdvertise', 'redisMasterName'].map((name) =>
+    settingValue(name)?.toString(),
+  );
   const readSecret = (name: string, lengthMin?: number): string | undefined =>
     resolveSecret(flagName(name), settingValue(name)?.toString(), settingValue(`${name}File`)?.toString(), lengthMin);
   const rootToken = readSecret('rootToken', ROOT_TOKEN_LENGTH_MIN);
@@ -69,13 +72,17 @@ export function buildServeConfig(settings: Settings): ServeConfig {
     join: settingValue('join') as string | undefined,
     auth: settingValue('auth') === true,
     rootToken,
+    usersMaxAgeMs: settingValue('usersMaxAgeMs') as number | undefined,
     joinToken: readSecret('joinToken') ?? rootToken,
     clusterName: String(settingValue('clusterName')),
     listen: parseHostPort(String(settingValue('listen'))),
     peerListen: (settingValue('peerListen') as string | undefined) ?? peers[id],
     tls: tlsOptionsFrom(settings),
     advertise: settingValue('advertise') as string | undefined,
-    redis: redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise },
+    redis:
+      redisListen === undefined
+        ? undefined
+        : { listen: parseHostPort(redisListen), advertise: redisAdvertise, masterName },
     labels: settingValue('label') as Labels | undefined,
     electionTimeoutMs: Number(settingValue('electionTimeoutMs') ?? DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs),
     heartbeatIntervalMs: Number(settingValue('heartbeatIntervalMs') ?? DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs),

@@ -17,6 +17,7 @@ import { SERVING_MARKER } from '../cluster/supervised-node.js';
 import { SERVE_POLL_MICROS } from '../config/options.js';
 import type { ServeConfig } from '../config/serve-config.js';
 import { EXIT, type ExitCode, renderError } from '../exit.js';
+import { escapeForTerminal } from '../io.js';
 import { type LogContext, openLogger } from '../logging.js';
 import { stopSignals } from '../signals.js';
 import { waitUntilHostResolves } from './wait-for-dns.js';
@@ -74,7 +75,7 @@ export async function runNode(
   );
   if (typeof stopCause !== 'string') {
     logger.error('the node has failed and is stopping', { error: stopCause });
-    process.stderr.write(renderError(stopCause));
+    process.stderr.write(escapeForTerminal(process.stderr, renderError(stopCause)));
   } else {
     logger.info(`stopping: ${stopCause}`);
   }
@@ -138,6 +139,7 @@ async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNo
       labels: config.labels,
       auth: config.auth,
       rootToken: config.rootToken,
+      usersMaxAgeMs: config.usersMaxAgeMs,
       logger,
       storage: config.storage,
       limits: config.limits,

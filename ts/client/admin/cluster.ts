@@ -6,6 +6,7 @@
 import { assertBytes, type Bytes, byteLength, copyBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import type { ShardCheck } from '../../proto/consistency.js';
 import { FRAME } from '../../proto/frame.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import {
@@ -27,11 +28,14 @@ import {
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { keyEmpty, keyTooLarge } from '../size-errors.js';
+import { checkShards, type Rebuild, rebuildReplica } from './consistency.js';
 import { type AdminDeps, createAdminSender } from './maintenance.js';
 import { type Configuration, configurationFromWire } from './placement.js';
 
+export type { ReplicaCheck, ShardCheck } from '../../proto/consistency.js';
 export type { NodeInfo } from '../../proto/members.js';
 export type { ShardOrigin, SplitLimits } from '../../proto/splitting.js';
+export type { Rebuild } from './consistency.js';
 export type { Configuration, ShardInfo } from './placement.js';
 
 /** Options for {@link Cluster.lead}. */
@@ -42,12 +46,24 @@ export type LeadOptions = CallOptions & {
   readonly shard?: number | undefined;
 };
 
+/** Options for a change that may reduce fault tolerance. */
+export type ChangeOptions = CallOptions & {
+  /**
+   * Makes the change even if the cluster or a shard then survives fewer node failures, or no longer survives the loss of
+   * a machine or a zone. Otherwise such a change is rejected with `ERAFT_NEEDS_FORCE`. Default: false, except for
+   * {@link Cluster.split}.
+   */
+  readonly force?: boolean | undefined;
+};
+
 /**
  * Administers a cluster: its nodes, and the placement of its shards. Available as `store.cluster` and `client.cluster`.
  *
  * Unless noted otherwise, a call that makes a change resolves once the change has taken effect, and returns the
  * resulting nodes or shards. A change is not cancelled when the call times out or is aborted: the error's `outcome` is
  * then `unknown`, and the change may still complete. Repeating a change that has already been made is harmless.
+ *
+ * A change that would reduce fault tolerance rejects with `ERAFT_NEEDS_FORCE`; see {@link ChangeOptions}.
  *
  * With access control enabled, listing requires the `monitor` right and changes require `admin`; otherwise the call
  * rejects with `ERAFT_FORBIDDEN`.
@@ -72,7 +88,7 @@ export interface Cluster {
    * @example
    * await client.cluster.remove(3, { timeoutMs: 600_000 });
    */
-  remove(node: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
+  remove(node: number, options?: ChangeOptions): Promise<readonly NodeInfo[]>;
   /**
    * Replaces one node with another, as soon as the replacement has received all data.
    *
@@ -84,7 +100,7 @@ export interface Cluster {
    * @example
    * await client.cluster.replace(3, 4, { timeoutMs: 600_000 });
    */
-  replace(node: number, by: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
+  replace(node: number, by: number, options?: ChangeOptions): Promise<readonly NodeInfo[]>;
   /**
    * Transfers leadership of the meta group, which stores the cluster's metadata, to a node. The node leads until it
    * stops or is partitioned away. If the cluster has several shards, each of them keeps its own leader.
@@ -123,13 +139,17 @@ export interface Cluster {
   /**
    * Splits the shard that contains `key` in two. Shards cannot be merged again.
    *
+   * The new shard has the default number of replicas. That is three after the first split, even if more nodes vote, until
+   * you call `setReplicas`.
+   *
    * @param key - The first key of the new shard; 1 to 4,096 bytes.
+   * @param options.force - Default: true. Pass false to have the split rejected if it reduces fault tolerance.
    * @returns The configuration after the split.
    * @throws {@link EraftError} `ERAFT_KEY_EMPTY` or `ERAFT_KEY_TOO_LARGE` if the key has an invalid length.
    * @example
    * await client.cluster.split('m');
    */
-  split(key: Bytes, options?: CallOptions): Promise<Configuration>;
+  split(key: Bytes, options?: ChangeOptions): Promise<Configuration>;
   /**
    * Moves a shard to exactly the given nodes, and pins it there until `release` is called or one of the nodes is
    * removed. The shard stays available during the move.
@@ -143,7 +163,7 @@ export interface Cluster {
    * @example
    * await client.cluster.move(7, [2, 4, 5], { timeoutMs: 600_000 });
    */
-  move(shard: number, nodes: readonly number[], options?: CallOptions): Promise<Configuration>;
+  move(shard: number, nodes: readonly number[], options?: ChangeOptions): Promise<Configuration>;
   /**
    * Clears the placement overrides that `move` and `lead` have set for a shard, so that the cluster chooses its nodes
    * and its leader again.
@@ -153,7 +173,7 @@ export interface Cluster {
    * @example
    * await client.cluster.release(7);
    */
-  release(shard: number, options?: CallOptions): Promise<Configuration>;
+  release(shard: number, options?: ChangeOptions): Promise<Configuration>;
   /**
    * Sets the number of replicas per shard. Resolves when the setting is stored; replicas are added or removed
    * afterwards.
@@ -164,7 +184,7 @@ export interface Cluster {
    * @example
    * await client.cluster.setReplicas(5);
    */
-  setReplicas(count: number, options?: CallOptions): Promise<Configuration>;
+  setReplicas(count: number, options?: ChangeOptions): Promise<Configuration>;
   /**
    * Sets the thresholds above which a shard splits automatically. An omitted threshold is left unchanged, and `null`
    * disables it.
@@ -177,6 +197,42 @@ export interface Cluster {
    * await client.cluster.setSplitLimits({ size: 2 ** 30, load: null });
    */
   setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits>;
+  /**
+   * Compares the replicas of every shard, and of the meta group, while the cluster keeps serving. Each replica hashes
+   * its whole state at the same log index. A replica that disagrees with a quorum serves nothing from then on, until a
+   * check finds that it agrees again; see `rebuild`.
+   *
+   * The cluster also runs this check in the background. This call is much faster, and uses up to half a core on each
+   * node. It stops if it is aborted.
+   *
+   * @param options.shard - Checks only this shard.
+   * @param options.timeoutMs - Limits the wait for each response, not the whole check.
+   * @returns One result for each shard. A mismatch or an unavailable shard is a result, not an error.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the shard does not exist.
+   * @example
+   * for (const { shard, outcome, diverged } of await client.cluster.check()) console.log(shard, outcome, diverged);
+   */
+  check(options?: CallOptions & { readonly shard?: number | undefined }): Promise<readonly ShardCheck[]>;
+  /**
+   * Rebuilds a diverged replica: saves its data to a file on its node, replaces it with the data of the shard's leader,
+   * and checks the shard again. A replica that has not diverged is left as it is. The shard stays available, but the
+   * replica acknowledges no writes while it receives the data. The rebuild stops if the call is aborted.
+   *
+   * @param shard - The shard's id; 1 for a cluster that has never been split.
+   * @param node - The id of the node that has the replica.
+   * @param options.force - Allows the rebuild although no quorum agrees, so that the leader's data may be wrong.
+   * @param options.timeoutMs - Limits the wait for each response, not the whole rebuild.
+   * @returns The file with the old data, and the result of the check.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the node has no such replica or is unreachable, the old data
+   *   cannot be saved, or the shard has no quorum without the replica.
+   * @example
+   * const { archive, check } = await client.cluster.rebuild(7, 3);
+   */
+  rebuild(
+    shard: number,
+    node: number,
+    options?: CallOptions & { readonly force?: boolean | undefined },
+  ): Promise<Rebuild>;
 
   /** @internal */
   join: ClusterAdmin['join'];
@@ -194,14 +250,16 @@ export class ClusterAdmin implements Cluster {
     return (await this.#sendMembersRequest('the request to list nodes', { type: 'list' }, options)).nodes;
   }
 
-  async remove(node: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ type: 'remove', id: validatePositiveInteger(node, 'node') }, options);
+  async remove(node: number, options?: ChangeOptions): Promise<readonly NodeInfo[]> {
+    const { force, ...callOptions } = validateChangeOptions('remove', options);
+    return await this.#changeMembers({ type: 'remove', id: validatePositiveInteger(node, 'node'), force }, callOptions);
   }
 
-  async replace(node: number, by: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
+  async replace(node: number, by: number, options?: ChangeOptions): Promise<readonly NodeInfo[]> {
+    const { force, ...callOptions } = validateChangeOptions('replace', options);
     return await this.#changeMembers(
-      { type: 'replace', id: validatePositiveInteger(node, 'node'), by: validatePositiveInteger(by, 'by') },
-      options,
+      { type: 'replace', id: validatePositiveInteger(node, 'node'), by: validatePositiveInteger(by, 'by'), force },
+      callOptions,
     );
   }
 
@@ -242,31 +300,39 @@ export class ClusterAdmin implements Cluster {
     );
   }
 
-  async split(key: Bytes, options?: CallOptions): Promise<Configuration> {
+  async split(key: Bytes, options?: ChangeOptions): Promise<Configuration> {
     assertBytes(key, 'key');
     const bytes = byteLength(key);
     if (bytes === 0) throw keyEmpty();
     if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);
-    return await this.#changePlacement({ type: 'split', key: Buffer.from(copyBytes(key)).toString('base64') }, options);
+    const { force = true, ...callOptions } = validateChangeOptions('split', options);
+    const base64Key = Buffer.from(copyBytes(key)).toString('base64');
+    return await this.#changePlacement({ type: 'split', key: base64Key, force }, callOptions);
   }
 
-  async move(shard: number, nodes: readonly number[], options?: CallOptions): Promise<Configuration> {
+  async move(shard: number, nodes: readonly number[], options?: ChangeOptions): Promise<Configuration> {
     if (!Array.isArray(nodes)) throw new TypeError('nodes must be an array of node ids');
     const targetNodes = [...new Set(nodes.map((node: number) => validatePositiveInteger(node, 'node')))];
     if (targetNodes.length === 0 || targetNodes.length > VOTERS_MAX)
       throw new RangeError(`a shard must have 1 to ${VOTERS_MAX} nodes, got ${targetNodes.length}`);
+    const { force, ...callOptions } = validateChangeOptions('move', options);
     return await this.#changePlacement(
-      { type: 'move', shard: validatePositiveInteger(shard, 'shard'), nodes: targetNodes },
-      options,
+      { type: 'move', shard: validatePositiveInteger(shard, 'shard'), nodes: targetNodes, force },
+      callOptions,
     );
   }
 
-  async release(shard: number, options?: CallOptions): Promise<Configuration> {
-    return await this.#changePlacement({ type: 'release', shard: validatePositiveInteger(shard, 'shard') }, options);
+  async release(shard: number, options?: ChangeOptions): Promise<Configuration> {
+    const { force, ...callOptions } = validateChangeOptions('release', options);
+    return await this.#changePlacement(
+      { type: 'release', shard: validatePositiveInteger(shard, 'shard'), force },
+      callOptions,
+    );
   }
 
-  async setReplicas(count: number, options?: CallOptions): Promise<Configuration> {
-    return await this.#changePlacement({ type: 'replicas', count: validateOddCount(count) }, options);
+  async setReplicas(count: number, options?: ChangeOptions): Promise<Configuration> {
+    const { force, ...callOptions } = validateChangeOptions('setReplicas', options);
+    return await this.#changePlacement({ type: 'replicas', count: validateOddCount(count), force }, callOptions);
   }
 
   async setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits> {
@@ -278,6 +344,21 @@ export class ClusterAdmin implements Cluster {
     // The reply has only the limits that an operator has set. `effectiveSplitLimits` fills in the defaults of the
     // others.
     return effectiveSplitLimits((await awaitAdminChange(request, options)).splitLimits);
+  }
+
+  async check(options?: Parameters<Cluster['check']>[0]): Promise<readonly ShardCheck[]> {
+    validateOptionNames('check', options, ['shard', ...CALL_OPTION_NAMES]);
+    const { shard, ...callOptions } = options ?? {};
+    if (shard !== undefined) validatePositiveInteger(shard, 'shard');
+    return await checkShards(this.#deps, shard, callOptions);
+  }
+
+  async rebuild(shard: number, node: number, options?: Parameters<Cluster['rebuild']>[2]): Promise<Rebuild> {
+    validateOptionNames('rebuild', options, ['force', ...CALL_OPTION_NAMES]);
+    const { force = false, ...callOptions } = options ?? {};
+    if (typeof force !== 'boolean') throw new TypeError('force must be a boolean');
+    const replica = { shard: validatePositiveInteger(shard, 'shard'), node: validatePositiveInteger(node, 'node') };
+    return await awaitAdminChange(rebuildReplica(this.#deps, { ...replica, force }, callOptions), callOptions);
   }
 
   async #changeMembers(request: MembersRequest, options: CallOptions | undefined): Promise<readonly NodeInfo[]> {
@@ -337,6 +418,13 @@ export async function awaitAdminChange<T>(request: Promise<T>, options: CallOpti
       outcome: 'unknown',
     });
   }
+}
+
+function validateChangeOptions(method: string, options: ChangeOptions | undefined): ChangeOptions {
+  validateOptionNames(method, options, ['force', ...CALL_OPTION_NAMES]);
+  if (options?.force !== undefined && typeof options.force !== 'boolean')
+    throw new TypeError('force must be a boolean');
+  return options ?? {};
 }
 
 function validatePositiveInteger(value: number, name: string): number {

@@ -11,7 +11,7 @@ import {
   encodeBackupRequest,
   encodeCompactRequest,
 } from '../../proto/backup-frames.js';
-import { FRAME } from '../../proto/frame.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
@@ -121,8 +121,14 @@ export type SendAdminRequest = <T>(
 /**
  * Validates `options` and returns a function that sends administrative requests. The timeout applies to each request
  * separately, so an operation with many requests does not time out while it makes progress.
+ *
+ * @param group - The Raft group that the requests address.
  */
-export function createAdminSender(deps: AdminDeps, options: CallOptions | undefined): SendAdminRequest {
+export function createAdminSender(
+  deps: AdminDeps,
+  options: CallOptions | undefined,
+  group = META_GROUP,
+): SendAdminRequest {
   validateOptionNames('this call', options, CALL_OPTION_NAMES);
   const signal = validateSignal(options);
   const timeoutMs = validateTimeout(options?.timeoutMs, deps.timeoutMs);
@@ -133,12 +139,12 @@ export function createAdminSender(deps: AdminDeps, options: CallOptions | undefi
     // there and start the work twice. With `generation: undefined`, it is still retried after a reconnect.
     const unpin = deps.channel.pinConnection();
     return await deps.singleRequests
-      .send({ frame, kind, responseKind, description, deadline, signal, generation: undefined, decode })
+      .send({ frame, kind, responseKind, group, description, deadline, signal, generation: undefined, decode })
       .finally(unpin);
   };
 }
 
 /** Returns a random nonzero integer below 2^53. */
-function randomJobId({ random }: AdminDeps): number {
+export function randomJobId({ random }: AdminDeps): number {
   return 1 + Math.floor(random() * (Number.MAX_SAFE_INTEGER - 1));
 }

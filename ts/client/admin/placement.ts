@@ -73,19 +73,6 @@ function decodeBase64(base64: string): OwnedBytes {
   return new Uint8Array(Buffer.from(base64, 'base64'));
 }
 
-/**
- * Warns if a move would reduce a shard's replica count to below three, the minimum for surviving the loss of a node.
- * The CLI and the HTTP API require confirmation for such a move.
- *
- * @param targetNodes - The target node ids, without duplicates.
- * @returns The warning, or an empty string if the move needs no confirmation.
- */
-export function moveWarning({ shards }: Configuration, shardId: number, targetNodes: readonly number[]): string {
-  const currentCount = shards.find((shard) => shard.id === shardId)?.nodes.length ?? 0;
-  if (targetNodes.length >= Math.min(3, currentCount)) return '';
-  return `shard ${shardId} would have ${targetNodes.length === 1 ? 'one copy' : `${targetNodes.length} copies`} instead of ${currentCount}`;
-}
-
 /** Converts a configuration to the JSON that the HTTP API and the CLI print. */
 export function configurationJson({ number, shards }: Configuration): {
   readonly number: number;

@@ -1,8 +1,8 @@
 // The `Users` API: manages users, their rights and their tokens. See docs/security.md.
 
-import { randomBytes } from 'node:crypto';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import { secretBytes } from '../../base/token.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeJson, encodeJson } from '../../proto/json-frames.js';
 import {
@@ -27,6 +27,11 @@ export type { Rights, TokenInfo, TokenTimes, User, UserLimits, Whoami } from '..
 export interface IssuedToken extends TokenInfo {
   /** The secret that a client presents. The cluster stores only its hash, so it cannot be retrieved later. */
   readonly token: string;
+  /**
+   * With `retireMs`, the nodes that have not confirmed the new expiry of the other tokens. This is not reported as an
+   * error, because the secret would be lost. See {@link Users.confirm}.
+   */
+  readonly unconfirmedNodes: readonly number[];
 }
 
 /**
@@ -35,6 +40,10 @@ export interface IssuedToken extends TokenInfo {
  * Every method except `whoami` requires the `admin` right, and otherwise rejects with `ERAFT_FORBIDDEN`. A change
  * resolves once it has taken effect on every reachable node. If it fails with the outcome `unknown`, it may still be
  * applied.
+ *
+ * A change that takes access away (`remove`, `revoke`, and an `update` that drops a right) resolves only if every node
+ * of the cluster has it on disk. Otherwise it rejects with `ERAFT_UNCONFIRMED`, and names the other nodes. The change is
+ * then applied, but those nodes may grant the old access until they reach the leader.
  */
 export interface Users {
   /**
@@ -98,12 +107,26 @@ export interface Users {
    */
   revoke(name: string, tokenId: string, options?: CallOptions): Promise<void>;
   /**
+   * Checks that every node has all user changes so far on disk. Call it after `ERAFT_UNCONFIRMED`.
+   *
+   * @throws {@link EraftError} `ERAFT_UNCONFIRMED` if a node does not confirm that within three seconds.
+   * @example
+   * await client.users.confirm();
+   */
+  confirm(options?: CallOptions): Promise<void>;
+  /**
    * Returns the caller's name and rights. Every user may call it.
    *
    * @example
    * const { name, admin } = await client.users.whoami();
    */
   whoami(options?: CallOptions): Promise<Whoami>;
+}
+
+interface ChangeResponse {
+  /** The affected user, unless it no longer exists. */
+  readonly users: readonly User[];
+  readonly unconfirmedNodes: readonly number[];
 }
 
 /** Implements {@link Users} by sending JSON requests. */
@@ -134,14 +157,19 @@ export class UserAdmin implements Users {
     validateOptionNames('issue', options, ['ttlMs', 'retireMs', ...CALL_OPTION_NAMES]);
     const { ttlMs, retireMs, ...callOptions } = options;
     // The secret is generated here, and only its hash is sent.
-    const token = `eraft_${randomBytes(32).toString('base64url')}`;
+    const token = `eraft_${secretBytes(32, this.#deps.secretRandom).toString('base64url')}`;
     const hash = hashToken(token);
-    const user = await this.#change({ type: 'issue', name, hash, ttlMs, retireMs }, callOptions);
-    return { token, ...(user?.tokens.find(({ id }) => id === tokenIdFromHash(hash)) ?? throwSuperseded()) };
+    const { users, unconfirmedNodes } = await this.#send({ type: 'issue', name, hash, ttlMs, retireMs }, callOptions);
+    const info = users[0]?.tokens.find(({ id }) => id === tokenIdFromHash(hash)) ?? throwSuperseded();
+    return { token, ...info, unconfirmedNodes };
   }
 
   async revoke(name: string, tokenId: string, options?: CallOptions): Promise<void> {
     await this.#change({ type: 'revoke', name, id: tokenId }, options);
+  }
+
+  async confirm(options?: CallOptions): Promise<void> {
+    assertConfirmed('the latest users are not in force everywhere', await this.#request({ type: 'confirm' }, options));
   }
 
   async whoami(options?: CallOptions): Promise<Whoami> {
@@ -150,11 +178,17 @@ export class UserAdmin implements Users {
 
   /** Makes a change, and returns the user's state after it, or undefined if the user no longer exists. */
   async #change(request: UserChange, options: CallOptions | undefined): Promise<User | undefined> {
+    const response = await this.#send(request, options);
+    assertConfirmed('the change was applied, but is not in force everywhere', response);
+    return response.users[0];
+  }
+
+  #send(request: UserChange, options: CallOptions | undefined): Promise<ChangeResponse> {
     // The `change` field is a random id, which lets the cluster recognize a retry of this request.
-    const response = this.#request<{ users: User[] }>({ ...request, change: randomBytes(8).toString('hex') }, options);
-    // If the wait is interrupted, `awaitAdminChange` rejects with the outcome `unknown`. The response lists only the
-    // affected user.
-    return (await awaitAdminChange(response, options)).users[0];
+    const change = secretBytes(8, this.#deps.secretRandom).toString('hex');
+    const response = this.#request<ChangeResponse>({ ...request, change }, options);
+    // If the wait is interrupted, `awaitAdminChange` rejects with the outcome `unknown`.
+    return awaitAdminChange(response, options);
   }
 
   #request<T>(request: UsersRequest, options: CallOptions | undefined): Promise<T> {
@@ -172,6 +206,12 @@ export class UserAdmin implements Users {
       decode,
     );
   }
+}
+
+function assertConfirmed(summary: string, { unconfirmedNodes: nodes }: Pick<ChangeResponse, 'unconfirmedNodes'>): void {
+  if (nodes.length === 0) return;
+  const subject = nodes.length === 1 ? `node ${nodes[0]} has` : `nodes ${nodes.join(', ')} have`;
+  throw new EraftError('ERAFT_UNCONFIRMED', `${summary}: ${subject} not confirmed, and may still grant revoked access`);
 }
 
 /** Reports that the response lacks the user or token that was just written, because a concurrent change removed it. */

@@ -2,8 +2,9 @@
 // consecutive rounds return the same versions. A key's *version* is its revision or, if the key is missing, an *absence
 // token*: a number that changes whenever the key may have been written.
 //
-// If the keys change too often, they are read from a cross-shard snapshot instead: a point-in-time view of several
-// shards, which briefly pauses their writes while it is taken.
+// If the keys change too often or stay locked, they are read from a cross-shard snapshot instead: a point-in-time view
+// of several shards, which briefly pauses their writes while it is taken. Neither a round nor a snapshot waits for
+// transaction locks, so a call takes a bounded number of round trips.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -95,7 +96,7 @@ export class CrossShardReads {
   // Why:     the first round, however stale, shows that the version was committed by then. The second round is
   //          linearizable and starts later, so it shows that the version had not been replaced yet.
   // Assumes: a key never has the same revision twice, and a missing key has an absence token that changes with every
-  //          write (store/read/row_cache.rs). A linearizable read waits for transactions that have locked its keys.
+  //          write (store/read/row_cache.rs). A key that a transaction has locked gets version 0.
   // Tested:  test/scenarios/shards/get-many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
@@ -199,7 +200,7 @@ export class CrossShardReads {
   }
 }
 
-/** Version 0 means that the node sent no absence token for a missing key, so it never matches. */
+/** Version 0 means that the key is locked, or is missing and has no absence token. It never matches. */
 function versionsMatch(a: readonly number[], b: readonly number[]): boolean {
   return a.every((version, i) => version !== 0 && version === b[i]);
 }

@@ -14,8 +14,9 @@ import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-fr
 import { malformed } from '../../proto/table-reader.js';
 import { type Channel, ignoreResponse } from '../channel.js';
 import type { Codec } from '../codec.js';
-import type { Entry, ScanOptions } from '../key-value.js';
+import type { Entry, ScanOptions, Snapshot, SnapshotOptions } from '../key-value.js';
 import {
+  CALL_OPTION_NAMES,
   READ_OPTION_NAMES,
   resolveReadMode,
   validateFlag,
@@ -28,6 +29,7 @@ import {
   BOUNDS,
   clampToShard,
   EMPTY_RANGE,
+  intersect,
   type Range,
   rangeAfterKey,
   rangeAfterShard,
@@ -99,20 +101,33 @@ function parseScanOptions(options: ScanOptions | undefined, timeoutMs: number): 
   };
 }
 
+/** A snapshot that the application has opened, and that outlives its scans. */
+interface ExplicitSnapshot {
+  readonly range: Range;
+  /** Undefined if the range is empty. */
+  readonly handle: CrossShardSnapshotHandle | undefined;
+  isClosed: boolean;
+}
+
 /** Yields the non-empty pages of a scan. The options are validated when the first page is requested. */
 async function* scanPages<K, V>(
   deps: ScanDeps,
   codec: Codec<K, V>,
   options: ScanOptions | undefined,
+  explicit: ExplicitSnapshot | undefined,
 ): AsyncGenerator<readonly Entry<K, V>[], void, undefined> {
   const plan = parseScanOptions(options, deps.timeoutMs);
   const { reverse } = plan;
   // No Raft group has id 0, so this `lastPage` does not constrain the first page.
   const state: ScanState = { range: plan.range, limitLeft: plan.limit, lastPage: { group: 0, revision: 0 } };
+  if (explicit !== undefined) {
+    state.range = intersect(plan.range, explicit.range);
+    state.crossShardSnapshot = explicit.handle;
+  }
   let unpinConnection: (() => void) | undefined;
   const release = (): void => {
     if (state.readSnapshot !== undefined) releaseReadSnapshot(deps.channel, state.readSnapshot);
-    state.crossShardSnapshot?.close();
+    if (explicit === undefined) state.crossShardSnapshot?.close();
     unpinConnection?.();
     [state.readSnapshot, state.crossShardSnapshot, unpinConnection] = [undefined, undefined, undefined];
   };
@@ -122,6 +137,7 @@ async function* scanPages<K, V>(
   signal?.addEventListener('abort', release);
   try {
     while (state.limitLeft > 0 && state.range !== EMPTY_RANGE) {
+      if (explicit?.isClosed) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot is closed');
       const fetchNext = (): Promise<FetchedPage<K, V>> => fetchPage(deps, codec, plan, state);
       const { page, shard, generation } = await traced(deps.traceSource, 'scan', /* key */ undefined, fetchNext);
       const { entries, lastKey, hasMore } = page;
@@ -340,13 +356,36 @@ export function createScan<K, V>(
   deps: ScanDeps,
   codec: Codec<K, V>,
   options: ScanOptions | undefined,
+  explicit?: ExplicitSnapshot,
 ): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
   const copied = copyOptions(options);
   return {
     async *[Symbol.asyncIterator]() {
-      for await (const page of scanPages(deps, codec, copied)) yield* page;
+      for await (const page of scanPages(deps, codec, copied, explicit)) yield* page;
     },
-    pages: () => ({ [Symbol.asyncIterator]: () => scanPages(deps, codec, copied) }),
+    pages: () => ({ [Symbol.asyncIterator]: () => scanPages(deps, codec, copied, explicit) }),
+  };
+}
+
+/** Implements `KeyValue.snapshot`. */
+export async function openSnapshot<K, V>(
+  deps: ScanDeps,
+  codec: Codec<K, V>,
+  options: SnapshotOptions | undefined,
+): Promise<Snapshot<Entry<K, V>>> {
+  validateOptionNames('snapshot', options, [...BOUNDS, ...CALL_OPTION_NAMES]);
+  const { range, timeoutMs, signal } = parseScanOptions(options, deps.timeoutMs);
+  deps.assertOpen();
+  const request = { ranges: [range], isShortLived: false, deadline: deps.clock.now() + timeoutMs, signal };
+  const handle =
+    range === EMPTY_RANGE ? undefined : await CrossShardSnapshotHandle.open(deps.channel, deps.singleRequests, request);
+  const snapshot: ExplicitSnapshot = { range, handle, isClosed: false };
+  return {
+    scan: (scanOptions) => createScan(deps, codec, scanOptions, snapshot),
+    close() {
+      if (!snapshot.isClosed) handle?.close();
+      snapshot.isClosed = true;
+    },
   };
 }
 

@@ -65,6 +65,8 @@ export class LeaderConnections {
    * @returns False if the caller must send the frame over the main connection.
    */
   send(frame: Uint8Array, mainNodeId: number | undefined): boolean {
+    if (frame[0] === FRAME.cancelWatch)
+      return [...this.#connections.values()].some((connection) => connection.cancelWatch(frame));
     if (this.#leaders.size === 0) return false;
     const { kind, group, request: requestId } = readFrameHeader(frame);
     const leader = this.#leaders.get(group);
@@ -151,6 +153,13 @@ class LeaderConnection {
     if (this.#socket?.welcome === undefined) return false;
     this.#unanswered.add(requestId, true);
     this.#socket.send(frame);
+    return true;
+  }
+
+  /** Sends a `cancelWatch` frame and returns true, if the watch was sent over this connection. */
+  cancelWatch(frame: Uint8Array): boolean {
+    if (!this.#unanswered.has(readFrameHeader(frame).request)) return false;
+    this.#socket?.send(frame);
     return true;
   }
 

@@ -29,11 +29,6 @@ import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
 
 /** How long a request waits for a change. Jitter makes it up to twice as long. */
 const POLL_TIMEOUT_MS = 10_000;
-/**
- * The shortest timeout of a long poll, which applies to a watch that has just started (see `#deadline`). A node checks
- * for expired long polls only once per second, so this must exceed one second.
- */
-const POLL_TIMEOUT_MS_MIN = 2_000;
 const RETRY_DELAY_MS = 10;
 /** The page size budget, which is divided among the shards of a watch. Each gets at least `PAGE_BYTES_MIN`. */
 const TOTAL_PAGE_BYTES = 512 * KiB;
@@ -181,7 +176,6 @@ class ChangePoller {
   readonly #deps: WatchDeps;
   readonly #kinds: number;
   readonly #signal: AbortSignal;
-  readonly #startedAt: number;
   #pages = new Map<ShardCursor, ChangePage>();
   #failure: unknown;
   #wake: (() => void) | undefined;
@@ -190,7 +184,6 @@ class ChangePoller {
     this.#deps = deps;
     this.#kinds = kinds;
     this.#signal = signal;
-    this.#startedAt = deps.clock.now();
   }
 
   poll(shardCursor: ShardCursor, longPoll: boolean, shardCount: number): void {
@@ -219,30 +212,13 @@ class ChangePoller {
     return pages;
   }
 
-  /**
-   * Returns the deadline for a request. A request cannot be cancelled, so it stays on the node until its deadline even
-   * if the watch has ended. A long poll therefore lasts no longer than the watch has existed so far, which keeps the
-   * polls of short-lived watches from piling up on the node.
-   */
-  #deadline(longPoll: boolean): number {
-    const { clock, random } = this.#deps;
-    const now = clock.now();
-    const timeoutMs = POLL_TIMEOUT_MS * (1 + random());
-    return now + (longPoll ? Math.min(timeoutMs, Math.max(POLL_TIMEOUT_MS_MIN, now - this.#startedAt)) : timeoutMs);
-  }
-
   /** Fetches the next page. Returns an empty page after a transient error, or if the replica is behind the cursor. */
   async #fetchPage(shardCursor: ShardCursor, longPoll: boolean, pageBytes: number): Promise<ChangePage> {
     const deps = this.#deps;
     const request = { ...shardCursor, kinds: this.#kinds, pageBytes, keysOnly: false, longPoll };
     try {
-      const page = await fetchChanges(
-        deps,
-        request,
-        // A request that continues the initial scan is not a long poll.
-        this.#deadline(longPoll && shardCursor.nextUnsentKey.length === 0),
-        this.#signal,
-      );
+      const deadline = deps.clock.now() + POLL_TIMEOUT_MS * (1 + deps.random());
+      const page = await fetchChanges(deps, request, deadline, this.#signal);
       if (page.endPosition >= shardCursor.position) return page;
     } catch (error) {
       if (!isTransientError(error)) throw error;

@@ -80,7 +80,7 @@ export class WriteCall extends Call {
 
   withdraw(): Outcome {
     const outcome = this.location?.withdraw(this) ?? 'not-applied';
-    // A deleteRange that has deleted keys in an earlier shard is already partially applied.
+    // A deleteRange that has deleted keys in an earlier step is already partially applied.
     return (this.decoder.deletion?.count ?? 0) > 0 ? 'unknown' : outcome;
   }
 
@@ -141,7 +141,7 @@ export function assertCommandOk(result: ResultReader, operation: string): void {
       operation === 'transaction' ? ', or the values that it reads from other shards exceed 32 MiB' : '';
     throw new EraftError(
       'ERAFT_OUT_OF_RANGE',
-      `${subject}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value, 100,000 keys for a deletion)${crossShardCause}; nothing was changed`,
+      `${subject}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value)${crossShardCause}; nothing was changed`,
     );
   }
   if (status === COMMAND_STATUS.retryLater) {
@@ -228,8 +228,10 @@ export function deleteRangeDecoderFor(deletion: RangeDeletion): ResultDecoder {
     returnsOnlyRevision: false,
     deletion,
     decode(_call, result, revision) {
-      assertCommandOk(result, 'deleteRange');
-      deletion.finishShard(result.number);
+      if (!deletion.retryStep(result.commandStatus)) {
+        assertCommandOk(result, 'deleteRange');
+        deletion.finishStep(result.number);
+      }
       return { revision, count: deletion.count };
     },
   };

@@ -16,7 +16,9 @@
 //          numerous to track, so a write enters another pipeline only after all earlier plain writes to its shards have
 //          received a response. Keys with equal hashes are treated as one key, which only adds ordering.
 // Tested:  test/scenarios/shards/transaction-order.test.ts
+
 import type { Bytes } from '../../base/bytes.js';
+import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import type { Command } from '../options.js';
 import { PipelinePool } from '../pipeline-pool.js';
@@ -77,15 +79,15 @@ export function computeFootprint(shardMap: ClientShardMap, commands: readonly Co
   };
 }
 
-/** Returns the FNV-1a hash of the key's bytes, reduced to 30 bits so that V8 stores it as a small integer. */
+/** Hashes the key's bytes. The hash is keyed, because the users of a server share its client. */
 function hashKey(key: Bytes): number {
-  let hash = 0x811c9dc5;
+  let hash = HASH_SEED;
   for (let i = 0; i < key.length; i++) {
     const byte = typeof key === 'string' ? key.charCodeAt(i) : (key[i] ?? 0);
     if (byte > 0x7f && typeof key === 'string') return hashKey(Buffer.from(key));
-    hash = Math.imul(hash ^ byte, 0x01000193);
+    hash = extendHash(hash, byte);
   }
-  return hash >>> 2;
+  return hash;
 }
 
 interface TrackedWrite extends Footprint {

@@ -70,7 +70,7 @@ export interface WritePipelineOwner {
    * @param unfinished - All writes in the pipeline's sessions that may still be applied.
    */
   detach(pipeline: WritePipeline, unfinished: readonly UnbatchedWrite[]): void;
-  /** Returns a deleteRange call that has finished in this shard and must continue in the next. */
+  /** Returns a deleteRange call that has finished one step and needs another. */
   continueDeletion(call: WriteCall): void;
 }
 
@@ -264,7 +264,7 @@ export class WritePipeline implements BatchOwner {
 
   /**
    * Continues a call that its applied batch did not finish. A deleteRange, whose progress is kept in
-   * `decoder.deletion`, goes on in the next shard. Any other such call is a transaction whose conditions failed, and
+   * `decoder.deletion`, goes on with its next step. Any other such call is a transaction whose conditions failed, and
    * whose result did not fit into the response. It changed nothing, so it is safe to repeat.
    */
   #resubmit(batch: SessionBatch, call: WriteCall): void {

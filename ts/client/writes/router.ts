@@ -13,8 +13,7 @@
 // Why:     a range has one plain pipeline at a time. When a new shard map or the group itself reports that the range
 //          has split, the pipeline drains: later writes to the whole old range wait until everything sent through it
 //          has received a response. Writes that the group rejected as not applied are rerouted before those later
-//          writes. Likewise, a deleteRange that spans shards holds back later writes to the shards that it has not
-//          reached.
+//          writes. Likewise, a deleteRange that takes several steps holds back later writes (deletion-barriers.ts).
 // Assumes: shards split but never merge. A batch that is rejected with ERAFT_WRONG_SHARD was not applied in that group
 //          and never will be (docs/protocol.md, "Shards").
 // Tested:  test/client/shards-random.test.ts, against groups that split at random times.
@@ -25,11 +24,12 @@ import { InflightLimiter } from '../flow-control.js';
 import type { Command } from '../options.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import { PipelinePool } from '../pipeline-pool.js';
-import { clampToShard, EMPTY_RANGE, overlaps } from '../range.js';
+import { clampToShard, overlaps } from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type UnbatchedWrite, WriteBacklog } from './batch-queue.js';
 import type { WriteCall } from './call.js';
 import { CrossShardWrites, computeFootprint, type Footprint } from './cross-shard.js';
+import { DeletionBarriers } from './deletion-barriers.js';
 import { WritePipeline, type WritePipelineOwner } from './pipeline.js';
 import type { RangeDeletion } from './range-deletion.js';
 import { WaitingWrites } from './waiting.js';
@@ -60,8 +60,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   readonly #waiting: WaitingWrites;
   /** The pipelines whose shard has split. Later writes to their old range wait until they have drained. */
   readonly #draining = new Set<WritePipeline>();
-  /** The deleteRange calls that still have to visit further shards. */
-  readonly #deletions = new Map<WriteCall, RangeDeletion>();
+  readonly #deletions = new DeletionBarriers();
   /** True if a waiting write may have become routable. */
   #shouldRerouteWaiting = false;
   /** The `WriteCall.order` of the latest write. Writes are numbered in call order. */
@@ -122,7 +121,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     const pipeline = this.#plainPipelines.getOrCreate(shard);
     // Throws if the shard has stopped responding and the queue is half full.
     pipeline.stallDetector.admit(pipeline, this.#deps.turn.now(), isQueueHalfFull);
-    if (this.#hasBarriers() && this.#isBehindBarrier(shard, call.order)) return false;
+    if (this.#hasBarriers() && this.#isBehindBarrier(shard, call.order, commands)) return false;
     pipeline.enqueue(call, commands);
     // A rerouted write may be older than the cached minimum. If the group has no cached minimum, `?? 0` skips the
     // update.
@@ -131,7 +130,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     return true;
   }
 
-  /** Like `#route`, for a deleteRange. It visits one shard at a time, so this routes it to the next of its shards. */
+  /** Like `#route`, for a deleteRange. It runs one step at a time, so this routes its next step. */
   #routeDeletion(call: WriteCall, deletion: RangeDeletion, isQueueHalfFull: boolean): boolean {
     const shard = this.#shardMap.onlyShard ?? this.#shardMap.firstShardOf(deletion.remaining, deletion.reverse);
     deletion.startShard(shard);
@@ -139,14 +138,13 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     const needsDetachedPipeline = call.isBlocked && this.#shardMap.onlyShard === undefined;
     const mustWait =
       this.#crossShard.blocksDeletion(clampToShard(deletion.remaining, shard), call.order) ||
-      (needsDetachedPipeline && this.#mustWaitForPlainWrites(shard, call.order));
+      (needsDetachedPipeline && this.#mustWaitForPlainWrites(shard, call.order, commands));
     let isRouted = !mustWait;
     if (mustWait) this.#crossShard.trackWaitingDeletion(deletion.remaining);
     else if (needsDetachedPipeline)
       this.#enqueueDetached(call, commands, { hashes: [], shards: [shard], coordinator: shard });
     else isRouted = this.#enqueuePlain(shard, call, commands, isQueueHalfFull);
-    if (deletion.afterCurrentShard !== EMPTY_RANGE) this.#deletions.set(call, deletion);
-    else this.#deletions.delete(call);
+    this.#deletions.update(call, deletion);
     return isRouted;
   }
 
@@ -159,7 +157,10 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     const [footprint, now] = [computeFootprint(this.#shardMap, commands), this.#deps.turn.now()];
     const route = this.#crossShard.chooseRoute(call, commands, footprint, now);
     if (route === 'plain') return this.#enqueuePlain(footprint.coordinator, call, commands, isQueueHalfFull);
-    if (route === 'wait' || footprint.shards.some((shard) => this.#mustWaitForPlainWrites(shard, call.order))) {
+    if (
+      route === 'wait' ||
+      footprint.shards.some((shard) => this.#mustWaitForPlainWrites(shard, call.order, commands))
+    ) {
       this.#crossShard.trackWaiting(footprint);
       return false;
     }
@@ -186,13 +187,13 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   /**
    * Returns true if an earlier write to the shard is unfinished in its plain pipeline, or if `#isBehindBarrier` holds.
    */
-  #mustWaitForPlainWrites(shard: Shard, order: number): boolean {
+  #mustWaitForPlainWrites(shard: Shard, order: number, commands: readonly Command[]): boolean {
     const earliest =
       this.#earliestPlainOrder.get(shard.group) ??
       this.#plainPipelines.find(shard.group)?.earliestUnfinishedOrder ??
       Number.POSITIVE_INFINITY;
     this.#earliestPlainOrder.set(shard.group, earliest);
-    return earliest < order || (this.#hasBarriers() && this.#isBehindBarrier(shard, order));
+    return earliest < order || (this.#hasBarriers() && this.#isBehindBarrier(shard, order, commands));
   }
 
   /** Always false with a single shard, because there is no other shard to keep room for. */
@@ -205,19 +206,17 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   }
 
   /**
-   * Returns true if there is a *barrier*: a draining pipeline or a multi-shard deletion that may hold back writes.
+   * Returns true if there is a *barrier*: a draining pipeline or an unfinished deletion that may hold back writes.
    * Barriers are rare. Every write runs this check, so it must be cheap.
    */
   #hasBarriers(): boolean {
-    return this.#draining.size > 0 || this.#deletions.size > 0;
+    return this.#draining.size > 0 || !this.#deletions.isEmpty;
   }
 
   /** Returns true if a write to this shard must wait for a draining pipeline or an earlier deletion. */
-  #isBehindBarrier(shard: Shard, order: number): boolean {
+  #isBehindBarrier(shard: Shard, order: number, commands: readonly Command[]): boolean {
     for (const pipeline of this.#draining) if (overlaps(pipeline.shard, shard)) return true;
-    for (const [deletionCall, { afterCurrentShard }] of this.#deletions)
-      if (deletionCall.order < order && overlaps(afterCurrentShard, shard)) return true;
-    return false;
+    return this.#deletions.holdBack(shard, order, commands);
   }
 
   /** Sends the queued writes. Called at the end of an event-loop turn. */
@@ -244,14 +243,11 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
       this.#updatePipelineShard(pipeline);
       this.#shouldRerouteWaiting = true;
     }
-    for (const call of this.#deletions.keys()) {
-      if (!call.isSettled) continue;
-      this.#deletions.delete(call);
-      this.#shouldRerouteWaiting = true;
-    }
+    if (this.#deletions.removeSettled()) this.#shouldRerouteWaiting = true;
     if (!this.#shouldRerouteWaiting) return;
     this.#shouldRerouteWaiting = false;
     this.#crossShard.clearWaiting();
+    this.#deletions.clearWaiting();
     this.#waiting.routeAll((call, commands) => {
       try {
         return this.#route(call, commands);
@@ -324,10 +320,12 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     this.#waiting.addReturned(this.#crossShard.untrack(writes, blockingGroup, this.#deps.turn.now()));
   }
 
-  /** Called when a deleteRange has finished in one shard and must continue in the next. */
+  /** Called when a deleteRange has finished one step and needs another. */
   continueDeletion(call: WriteCall): void {
+    // The timer of `pending` finds the later deadline when it fires for the old one.
+    call.deadline = call.decoder.deletion?.takeNextDeadline(this.#deps.turn.now()) ?? call.deadline;
     call.isBlocked = false;
-    // `#routeDeletion` builds the command for the next shard.
+    // `#routeDeletion` builds the command for the next step.
     this.#returnToWaiting([{ call, commands: [] }]);
     this.#shouldRerouteWaiting = true;
     this.#deps.turn.scheduleEnd();

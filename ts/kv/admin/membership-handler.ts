@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { type GroupConf, ROLE } from '../../proto/group-conf.js';
+import { type GroupConf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import {
   decodeMembersRequest,
   encodeMembersReply,
@@ -12,6 +12,8 @@ import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
 import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { PlacementHandler } from './placement-handler.js';
+
+type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
 
 /** How often to check whether all shards have moved off a node that is being removed. */
 const DRAIN_POLL_MS = 100;
@@ -96,7 +98,7 @@ export class MembershipHandler {
       // Validate first, so that a node is not drained for a change that is invalid or would lack a quorum.
       multiRaft.changes.dryRun(request, isWanted, (outcome) => {
         if (EraftError.is(outcome)) finish(outcome);
-        else this.#context.clock.endOfTurn(() => this.#drainNode(request.id, isWanted, pending, proposeChange));
+        else this.#context.clock.endOfTurn(() => this.#drainNode(request, isWanted, pending, proposeChange));
       });
       multiRaft.metaReplica.schedule();
     } else proposeChange();
@@ -104,14 +106,27 @@ export class MembershipHandler {
   }
 
   /** Returns whether the change takes a current member out of the cluster. */
-  #removesNode(request: MembershipChange): request is MembershipChange & { type: 'remove' | 'replace' } {
+  #removesNode(request: MembershipChange): request is Removal {
     const { members } = this.#context.multiRaft.membership.conf;
     return (request.type === 'remove' || request.type === 'replace') && members.has(request.id);
   }
 
-  #drainNode(node: number, isWanted: () => boolean, pending: PendingRequest, onDrained: () => void): void {
-    this.#placement.startDraining(node, isWanted);
-    this.#waitUntilDrained(node, pending, onDrained);
+  /** Starts to move the node's shards away, once it is known that none of them loses fault tolerance. */
+  #drainNode(request: Removal, isWanted: () => boolean, pending: PendingRequest, onDrained: () => void): void {
+    if (!isWanted()) return;
+    try {
+      const replacement = request.type === 'replace' ? request.by : undefined;
+      if (request.force !== true && !this.#placement.checkRemoval(request.id, replacement)) {
+        this.#context.clock.after(DRAIN_POLL_MS, () => this.#drainNode(request, isWanted, pending, onDrained));
+        return;
+      }
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      this.#context.reject(pending, error);
+      return;
+    }
+    this.#placement.startDraining(request.id, isWanted);
+    this.#waitUntilDrained(request.id, pending, onDrained);
   }
 
   /** Calls `onDrained` once all shards have moved off `node`. */
@@ -155,6 +170,11 @@ export class MembershipHandler {
         'ERAFT_BAD_REQUEST',
         `cannot transfer leadership to node ${id}: it is not a voter in this cluster`,
       );
+    if (isDiverged(multiRaft.membership.conf, id))
+      throw new EraftError(
+        'ERAFT_BAD_REQUEST',
+        `cannot transfer leadership to node ${id}: its data has diverged. Rebuild it first: eraft shard rebuild 1 ${id}`,
+      );
     if (!multiRaft.metaReplica.transferLeadership(id))
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
@@ -191,7 +211,7 @@ export class MembershipHandler {
     return {
       id,
       directoryId: multiRaft.membership.directoryIdOf(id) ?? null,
-      role: (role & ROLE.voter) !== 0 ? 'voter' : role === ROLE.learner ? 'learner' : 'leaving',
+      role: (role & ROLE.voter) !== 0 ? 'voter' : (role & ROLE.learner) !== 0 ? 'learner' : 'leaving',
       address: multiRaft.clientAddressOf(id),
       peerAddress: multiRaft.membership.addressOf(id),
       connected: isLocalNode || network.connected(id),

@@ -1,4 +1,5 @@
 import type { EraftError } from '../../base/errors.js';
+import { mayVote } from '../../base/labels.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
@@ -84,8 +85,16 @@ export class PlacementHandler {
     const { shard } = request;
     if (this.#context.multiRaft.shardMap.find(shard)?.leader === 0)
       return `${TIMEOUT_PREFIX}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
+    if (
+      request.type === 'lead' &&
+      this.#context.multiRaft.shardMap.find(shard)?.verdict?.diverged.includes(request.node)
+    )
+      return `${TIMEOUT_PREFIX}: shard ${shard} has diverged on node ${request.node}. Run eraft shard rebuild ${shard} ${request.node}`;
     if (request.type === 'lead' && this.#context.multiRaft.hasBrokenLink(request.node))
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
+    const { links, shardMap } = this.#context.multiRaft;
+    if (request.type === 'lead' && links.fasterLeaders(request.node, shardMap.find(shard)?.nodes ?? []).length > 0)
+      return `${TIMEOUT_PREFIX}: the network of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== '');
     return obstacle === undefined
@@ -93,11 +102,17 @@ export class PlacementHandler {
       : `${TIMEOUT_PREFIX}: ${obstacle}, or choose another node`;
   }
 
+  /** Returns whether the node may be given replicas, leaderships or a vote now. */
+  isEligible(id: number): boolean {
+    return this.#ineligibilityReason(id) === '';
+  }
+
   /** Returns why the node cannot receive replicas or leaders now, with advice. Empty if the node is eligible. */
   #ineligibilityReason(id: number): string {
     const { multiRaft } = this.#context;
     if (!this.#isReachable(id)) return `node ${id} is unreachable. Start it`;
     if (this.#isDraining(id)) return `node ${id} is being removed. Cancel the removal`;
+    if (!mayVote(multiRaft.labelsOf(id))) return `node ${id} has the label vote=never. Remove the label`;
     if (multiRaft.peers.get(id)?.isRepairing === true)
       return `node ${id} is repairing its log. Wait for the repair to finish`;
     const localHealth = multiRaft.progress.diskFull ? 'full' : 'healthy';
@@ -114,9 +129,24 @@ export class PlacementHandler {
     return this.#drainingNodes.some(({ node, isWanted }) => node === id && isWanted());
   }
 
+  get isDrainingAnyNode(): boolean {
+    return this.#drainingNodes.length > 0;
+  }
+
   /** Returns whether any shard has a replica on `node`. */
   hostsShards(node: number): boolean {
     return this.#controller.isNodeInUse(node);
+  }
+
+  /**
+   * Checks that no shard loses fault tolerance when `node` is removed. Returns false if that is not known yet.
+   *
+   * @param replacement - The node that takes its place. It may have joined so recently that it is not connected yet.
+   * @throws EraftError ERAFT_NEEDS_FORCE
+   */
+  checkRemoval(node: number, replacement?: number): boolean {
+    if (!this.hostsShards(node)) return true;
+    return (replacement === undefined || this.#isReachable(replacement)) && this.#controller.checkRemoval(node);
   }
 
   /** Moves all shards off `node`, and places no new ones on it, for as long as `isWanted` returns true. */
@@ -145,14 +175,15 @@ export class PlacementHandler {
   /** Describes each node, as input to the placement controller. */
   #describeNodes(): PlanNode[] {
     const { multiRaft, limits } = this.#context;
+    const { links } = multiRaft;
     const { ids } = multiRaft.membership;
-    const eligible = new Set(ids.filter((id) => this.#ineligibilityReason(id) === ''));
-    // The replicas of a node that stays unreachable are replaced, but only if enough eligible nodes remain: a replica
-    // that may come back is better than none.
+    const eligible = new Set(ids.filter((id) => this.isEligible(id)));
+    // The replicas of a node that stays unreachable or must not vote are replaced, but only if enough eligible nodes
+    // remain: a replica that may come back is better than none.
     const canReplace = eligible.size >= this.#controller.replicationFactor;
     return ids.map((id) => {
-      const shouldBeReplaced =
-        canReplace && !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
+      const isLost = !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
+      const shouldBeReplaced = canReplace && (isLost || !mayVote(multiRaft.labelsOf(id)));
       const { machine = '', zone = '' } = multiRaft.labelsOf(id);
       const remainsInCluster = !shouldBeReplaced && !this.#isDraining(id);
       return {
@@ -161,7 +192,11 @@ export class PlacementHandler {
         zone,
         remainsInCluster,
         isHealthy: eligible.has(id),
+        isUnreachable: !this.#isReachable(id),
         isPartiallyPartitioned: multiRaft.hasBrokenLink(id),
+        roundTripsMs: links.hasSlowLink
+          ? Object.fromEntries(ids.map((peer) => [peer, links.roundTripMs(id, peer)]))
+          : undefined,
       };
     });
   }

@@ -12,7 +12,7 @@ import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';
-import type { FairShare, Quota } from './quota.js';
+import { type FairShare, type Quota, WORK_PER_REQUEST } from './quota.js';
 
 /**
  * The protocol over which a caller connected. `peer` is a joining node on the peer port. `ipc` is another local process
@@ -106,6 +106,13 @@ export interface ConnectionInfo {
    * Called when the caller's token or rights are no longer valid. The listener must stop sending data to the caller.
    */
   readonly onRevoked?: () => void;
+  /** The listener's connections, of which a user gets a fair share. The same object for all of them. */
+  readonly slots?: ConnectionSlots;
+}
+
+export interface ConnectionSlots {
+  readonly max: number;
+  readonly open: { readonly size: number };
 }
 
 /** The user of a node without access control, where everyone is an administrator. */
@@ -172,7 +179,7 @@ export class AccessControl {
     }
     // A connection that authenticates again as the same user is already counted in the quota.
     const quotaError =
-      previousCaller?.name === identity.name ? undefined : identity.quota?.checkLimit('connections', 1);
+      previousCaller?.name === identity.name ? undefined : checkConnectionLimits(identity, connection.slots);
     if (quotaError !== undefined) return quotaError;
     previousCaller?.close();
     return new Caller(identity, connection, this.#audit, this.#revocableCallers);
@@ -192,6 +199,15 @@ export class AccessControl {
   revalidateCallers(): void {
     for (const caller of this.#revocableCallers) caller.revalidate();
   }
+}
+
+function checkConnectionLimits({ name, quota, fairShare }: Identity, slots?: ConnectionSlots): EraftError | undefined {
+  if (slots !== undefined && fairShare !== undefined && slots.max - slots.open.size < fairShare.requiredReserve(slots))
+    return new EraftError(
+      'ERAFT_OVERLOADED',
+      `${name} has its share of the ${slots.max} connections of this listener; the others are reserved for other users`,
+    );
+  return quota?.checkLimit('connections', 1);
 }
 
 function unauthenticatedError(credentials: Credentials | undefined): EraftError {
@@ -224,7 +240,7 @@ export class Caller {
     this.#connection = connection;
     this.#audit = audit;
     this.#revocableCallers = revocableCallers;
-    identity.quota?.adjustCount('connections', 1);
+    this.#adjustConnectionCount(1);
     if (identity.isStillValid !== undefined) revocableCallers.add(this);
   }
 
@@ -299,9 +315,19 @@ export class Caller {
     return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${missing.right} the key ${key}${batchNote}`);
   }
 
-  /** Charges response bytes to the caller's quota. */
+  /** Charges bytes that the node sends for the caller, such as a response, to the caller's quota. */
   recordBytesSent(bytes: number): void {
     this.#identity.quota?.charge(/* requests */ 0, bytes);
+  }
+
+  /**
+   * Charges the work that a request has caused (see `WORK_PER_REQUEST`). It is known only afterwards, so it delays or
+   * rejects later requests.
+   */
+  chargeWork(work: number): void {
+    if (work < WORK_PER_REQUEST) return;
+    this.#identity.quota?.charge(Math.floor(work / WORK_PER_REQUEST), /* bytes */ 0);
+    this.#identity.fairShare?.chargeWork(work);
   }
 
   /** Returns ERAFT_OVERLOADED if `additional` more watches would exceed the caller's quota. */
@@ -337,8 +363,14 @@ export class Caller {
     if (this.#isClosed) return;
     this.setWatchCount(0);
     this.#isClosed = true;
-    this.#identity.quota?.adjustCount('connections', -1);
+    this.#adjustConnectionCount(-1);
     this.#revocableCallers.delete(this);
+  }
+
+  #adjustConnectionCount(delta: number): void {
+    const { slots } = this.#connection;
+    this.#identity.quota?.adjustCount('connections', delta);
+    if (slots !== undefined) this.#identity.fairShare?.adjustUsage(slots, delta);
   }
 
   get #actor(): AuditActor {

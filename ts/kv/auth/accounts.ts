@@ -5,9 +5,9 @@
 // Claim:   a node with the `auth` option accepts only its root token, or the token or certificate of a user.
 // Why:     `auth` is an option of the node, not part of the replicated data. A user table that is not loaded yet,
 //          unreadable, or missing from a backup is treated as empty.
-// Limits:  a partitioned node may miss a revocation. So while the table is unconfirmed, users are allowed only stale
-//          reads and status requests. That is the case after startup, and once the last confirmation is
-//          `CONFIRMATION_VALID_MS` old.
+// Limits:  a partitioned node may miss a revocation, which then does not report success (see user-refresher.ts). With
+//          `maxAgeMs`, users are allowed only stale reads and status requests unless a quorum has confirmed the table
+//          that recently.
 // Tested:  test/auth
 import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
@@ -30,11 +30,6 @@ interface Account extends Identity {
   readonly rights: Rights;
 }
 
-/**
- * How long a quorum's confirmation of the user table is trusted. Longer than an election, so that an election alone
- * does not cause requests to be rejected.
- */
-const CONFIRMATION_VALID_MS = 10_000;
 const NEVER = Number.POSITIVE_INFINITY;
 const ROOT_IDENTITY: Identity = {
   name: ROOT,
@@ -45,7 +40,7 @@ const ROOT_IDENTITY: Identity = {
 export class Accounts {
   /** The hash of the root token, which is set in the node's options and grants all rights. */
   readonly #rootHash: string | undefined;
-  /** A monotonic clock. `#unixMs` is the wall clock, by which tokens expire. */
+  /** A monotonic clock. `#unixMs` is the time on which the nodes agree, by which tokens expire. */
   readonly #clock: Clock;
   readonly #unixMs: () => number;
   /** The accounts by user name. Undefined until the user table has been loaded. */
@@ -55,12 +50,21 @@ export class Accounts {
   /** The expiry times of all tokens, in descending order. */
   #expiryTimes: number[] = [];
   #confirmedAt = Number.NEGATIVE_INFINITY;
-  readonly #mayBeOutdated = (): boolean => this.#clock.now() - this.#confirmedAt > CONFIRMATION_VALID_MS;
+  /** How long a quorum's confirmation of the user table is trusted. Undefined if the table needs none. */
+  readonly #maxAgeMs: number | undefined;
+  readonly #mayBeOutdated = (): boolean =>
+    this.#maxAgeMs !== undefined && this.#clock.now() - this.#confirmedAt > this.#maxAgeMs;
 
-  constructor(rootToken: string | undefined, clock: Clock, unixMs: () => number) {
+  constructor(rootToken: string | undefined, clock: Clock, unixMs: () => number, maxAgeMs?: number) {
+    this.#maxAgeMs = maxAgeMs;
     this.#rootHash = rootToken === undefined ? undefined : hashToken(rootToken);
     this.#clock = clock;
     this.#unixMs = unixMs;
+  }
+
+  /** True if the user table is loaded, and recent enough to serve users. */
+  get isUsable(): boolean {
+    return this.#byName !== undefined && !this.#mayBeOutdated();
   }
 
   get hasAdministrator(): boolean {
@@ -156,7 +160,7 @@ function createAccount(name: string, rights: Rights, clock: Clock): Account {
     aclScope,
     quota,
     // Limits the user's share of the node's resources, so that some are left for other users.
-    fairShare: admin ? undefined : new FairShare(),
+    fairShare: admin ? undefined : new FairShare(clock),
   };
 }
 

@@ -3,7 +3,8 @@ import { toJsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { decodeBackupRequest, decodeCompactRequest } from '../../proto/backup-frames.js';
 import { decodeError } from '../../proto/connection-frames.js';
-import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
+import { decodeConsistencyRequest } from '../../proto/consistency.js';
+import { FRAME, frameBody, readFrameHeader, readRequestId } from '../../proto/frame.js';
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
@@ -20,6 +21,8 @@ export class FrameAuditor {
    * request, and only the first request is audited.
    */
   #lastCompactionJob = -1;
+  /** The last consistency request. Its client polls in the same way. */
+  #lastConsistencyRequest = '';
 
   get isEmpty(): boolean {
     return this.#pendingActions.size === 0;
@@ -83,6 +86,13 @@ export class FrameAuditor {
         this.#lastCompactionJob = decodeCompactRequest(frameBody(frame));
         // The audit log calls a compaction job `snapshot`, because each node takes a snapshot to compact its log.
         return previousJob === this.#lastCompactionJob ? undefined : { action: 'snapshot' };
+      }
+      case FRAME.consistency: {
+        const { type, id, ...details } = decodeConsistencyRequest(frameBody(frame));
+        const action = { action: `shards.${type}`, details: { shard: readFrameHeader(frame).group, ...details } };
+        const previous = this.#lastConsistencyRequest;
+        this.#lastConsistencyRequest = JSON.stringify([id, action]);
+        return previous === this.#lastConsistencyRequest ? undefined : action;
       }
       case FRAME.write: {
         // Only an administrator can write system keys (cluster metadata), so other writes are not decoded.

@@ -43,6 +43,7 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
     case FRAME.hello:
     case FRAME.shards:
     case FRAME.closeReadSnapshot:
+    case FRAME.cancelWatch:
       return [];
     case FRAME.write:
       return decodeCommands(body)

@@ -1,10 +1,21 @@
 // Per-user limits on one node, summed over all of the user's connections.
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { KiB, MiB } from '../../base/limits.js';
 import type { UserLimits } from '../../proto/users.js';
 
 const RATES = ['requestsPerSecond', 'bytesPerSecond'] as const;
 type CountedResource = 'connections' | 'watches';
+
+/**
+ * This much work counts as one request. Work has the unit of the state machine's cost budget, the cost of copying one
+ * byte (native/core/src/store/apply/cost.rs). A script may use 64 MiB, which takes about 0.1 s.
+ */
+export const WORK_PER_REQUEST = 64 * KiB;
+/** A user's share of the state machine: about 40% of its time. */
+const WORK_PER_MS = (256 * MiB) / 1000;
+/** A user may be ahead of that share by this much. */
+const WORK_BURST_MS = 200;
 
 /**
  * A user's rate limits and resource limits. Each rate is a token bucket that holds one second's worth of its limit. A
@@ -66,14 +77,35 @@ export class Quota {
  */
 export class FairShare {
   readonly #usedByPool = new Map<object, number>();
+  readonly #clock: Clock;
+  /** The time at which the user's share will have covered all work so far. */
+  #workCoveredAt = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** How long the user's next request must wait, because earlier ones did more than their share of work. */
+  get workDelayMs(): number {
+    return Math.max(0, this.#workCoveredAt - this.#clock.now() - WORK_BURST_MS);
+  }
+
+  chargeWork(work: number): void {
+    this.#workCoveredAt = Math.max(this.#workCoveredAt, this.#clock.now()) + work / WORK_PER_MS;
+  }
 
   /** Returns how much of `pool` must remain free, given this user's current usage. */
   requiredReserve(pool: object): number {
-    return (this.#usedByPool.get(pool) ?? 0) / 3;
+    return requiredReserveFor(this.#usedByPool.get(pool) ?? 0);
   }
 
   /** @param delta - Positive to acquire resources, negative to release them. */
   adjustUsage(pool: object, delta: number): void {
     this.#usedByPool.set(pool, (this.#usedByPool.get(pool) ?? 0) + delta);
   }
+}
+
+/** Returns how much of a shared pool must remain free while one user holds `used` of it. */
+export function requiredReserveFor(used: number): number {
+  return used / 3;
 }

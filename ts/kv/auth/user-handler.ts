@@ -5,33 +5,43 @@ import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../pr
 import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
+import { awaitResponse } from '../responses.js';
 import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } from './access-control.js';
 import { Accounts } from './accounts.js';
 import { AuditLog } from './audit.js';
 import { UserRefresher } from './user-refresher.js';
 import { UserStore } from './user-store.js';
-import { applyUserChange, toUser, type UserTable } from './user-table.js';
+import { applyUserChange, mayRevokeAccess, toUser, type UserTable } from './user-table.js';
 
 export interface UserOptions {
   /** Whether access control is enabled. */
   readonly auth: boolean;
   /** A token that grants all rights on this node, regardless of the stored users. */
   readonly rootToken: string | undefined;
+  /** See `KvNodeOptions.usersMaxAgeMs`. */
+  readonly maxAgeMs: number | undefined;
   /** The access policy to use if `auth` is false. Default: every caller may do everything. */
   readonly policy: AccessPolicy | undefined;
-  /** The wall clock that decides token expiry. */
-  readonly unixMs: () => number;
 }
 
 /** Sends a request to the node `to`. `requester` receives the response. Returns false if the node is unreachable. */
-type SendToPeer = (frame: Uint8Array, requester: Requester, to: number) => boolean;
+type SendToPeer = (frame: Uint8Array, requester: Requester, to: number, deadlineMs: number) => boolean;
 /**
  * A user change with its id. The field `change` is that id, which the client chooses at random so that a retry is
  * recognized.
  */
 type UserChangeRequest = UserChange & { readonly change: string };
 
+interface AppliedChange {
+  readonly table: UserTable;
+  readonly isRevocation: boolean;
+}
+
 const QUEUED_CHANGES_MAX = 256;
+/** How long a revocation waits for the nodes to confirm it. Shorter than the default timeout of a call. */
+const CONFIRM_TIMEOUT_MS = 3_000;
+/** How long any other change waits for the nodes to load it. */
+const REFRESH_TIMEOUT_MS = 1_000;
 
 /**
  * Handles requests to list or change users and their tokens, on any node. All users are stored in one replicated value,
@@ -48,16 +58,18 @@ export class UserHandler {
   readonly access: AccessControl;
   readonly #context: KvContext;
   readonly #userStore: UserStore;
+  readonly #accounts: Accounts | undefined;
   /** Keeps this node's copy of the user table up to date. Undefined if access control is disabled. */
   readonly #refresher: UserRefresher | undefined;
-  readonly #unixMs: () => number;
   readonly #sendToPeer: SendToPeer;
   /** The tail of the queue that serializes user changes on this node. Never rejects. */
   #queueTail: Promise<unknown> = Promise.resolve();
   #queuedCount = 0;
 
-  constructor(context: KvContext, { auth, rootToken, policy, unixMs }: UserOptions, sendToPeer: SendToPeer) {
-    const accounts = auth ? new Accounts(rootToken, context.clock, unixMs) : undefined;
+  constructor(context: KvContext, options: UserOptions, sendToPeer: SendToPeer) {
+    const { auth, rootToken, policy, maxAgeMs } = options;
+    const unixMs = (): number => context.multiRaft.wallClocks.now().earliest;
+    const accounts = auth ? new Accounts(rootToken, context.clock, unixMs, maxAgeMs) : undefined;
     this.access = new AccessControl(
       accounts?.policy ?? policy ?? ALLOW_ALL_POLICY,
       new AuditLog(context.logger, context.clock),
@@ -65,8 +77,13 @@ export class UserHandler {
     this.#context = context;
     this.#userStore = new UserStore(context);
     this.#refresher = accounts && new UserRefresher(context, accounts, this.access);
-    this.#unixMs = unixMs;
+    this.#accounts = accounts;
     this.#sendToPeer = sendToPeer;
+  }
+
+  /** False while users are turned away because this node has no usable copy of the user table. */
+  get canServeUsers(): boolean {
+    return this.#accounts?.isUsable ?? true;
   }
 
   tick(now: number): void {
@@ -88,15 +105,24 @@ export class UserHandler {
 
   async #execute(request: UsersRequest, pending: PendingRequest): Promise<object> {
     if ('change' in request) {
-      const { users } = await this.#enqueue(() => this.#applyChange(request, pending));
-      await this.#refreshAllNodes();
-      return { users: users.filter(({ name }) => name === request.name).map(toUser) };
+      const { table, isRevocation } = await this.#enqueue(() => this.#applyChange(request, pending));
+      const unconfirmedNodes = await this.#refreshAllNodes(/* durably */ isRevocation);
+      const users = table.users.filter(({ name }) => name === request.name).map(toUser);
+      return { users, unconfirmedNodes: isRevocation ? unconfirmedNodes : [] };
     }
     if (request.type === 'whoami') return pending.requester.caller?.whoami ?? ANONYMOUS_USER;
     if (request.type === 'list') return { users: (await this.#userStore.readLatest()).table.users.map(toUser) };
-    // A `refresh` request, which a peer sends after it has changed a user.
-    await this.#refresher?.refresh();
+    if (request.type === 'confirm') return { unconfirmedNodes: await this.#refreshAllNodes(/* durably */ true) };
+    // A peer sends `refresh` or `persist` after it has changed a user.
+    await this.#refresh(/* durably */ request.type === 'persist');
     return {};
+  }
+
+  /** Loads the latest user table, and with `durably`, waits until this node's store has flushed it. */
+  async #refresh(durably: boolean): Promise<void> {
+    await this.#refresher?.refresh();
+    if (durably && (await this.#refresher?.waitUntilDurable(CONFIRM_TIMEOUT_MS)) === false)
+      throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not written the latest user table to disk yet');
   }
 
   #enqueue<T>(task: () => Promise<T>): Promise<T> {
@@ -111,7 +137,7 @@ export class UserHandler {
     return result;
   }
 
-  async #applyChange(request: UserChangeRequest, pending: PendingRequest): Promise<UserTable> {
+  async #applyChange(request: UserChangeRequest, pending: PendingRequest): Promise<AppliedChange> {
     // These two fields make a later timeout report that the change may have been applied.
     pending.isAdminChange = true;
     pending.dispatchState = 'dispatched';
@@ -120,7 +146,7 @@ export class UserHandler {
     while (!pending.releaseIfAbandoned()) {
       const { revision, table } = await this.#userStore.readLatest();
       // `table.changes` holds the ids of recent changes. If this id is among them, the request is a retry.
-      if (table.changes.includes(request.change)) return table;
+      if (table.changes.includes(request.change)) return { table, isRevocation: mayRevokeAccess(request, undefined) };
       // Loading the table closes the callers whose rights it revokes. The sender of this request may be one of them.
       this.#refresher?.loadIfNewer({ revision, table });
       if (pending.requester.caller?.isClosed)
@@ -128,8 +154,9 @@ export class UserHandler {
           'ERAFT_FORBIDDEN',
           'the token or the rights of the caller changed while the request was waiting',
         );
-      const updatedTable = applyUserChange(table, request, this.#unixMs());
-      if (await this.#userStore.compareAndSwap(revision, updatedTable)) return updatedTable;
+      const updatedTable = applyUserChange(table, request, this.#context.multiRaft.wallClocks.now().latest);
+      if (await this.#userStore.compareAndSwap(revision, updatedTable))
+        return { table: updatedTable, isRevocation: mayRevokeAccess(request, table) };
     }
     throw new EraftError(
       'ERAFT_TIMEOUT',
@@ -138,17 +165,27 @@ export class UserHandler {
   }
 
   /**
-   * Makes all nodes reload the user table, so that a change is in force before its response is sent. A node that does
-   * not respond in time learns of the change later, through Raft replication.
+   * Makes all nodes reload the user table, so that a change is in force before its response is sent. Returns the nodes
+   * that have not confirmed that in time. They learn of the change later, through Raft replication.
    */
-  async #refreshAllNodes(): Promise<void> {
-    // The id of this node, and those of all nodes.
-    const { id, ids } = this.#context.multiRaft.membership;
-    const requestRefresh = (node: number): Promise<void> =>
-      new Promise((resolve) => {
-        const frame = encodeJson({ type: 'refresh' }, FRAME.users, META_GROUP, /* requestId */ 0);
-        if (!this.#sendToPeer(frame, { alive: true, reply: () => resolve() }, node)) resolve();
-      });
-    await Promise.allSettled([this.#refresher?.refresh(), ...ids.filter((node) => node !== id).map(requestRefresh)]);
+  async #refreshAllNodes(durably: boolean): Promise<number[]> {
+    const { membership } = this.#context.multiRaft;
+    const confirmed = new Set<number>();
+    const refresh = async (node: number): Promise<void> => {
+      await (node === membership.id ? this.#refresh(durably) : this.#refreshPeer(node, durably));
+      confirmed.add(node);
+    };
+    await Promise.allSettled(membership.ids.map(refresh));
+    // The members are listed again, because this node may only now have applied the addition of one.
+    return membership.ids.filter((node) => !confirmed.has(node));
+  }
+
+  #refreshPeer(node: number, durably: boolean): Promise<void> {
+    const frame = encodeJson({ type: durably ? 'persist' : 'refresh' }, FRAME.users, META_GROUP, /* requestId */ 0);
+    const send = (requester: Requester): void => {
+      if (!this.#sendToPeer(frame, requester, node, durably ? CONFIRM_TIMEOUT_MS : REFRESH_TIMEOUT_MS))
+        throw new EraftError('ERAFT_UNAVAILABLE', `node ${node} is unreachable`);
+    };
+    return awaitResponse(send, FRAME.usersReply, () => undefined);
   }
 }

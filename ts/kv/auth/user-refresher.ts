@@ -1,3 +1,4 @@
+import { META_GROUP } from '../../proto/frame.js';
 import type { KvContext } from '../context.js';
 import type { AccessControl } from './access-control.js';
 import type { Accounts } from './accounts.js';
@@ -5,6 +6,8 @@ import { UserStore, type VersionedUserTable } from './user-store.js';
 
 const LOCAL_POLL_MS = 200;
 const LEADER_POLL_MS = 2_000;
+/** How often `waitUntilDurable` checks the local store. */
+const DURABLE_POLL_MS = 5;
 const ignore = (): void => undefined;
 
 /**
@@ -14,6 +17,14 @@ const ignore = (): void => undefined;
  * The refresher polls the local store, which works without a quorum. It also queries the leader every few seconds and
  * when a peer reports a change, so that a node with a long apply backlog does not use outdated users. The table with
  * the higher revision wins.
+ *
+ * SAFETY: a node serves users without a quorum of the meta group.
+ * Claim:   once a revocation has reported success, no node accepts the revoked access, even after a crash.
+ * Why:     success requires every member to confirm that its store has flushed the table (`waitUntilDurable`), so a
+ *          restart loads that table or a newer one. A node that joins later loads no table from its store until it has
+ *          applied the configuration that added it, which follows the revocation in the log.
+ * Assumes: the data directory is not replaced by an older copy.
+ * Tested:  test/auth/cluster.test.ts
  */
 export class UserRefresher {
   readonly #context: KvContext;
@@ -24,6 +35,8 @@ export class UserRefresher {
   #revision = -1;
   /** The applied index at the last poll of the local store. */
   #polledAppliedIndex = 0;
+  /** The latest table revision and configuration index in the local store, and an applied index that includes both. */
+  #stored = { revision: 0, confIndex: 0, appliedIndex: 0 };
   #leaderPolledAt = Number.NEGATIVE_INFINITY;
   #localPolledAt = Number.NEGATIVE_INFINITY;
   #isPollingLocal = false;
@@ -53,19 +66,52 @@ export class UserRefresher {
     this.#accounts.markConfirmed(now);
   }
 
+  /**
+   * Waits until the loaded table, or a newer one, would also be loaded after a crash. Returns false if that takes
+   * longer than `timeoutMs`.
+   */
+  async waitUntilDurable(timeoutMs: number): Promise<boolean> {
+    const { clock } = this.#context;
+    const [revision, deadline] = [this.#revision, clock.now() + timeoutMs];
+    while (this.#stored.revision < revision || !this.#isStoredFlushed) {
+      if (clock.now() >= deadline) return false;
+      if (!this.#isPollingLocal) this.#pollLocal().catch(ignore);
+      await new Promise<void>((resolve) => clock.after(DURABLE_POLL_MS, resolve));
+    }
+    return true;
+  }
+
+  get #isStoredFlushed(): boolean {
+    return this.#context.stateMachine.flushedIndex(META_GROUP) >= this.#stored.appliedIndex;
+  }
+
   async #pollLocal(): Promise<void> {
     // The user table is stored in the meta group, the Raft group that holds cluster metadata.
-    const { applier, raft } = this.#context.multiRaft.metaReplica;
-    const { applied } = applier;
-    // After a crash the store lags behind the log, so the first load waits until the commit index is applied.
-    if (applied === this.#polledAppliedIndex || (this.#revision < 0 && applied < raft.commit)) return;
+    const { metaReplica, membership } = this.#context.multiRaft;
+    const { applied } = metaReplica.applier;
+    // The store lags behind the log after a crash or a join. It may then hold a table that was replaced long ago.
+    const isCatchingUp = this.#revision < 0 && applied < Math.max(metaReplica.raft.commit, membership.index);
+    if (applied === this.#polledAppliedIndex || isCatchingUp) return;
     this.#isPollingLocal = true;
     try {
-      if ((await this.#userStore.localRevision()) > this.#revision) this.loadIfNewer(await this.#userStore.readLocal());
+      const revision = await this.#userStore.localRevision();
+      if (revision > this.#revision) this.loadIfNewer(await this.#userStore.readLocal());
+      this.#flushIfChanged(revision, membership.index <= applied ? membership.index : this.#stored.confIndex);
       this.#polledAppliedIndex = applied;
     } finally {
       this.#isPollingLocal = false;
     }
+  }
+
+  /**
+   * Flushes the store after a change of the table, and after a change of the configuration, which `#pollLocal` waits
+   * for at startup. Without a quorum, a restarted node could not apply either from its log.
+   */
+  #flushIfChanged(revision: number, confIndex: number): void {
+    if (revision === 0 || (revision === this.#stored.revision && confIndex === this.#stored.confIndex)) return;
+    const { stateMachine } = this.#context;
+    this.#stored = { revision, confIndex, appliedIndex: stateMachine.appliedIndex(META_GROUP) };
+    if (!this.#isStoredFlushed) stateMachine.flush();
   }
 
   /** Refreshes from the leader. If there is none, waits until one is elected. */

@@ -61,6 +61,7 @@ export class UserStore {
    */
   #scanLocal(keysOnly: boolean): Promise<Uint8Array> {
     const { multiRaft, stateMachine } = this.#context;
+    if (multiRaft.metaReplica.isDiverged) return Promise.reject(multiRaft.metaReplica.divergedError());
     return new Promise((resolve, reject) => {
       // The tag is a request id: the storage engine's asynchronous response is passed to this callback. Status 0 is
       // success.

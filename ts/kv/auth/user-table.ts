@@ -3,6 +3,7 @@ import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import {
   NO_RIGHTS,
+  prefixToBytes,
   type Rights,
   type TokenInfo,
   tokenIdFromHash,
@@ -89,6 +90,23 @@ export function applyUserChange(
   if (Buffer.byteLength(JSON.stringify(users)) > USERS_BYTES_MAX)
     throwBadRequest(`the user table would exceed its limit of ${USERS_BYTES_MAX} bytes. Remove users or tokens first`);
   return { users, changes: [...table.changes, request.change].slice(-CHANGE_IDS_KEPT) };
+}
+
+/**
+ * Returns true unless the change certainly leaves all existing access in place.
+ *
+ * @param before - The table before the change, if it is known.
+ */
+export function mayRevokeAccess(request: UserChange, before: UserTable | undefined): boolean {
+  if (request.type === 'issue') return request.retireMs !== undefined;
+  if (request.type !== 'update') return request.type !== 'add';
+  const old = before?.users.find(({ name }) => name === request.name)?.rights;
+  if (old === undefined) return true;
+  const updated = { ...old, ...request.rights };
+  const losesPrefix = (right: 'read' | 'write'): boolean =>
+    old[right].some((prefix) => !updated[right].some((other) => prefixToBytes(other).equals(prefixToBytes(prefix))));
+  const losesFlag = (['admin', 'monitor', 'certificate'] as const).some((flag) => old[flag] && !updated[flag]);
+  return losesFlag || losesPrefix('read') || losesPrefix('write');
 }
 
 /** Returns the user after the change, or undefined if the change removes the user. */

@@ -1,6 +1,6 @@
 import { EraftError } from '../../base/errors.js';
 import { type BackupReply, decodeBackupReply, END_OF_BACKUP, encodeBackupRequest } from '../../proto/backup-frames.js';
-import { FRAME } from '../../proto/frame.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { holdsSystemKeys } from '../../proto/snapshot-header.js';
 import { UserStore } from '../auth/user-store.js';
@@ -34,10 +34,11 @@ export type ByteStream = AsyncGenerator<Uint8Array, void, undefined>;
  *
  * SAFETY: a backup contains each key once, and every write that was acknowledged before the backup was requested.
  * Claim:   a backup is a point-in-time copy of the store, on any node, even while shards split, move or change leaders.
- * Why:     a split store is read from a cross-shard snapshot of all keys (cross-shard-snapshot/coordinator.ts). For an
- *          unsplit store, a linearizable scan returns the revision that the leader has applied. The snapshot starts
- *          once the local replica has applied that revision, and is accepted as the whole backup only if its header
- *          shows that it has all keys.
+ * Why:     a split store is read from a cross-shard snapshot of all keys and of the meta group
+ *          (cross-shard-snapshot/coordinator.ts). For an unsplit store, a linearizable scan returns the revision that
+ *          the leader has applied. The snapshot starts once the local replica has applied that revision, and is
+ *          accepted as the whole backup only if its header shows that it has all keys.
+ * Limit:   while the meta group has no leader, the users come from this node's replica.
  * Tested:  test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cross-shard-snapshots.test.ts
  */
 export class BackupSource {
@@ -59,23 +60,37 @@ export class BackupSource {
    * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST if a node becomes unreachable before its shards have been read.
    */
   async *streamAll(shouldRetry: () => boolean, onShard: (group: number) => void = () => undefined): ByteStream {
+    if (this.#context.multiRaft.metaReplica.isDiverged) {
+      yield* this.#streamWithRetry(() => this.#streamFromLeader(), shouldRetry);
+      return;
+    }
     // No data has been sent yet, so an overload is reported to the client instead of being retried.
-    const mayRetryMetaGroup = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
-    const firstChunk = yield* this.#streamWithRetry(() => this.#streamMetaGroup(), mayRetryMetaGroup);
-    // The first chunk starts with the snapshot's header. If that shows client keys instead of cluster metadata (system
-    // keys), the store is unsplit and the backup is complete.
-    if (firstChunk !== undefined && !holdsSystemKeys(firstChunk)) return;
+    const mayRetryUnsplit = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
+    if (yield* this.#streamWithRetry(() => this.#streamUnsplitStore(), mayRetryUnsplit)) return;
+    const { metaReplica, membership } = this.#context.multiRaft;
+    // The shards can be backed up while the meta group has no leader (0).
+    const metaGroupIfAvailable = (): number[] => (metaReplica.raft.leader === 0 ? [] : [META_GROUP]);
     const unboundedRange = { first: '', end: '' };
-    // Take a cross-shard snapshot: a point-in-time view, for which each shard's leader pins a RocksDB snapshot.
-    const { id, shards } = await this.#snapshotCoordinator.acquire([unboundedRange], shouldRetry, onShard);
+    // Take a cross-shard snapshot: a point-in-time view, for which each group's leader pins a RocksDB snapshot.
+    const snapshot = await this.#snapshotCoordinator.acquire(
+      [unboundedRange],
+      shouldRetry,
+      onShard,
+      metaGroupIfAvailable,
+    );
+    const { id } = snapshot;
+    const streamPinned = (group: number, node: number): ByteStream =>
+      node === membership.id ? this.streamLocalShard(id, group) : this.#streamRemoteShard(id, group, node);
+    const mayRetryShard = (error: EraftError): boolean => error.code === 'ERAFT_OVERLOADED' && shouldRetry();
     try {
-      for (const { group, node } of shards) {
+      const metaNode = snapshot.nodeByGroup.get(META_GROUP);
+      yield* this.#streamWithRetry(
+        () => this.#streamUsers(metaNode === undefined ? undefined : () => streamPinned(META_GROUP, metaNode)),
+        (error) => error.code !== 'ERAFT_SNAPSHOT_LOST' && shouldRetry(),
+      );
+      for (const { group, node } of snapshot.shards) {
         onShard(group);
-        // `membership.id` is this node's id.
-        const isLocal = node === this.#context.multiRaft.membership.id;
-        const open = (): ByteStream =>
-          isLocal ? this.streamLocalShard(id, group) : this.#streamRemoteShard(id, group, node);
-        yield* this.#streamWithRetry(open, (error) => error.code === 'ERAFT_OVERLOADED' && shouldRetry());
+        yield* this.#streamWithRetry(() => streamPinned(group, node), mayRetryShard);
       }
     } finally {
       this.#snapshotCoordinator.release(id);
@@ -90,68 +105,74 @@ export class BackupSource {
     return this.#raftSnapshots.streamSnapshot(group, snapshotId);
   }
 
-  /**
-   * Streams the meta group's snapshot. It holds all keys if the store is unsplit. In a split store its key range is
-   * marked `system` (only cluster metadata), and the snapshot is sent only if there are user accounts.
-   */
-  async *#streamMetaGroup(): ByteStream {
-    const { multiRaft, stateMachine } = this.#context;
-    const group = multiRaft.metaReplica.groupId;
-    const isSplit =
-      stateMachine.keyRange(group)?.system === true || multiRaft.shardMap.shards.some((shard) => shard.group !== group);
-    if (!isSplit) {
-      // Learn the leader's revision, and then wait until the local replica has applied it.
-      const minRevision = await this.#probeRevision(
-        revisionProbeFrame(group, ALL_KEYS, LINEARIZABLE_PROBE, PROBE_TIMEOUT_MS),
-      );
-      await this.#probeRevision(
-        revisionProbeFrame(group, ALL_KEYS, { linearizable: false, minRevision }, PROBE_TIMEOUT_MS),
-      );
-    } else if (!(await this.#hasUsers())) return;
-    yield* this.#raftSnapshots.streamSnapshot(group);
+  /** Relays a whole backup from the leader of the meta group, because the local replica of that group has diverged. */
+  #streamFromLeader(): ByteStream {
+    const { metaReplica } = this.#context.multiRaft;
+    const { leader, role } = metaReplica.raft;
+    if (leader === 0 || role === 'leader') throw metaReplica.divergedError();
+    return this.#streamRemoteShard(/* snapshotId */ 0, metaReplica.groupId, leader);
   }
 
-  /** Streams a snapshot, and retries failures that occur before its first chunk. Returns the first chunk. */
-  async *#streamWithRetry(
-    open: () => ByteStream,
-    mayRetry: (error: EraftError) => boolean,
-  ): AsyncGenerator<Uint8Array, Uint8Array | undefined, undefined> {
-    for (let firstChunk: Uint8Array | undefined; ; ) {
-      try {
-        for await (const bytes of open()) {
-          firstChunk ??= bytes;
-          yield bytes;
-        }
-        return firstChunk;
-      } catch (error) {
-        if (firstChunk !== undefined || !EraftError.is(error) || !error.retryable || !mayRetry(error)) throw error;
-      }
-      await new Promise<void>((resolve) => this.#context.clock.after(RETRY_MS, resolve));
+  /** Streams the meta group's snapshot if it holds all keys, and nothing if the store has been split. */
+  async *#streamUnsplitStore(): ByteStream {
+    const { multiRaft, stateMachine } = this.#context;
+    const group = multiRaft.metaReplica.groupId;
+    if (
+      stateMachine.keyRange(group)?.system === true ||
+      multiRaft.shardMap.shards.some((shard) => shard.group !== group)
+    )
+      return;
+    // Learn the leader's revision, and then wait until the local replica has applied it.
+    const minRevision = await this.#probeRevision(
+      revisionProbeFrame(group, ALL_KEYS, LINEARIZABLE_PROBE, PROBE_TIMEOUT_MS),
+    );
+    await this.#probeRevision(
+      revisionProbeFrame(group, ALL_KEYS, { linearizable: false, minRevision }, PROBE_TIMEOUT_MS),
+    );
+    let isHeader = true;
+    for await (const bytes of this.#raftSnapshots.streamSnapshot(group)) {
+      // If the header shows cluster metadata (system keys) instead of client keys, the store has just been split.
+      if (isHeader && holdsSystemKeys(bytes)) return;
+      isHeader = false;
+      yield bytes;
     }
   }
 
   /**
-   * Returns whether the table of user accounts has ever been written. Uses the local copy if the meta group has no
-   * leader.
+   * Streams the meta group of a split store, if the table of user accounts has ever been written.
    *
-   * @throws EraftError ERAFT_UNAVAILABLE if this node has not applied the latest user change.
+   * @param streamPinned - Streams the group from the backup's cross-shard snapshot. Undefined if the group had no
+   *   leader, in which case this node's replica is used.
    */
-  async #hasUsers(): Promise<boolean> {
+  async *#streamUsers(streamPinned: (() => ByteStream) | undefined): ByteStream {
     const { multiRaft, stateMachine } = this.#context;
     const userStore = new UserStore(this.#context);
-    // A `leader` of 0 means that none is known.
-    const revision =
-      multiRaft.metaReplica.raft.leader === 0
-        ? await userStore.localRevision()
-        : (await userStore.readLatest()).revision;
-    if (revision === 0) return false;
-    if (
-      // The local replica must have applied both the first split and the latest change to the users.
-      stateMachine.keyRange(multiRaft.metaReplica.groupId)?.system === true &&
-      (await userStore.localRevision()) >= revision
-    )
-      return true;
-    throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the latest user change yet');
+    const hasUsers =
+      (await userStore.localRevision()) > 0 ||
+      (multiRaft.metaReplica.raft.leader !== 0 && (await userStore.latestRevision()) > 0);
+    if (!hasUsers) return;
+    if (streamPinned !== undefined) yield* streamPinned();
+    else if (stateMachine.keyRange(META_GROUP)?.system === true) yield* this.#raftSnapshots.streamSnapshot(META_GROUP);
+    else throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the first split yet');
+  }
+
+  /** Streams a snapshot, and retries failures that occur before its first chunk. Returns whether it had any bytes. */
+  async *#streamWithRetry(
+    open: () => ByteStream,
+    mayRetry: (error: EraftError) => boolean,
+  ): AsyncGenerator<Uint8Array, boolean, undefined> {
+    for (let hasStarted = false; ; ) {
+      try {
+        for await (const bytes of open()) {
+          hasStarted = true;
+          yield bytes;
+        }
+        return hasStarted;
+      } catch (error) {
+        if (hasStarted || !EraftError.is(error) || !error.retryable || !mayRetry(error)) throw error;
+      }
+      await new Promise<void>((resolve) => this.#context.clock.after(RETRY_MS, resolve));
+    }
   }
 
   /** Streams one shard, chunk by chunk, from the node that holds its read snapshot. */

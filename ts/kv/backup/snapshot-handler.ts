@@ -6,6 +6,7 @@ import { META_GROUP } from '../../proto/frame.js';
 export interface SnapshotProvider {
   /** Returns undefined if the group has no replica on this node. */
   snapshotsOf(group: number): { readonly files: SnapshotFiles } | undefined;
+  find(group: number): { readonly isDiverged: boolean } | undefined;
   compact(): Promise<SnapshotInfo>;
 }
 
@@ -44,6 +45,11 @@ export class SnapshotHandler {
     try {
       for (;;) {
         const bytes = await fromCallback<Uint8Array>((done) => files.readStream(streamId, done));
+        if (this.#multiRaft.find(group)?.isDiverged)
+          throw new EraftError(
+            'ERAFT_SNAPSHOT_LOST',
+            `the replica of shard ${group} that this backup was reading has diverged. Start a new backup`,
+          );
         if (bytes.length === 0) return;
         yield bytes;
       }

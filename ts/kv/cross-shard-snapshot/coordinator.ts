@@ -2,34 +2,39 @@
 // can coordinate one, for its clients or for a backup. The coordinator runs these steps on the leaders of all shards:
 //
 // 1. Probe: check that the shard is available (discover.ts).
-// 2. Drain: stop granting locks to cross-shard transactions, and wait until the existing locks are resolved.
-// 3. Pin: pause all writes (the write barrier), and pin a read snapshot.
-// 4. Validate: check that the log has not grown and the leader has not changed, and resume writes.
+// 2. Pin: pause all writes (the write barrier), and pin a read snapshot.
+// 3. Validate: resume writes, and check that the log has not grown and the leader has not changed.
+// 4. Resolve: add the writes of cross-shard transactions that were committed, but had not reached their locked keys.
+//
+// No step waits for a transaction or aborts one, so a snapshot takes a bounded number of round trips.
 //
 // participant.ts implements the steps. handler.ts handles request frames and tracks which client holds which snapshot.
 import { EraftError } from '../../base/errors.js';
 import {
   type CrossShardSnapshot,
   compareByFirstKey,
-  decodeCrossShardSnapshot,
+  decodeStepReply,
   encodeCrossShardSnapshotRequest,
   type HexKeyRange,
   type PinnedShard,
+  type ShardLock,
   type SnapshotStep,
+  type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME } from '../../proto/frame.js';
+import { decodeTxnPayloadHeader, PAYLOAD_HEADER_BYTES } from '../../proto/txn.js';
 import type { KvContext } from '../context.js';
 import type { Requester } from '../requester.js';
 import { awaitResponse } from '../responses.js';
-import { discoverShards } from './discover.js';
+import { discoverShards, findOtherCoordinators, type SnapshotPlan } from './discover.js';
 import { BARRIER_TIMEOUT_MS, PIN_TIMEOUT_MS, type SnapshotParticipant } from './participant.js';
 
 /** The bounds of the exponential backoff between attempts. */
 const RETRY_MS_MIN = 10;
 const RETRY_MS_MAX = 500;
 /**
- * Taking a snapshot pauses writes. To give writes time between snapshots, a coordinator waits after each one for
- * `COOLDOWN_FACTOR` × the snapshot's duration × the number of nodes that have recently coordinated snapshots.
+ * Taking a snapshot pauses writes. After each pause, a coordinator waits for `COOLDOWN_FACTOR` × the pause's duration ×
+ * the number of nodes that have recently coordinated snapshots. Writes are thus paused for less than half of the time.
  */
 const COOLDOWN_FACTOR = 2;
 /** The longest cooldown equals the longest time for which one snapshot can pause writes. */
@@ -42,8 +47,7 @@ export type SendToPeer = (frame: Uint8Array, requester: Requester, to: number, d
 
 /** A caller that is waiting for the next snapshot. */
 interface SnapshotRequest {
-  /** The shards to pin, each with its key range and its leader's node. */
-  readonly shards: readonly PinnedShard[];
+  readonly plan: SnapshotPlan;
   readonly isWanted: () => boolean;
   readonly resolve: (id: number) => void;
   readonly reject: (error: unknown) => void;
@@ -67,6 +71,8 @@ export class SnapshotCoordinator {
    * leader reported for the last snapshot.
    */
   #coordinatorCount = 1;
+  /** The end of the cooldown after the last snapshot. */
+  #nextSnapshotAt = 0;
   #isRunning = false;
   #closeError: EraftError | null = null;
 
@@ -82,21 +88,20 @@ export class SnapshotCoordinator {
    *
    * @param isWanted - Called before each retry. Returns false to give up.
    * @param onWaitingFor - Called with a shard that has not responded to its probe yet, and with zero once all have.
+   * @param otherGroups - Called before each attempt. Returns further groups to pin at the same instant.
    */
   async acquire(
     ranges: readonly HexKeyRange[],
     isWanted: () => boolean,
     onWaitingFor: (group: number) => void,
-  ): Promise<CrossShardSnapshot> {
+    otherGroups: () => readonly number[] = () => [],
+  ): Promise<CrossShardSnapshot & SnapshotPlan> {
     for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
       try {
-        const shards = await discoverShards(this.#context, ranges, onWaitingFor);
+        const plan = await discoverShards(this.#context, ranges, otherGroups(), onWaitingFor);
         onWaitingFor(0);
-        const id = await new Promise<number>((resolve, reject) => {
-          this.#queue.push({ shards, isWanted, resolve, reject });
-          if (!this.#isRunning) void this.#processQueue();
-        });
-        return { id, shards };
+        const id = (await this.#tryWithoutBarrier(plan)) ?? (await this.#enqueue(plan, isWanted));
+        return { id, ...plan };
       } catch (error) {
         if (this.#closeError !== null) throw this.#closeError;
         // ERAFT_FRAME_TOO_LARGE means that the list of shards does not fit in a message, so a retry cannot help.
@@ -136,6 +141,35 @@ export class SnapshotCoordinator {
     for (const { reject } of this.#queue.splice(0)) reject(error);
   }
 
+  // Pins a single shard without pausing its writes, and returns the snapshot's id. Returns undefined if the plan has
+  // several groups, or a key of the shard is locked.
+  //
+  // SAFETY: a snapshot of one shard needs no write barrier.
+  // Claim:   it is a linearizable read of the shard, and shows all or none of each transaction's writes to it.
+  // Why:     the probe was a linearizable read, and the pinned state is at least as new. A transaction holds a lock in
+  //          the shard from before its commit until its last write is applied there, and the pinned state has no lock.
+  // Tested:  test/scenarios/shards/snapshots-beside-transactions.test.ts
+  async #tryWithoutBarrier({ shards, nodeByGroup }: SnapshotPlan): Promise<number | undefined> {
+    const [shard] = shards;
+    if (shard === undefined || nodeByGroup.size > 1) return undefined;
+    const id = this.#generateId();
+    try {
+      const { locks } = await this.#runStep(shard.node, { type: 'pinAlone', id, shards });
+      if (locks.length > 0) return undefined;
+      this.#openSnapshots.set(id, { nodeByGroup, refCount: 1, renewedAt: this.#context.clock.now() });
+      return id;
+    } finally {
+      if (!this.#openSnapshots.has(id)) this.#broadcast([shard.node], { type: 'drop', id });
+    }
+  }
+
+  #enqueue(plan: SnapshotPlan, isWanted: () => boolean): Promise<number> {
+    return new Promise((resolve, reject) => {
+      this.#queue.push({ plan, isWanted, resolve, reject });
+      if (!this.#isRunning) void this.#processQueue();
+    });
+  }
+
   /** Creates one snapshot at a time. All requests that were queued before it starts share it. */
   async #processQueue(): Promise<void> {
     const { clock } = this.#context;
@@ -146,23 +180,20 @@ export class SnapshotCoordinator {
         if (request.isWanted()) requests.push(request);
         else request.reject(new EraftError('ERAFT_READ_TIMEOUT', 'timed out while waiting for a cross-shard snapshot'));
       }
-      const startedAt = clock.now();
       try {
-        const id = await this.#createSnapshot(mergeShards(requests), requests.length);
+        const id = await this.#createSnapshot(mergePlans(requests), requests.length);
         for (const { resolve } of requests) resolve(id);
       } catch (error) {
         // Also fail the newly queued requests, so that they repeat discovery: a shard may have failed since their
         // probes.
         for (const { reject } of [...requests, ...this.#queue.splice(0)]) reject(error);
       }
-      await this.#sleep(
-        Math.min((clock.now() - startedAt) * COOLDOWN_FACTOR * this.#coordinatorCount, COOLDOWN_MS_MAX),
-      );
+      await this.#sleep(Math.max(0, this.#nextSnapshotAt - clock.now()));
     }
     this.#isRunning = false;
   }
 
-  // Runs the drain, pin and validate steps, and returns the snapshot's id. `refCount` is the number of callers that
+  // Runs the pin, validate and resolve steps, and returns the snapshot's id. `refCount` is the number of callers that
   // share it.
   //
   // SAFETY: the read snapshots show the store at a single instant, between the last pin and the first validation.
@@ -171,32 +202,90 @@ export class SnapshotCoordinator {
   // Why:     a read snapshot covers its leader's whole log. After that instant the leader checks that its log has not
   //          grown, and a quorum confirms that there was no other leader. So no reader, watcher or follower can have
   //          seen newer data. No key has expired either, because only log entries advance the expiry clock. A
-  //          transaction keeps a shard's keys locked until its writes are applied there. No key is locked in any read
-  //          snapshot, so each transaction is visible in all of them or in none.
-  // Assumes: each step starts only after all leaders have completed the previous one. Clocks do not matter: a write
-  //          barrier that times out early invalidates the snapshot.
-  // Tested:  test/scenarios/shards/cross-shard-snapshots.test.ts
-  async #createSnapshot(shards: readonly PinnedShard[], refCount: number): Promise<number> {
-    const { clock, random } = this.#context;
-    const id = ID_MIN + Math.floor(random() * (Number.MAX_SAFE_INTEGER - ID_MIN));
-    const leaders = [...new Set(shards.map(({ node }) => node))];
-    const runOnLeaders = (step: (node: number) => SnapshotStep) =>
-      Promise.all(leaders.map((node) => this.#runStep(node, step(node))));
+  //          transaction commits in its coordinator's log, and keeps the keys of other shards locked until its writes
+  //          are applied there. The coordinator of each lock is pinned at the same instant, and keeps the lock's write
+  //          set as long as the lock exists. That write set thus holds exactly the committed writes that the locked
+  //          keys lack, and the resolve step adds them.
+  // Assumes: validation starts only after all groups are pinned. Clocks do not matter: a write barrier that times out
+  //          early invalidates the snapshot.
+  // Tested:  cross-shard-snapshots.test.ts and snapshots-beside-transactions.test.ts in test/scenarios/shards
+  async #createSnapshot(plan: SnapshotPlan, refCount: number): Promise<number> {
+    const id = this.#generateId();
+    const nodeByGroup = new Map(plan.nodeByGroup);
     try {
-      await runOnLeaders((leader) => ({ type: 'drain', id, shards: shards.filter(({ node }) => node === leader) }));
-      await runOnLeaders(() => ({ type: 'pin', id }));
-      this.#coordinatorCount = Math.max(1, ...(await runOnLeaders(() => ({ type: 'validate', id }))));
+      const locks = await this.#pinAll(id, plan.shards, nodeByGroup);
+      const validation = this.#validate(id, nodeByGroup);
+      await Promise.all([validation, ...locks.map((lock) => this.#resolveLock(id, lock, nodeByGroup))]);
     } catch (error) {
-      this.#broadcast(leaders, { type: 'drop', id });
+      this.#broadcast(nodeByGroup.values(), { type: 'drop', id });
       throw error;
     }
-    const nodeByGroup = new Map(shards.map(({ group, node }) => [group, node]));
-    if (refCount > 0) this.#openSnapshots.set(id, { nodeByGroup, refCount, renewedAt: clock.now() });
+    if (refCount > 0) this.#openSnapshots.set(id, { nodeByGroup, refCount, renewedAt: this.#context.clock.now() });
     return id;
   }
 
-  /** Runs one step on `node`. Returns the number of coordinators that the node has recently seen. */
-  async #runStep(node: number, step: SnapshotStep): Promise<number> {
+  /**
+   * Pins the groups, and returns the locks on the keys of `shards`. If a lock has a coordinator that the probes did not
+   * find, pins that group too and adds it to `nodeByGroup`. Its own keys are not read, so its locks do not matter.
+   */
+  async #pinAll(id: number, shards: readonly PinnedShard[], nodeByGroup: Map<number, number>): Promise<ShardLock[]> {
+    const { clock } = this.#context;
+    const pin = (nodes: ReadonlyMap<number, number>, shardsToRead: readonly PinnedShard[]): Promise<StepReply[]> =>
+      this.#runOnNodes(nodes, (node, groups) => ({
+        type: 'pin',
+        id,
+        groups,
+        shards: shardsToRead.filter((shard) => shard.node === node),
+      }));
+    const startedAt = clock.now();
+    try {
+      const replies = await pin(nodeByGroup, shards);
+      this.#coordinatorCount = Math.max(1, ...replies.map(({ activeCoordinators }) => activeCoordinators));
+      const locks = replies.flatMap((reply) => reply.locks);
+      const coordinators = await findOtherCoordinators(this.#context, locks, nodeByGroup);
+      for (const [group, node] of coordinators) nodeByGroup.set(group, node);
+      await pin(coordinators, []);
+      return locks;
+    } finally {
+      const cooldownMs = (clock.now() - startedAt) * COOLDOWN_FACTOR * this.#coordinatorCount;
+      this.#nextSnapshotAt = clock.now() + Math.min(cooldownMs, COOLDOWN_MS_MAX);
+    }
+  }
+
+  async #validate(id: number, nodeByGroup: ReadonlyMap<number, number>): Promise<void> {
+    await this.#runOnNodes(nodeByGroup, (_, groups) => ({ type: 'validate', id, groupCount: groups.length }));
+  }
+
+  /** Copies the lock's write set from its coordinator's read snapshot to its shard's, one chunk at a time. */
+  async #resolveLock(id: number, lock: ShardLock, nodeByGroup: ReadonlyMap<number, number>): Promise<void> {
+    const [from = 0, to = 0] = [nodeByGroup.get(lock.coordinator), nodeByGroup.get(lock.group)];
+    for (let chunkIndex = 0, hasMore = true; hasMore; chunkIndex++) {
+      const { chunk = '' } = await this.#runStep(from, { type: 'fetch', id, lock, chunkIndex });
+      const payload = Buffer.from(chunk, 'base64');
+      hasMore = decodeTxnPayloadHeader(payload).count > 0;
+      // A transaction that has not committed has no writes.
+      if (payload.length > PAYLOAD_HEADER_BYTES)
+        await this.#runStep(to, { type: 'resolve', id, group: lock.group, chunk });
+    }
+  }
+
+  #generateId(): number {
+    return ID_MIN + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - ID_MIN));
+  }
+
+  /** Runs a step on each of the nodes in parallel. `stepFor` receives a node and its groups. */
+  #runOnNodes(
+    nodeByGroup: ReadonlyMap<number, number>,
+    stepFor: (node: number, groups: number[]) => SnapshotStep,
+  ): Promise<StepReply[]> {
+    const groupsOn = (node: number): number[] =>
+      [...nodeByGroup.keys()].filter((group) => nodeByGroup.get(group) === node);
+    return Promise.all(
+      [...new Set(nodeByGroup.values())].map((node) => this.#runStep(node, stepFor(node, groupsOn(node)))),
+    );
+  }
+
+  async #runStep(node: number, step: SnapshotStep): Promise<StepReply> {
     if (this.#closeError !== null) throw this.#closeError;
     // `membership.id` is this node's id.
     if (node === this.#context.multiRaft.membership.id) return await this.#participant.runStep(step, node);
@@ -207,11 +296,7 @@ export class SnapshotCoordinator {
           `cannot take a cross-shard snapshot: node ${node}, which leads one of the shards, is unreachable`,
         );
     };
-    return await awaitResponse(
-      send,
-      FRAME.crossShardSnapshotReply,
-      (body) => decodeCrossShardSnapshot(body).activeCoordinators ?? 1,
-    );
+    return await awaitResponse(send, FRAME.crossShardSnapshotReply, decodeStepReply);
   }
 
   /**
@@ -228,18 +313,25 @@ export class SnapshotCoordinator {
 }
 
 /**
- * Returns the union of the requests' shards, in key order.
+ * Returns the union of the requests' plans.
  *
- * @throws EraftError if two requests disagree on a shard's leader or range.
+ * @throws EraftError if two requests disagree on a group's leader or range.
  */
-function mergeShards(requests: readonly SnapshotRequest[]): PinnedShard[] {
-  const shardsByGroup = new Map<number, PinnedShard>();
-  for (const shard of requests.flatMap(({ shards }) => shards)) {
-    // A shard's first key never changes, so a split shows only in `end`.
-    const { node, end } = shardsByGroup.get(shard.group) ?? shard;
-    if (node !== shard.node || end !== shard.end)
-      throw new EraftError('ERAFT_UNAVAILABLE', `shard ${shard.group} has split or changed its leader`);
-    shardsByGroup.set(shard.group, shard);
+function mergePlans(requests: readonly SnapshotRequest[]): SnapshotPlan {
+  const shardByGroup = new Map<number, PinnedShard>();
+  const nodeByGroup = new Map<number, number>();
+  const changedError = (group: number): EraftError =>
+    new EraftError('ERAFT_UNAVAILABLE', `shard ${group} has split or changed its leader`);
+  for (const { plan } of requests) {
+    for (const shard of plan.shards) {
+      // A shard's first key never changes, so a split shows only in `end`.
+      if ((shardByGroup.get(shard.group) ?? shard).end !== shard.end) throw changedError(shard.group);
+      shardByGroup.set(shard.group, shard);
+    }
+    for (const [group, node] of plan.nodeByGroup) {
+      if ((nodeByGroup.get(group) ?? node) !== node) throw changedError(group);
+      nodeByGroup.set(group, node);
+    }
   }
-  return [...shardsByGroup.values()].sort(compareByFirstKey);
+  return { shards: [...shardByGroup.values()].sort(compareByFirstKey), nodeByGroup };
 }

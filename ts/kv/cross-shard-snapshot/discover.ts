@@ -1,17 +1,19 @@
 // The first phase of a cross-shard snapshot, a point-in-time view of several shards (see coordinator.ts). Finds the
-// shards that cover the keys, and checks that their leaders are available. Later phases pause the writes of these
-// shards, and *pin* a RocksDB snapshot on each.
+// groups that must take part, and checks that their leaders are available. Later phases pause the writes of these
+// groups, and *pin* a RocksDB snapshot on each.
 
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import {
   compareByFirstKey,
-  decodeCrossShardSnapshot,
+  decodeStepReply,
   encodeCrossShardSnapshotRequest,
   findShardForKey,
   type HexKeyRange,
   type PinnedShard,
   rangeFromHex,
+  type ShardLock,
+  type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { type ShardMap, shardIndexOf } from '../../proto/shard-map.js';
@@ -19,20 +21,64 @@ import type { KvContext } from '../context.js';
 import { awaitResponse } from '../responses.js';
 import { BARRIER_TIMEOUT_MS } from './participant.js';
 
+/** The groups that a snapshot pins. */
+export interface SnapshotPlan {
+  /** The shards whose keys will be read, in key order. */
+  readonly shards: readonly PinnedShard[];
+  /** The leader's node of each of these shards, and of each further group that is pinned with them. */
+  readonly nodeByGroup: ReadonlyMap<number, number>;
+}
+
 /**
- * Asks the leader of each shard that overlaps `ranges` for the shard's current key range.
+ * Finds the shards that overlap `ranges`, and the coordinators of the transactions that have locked keys in them.
  *
+ * @param otherGroups - Further groups to pin.
  * @param onWaitingFor - Called at the start and after each response, with the id of a shard that has yet to respond.
- * @returns The shards to pin, in key order.
  * @throws EraftError if a leader does not respond, or the shards do not cover `ranges`.
  */
 export async function discoverShards(
   context: KvContext,
   ranges: readonly HexKeyRange[],
+  otherGroups: readonly number[],
   onWaitingFor: (group: number) => void,
-): Promise<PinnedShard[]> {
-  const pendingGroups = groupsCovering(context.multiRaft.shardMap.map, ranges);
-  const shards: PinnedShard[] = [];
+): Promise<SnapshotPlan> {
+  const groups = groupsCovering(context.multiRaft.shardMap.map, ranges);
+  const probes = await probeGroups(context, new Set([...groups, ...otherGroups]), onWaitingFor);
+  const replies = [...probes.values()];
+  const shards = replies.flatMap((reply) => reply.shards).sort(compareByFirstKey);
+  if (!ranges.every((range) => coversRange(shards, range)))
+    throw new EraftError(
+      'ERAFT_UNAVAILABLE',
+      'a shard has split, and the shard map of this node does not include the new shard yet',
+    );
+  const locks = replies.flatMap((reply) => reply.locks);
+  const nodeByGroup = leadersOf(probes);
+  const coordinators = await findOtherCoordinators(context, locks, nodeByGroup, onWaitingFor);
+  return { shards, nodeByGroup: new Map([...nodeByGroup, ...coordinators]) };
+}
+
+/** Returns the leader's node of each group that coordinates one of `locks` and is not in `knownGroups`. */
+export async function findOtherCoordinators(
+  context: KvContext,
+  locks: readonly ShardLock[],
+  knownGroups: ReadonlyMap<number, unknown>,
+  onWaitingFor: (group: number) => void = () => undefined,
+): Promise<Map<number, number>> {
+  const groups = locks.map(({ coordinator }) => coordinator).filter((group) => !knownGroups.has(group));
+  return leadersOf(await probeGroups(context, new Set(groups), onWaitingFor));
+}
+
+function leadersOf(probes: ReadonlyMap<number, StepReply>): Map<number, number> {
+  return new Map([...probes].map(([group, { node }]) => [group, node]));
+}
+
+/** Sends a probe to the leader of each group, and returns the replies by group. Empties `pendingGroups`. */
+async function probeGroups(
+  context: KvContext,
+  pendingGroups: Set<number>,
+  onWaitingFor: (group: number) => void,
+): Promise<Map<number, StepReply>> {
+  const replies = new Map<number, StepReply>();
   let isFinished = false;
   const reportProgress = (): void => {
     const [group] = pendingGroups;
@@ -47,9 +93,9 @@ export async function discoverShards(
       // `submit` routes the frame to the shard's leader, and delivers the response to `requester`.
       (requester) => context.submit(frame, requester),
       FRAME.crossShardSnapshotReply,
-      decodeCrossShardSnapshot,
+      decodeStepReply,
     );
-    shards.push(...response.shards);
+    replies.set(group, response);
     pendingGroups.delete(group);
     reportProgress();
   };
@@ -57,12 +103,7 @@ export async function discoverShards(
   await Promise.all([...pendingGroups].map(probe)).finally(() => {
     isFinished = true;
   });
-  shards.sort(compareByFirstKey);
-  if (ranges.every((range) => coversRange(shards, range))) return shards;
-  throw new EraftError(
-    'ERAFT_UNAVAILABLE',
-    'a shard has split, and the shard map of this node does not include the new shard yet',
-  );
+  return replies;
 }
 
 function groupsCovering(map: ShardMap, ranges: readonly HexKeyRange[]): Set<number> {

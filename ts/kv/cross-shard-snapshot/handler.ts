@@ -8,6 +8,7 @@ import {
   EMPTY_SNAPSHOT,
   encodeCrossShardSnapshot,
   type HexKeyRange,
+  type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeReadSummary } from '../../proto/read-batch.js';
@@ -16,7 +17,7 @@ import { malformed } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
 import type { LocalShards } from '../local-shards.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { Requester } from '../requester.js';
+import { holderOf, type Requester } from '../requester.js';
 import { asEraftError } from '../responses.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
@@ -85,18 +86,16 @@ export class CrossShardSnapshotHandler {
     request: CrossShardSnapshotRequest,
     pending: PendingRequest,
     node: number,
-  ): Promise<CrossShardSnapshot> {
+  ): Promise<CrossShardSnapshot | StepReply> {
     if (request.type === 'open') return await this.#open(request.ranges, request.isShortLived, pending);
-    if (request.type === 'probe') return { id: 0, shards: [await this.#participant.probe(pending.group)] };
+    if (request.type === 'probe') return await this.#participant.probe(pending.group);
     if (request.type === 'close') {
       this.#release(
         this.#refsOf(pending.requester, request.id).find(({ isShortLived }) => isShortLived === request.isShortLived),
       );
       return EMPTY_SNAPSHOT;
     }
-    // The reply to a step carries no snapshot. It only tells the coordinator how many nodes have recently coordinated
-    // snapshots on this node.
-    return { ...EMPTY_SNAPSHOT, activeCoordinators: await this.#participant.runStep(request, node) };
+    return await this.#participant.runStep(request, node);
   }
 
   async #open(
@@ -117,10 +116,10 @@ export class CrossShardSnapshotHandler {
     try {
       // `releaseIfAbandoned` returns true if the request was already answered or its client has disconnected. The
       // coordinator then gives up.
-      const snapshot = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onWaitingFor);
-      ref.id = snapshot.id;
+      const { id, shards } = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onWaitingFor);
+      ref.id = id;
       ref.expiresAt = this.#context.clock.now() + SHORT_IDLE_TIMEOUT_MS;
-      return snapshot;
+      return { id, shards };
     } finally {
       if (ref.id === 0 || pending.releaseIfAbandoned()) this.#release(ref);
     }
@@ -135,7 +134,7 @@ export class CrossShardSnapshotHandler {
     const { readSnapshotsMax } = this.#deps;
     const sameKind = [...this.#clientRefs].filter(({ isShortLived }) => isShortLived === ref.isShortLived);
     const openCount = new Set(sameKind.map(({ id }) => id)).size;
-    const heldByClient = sameKind.filter(({ requester }) => requester === ref.requester).length;
+    const heldByClient = sameKind.filter(({ requester }) => holderOf(requester) === holderOf(ref.requester)).length;
     if (heldByClient >= readSnapshotsMax - openCount || this.#clientRefs.size >= CLIENT_REFS_MAX) {
       const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${heldByClient}, and the limit is ${readSnapshotsMax} (readSnapshotsMax)`;
       throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
@@ -171,6 +170,11 @@ export class CrossShardSnapshotHandler {
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
+    if (shards.byGroup.get(pending.group)?.replica.isDiverged)
+      throw new EraftError(
+        'ERAFT_SNAPSHOT_LOST',
+        `the replica on node ${node}, which holds part of this cross-shard snapshot, has diverged. Start the read again`,
+      );
     // The storage engine finds the data by snapshot id and key, and ignores the group. So queue the read on the meta
     // group (cluster metadata), which every node has. A minimum revision of -1 means that the read does not wait for
     // any write.

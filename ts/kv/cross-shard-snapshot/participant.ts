@@ -1,18 +1,24 @@
-// Runs the steps of a cross-shard snapshot (probe, drain, pin and validate) on the shards that this node leads. Such a
+// Runs the steps of a cross-shard snapshot (probe, pin, validate and resolve) on the shards that this node leads. Such a
 // snapshot is a point-in-time view made of one pinned RocksDB read snapshot per shard. The node that drives the steps
 // is its coordinator. See coordinator.ts for their order and the safety argument.
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { type PinnedShard, type SnapshotStep, toHex } from '../../proto/cross-shard-snapshot.js';
+import {
+  type PinnedShard,
+  type ShardLock,
+  type SnapshotStep,
+  type StepReply,
+  toHex,
+} from '../../proto/cross-shard-snapshot.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
+import { encodeUsersScan } from '../../proto/system-frames.js';
+import type { TransactionLockInfo } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
 import { awaitResponse } from '../responses.js';
 import type { Shard } from '../shard.js';
 
-/**
- * A snapshot that is not validated this long after its drain step is dropped, because its coordinator may have failed.
- */
+/** A snapshot that is not validated this long after its pin step is dropped, because its coordinator may have failed. */
 export const BARRIER_TIMEOUT_MS = 1_500;
 /** Pinned read snapshots are dropped if their coordinator does not renew them for this long. */
 export const PIN_TIMEOUT_MS = 60_000;
@@ -32,18 +38,16 @@ interface Leadership {
 }
 
 interface BarrierShard extends Leadership {
-  /** The end of the shard's key range as the probe step saw it, in hexadecimal. It changes if the shard splits. */
-  readonly endKey: string;
   /** The last log index in the shard's read snapshot. Zero until it is pinned. */
   pinnedIndex: number;
 }
 
-/** Holds back work on the target shards while one snapshot is taken: first new transaction locks, then all writes. */
+/** Holds back the writes of the target shards while one snapshot is taken. */
 interface WriteBarrier {
-  readonly targets: readonly BarrierShard[];
+  readonly targets: BarrierShard[];
   readonly deadline: number;
   readonly timer: Timer;
-  /** Each callback resumes work that the barrier has paused. */
+  /** Each callback resumes the writes of one shard. */
   readonly releaseCallbacks: (() => void)[];
 }
 
@@ -82,100 +86,134 @@ export class SnapshotParticipant {
   }
 
   /**
-   * Checks, without blocking writes, that the shard could join a snapshot promptly. Returns the shard's key range. The
-   * linearizable read in `#confirmLeadership` also waits until expired keys have been deleted, so that the snapshot
+   * Checks, without blocking writes, that the group could join a snapshot promptly. Returns its key range and locks.
+   * The linearizable read in `#confirmLeadership` also waits until expired keys have been deleted, so that the snapshot
    * does not contain them.
    */
-  async probe(group: number): Promise<PinnedShard> {
-    const { clock, multiRaft } = this.#context;
+  async probe(group: number): Promise<StepReply> {
+    const { clock, multiRaft, stateMachine } = this.#context;
     const leadership = this.#requireLeadership(group);
     const { raft, applier } = leadership.shard.replica;
     const { lastIndex } = raft;
     await this.#confirmLeadership(leadership);
-    const deadline = clock.now() + BARRIER_TIMEOUT_MS;
-    await this.#waitUntil(leadership, deadline, () => applier.applied >= lastIndex);
-    // Wait until the current locks of cross-shard transactions are released. A lock that is stuck would block the drain
-    // step.
-    for (let lockIds = this.#txnLockIds(group); lockIds.length > 0; ) {
-      const { applied } = applier;
-      await this.#waitUntil(leadership, deadline, () => applier.applied > applied);
-      if (clock.now() > deadline) throw snapshotError(group, 'has transaction locks that are not being resolved');
-      const remaining = new Set(this.#txnLockIds(group));
-      lockIds = lockIds.filter((name) => remaining.has(name));
-    }
-    return { group, node: multiRaft.membership.id, ...this.#rangeOf(group) };
+    await this.#waitUntil(leadership, clock.now() + BARRIER_TIMEOUT_MS, () => applier.applied >= lastIndex);
+    const range = this.#rangeOf(group);
+    return this.#reply({
+      shards: range === undefined ? [] : [{ group, node: multiRaft.membership.id, ...range }],
+      locks: locksOnKeysOf(group, stateMachine.transactionLocks(group)),
+    });
   }
 
   /**
    * Runs one step of the snapshot protocol.
    *
    * @param coordinator - The node that sent the step.
-   * @returns The number of active coordinators that this node has seen. The more there are, the longer each waits
-   *   between its snapshots.
    * @throws EraftError (rejects) if the step fails, for example because a shard has split or changed its leader.
    */
-  async runStep(step: SnapshotStep, coordinator: number): Promise<number> {
+  async runStep(step: SnapshotStep, coordinator: number): Promise<StepReply> {
+    const { clock, stateMachine } = this.#context;
     const { id } = step;
-    if (step.type === 'drain') this.#coordinatorSeenAt.set(coordinator, this.#context.clock.now());
-    if (step.type === 'drain') await this.#drain(id, step.shards);
-    else if (step.type === 'pin') await this.#pin(id);
-    else if (step.type === 'validate') await this.#validate(id);
-    else if (step.type === 'drop') this.#drop(id);
-    else if (this.has(id)) this.#renewPin(id); // the 'renew' step
-    return this.#coordinatorSeenAt.size;
+    switch (step.type) {
+      case 'pin':
+        this.#coordinatorSeenAt.set(coordinator, clock.now());
+        return this.#reply({ locks: await this.#pauseAndPin(id, step.groups, step.shards) });
+      case 'pinAlone':
+        return this.#reply({ locks: step.shards.flatMap((shard) => this.#pinAlone(id, shard)) });
+      case 'fetch': {
+        const { coordinator: group, name } = step.lock;
+        const chunk = stateMachine.pinnedWriteSet(id, group, Buffer.from(name, 'hex'), step.chunkIndex);
+        return this.#reply({ chunk: Buffer.from(chunk).toString('base64') });
+      }
+      case 'resolve':
+        stateMachine.resolvePinnedLock(id, step.group, Buffer.from(step.chunk, 'base64'));
+        break;
+      case 'validate':
+        await this.#validate(id, step.groupCount);
+        break;
+      case 'renew':
+        if (this.has(id)) this.#renewPin(id);
+        break;
+      case 'drop':
+        this.#drop(id);
+    }
+    return this.#reply({});
   }
 
-  /** Stops granting transaction locks, and waits until the existing ones are resolved. Other writes continue. */
-  async #drain(id: number, shards: readonly PinnedShard[]): Promise<void> {
+  #reply(fields: Partial<StepReply>): StepReply {
+    const node = this.#context.multiRaft.membership.id;
+    return { node, activeCoordinators: this.#coordinatorSeenAt.size, shards: [], locks: [], ...fields };
+  }
+
+  /**
+   * Pauses the writes of each group, and pins a read snapshot once its log is applied. A second call for the same
+   * snapshot adds groups to its barrier. Returns the locks on the keys of `shards`.
+   */
+  async #pauseAndPin(id: number, groups: readonly number[], shards: readonly PinnedShard[]): Promise<ShardLock[]> {
+    const targets = groups.map((group) => ({ ...this.#requireLeadership(group), pinnedIndex: 0 }));
+    const barrier = this.#barriers.get(id) ?? this.#createBarrier(id);
+    const shardByGroup = new Map(shards.map((shard) => [shard.group, shard]));
+    const pin = async (target: BarrierShard): Promise<ShardLock[]> => {
+      const { replica } = target.shard;
+      barrier.targets.push(target);
+      barrier.releaseCallbacks.push(replica.pauseProposing());
+      await this.#waitUntil(target, barrier.deadline, () => replica.applier.applied >= replica.raft.lastIndex);
+      this.#requireBarrier(id);
+      target.pinnedIndex = replica.applier.applied;
+      const locks = this.#pin(id, replica.groupId);
+      const shard = shardByGroup.get(replica.groupId);
+      if (shard === undefined) return [];
+      this.#assertNotSplit(shard);
+      return locks;
+    };
+    return (await Promise.all(targets.map(pin))).flat();
+  }
+
+  /** Pins the applied state of a shard that has just been probed, and returns the locks on its keys. */
+  #pinAlone(id: number, shard: PinnedShard): ShardLock[] {
+    this.#assertCapacity();
+    // An established leader has applied everything that it had applied at the probe, even if it has restarted since.
+    if (this.#shards.get(shard.group)?.replica.isEstablishedLeader !== true) throw leaderChangedError(shard.group);
+    const locks = this.#pin(id, shard.group);
+    this.#assertNotSplit(shard);
+    return locks;
+  }
+
+  #pin(id: number, group: number): ShardLock[] {
+    this.#renewPin(id);
+    return locksOnKeysOf(group, this.#context.stateMachine.pinCrossShardSnapshot(id, group));
+  }
+
+  #createBarrier(id: number): WriteBarrier {
     const { clock } = this.#context;
-    if (this.#barriers.has(id) || this.#barriers.size + this.#pinDeadlines.size >= SNAPSHOTS_MAX)
+    this.#assertCapacity();
+    const timer = clock.after(BARRIER_TIMEOUT_MS, () => this.#drop(id));
+    const barrier = { targets: [], deadline: clock.now() + BARRIER_TIMEOUT_MS, timer, releaseCallbacks: [] };
+    this.#barriers.set(id, barrier);
+    return barrier;
+  }
+
+  #assertCapacity(): void {
+    if (this.#barriers.size + this.#pinDeadlines.size >= SNAPSHOTS_MAX)
       throw new EraftError(
         'ERAFT_OVERLOADED',
         `too many snapshot scans and backups are open on this node (limit: ${SNAPSHOTS_MAX}). Retry later`,
       );
-    const targets = shards.map(({ group, end: endKey }) => ({
-      ...this.#requireLeadership(group),
-      endKey,
-      pinnedIndex: 0,
-    }));
-    const timer = clock.after(BARRIER_TIMEOUT_MS, () => this.#drop(id));
-    const barrier: WriteBarrier = { targets, deadline: clock.now() + BARRIER_TIMEOUT_MS, timer, releaseCallbacks: [] };
-    this.#barriers.set(id, barrier);
-    const drain = (target: BarrierShard): Promise<void> => {
-      let isDrained = false;
-      // `requestTurn` makes `afterApply` run soon, which re-checks the waits.
-      const pause = target.shard.transactions.pauseLocking(() => {
-        isDrained = true;
-        this.#context.multiRaft.requestTurn();
-      });
-      barrier.releaseCallbacks.push(() => pause.end());
-      return this.#waitUntil(target, barrier.deadline, () => isDrained);
-    };
-    await Promise.all(targets.map(drain));
+  }
+
+  /** A shard's first key never changes, so a split since the probe shows in `end`. */
+  #assertNotSplit({ group, end }: PinnedShard): void {
+    if (this.#rangeOf(group)?.end !== end) throw snapshotError(group, 'has split');
   }
 
   /**
-   * Pauses all writes, and pins a read snapshot once the log is applied. The pause cannot stall a cross-shard
-   * transaction halfway, because after the drain step none holds a lock in the snapshot's shards.
+   * Resumes writes, and checks that no shard's log has grown and no leader has changed since the pin step.
+   *
+   * @param groupCount - The number of groups that were pinned here. If the barrier has fewer, it timed out or this node
+   *   restarted between two pin steps.
    */
-  async #pin(id: number): Promise<void> {
-    const { targets, releaseCallbacks, deadline } = this.#requireBarrier(id);
-    const pin = async (target: BarrierShard): Promise<void> => {
-      const { replica } = target.shard;
-      releaseCallbacks.push(replica.pauseProposing());
-      await this.#waitUntil(target, deadline, () => replica.applier.applied >= replica.raft.lastIndex);
-      this.#requireBarrier(id);
-      if (this.#rangeOf(replica.groupId).end !== target.endKey) throw snapshotError(replica.groupId, 'has split');
-      this.#renewPin(id);
-      target.pinnedIndex = replica.applier.applied;
-      this.#context.stateMachine.pinCrossShardSnapshot(id, replica.groupId);
-    };
-    await Promise.all(targets.map(pin));
-  }
-
-  /** Resumes writes, and checks that no shard's log has grown and no leader has changed since the pin step. */
-  async #validate(id: number): Promise<void> {
+  async #validate(id: number, groupCount: number): Promise<void> {
     const { targets } = this.#requireBarrier(id);
+    if (targets.length !== groupCount) throw barrierLostError();
     const changed = targets.find(({ shard, pinnedIndex }) => shard.replica.raft.lastIndex !== pinnedIndex);
     this.#releaseBarrier(id);
     if (changed !== undefined)
@@ -253,23 +291,18 @@ export class SnapshotParticipant {
   /** Confirms with a ReadIndex round that this node is still the shard's leader, in the same term. */
   async #confirmLeadership(leadership: Leadership): Promise<void> {
     const { groupId } = leadership.shard.replica;
-    const frame = new Uint8Array(EMPTY_READ_FRAME);
-    writeFrameHeader(frame, /* offset */ 0, FRAME.read, groupId, /* requestId */ 0, BARRIER_TIMEOUT_MS);
+    // A group that holds only cluster metadata rejects reads of client keys, so its user table is read instead.
+    const [frame, kind, responseKind] =
+      this.#rangeOf(groupId) === undefined
+        ? [encodeUsersScan(/* keysOnly */ true), FRAME.scan, FRAME.scanPage]
+        : [new Uint8Array(EMPTY_READ_FRAME), FRAME.read, FRAME.readReply];
+    writeFrameHeader(frame, /* offset */ 0, kind, groupId, /* requestId */ 0, BARRIER_TIMEOUT_MS);
     await awaitResponse(
       (requester) => this.#context.submit(frame, requester),
-      FRAME.readReply,
+      responseKind,
       () => undefined,
     );
     if (!isStillLeader(leadership)) throw leaderChangedError(groupId);
-  }
-
-  /**
-   * Returns the ids of the locks that cross-shard transactions hold on this shard's keys. A shard that coordinates a
-   * transaction also stores copies of the other shards' locks. These copies are left out.
-   */
-  #txnLockIds(group: number): string[] {
-    const locks = this.#context.stateMachine.transactionLocks(group);
-    return locks.filter(({ coordinator }) => coordinator !== group).map(({ name }) => toHex(name));
   }
 
   #requireLeadership(group: number): Leadership {
@@ -278,19 +311,24 @@ export class SnapshotParticipant {
     return { shard, term: shard.replica.raft.term };
   }
 
-  #rangeOf(group: number): { readonly first: string; readonly end: string } {
+  /** Returns undefined if the first split has left the group with only cluster metadata. */
+  #rangeOf(group: number): { readonly first: string; readonly end: string } | undefined {
     const range = this.#context.stateMachine.keyRange(group);
-    // `system` means that the first split has left this group with only cluster metadata.
-    if (range === null || range.system) throw snapshotError(group, 'has split');
-    return { first: toHex(range.start), end: toHex(range.end) };
+    return range === null || range.system ? undefined : { first: toHex(range.start), end: toHex(range.end) };
   }
 
   #requireBarrier(id: number): WriteBarrier {
     const barrier = this.#barriers.get(id);
-    if (barrier === undefined)
-      throw new EraftError('ERAFT_UNAVAILABLE', 'the cross-shard snapshot timed out before all shards were ready');
+    if (barrier === undefined) throw barrierLostError();
     return barrier;
   }
+}
+
+/** Leaves out the copies of other shards' locks that `group` stores for the transactions that it coordinates. */
+function locksOnKeysOf(group: number, locks: readonly TransactionLockInfo[]): ShardLock[] {
+  return locks
+    .filter(({ coordinator }) => coordinator !== group)
+    .map(({ name, coordinator }) => ({ name: toHex(name), group, coordinator }));
 }
 
 function isStillLeader({ shard: { replica }, term }: Leadership): boolean {
@@ -300,3 +338,5 @@ function isStillLeader({ shard: { replica }, term }: Leadership): boolean {
 const snapshotError = (group: number, reason: string): EraftError =>
   new EraftError('ERAFT_UNAVAILABLE', `shard ${group} ${reason}`);
 const leaderChangedError = (group: number): EraftError => snapshotError(group, 'has changed its leader');
+const barrierLostError = (): EraftError =>
+  new EraftError('ERAFT_UNAVAILABLE', 'the cross-shard snapshot timed out before all shards were ready');

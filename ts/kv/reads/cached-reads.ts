@@ -60,7 +60,8 @@ export class CachedReads {
   #lookUp(inputKey: Bytes, isLinearizable: boolean): CachedValue {
     const key = this.#encodeKey(inputKey);
     const shard = key === null ? undefined : this.#shardOf(key);
-    if (key === null || shard === undefined || (isLinearizable && !canSkipReadIndex(shard))) return null;
+    if (key === null || shard === undefined || shard.replica.isDiverged) return null;
+    if (isLinearizable ? !canSkipReadIndex(shard) : shard.expiry.isDowntimePending) return null;
     const { stateMachine } = this.#context;
     let length = stateMachine.getCached(shard.replica.groupId, key, this.#valueBuffer);
     if (length <= CACHED_READ.bufferTooSmall) {

@@ -3,7 +3,8 @@ import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
 import type { KvContext } from '../context.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { RequestBudget } from '../request-budget.js';
 import type { ResponseSink } from '../requester.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
 import { type PendingScan, paddedReadBytes, READ_PREFIX_BYTES, ReadRound } from './read-round.js';
@@ -23,7 +24,7 @@ const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
 const TURN_BYTES = 4 * 1024 * 1024;
 /**
  * The per-turn budget for unparked reads: those that resume after being set aside (see `ReadExecutor`). They are
- * usually large, and are served after the other reads.
+ * usually large, and are served after the other reads. The budget is separate, so that those cannot starve them.
  */
 const UNPARKED_TURN_BYTES = 1024 * 1024;
 /** The maximum number of reads in one call to the storage engine. */
@@ -80,6 +81,8 @@ export class ReadExecutor {
   #isRunSmallOnly = false; // whether the current run (see `#selectNextRun`) is limited to small responses
   #readyRounds: ReadRound[] = [];
   #unparkedRounds: ReadRound[] = [];
+  /** The unparked read that was most recently passed to the read threads. */
+  #lastAsyncUnparked: PendingRequest | undefined;
   #turnBytesLeft = TURN_BYTES;
   #unparkedTurnBytesLeft = UNPARKED_TURN_BYTES;
   #output = new Uint8Array(OUTPUT_BUFFER_BYTES);
@@ -217,9 +220,9 @@ export class ReadExecutor {
   #serveRound(round: ReadRound, isUnparked: boolean): boolean {
     while (round.nextRead < round.reads.length) {
       const bytesLeft = isUnparked ? this.#unparkedTurnBytesLeft : this.#turnBytesLeft;
-      if (bytesLeft <= 0 || this.#asyncReads.length >= ASYNC_READS_MAX) return false;
+      if (bytesLeft <= 0 || !this.#hasAsyncCapacity(isUnparked)) return false;
       const end = this.#selectNextRun(round, isUnparked);
-      if (end > round.nextOffset) this.#executeRun(round, end);
+      if (end > round.nextOffset) this.#executeRun(round, end, isUnparked);
     }
     for (const scan of round.scans) {
       const { sink } = scan.pending;
@@ -230,11 +233,20 @@ export class ReadExecutor {
     return true;
   }
 
+  /**
+   * Ordinary reads are served first, and could keep `ASYNC_READS_MAX` exhausted forever. One unparked read may
+   * therefore always be in flight, and so may one scan (see `#serveScans`).
+   */
+  #hasAsyncCapacity(isUnparked: boolean): boolean {
+    if (this.#asyncReads.length < ASYNC_READS_MAX) return true;
+    return isUnparked && !this.#asyncReads.some((pending) => pending === this.#lastAsyncUnparked);
+  }
+
   #serveScans(): void {
     const identityError = checkLocalReadsAllowed(this.#context.multiRaft);
     for (const [sink, scans] of this.#scansBySink) {
       // The next completion resumes this loop.
-      if (this.#scansInFlight >= ASYNC_SCANS_MAX || this.#asyncReads.length >= ASYNC_READS_MAX) return;
+      if (this.#scansInFlight >= (this.#asyncReads.length < ASYNC_READS_MAX ? ASYNC_SCANS_MAX : 1)) return;
       const next = scans.shift();
       this.#scansBySink.delete(sink);
       // Move the sink to the end of the map, where this loop visits it again.
@@ -294,7 +306,7 @@ export class ReadExecutor {
    * length and a u32 tag. The engine returns the number of bytes written, or the negated required size if the output
    * buffer is too small. An empty result means that the read continues on a read thread.
    */
-  #executeRun(round: ReadRound, end: number): void {
+  #executeRun(round: ReadRound, end: number, isUnparked: boolean): void {
     const { stateMachine, multiRaft } = this.#context;
     const { groupId: group } = round.replica;
     const { bytes } = round.slab;
@@ -310,8 +322,8 @@ export class ReadExecutor {
       this.#output = new Uint8Array(Math.max(2 * this.#output.length, OUTPUT_START_OFFSET - written));
       written = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START_OFFSET);
     }
-    this.#turnBytesLeft -= written;
-    this.#unparkedTurnBytesLeft -= written;
+    if (isUnparked) this.#unparkedTurnBytesLeft -= written;
+    else this.#turnBytesLeft -= written;
     const output = this.#output;
     let offset = OUTPUT_START_OFFSET;
     while (offset < OUTPUT_START_OFFSET + written) {
@@ -326,6 +338,7 @@ export class ReadExecutor {
       else this.#largeResponseSinks.delete(pending.sink);
       if (length === 0) {
         this.#asyncReads.push(pending);
+        if (isUnparked) this.#lastAsyncUnparked = pending;
         if (this.#isRunSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
       } else {
         // Releasing a tag returns the callback that was registered for it.

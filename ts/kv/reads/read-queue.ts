@@ -6,7 +6,8 @@ import { copySlice } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
 import type { KeyExpiry } from '../expiry.js';
 import { readKeyCoverage, scanKeyCoverage } from '../key-coverage.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { RequestBudget } from '../request-budget.js';
 import type { LoadMeter } from '../split/load-meter.js';
 import { checkLocalReadsAllowed, type ReadExecutor } from './read-executor.js';
 import { ReadRound } from './read-round.js';
@@ -220,7 +221,7 @@ export class ReadQueue {
       return false;
     }
     const { readBudget } = this.#shared;
-    if (readBudget.hasCapacityFor(bytes)) {
+    if (readBudget.hasCapacityFor(pending, bytes)) {
       pending.charge(readBudget, bytes);
       return true;
     }
@@ -239,8 +240,9 @@ export class ReadQueue {
   #serveStale(): void {
     this.#revisionWaits.resumeReady();
     const round = this.#openStaleRound;
+    if (round === null || this.#expiry.isDowntimePending) return;
     this.#openStaleRound = null;
-    if (round !== null) this.#shared.executor.add(round);
+    this.#shared.executor.add(round);
   }
 
   #linearizableRound(): ReadRound {

@@ -3,7 +3,7 @@ import { EraftError } from '../../base/errors.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeScanPage, SNAPSHOT } from '../../proto/scan-frames.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { Requester } from '../requester.js';
+import { holderOf, type Requester } from '../requester.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
 
 interface OpenSnapshot {
@@ -89,9 +89,10 @@ export class ReadSnapshotTracker {
   }
 
   #countHeldBy(requester: Requester): number {
+    const holder = holderOf(requester);
     let count = 0;
-    for (const other of this.#open.values()) if (other.requester === requester) count += 1;
-    for (const other of this.#opening) if (other.requester === requester) count += 1;
+    for (const other of this.#open.values()) if (holderOf(other.requester) === holder) count += 1;
+    for (const other of this.#opening) if (holderOf(other.requester) === holder) count += 1;
     return count;
   }
 

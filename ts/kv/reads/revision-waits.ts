@@ -6,7 +6,8 @@ import { decodeScanPage } from '../../proto/scan-frames.js';
 import type { GroupRange } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
 import type { CoversKeys } from '../key-coverage.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { RequestBudget } from '../request-budget.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
 
 /** A stale read or scan whose `minRevision` has not been applied on this replica yet. */

@@ -1,24 +1,38 @@
-import { EraftError } from '../../base/errors.js';
+import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
-import { FRAME } from '../../proto/frame.js';
+import { decodeError, encodeError } from '../../proto/connection-frames.js';
+import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
+import { RequestBudget } from '../request-budget.js';
 
 /** The lower limit of `#sweepThreshold`. */
 const SWEEP_THRESHOLD_MIN = 1024;
 
+/** The errors that describe the state of the node that reports them, rather than the request or the cluster. */
+const NODE_FAILURE_CODES: ReadonlySet<ErrorCode> = new Set([
+  'ERAFT_CLOSED',
+  'ERAFT_FAILED',
+  'ERAFT_IO',
+  'ERAFT_DATA_DAMAGED',
+  'ERAFT_CANNOT_APPLY',
+]);
+
 interface ForwardedRequest {
   readonly pending: PendingRequest;
-  /** The id of the node that received the request. Every `ReplicaId` in this file is a plain node id. */
-  readonly target: ReplicaId;
+  /** The id of the node that received the request, which may be a relay. */
+  readonly nextHop: number;
 }
 
 /**
  * Forwards requests unchanged to another node, usually the leader, and relays the responses. A request is forwarded at
  * most once. If no response arrives, its outcome is unknown, and sending it again could apply a write twice.
+ *
+ * If the target is disconnected but a peer can reach it, the request goes through that peer, the *relay*. Only the node
+ * at which a request started uses a relay, so relays add one hop at most and cannot form a cycle.
  *
  * SAFETY: responses to requests that this node forwarded before a restart.
  * Claim:   a response reaches the request that it belongs to, or is dropped.
@@ -33,6 +47,8 @@ export class Forwarder {
   readonly #inFlight = new NumberMap<ForwardedRequest>();
   /** The ids in `#inFlight` that belong to watches. */
   readonly #watchIds = new Set<number>();
+  readonly #requestBudget: RequestBudget;
+  readonly #watchBudget: RequestBudget;
   #nextId: number;
   // With this many requests in flight, `forward` first removes the abandoned ones.
   #sweepThreshold = SWEEP_THRESHOLD_MIN;
@@ -40,6 +56,9 @@ export class Forwarder {
   constructor(context: KvContext) {
     this.#context = context;
     this.#nextId = randomInitialId(context.random);
+    // These budgets count no bytes, because the frame of a forwarded request is not kept here.
+    this.#requestBudget = new RequestBudget(context.limits.forwardFramesMax, Number.POSITIVE_INFINITY);
+    this.#watchBudget = new RequestBudget(Math.ceil(context.limits.forwardFramesMax / 2), Number.POSITIVE_INFINITY);
   }
 
   /** The number of forwarded requests in flight. Watches are excluded, because shutdown must not wait for them. */
@@ -49,35 +68,36 @@ export class Forwarder {
 
   /**
    * Forwards a copy of `frame`, or rejects the request if `forwardFramesMax` requests are in flight. A watch is
-   * rejected at half that number.
+   * rejected at half that number, and a user at its fair share.
    *
    * @returns True if the request was forwarded or rejected. False if `target` is unreachable or its queue is full, in
    *   which case the caller still owns the request.
    */
   forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
-    const { network, multiRaft, clock, limits, counters } = this.#context;
+    const { network, multiRaft, clock, counters } = this.#context;
     if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
-    if (this.#inFlight.size >= limits.forwardFramesMax / (pending.isWatch ? 2 : 1)) {
+    const budget = pending.isWatch ? this.#watchBudget : this.#requestBudget;
+    if (this.#inFlight.size >= budget.framesMax || !budget.hasCapacityFor(pending, /* bytes */ 0)) {
       const message = `too many forwarded requests are waiting for a response (${this.#inFlight.size}). Retry later`;
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return true;
     }
-    if (!network.connected(target)) return false;
+    const nextHop = network.connected(target) || pending.isLeaderOnly ? target : multiRaft.links.relayTo(target);
+    if (nextHop === undefined || !network.connected(nextHop)) return false;
+    const relayTo = nextHop === target ? undefined : target;
     const forwardId = this.#nextId;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
     const frameCopy = copySlice(frame, 0, frame.length);
-    if (
-      !network.send(target, encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs }, frameCopy), [
-        frameCopy,
-      ])
-    )
-      return false;
+    const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs, relayTo }, frameCopy);
+    if (!network.send(nextHop, head, [frameCopy])) return false;
     this.#nextId += 1;
-    this.#inFlight.add(forwardId, { pending, target });
-    if (pending.isWatch) this.#watchIds.add(forwardId);
+    this.#inFlight.add(forwardId, { pending, nextHop });
+    if (pending.isWatch) {
+      this.#watchIds.add(forwardId);
+      pending.onCancel = () => this.#cancelWatch(pending, nextHop, forwardId);
+    }
     pending.dispatchState = 'dispatched';
-    // Stop counting the request against this node's memory limit for requests. Its frame is no longer kept here.
-    pending.releaseBudget();
+    pending.charge(budget, /* bytes */ 0);
     // The metrics do not count status queries.
     if (pending.kind !== FRAME.status) counters.forwarded++;
     multiRaft.requestNetworkFlush();
@@ -85,21 +105,22 @@ export class Forwarder {
   }
 
   /**
-   * Relays a response unchanged. `head` is the forwarding header, and `frame` is a client frame that already carries
-   * the client's request id.
+   * Relays a response. `head` is the forwarding header, and `frame` is a client frame that already carries the
+   * client's request id. All responses of other nodes pass through here.
    */
   onResponse(peer: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
     const { requestId: forwardId } = decodeForward(head);
     const forwarded = this.#inFlight.get(forwardId);
-    if (forwarded?.target !== peer) return; // the request has already failed or was abandoned
+    if (forwarded?.nextHop !== peer) return; // the request has already failed or was abandoned
     this.#remove(forwardId);
-    forwarded.pending.reply(frame);
+    const { pending } = forwarded;
+    pending.reply(frame[0] === FRAME.error ? translatePeerError(frame, peer, pending) : frame);
   }
 
   /** Fails the requests that were forwarded to node `id`, because they or their responses may be lost. */
   onDisconnected(id: ReplicaId): void {
-    for (const [forwardId, { pending, target }] of this.#inFlight.entries()) {
-      if (target !== id || !this.#inFlight.has(forwardId)) continue;
+    for (const [forwardId, { pending, nextHop }] of this.#inFlight.entries()) {
+      if (nextHop !== id || !this.#inFlight.has(forwardId)) continue;
       this.#remove(forwardId);
       const message = `the connection to node ${id} was lost while the request was in flight`;
       this.#context.reject(
@@ -111,6 +132,14 @@ export class Forwarder {
 
   tick(): void {
     if (this.#inFlight.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
+  }
+
+  /** Passes a cancellation on to `target`, which then responds to the watch. */
+  #cancelWatch({ group, requestId }: PendingRequest, target: ReplicaId, forwardId: number): void {
+    const frame = encodeFrame(FRAME.cancelWatch, group, requestId, /* deadlineMs */ 0, new Uint8Array(0));
+    const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs: 0 }, frame);
+    this.#context.network.send(target, head, [frame]);
+    this.#context.multiRaft.requestNetworkFlush();
   }
 
   #remove(forwardId: number): void {
@@ -127,4 +156,19 @@ export class Forwarder {
       this.#remove(forwardId);
     this.#sweepThreshold = Math.max(SWEEP_THRESHOLD_MIN, 2 * this.#inFlight.size);
   }
+}
+
+/**
+ * Returns the response to relay for an error from `peer`. A requester takes ERAFT_CLOSED, for example, to mean that the
+ * node it is connected to has stopped. To that requester, a peer that has stopped or failed is the same as one that is
+ * unreachable, so it gets the errors of a lost connection, and retries.
+ */
+function translatePeerError(frame: Uint8Array, peer: ReplicaId, pending: PendingRequest): Uint8Array {
+  const { code, message, outcome } = decodeError(frameBody(frame));
+  if (!NODE_FAILURE_CODES.has(code)) return frame;
+  const error = new EraftError(
+    pending.mayBeApplied && outcome !== 'not-applied' ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE',
+    `the request was forwarded to node ${peer}, which reported: ${message}`,
+  );
+  return encodeError(error, pending.group, pending.requestId);
 }

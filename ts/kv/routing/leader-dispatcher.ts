@@ -44,6 +44,8 @@ export class LeaderDispatcher {
     // Replica id 0 means none: `transferee` is 0 unless a leadership transfer is in progress, and `leader` is 0 if
     // unknown.
     if (mustQueue || raft.transferee !== 0) leaderWaitQueue.enqueue(frame, pending);
+    // A diverged leader serves nothing. The request waits for the follower that is about to take over.
+    else if (raft.role === 'leader' && replica.isDiverged) leaderWaitQueue.enqueue(frame, pending);
     else if (raft.role === 'leader') handleLocally();
     else if (isLeaderOnly && !this.#transferredToReachableSuccessor(replica) && !isFromNonMember(replica, pending))
       this.#context.rejectNotLeader(pending);

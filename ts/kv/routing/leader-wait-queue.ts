@@ -1,7 +1,8 @@
 import { EraftError } from '../../base/errors.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { RequestBudget } from '../request-budget.js';
 import { rejectIfStaleRoute } from './stale-route.js';
 
 interface QueuedRequest {
@@ -36,7 +37,7 @@ export class LeaderWaitQueue {
 
   /** Queues a copy of `frame`, or rejects the request if the budget is exhausted. */
   enqueue(frame: Uint8Array, pending: PendingRequest): void {
-    if (!this.#budget.hasCapacityFor(frame.length)) {
+    if (!this.#budget.hasCapacityFor(pending, frame.length)) {
       const message = 'no leader is known, and the queue of requests waiting for one is full. Retry later';
       this.#context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
       return;

@@ -17,10 +17,12 @@ interface LocalNode {
  */
 export function explainNoLeader(
   localNode: LocalNode,
-  { groupId: group, raft }: Pick<Replica<PendingRequest>, 'groupId' | 'raft'>,
+  { groupId: group, raft, isDiverged }: Pick<Replica<PendingRequest>, 'groupId' | 'raft' | 'isDiverged'>,
 ): string | undefined {
   const { multiRaft, network, nodeId } = localNode;
   const { leader, conf } = raft;
+  if (isDiverged && raft.role === 'leader')
+    return `shard ${group} is led by node ${nodeId}, whose data has diverged, and no other replica can take over yet. Start the unreachable nodes`;
   if (leader !== 0) return undefined;
   // `problem` is a warning for the operator, such as the reason why this node does not take part in Raft.
   if (multiRaft.problem !== '') return `this node has no leader: ${multiRaft.problem}`;

@@ -32,6 +32,11 @@ export class PeerRequesters {
     this.#sinks.set(node, sink);
     return new PeerRequester(sink, forwardId);
   }
+
+  /** Drops the peer's sink, and with it the state that other components keep per connection. */
+  onDisconnected(node: number): void {
+    this.#sinks.delete(node);
+  }
 }
 
 /** The destination of all responses to one forwarding peer. They share one connection, and so its backpressure. */
@@ -68,11 +73,11 @@ class PeerSink implements ResponseSink {
 /** The requester of one forwarded request. */
 export class PeerRequester implements Requester {
   readonly sink: PeerSink;
-  readonly #forwardId: number;
+  readonly forwardId: number;
 
   constructor(sink: PeerSink, forwardId: number) {
     this.sink = sink;
-    this.#forwardId = forwardId;
+    this.forwardId = forwardId;
   }
 
   get alive(): boolean {
@@ -80,6 +85,6 @@ export class PeerRequester implements Requester {
   }
 
   reply(frame: Uint8Array): void {
-    this.sink.sendResponse(this.#forwardId, frame);
+    this.sink.sendResponse(this.forwardId, frame);
   }
 }

@@ -1,12 +1,27 @@
+import type { MultiRaft } from '../../multiraft/multi-raft.js';
+import type { Replica } from '../../multiraft/replica.js';
 import { encodeLeader } from '../../proto/connection-frames.js';
+import { META_GROUP } from '../../proto/frame.js';
 import type { KvContext } from '../context.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { RequestBudget } from '../request-budget.js';
 import type { Requester } from '../requester.js';
 import type { Forwarder } from './forwarder.js';
 import { LeaderWaitQueue } from './leader-wait-queue.js';
 
 /**
- * Routes requests for Raft groups (shards) that have no replica on this node. It forwards them to a node with a
+ * Returns whether a local replica hears from no leader, while this node can reach the group's leader through a relay.
+ * Raft messages are not relayed, so the replica falls behind, and requests are routed as if it did not exist.
+ */
+export function isCutOffFromLeader(
+  multiRaft: Pick<MultiRaft<PendingRequest>, 'links' | 'shardMap'>,
+  { groupId, raft }: Replica<PendingRequest>,
+): boolean {
+  return raft.leader === 0 && multiRaft.links.relayTo(multiRaft.shardMap.find(groupId)?.leader ?? 0) !== undefined;
+}
+
+/**
+ * Routes requests for Raft groups (shards) that have no usable replica on this node. It forwards them to a node with a
  * replica, or queues them until such a node is reachable. In its methods, `frame` is the encoded request, and `pending`
  * tracks the request until it has a response.
  */
@@ -64,7 +79,8 @@ export class RemoteShardRouter {
   #tryForward(frame: Uint8Array, pending: PendingRequest): boolean {
     const target = this.#reachableNodeOf(pending.group);
     if (target === 0 || !this.#forwarder.forward(frame, pending, target)) return false;
-    this.#sendLeaderHint(pending, target);
+    // Clients learn the meta group's leader, together with the cluster's endpoints, from `LeaderHints`.
+    if (pending.group !== META_GROUP) this.#sendLeaderHint(pending, target);
     return true;
   }
 
@@ -81,12 +97,13 @@ export class RemoteShardRouter {
   }
 
   /**
-   * Returns the group's leader if it is reachable, and otherwise any reachable node with a replica. Returns zero if
-   * there is none.
+   * Returns the group's leader if it is reachable, directly or through a relay, and otherwise any connected node with
+   * a replica. Returns zero if there is none.
    */
   #reachableNodeOf(group: number): number {
     const { multiRaft, network } = this.#context;
     const { leader = 0, nodes = [] } = multiRaft.shardMap.find(group) ?? {};
+    if (multiRaft.links.relayTo(leader) !== undefined) return leader;
     return [leader, ...nodes].find((node) => network.connected(node)) ?? 0;
   }
 }

@@ -4,11 +4,13 @@ import type { MultiRaft } from '../../multiraft/multi-raft.js';
 import { decodeBackupRequest, decodeCompactRequest, encodeCompactReply } from '../../proto/backup-frames.js';
 import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { encodeError, encodeStatusReply } from '../../proto/connection-frames.js';
+import { decodeConsistencyRequest, encodeConsistencyReply } from '../../proto/consistency.js';
 import { decodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, type FrameHeader, frameBody, readFrameHeader, readRequestId } from '../../proto/frame.js';
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
 import { decodeReadSummary } from '../../proto/read-batch.js';
+import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { encodeShardMap } from '../../proto/shard-map.js';
 import { malformed } from '../../proto/table-reader.js';
 import { decodeBatchKind } from '../../proto/txn.js';
@@ -25,9 +27,10 @@ import { DISCARD_RESPONSE, type Requester } from '../requester.js';
 import { asEraftError } from '../responses.js';
 import type { Shard } from '../shard.js';
 import type { StatusCollector } from '../status/status-collector.js';
+import { CancellableWatches } from '../watch/cancellable-watches.js';
 import type { HandshakeHandler } from './handshake.js';
 import { LeaderDispatcher } from './leader-dispatcher.js';
-import type { RemoteShardRouter } from './remote-shards.js';
+import { isCutOffFromLeader, type RemoteShardRouter } from './remote-shards.js';
 import { rejectIfStaleRoute } from './stale-route.js';
 
 /** The handlers to which the router dispatches frames. */
@@ -53,6 +56,9 @@ const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
   ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users],
 ]);
 
+/** The frame kinds that any replica may serve from its own data, unless that has diverged. */
+const LOCAL_READ_FRAME_KINDS: ReadonlySet<number> = new Set([FRAME.read, FRAME.scan, FRAME.watch]);
+
 /** A frame that is shorter than this has no complete request id. */
 const REQUEST_ID_END_OFFSET = 12;
 const DEADLINE_MS_DEFAULT = 5_000;
@@ -69,6 +75,7 @@ export class Router {
   readonly #leaderDispatcher: LeaderDispatcher;
   readonly #scans: ScanHandler;
   readonly #directRequesters = new WeakSet<Requester>(); // clients that send only to leaders and do not want forwarding
+  readonly #watches = new CancellableWatches();
   #makeClosedError: ((inDoubt: boolean) => EraftError) | null = null;
 
   constructor(deps: RouterDeps) {
@@ -117,6 +124,10 @@ export class Router {
       requester.reply(encodeError(asEraftError(error), this.#deps.multiRaft.metaReplica.groupId, requestId));
       return;
     }
+    if (header.kind === FRAME.cancelWatch) {
+      this.#watches.cancel(requester, header.request);
+      return;
+    }
     const pending = this.#createPending(requester, header, header.deadlineMs);
     pending.isLeaderOnly = this.#directRequesters.has(requester);
     this.#route(frame, header, pending);
@@ -133,11 +144,28 @@ export class Router {
   /** Handles a frame that a peer has forwarded. */
   handleForwarded(frame: Uint8Array, requester: Requester, deadlineMs: number): void {
     const header = readFrameHeader(frame);
+    if (header.kind === FRAME.cancelWatch) {
+      this.#watches.cancel(requester, header.request);
+      return;
+    }
     const pending = this.#createPending(requester, header, deadlineMs);
     // The peer expects this node to be the leader. If it is not, the request is normally rejected rather than forwarded
     // again. `LeaderDispatcher` documents the two exceptions.
     pending.isLeaderOnly = true;
     this.#route(frame, header, pending);
+  }
+
+  /** Passes a peer's request on to node `to`, which that peer cannot reach, and returns the response. */
+  relay(frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number): void {
+    const { forwarder, context } = this.#deps;
+    const pending = this.#createPending(requester, readFrameHeader(frame), deadlineMs);
+    pending.isLeaderOnly = true;
+    // The body is not decoded here, so any administrative request counts as a change whose outcome can be unknown.
+    pending.isAdminChange = CLUSTER_FRAME_KINDS.has(pending.kind);
+    if (pending.isWatch) this.#watches.add(pending);
+    if (forwarder.forward(frame, pending, to)) return;
+    const message = `node ${to} is unreachable, also through node ${context.multiRaft.membership.id}`;
+    context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
   }
 
   /** Routes a request again after it has waited on this node. */
@@ -172,7 +200,8 @@ export class Router {
   releaseWaiting({ replica, leaderWaitQueue }: Shard): void {
     const { leader, transferee } = replica.raft;
     // Zero means none. `transferee` is the target of a leadership transfer in progress.
-    if (leaderWaitQueue.isEmpty || leader === 0 || transferee !== 0) return;
+    if (leaderWaitQueue.isEmpty || transferee !== 0) return;
+    if (leader === 0 && !isCutOffFromLeader(this.#deps.multiRaft, replica)) return;
     leaderWaitQueue.release((frame, pending) => this.#route(frame, readFrameHeader(frame), pending));
   }
 
@@ -202,10 +231,13 @@ export class Router {
       // If this is a read from an open cross-shard snapshot, that snapshot's handler serves it.
       if (this.#deps.crossShardSnapshots.tryHandleRead(frame, pending)) return;
       const metaGroup = multiRaft.metaReplica.groupId;
-      const shard = shards.get(CLUSTER_FRAME_KINDS.has(header.kind) ? metaGroup : header.group);
-      // A replica that is still waiting for its initial data cannot serve requests.
-      const isLocal = shard !== undefined && (shard.replica.groupId === metaGroup || shard.replica.applier.applied > 0);
-      if (header.kind === FRAME.backup) this.#onBackup(frame, pending);
+      const isClusterRequest = CLUSTER_FRAME_KINDS.has(header.kind);
+      const shard = shards.get(isClusterRequest ? metaGroup : header.group);
+      const isLocal = shard !== undefined && (isClusterRequest || this.#canServe(shard, frame));
+      // The dispatcher never handles a request on a diverged replica, so it needs no callback for that.
+      if (isLocal && shard.replica.isDiverged && LOCAL_READ_FRAME_KINDS.has(header.kind))
+        this.#leaderDispatcher.dispatch(frame, pending, shard, () => undefined);
+      else if (header.kind === FRAME.backup) this.#onBackup(frame, pending);
       else if (header.kind === FRAME.watch) this.#onWatch(frame, pending, isLocal ? shard : undefined);
       else if (header.kind === FRAME.crossShardSnapshot)
         this.#onCrossShardSnapshot(frame, pending, isLocal ? shard : undefined);
@@ -214,6 +246,18 @@ export class Router {
     } catch (error) {
       this.#deps.context.reject(pending, asEraftError(error));
     }
+  }
+
+  /**
+   * Returns false for a replica that is still waiting for its initial data, or that its leader cannot reach. Stale
+   * reads of the meta group always stay on this node: backups and access control use them to examine the local replica.
+   */
+  #canServe({ replica }: Shard, frame: Uint8Array): boolean {
+    const { multiRaft } = this.#deps;
+    const isCutOff = isCutOffFromLeader(multiRaft, replica);
+    return replica === multiRaft.metaReplica
+      ? !isCutOff || isStaleRead(frame)
+      : !isCutOff && replica.applier.applied > 0;
   }
 
   /**
@@ -265,6 +309,9 @@ export class Router {
         break;
       case FRAME.compact:
         this.#onCompact(frame, pending);
+        break;
+      case FRAME.consistency:
+        this.#leaderDispatcher.dispatch(frame, pending, shard, () => this.#onConsistency(frame, pending, shard));
         break;
       case FRAME.users:
         this.#deps.users.handle(frameBody(frame), pending);
@@ -318,6 +365,7 @@ export class Router {
         'ERAFT_HISTORY_LOST',
         'the cursor belongs to another cluster, or predates a restore. Start a new watch',
       );
+    this.#watches.add(pending);
     if (shard === undefined) this.#routeToRemoteShard(frame, pending);
     else if (shard.changeFeed.isStalled)
       this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.changeFeed.handle(request, pending));
@@ -353,6 +401,12 @@ export class Router {
     }
   }
 
+  /** Starts or polls a consistency check, or the rebuild of a replica, on the shard's leader. */
+  #onConsistency(frame: Uint8Array, pending: PendingRequest, { replica }: Shard): void {
+    const reply = this.#deps.multiRaft.consistencyChecker.poll(replica, decodeConsistencyRequest(frameBody(frame)));
+    pending.reply(encodeConsistencyReply(reply, pending.group, pending.requestId));
+  }
+
   /** Returns half of the request's remaining time, so that this node can still respond if a peer times out. */
   #peerTimeoutMs(pending: PendingRequest): number {
     return Math.max(1, (pending.deadline - this.#deps.context.clock.now()) / 2);
@@ -366,4 +420,9 @@ export class Router {
     if (pending.isLeaderOnly) respond(this.#deps.statusCollector.detailedStatus());
     else void this.#deps.statusCollector.clusterStatus(this.#peerTimeoutMs(pending)).then(respond);
   }
+}
+
+function isStaleRead(frame: Uint8Array): boolean {
+  if (frame[0] === FRAME.read) return !decodeReadSummary(frameBody(frame)).linearizable;
+  return frame[0] === FRAME.scan && !decodeScanRequest(frameBody(frame)).linearizable;
 }

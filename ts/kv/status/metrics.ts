@@ -1,5 +1,6 @@
 import type { ErrorCode } from '../../base/errors.js';
 import type { SnapshotCounts } from '../../multiraft/snapshot/manager.js';
+import type { ConsistencyStatus } from '../../proto/status.js';
 import type { Vitals } from '../../proto/vitals.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { StorageStats } from '../../storage/index.js';
@@ -132,6 +133,8 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
    * The number of shards whose replica on this node has no known leader. Always zero before the first shard split.
    */
   readonly shardsLeaderless: number;
+  /** The results of the consistency checks of the whole cluster, as this node knows them. */
+  readonly consistency: ConsistencyStatus;
   /** The size of the log on disk. */
   readonly logBytes: number;
   /** The size of the key-value data (RocksDB) on disk. */

@@ -68,7 +68,7 @@ export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMach
     return (
       raft.leader === 0 ||
       raft.installing ||
-      raft.commit - applier.applied > APPLY_LAG_MAX ||
+      raft.leaderCommit - applier.applied > APPLY_LAG_MAX ||
       (groupId !== metaGroup && applier.applied === 0)
     );
   });

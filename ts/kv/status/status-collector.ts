@@ -72,6 +72,7 @@ export class StatusCollector {
     const { logBytes, storeBytes, diskFull } = multiRaft.progress;
     const snapshot = this.#isStorageClosed ? null : multiRaft.snapshots.latest;
     const { statusNote } = multiRaft;
+    const labels = multiRaft.labelsOf(nodeId);
     // The note is a warning for the operator, or the progress of an incoming snapshot.
     const problem = statusNote === '' ? {} : { problem: statusNote };
     return {
@@ -100,6 +101,7 @@ export class StatusCollector {
       version,
       // A feature level is a version of the replicated behaviour, like etcd's cluster version.
       featureLevelMax: highestLevel(multiRaft.membership.build.levels).number,
+      ...(Object.keys(labels).length > 0 && { labels }),
       ...problem,
       ...mergeTlsStatus(this.#options.certificates),
       ...(this.#options.users.auth && { auth: true }),
@@ -165,6 +167,7 @@ export class StatusCollector {
       learners,
       ...shards,
       splitLimits: effectiveSplitLimits(conf.splitLimits),
+      consistency: multiRaft.consistencyChecker.status,
     };
   }
 
@@ -176,11 +179,13 @@ export class StatusCollector {
       .map((id) => {
         const peerError = multiRaft.peers.get(id)?.error ?? null;
         const peerProgress = progress.get(id);
+        const slowRoundTripMs = multiRaft.links.slowRoundTripMs(id);
         return {
           id,
           address: multiRaft.membership.addressOf(id),
           connected: network.connected(id),
           directoryId: multiRaft.membership.directoryIdOf(id) ?? null,
+          ...(slowRoundTripMs === undefined ? {} : { slowRoundTripMs }),
           ...(peerError === null ? {} : peerErrorFields(peerError)),
           ...(peerProgress === undefined
             ? {}
@@ -210,7 +215,7 @@ export class StatusCollector {
   }
 
   #fetchStatus(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
-    const { multiRaft } = this.#options;
+    const { multiRaft, network } = this.#options;
     const unreachableStatus = unreachableNodeStatus(
       id,
       multiRaft.clientAddressOf(id),
@@ -219,13 +224,16 @@ export class StatusCollector {
     return new Promise((resolve) => {
       const reply = (frame: Uint8Array): void =>
         resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
-      const isSent = this.#sendToPeer(
-        // The zeros are placeholders: `#sendToPeer` sends its own request id and `timeoutMs`.
-        encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES),
-        { alive: true, reply },
-        id,
-        timeoutMs,
-      );
+      // The status shows what this node reaches directly, so the request must not go through a relay.
+      const isSent =
+        network.connected(id) &&
+        this.#sendToPeer(
+          // The zeros are placeholders: `#sendToPeer` sends its own request id and `timeoutMs`.
+          encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES),
+          { alive: true, reply },
+          id,
+          timeoutMs,
+        );
       if (!isSent) resolve(unreachableStatus);
     });
   }

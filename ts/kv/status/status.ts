@@ -1,5 +1,5 @@
 import type { BlockedSplit, SplitLimits } from '../../proto/splitting.js';
-import type { NodeRole, PeerStatus, ShardStatus } from '../../proto/status.js';
+import type { ConsistencyStatus, NodeRole, PeerStatus, ShardStatus } from '../../proto/status.js';
 import type { Vitals } from '../../proto/vitals.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsStatus } from '../../tls/status.js';
@@ -54,6 +54,8 @@ export interface NodeStatus {
   readonly version: string;
   /** The highest feature level (the cluster version, in etcd's terms) that the node supports. */
   readonly featureLevelMax: number;
+  /** The node's labels, such as its zone. Absent if it has none. */
+  readonly labels?: Readonly<Record<string, string>>;
   /** Absent without TLS. */
   readonly tls?: TlsStatus;
   /** True if access control is enabled, and absent otherwise. */
@@ -86,6 +88,7 @@ export interface ClusterStatus {
   readonly shardCount?: number;
   /** The size and the load above which a shard splits automatically. */
   readonly splitLimits?: SplitLimits;
+  readonly consistency?: ConsistencyStatus;
 }
 
 export function unreachableNodeStatus(id: ReplicaId, address: string, peerAddress: string): NodeStatus {

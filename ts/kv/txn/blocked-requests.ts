@@ -2,6 +2,7 @@
 // transactions.ts). They are retried when the lock is released, before another transaction can lock the key.
 
 import { toLatin1 } from '../../base/bytes.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import { COMMAND, decodeBatchSummary, decodeCommands } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
@@ -36,7 +37,7 @@ export class BlockedRequests {
    * The last blocked request of each session. A session numbers one client's write batches, so the state machine
    * rejects the batches after a blocked one as out of sequence. They must wait for the same locks.
    */
-  readonly #lastBySession = new Map<number, LockRequest>();
+  readonly #lastBySession = new KeyedMap<number, LockRequest>();
 
   constructor(deps: TxnDeps) {
     this.#deps = deps;

@@ -9,6 +9,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
 import { COMMAND, decodeBatchSummary } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
@@ -39,7 +40,7 @@ interface CrossShardBatch {
   /** Identifies the client, whose batches must be applied in order. Zero if the batch has no session. */
   readonly session: number;
   /** Maps each key to whether its current value is needed. Decoded on the first attempt. */
-  keys?: ReadonlyMap<string, boolean>;
+  keys?: KeyedMap<string, boolean>;
   /** Infinity until the first attempt. */
   firstAttemptAt: number;
   nextAttemptAt: number;
@@ -160,7 +161,7 @@ export class Coordinator {
   }
 
   #startAttempt(batches: readonly CrossShardBatch[], now: number): void {
-    const keys = new Map<string, boolean>();
+    const keys = new KeyedMap<string, boolean>();
     for (const batch of batches) {
       batch.firstAttemptAt = Math.min(batch.firstAttemptAt, now);
       batch.keys ??= decodeBatchKeys(frameBody(batch.frame));

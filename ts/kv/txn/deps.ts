@@ -1,6 +1,7 @@
 import type { Replica } from '../../multiraft/replica.js';
 import type { KvContext } from '../context.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { RequestBudget } from '../request-budget.js';
 import type { WritePipeline } from '../write-pipeline.js';
 import type { LockQueue } from './lock-queue.js';
 

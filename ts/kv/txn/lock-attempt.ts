@@ -15,14 +15,16 @@
 //          decide step in this term goes through `requestAbort`, which either rejects the step or causes the read set
 //          to be dropped.
 // Tested:  test/scenarios/shards/transactions.test.ts
+
 import type { Timer } from '../../base/clock.js';
+import type { KeyedMap } from '../../base/keyed-hash.js';
 import { MiB } from '../../base/limits.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { encodeLockRequests, PREPARE_MODE } from '../../proto/txn.js';
 import { canPropose, type TxnDeps } from './deps.js';
 import { LockRequest } from './lock-queue.js';
 import { abortLock, type TxnLock } from './resolve.js';
-import { readKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './steps.js';
+import { lockWaitMs, readKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './steps.js';
 
 /**
  * Once the read sets total this size, further keys are locked without returning their values. Commands that need those
@@ -55,7 +57,7 @@ export interface LockAttemptListener {
 
 export class LockAttempt {
   readonly #deps: TxnDeps;
-  readonly #needsValueByKey: ReadonlyMap<string, boolean>;
+  readonly #needsValueByKey: KeyedMap<string, boolean>;
   readonly #listener: LockAttemptListener;
   readonly #term: number;
   readonly #shards: ShardKeys[] = [];
@@ -66,7 +68,7 @@ export class LockAttempt {
   #isFinished = false;
 
   /** @param keys - Maps each key to whether the transaction needs its current value. */
-  constructor(deps: TxnDeps, keys: ReadonlyMap<string, boolean>, listener: LockAttemptListener) {
+  constructor(deps: TxnDeps, keys: KeyedMap<string, boolean>, listener: LockAttemptListener) {
     this.#deps = deps;
     this.#needsValueByKey = keys;
     this.#listener = listener;
@@ -161,7 +163,7 @@ export class LockAttempt {
       onDone();
       return;
     }
-    this.#timer = context.clock.after(stepTimeoutMs(context), onDone);
+    this.#timer = context.clock.after(lockWaitMs(context), onDone);
     shardKeys.lockRequest.onGranted = () => {
       this.#timer?.cancel();
       shardKeys.isLocked = true;
@@ -203,6 +205,7 @@ export class LockAttempt {
         if (shardKeys.isLocked) onDone();
         else this.#prepareRemote(shardKeys, keys.slice(readSet.count), PREPARE_MODE.continuation, onDone);
       },
+      lockMode === PREPARE_MODE.wait ? lockWaitMs(context) : stepTimeoutMs(context),
     );
   }
 

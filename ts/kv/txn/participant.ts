@@ -11,11 +11,6 @@ import { canPropose, type TxnDeps } from './deps.js';
 import { LockRequest } from './lock-queue.js';
 import { readKeySetChunk, readStepResult } from './steps.js';
 
-/** While a pause lasts, no new locks are granted. Used while a consistent snapshot of several shards is taken. */
-export interface LockingPause {
-  end(): void;
-}
-
 export class Participant {
   readonly #deps: TxnDeps;
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
@@ -24,8 +19,6 @@ export class Participant {
    * missing from the state machine has been released.
    */
   readonly #grantedLocks = new Map<string, { readonly lockRequest: LockRequest; readonly index: number }>();
-  /** Maps each active pause to its `onDrained` callback, or to null once that has been called. */
-  readonly #pauses = new Map<LockingPause, (() => void) | null>();
   /** The most recent prepare step, while it waits to be put into the next log entry. Null once it is in the log. */
   #unproposedPrepare: PendingRequest | null = null;
   /** An index at or after the log entry of the most recent prepare step. */
@@ -68,12 +61,12 @@ export class Participant {
   }
 
   /**
-   * Proposes a prepare step. Rejects it if locking is paused, this replica cannot append to its log, or the request has
-   * timed out or lost its requester.
+   * Proposes a prepare step. Rejects it if this replica cannot append to its log, or the request has timed out or lost
+   * its requester.
    */
   #propose(frame: Uint8Array, pending: PendingRequest): void {
     const { replica, writes } = this.#deps;
-    if (this.#pauses.size > 0 || !canPropose(replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
+    if (!canPropose(replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
     else if (writes.propose(frame, pending)) this.#unproposedPrepare = pending;
   }
 
@@ -126,38 +119,6 @@ export class Participant {
     for (const [, lockRequest] of prepares) this.#deps.lockQueue.remove(lockRequest);
     for (const name of this.#grantedLocks.keys()) this.#releaseLock(name);
     this.#lastPrepareIndex = 0;
-  }
-
-  /** Stops granting locks. Calls `onDrained` once none of this shard's keys is locked. */
-  pauseLocking(onDrained: () => void): LockingPause {
-    const pause = { end: () => void this.#pauses.delete(pause) };
-    this.#pauses.set(pause, onDrained);
-    this.onApplied();
-    return pause;
-  }
-
-  /**
-   * Called after entries were applied. If no key is locked, calls the `onDrained` callbacks of the pauses. Otherwise it
-   * asks the replica to apply its committed entries immediately.
-   */
-  onApplied(): void {
-    if (this.#pauses.size === 0 || ![...this.#pauses.values()].some(Boolean)) return;
-    const { context, replica } = this.#deps;
-    // A leader is established once it has applied all entries of earlier terms.
-    if (!replica.isEstablishedLeader || replica.isStopped) return;
-    if (
-      // Ignore the locks whose coordinator is this shard, because they are on other shards' keys.
-      this.#arePreparesApplied &&
-      context.stateMachine.transactionLocks(replica.groupId).every(({ coordinator }) => coordinator === replica.groupId)
-    ) {
-      for (const [pause, onDrained] of this.#pauses) {
-        this.#pauses.set(pause, null);
-        onDrained?.();
-      }
-    } else if (!replica.applier.hasNothingToSubmit) {
-      replica.applyNow();
-      replica.schedule();
-    }
   }
 }
 

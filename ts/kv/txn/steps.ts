@@ -46,6 +46,14 @@ export function stepTimeoutMs({ multiRaft }: KvContext): number {
   return Math.max(1_000, multiRaft.electionTimeoutMs);
 }
 
+/**
+ * Returns how long a transaction waits in a lock queue. It is longer than a step's timeout, because each transaction
+ * ahead of it takes several round trips, and one that gives up loses its place and all its locks.
+ */
+export function lockWaitMs(context: KvContext): number {
+  return 3 * stepTimeoutMs(context);
+}
+
 export function encodeStep(group: number, { kind, key = '', ...fields }: TxnStep): Buffer {
   return encodeSingleCommand(group, kind, fromLatin1(key), fields);
 }
@@ -56,10 +64,11 @@ export function sendStep(
   group: number,
   step: TxnStep,
   onResult: (result: StepResult) => void,
+  timeoutMs = stepTimeoutMs(context),
 ): void {
   const frame = encodeStep(group, step);
   // Write the frame header.
-  stampRequest(frame, FRAME.write, /* requestId */ 0, stepTimeoutMs(context), group);
+  stampRequest(frame, FRAME.write, /* requestId */ 0, timeoutMs, group);
   context.submit(frame, stepRequester(onResult));
 }
 

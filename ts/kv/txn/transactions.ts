@@ -33,7 +33,7 @@ import { BlockedRequests } from './blocked-requests.js';
 import { Coordinator } from './coordinator.js';
 import type { TxnDeps } from './deps.js';
 import { LockQueue } from './lock-queue.js';
-import { type LockingPause, Participant, rejectLockConflict } from './participant.js';
+import { Participant, rejectLockConflict } from './participant.js';
 import { resolveLock, type TxnLock } from './resolve.js';
 
 /** The interval between checks for old locks. */
@@ -123,15 +123,6 @@ export class Transactions {
   }
 
   /**
-   * Stops granting locks until the returned pause is ended.
-   *
-   * @param onDrained - Called once, possibly synchronously, when this replica leads and none of its keys is locked.
-   */
-  pauseLocking(onDrained: () => void): LockingPause {
-    return this.#participant.pauseLocking(onDrained);
-  }
-
-  /**
    * Called when the requests in `waiters` have left the proposal queue: each is in the log at or before `index`, or
    * will never be proposed.
    */
@@ -145,9 +136,7 @@ export class Transactions {
    */
   onApplied(): void {
     const { isEstablishedLeader, raft } = this.#deps.replica;
-    if (!isEstablishedLeader) return;
-    this.#participant.onApplied();
-    if (this.#recoveredTerm === raft.term) return;
+    if (!isEstablishedLeader || this.#recoveredTerm === raft.term) return;
     this.#recoveredTerm = raft.term;
     this.#sweep(/* graceMs */ 0);
   }

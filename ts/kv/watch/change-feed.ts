@@ -8,9 +8,10 @@ import { COMMAND, encodeSingleCommand, SMALLEST_KEY } from '../../proto/command-
 import { frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvContext } from '../context.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest } from '../pending-request.js';
 import { checkLocalReadsAllowed, type ReadExecutor } from '../reads/read-executor.js';
 import { ReadRound } from '../reads/read-round.js';
+import type { RequestBudget } from '../request-budget.js';
 import { DISCARD_RESPONSE } from '../requester.js';
 import { type Watcher, WatcherSet } from './watchers.js';
 
@@ -100,12 +101,15 @@ export class ChangeFeed {
     const localReadError = checkLocalReadsAllowed(this.#context.multiRaft);
     if (localReadError !== null) throw localReadError;
     const bytes = request.first.length + request.end.length + request.nextUnsentKey.length;
-    if (!this.#budget.hasCapacityFor(bytes))
+    if (!this.#budget.hasCapacityFor(pending, bytes))
       throw new EraftError('ERAFT_OVERLOADED', `too many watchers on this node (${this.#budget.frames}). Retry later`);
     pending.charge(this.#budget, bytes);
     // `nextUnsentKey` is non-empty while the watch is still sending the keys' initial values, which needs no waiting.
-    if (request.longPoll && request.nextUnsentKey.length === 0) this.#watchers.add(request, pending);
-    else this.#servePage(request, pending);
+    if (request.longPoll && request.nextUnsentKey.length === 0) {
+      const watcher = this.#watchers.add(request, pending);
+      // A watcher that has left its cohort is already being served.
+      pending.onCancel = () => watcher.cohort.members.has(watcher) && this.#endWait(watcher);
+    } else this.#servePage(request, pending);
     this.#renewRetention();
     this.#requestApply();
     this.#scanChanges();
@@ -264,9 +268,14 @@ export class ChangeFeed {
         cohort.position - request.position < PROGRESS_NOTIFY_BYTES
       )
         continue;
-      this.#watchers.delete(watcher);
-      pending.reply(encodeNoChanges(cohort.position, pending.group, pending.requestId));
+      this.#endWait(watcher);
     }
+  }
+
+  #endWait(watcher: Watcher): void {
+    const { pending, cohort } = watcher;
+    this.#watchers.delete(watcher);
+    pending.reply(encodeNoChanges(cohort.position, pending.group, pending.requestId));
   }
 
   #fail(watchers: readonly Watcher[], error: EraftError): void {

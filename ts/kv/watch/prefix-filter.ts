@@ -1,6 +1,7 @@
 // A filter that quickly detects, in one pass over a changed key, that no watched range contains it. Each range is
 // represented by a hash of the prefix that all its keys share. For a watch on a prefix or a single key, that is the
 // prefix or the key itself. The cost of a lookup does not depend on the number of ranges.
+import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
 import type { Interval } from './range-index.js';
 
 /** Longer prefixes are truncated. */
@@ -24,7 +25,7 @@ export class PrefixFilter {
   mayContain(bytes: Uint8Array, start: number, end: number): boolean {
     const longest = Math.min(end - start, this.#countByLength.length - 1);
     // In each iteration, `hash` is the hash of the key's first `length` bytes.
-    for (let length = 0, hash = 0; length <= longest; hash = extendHash(hash, bytes[start + length++] ?? 0)) {
+    for (let length = 0, hash = HASH_SEED; length <= longest; hash = extendHash(hash, bytes[start + length++] ?? 0)) {
       if (this.#countByLength[length] !== 0 && this.#countByHash.has(hash)) return true;
     }
     return false;
@@ -32,7 +33,7 @@ export class PrefixFilter {
 
   #adjustCounts(range: Interval, delta: number): void {
     const length = Math.min(commonPrefixLength(range), PREFIX_BYTES_MAX);
-    let hash = 0;
+    let hash = HASH_SEED;
     for (let i = 0; i < length; i++) hash = extendHash(hash, range.first.charCodeAt(i));
     const count = (this.#countByHash.get(hash) ?? 0) + delta;
     if (count === 0) this.#countByHash.delete(hash);
@@ -53,9 +54,4 @@ function commonPrefixLength({ first, end }: Interval): number {
   const endIsSuccessor =
     end.length === commonLength + 1 && end.charCodeAt(commonLength) === first.charCodeAt(commonLength) + 1;
   return endIsSuccessor ? commonLength + 1 : commonLength;
-}
-
-/** Adds one byte to a multiplicative hash. The result has 30 bits, so V8 stores it without an allocation. */
-function extendHash(hash: number, byte: number): number {
-  return Math.imul(hash + byte + 1, 0x2c1b_3c6d) & 0x3fff_ffff;
 }

@@ -1,5 +1,5 @@
-// Finds the ranges that contain a key. This is an interval tree (Cormen et al., §14.3), balanced as a treap (Seidel and
-// Aragon 1996).
+// Finds the ranges that contain a key. This is an interval tree (Cormen et al., §14.3), balanced as an AVL tree.
+// Clients choose the ranges, so the height must be logarithmic for every input, not only on average.
 
 /** A key range. Keys are Latin-1 strings, which sort in the same order as their bytes. */
 export interface Interval {
@@ -16,8 +16,8 @@ export const UNBOUNDED_END = '\u0100';
 
 interface TreeNode<T> {
   readonly item: T;
-  /** The treap's heap order: no node has a higher priority than its parent. */
-  readonly priority: number;
+  /** The heights of a node's two subtrees differ by at most one. */
+  height: number;
   left: Tree<T>;
   right: Tree<T>;
   /** The highest `end` in this subtree. */
@@ -31,9 +31,7 @@ export class RangeIndex<T extends Interval> {
   #root: Tree<T> = null;
 
   add(item: T): void {
-    const [before, after] = split(this.#root, item);
-    const leaf = { item, priority: hashPriority(item.id), left: null, right: null, maxEnd: item.end };
-    this.#root = join(join(before, leaf), after);
+    this.#root = insert(this.#root, item);
   }
 
   delete(item: T): void {
@@ -58,48 +56,54 @@ function isBefore(a: Interval, b: Interval): boolean {
   return a.first === b.first ? a.id < b.id : a.first < b.first;
 }
 
-/** Splits a tree into the items that sort before `item`, and the remainder. */
-function split<T extends Interval>(tree: Tree<T>, item: T): [Tree<T>, Tree<T>] {
-  if (tree === null) return [null, null];
-  const isRootBefore = isBefore(tree.item, item);
-  const [before, after] = split(isRootBefore ? tree.right : tree.left, item);
-  return isRootBefore
-    ? [withChildren(tree, tree.left, before), after]
-    : [before, withChildren(tree, after, tree.right)];
-}
-
-/** Joins two trees. All items of `a` must sort before all items of `b`. */
-function join<T extends Interval>(a: Tree<T>, b: Tree<T>): Tree<T> {
-  if (a === null || b === null) return a ?? b;
-  return a.priority > b.priority
-    ? withChildren(a, a.left, join(a.right, b))
-    : withChildren(b, join(a, b.left), b.right);
+function insert<T extends Interval>(tree: Tree<T>, item: T): TreeNode<T> {
+  if (tree === null) return { item, height: 1, left: null, right: null, maxEnd: item.end };
+  return isBefore(item, tree.item)
+    ? balance(tree, insert(tree.left, item), tree.right)
+    : balance(tree, tree.left, insert(tree.right, item));
 }
 
 function remove<T extends Interval>(tree: Tree<T>, item: T): Tree<T> {
   if (tree === null) return null;
   const { left, right } = tree;
-  if (tree.item === item) return join(left, right);
-  return isBefore(item, tree.item)
-    ? withChildren(tree, remove(left, item), right)
-    : withChildren(tree, left, remove(right, item));
+  if (tree.item !== item)
+    return isBefore(item, tree.item)
+      ? balance(tree, remove(left, item), right)
+      : balance(tree, left, remove(right, item));
+  if (left === null || right === null) return left ?? right;
+  let successor = right;
+  while (successor.left !== null) successor = successor.left;
+  return balance(successor, left, remove(right, successor.item));
 }
 
-/** Sets the children of `treeNode` in place, updates its `maxEnd`, and returns it. */
+function heightOf(tree: Tree<Interval>): number {
+  return tree?.height ?? 0;
+}
+
+/** Joins `root` and two subtrees whose heights differ by at most two. Returns the new root, after any rotation. */
+function balance<T extends Interval>(root: TreeNode<T>, left: Tree<T>, right: Tree<T>): TreeNode<T> {
+  if (left !== null && left.height > heightOf(right) + 1) {
+    const { left: outer, right: inner } = left;
+    if (inner === null || inner.height <= heightOf(outer))
+      return withChildren(left, outer, withChildren(root, inner, right));
+    return withChildren(inner, withChildren(left, outer, inner.left), withChildren(root, inner.right, right));
+  }
+  if (right !== null && right.height > heightOf(left) + 1) {
+    const { left: inner, right: outer } = right;
+    if (inner === null || inner.height <= heightOf(outer))
+      return withChildren(right, withChildren(root, left, inner), outer);
+    return withChildren(inner, withChildren(root, left, inner.left), withChildren(right, inner.right, outer));
+  }
+  return withChildren(root, left, right);
+}
+
+/** Sets the children of `treeNode` in place, updates its `height` and `maxEnd`, and returns it. */
 function withChildren<T extends Interval>(treeNode: TreeNode<T>, left: Tree<T>, right: Tree<T>): TreeNode<T> {
   treeNode.left = left;
   treeNode.right = right;
+  treeNode.height = 1 + Math.max(heightOf(left), heightOf(right));
   treeNode.maxEnd = treeNode.item.end;
   if (left !== null && left.maxEnd > treeNode.maxEnd) treeNode.maxEnd = left.maxEnd;
   if (right !== null && right.maxEnd > treeNode.maxEnd) treeNode.maxEnd = right.maxEnd;
   return treeNode;
-}
-
-/**
- * Hashes an id into a 30-bit treap priority, so that consecutive ids get unrelated priorities. The multipliers are
- * arbitrary odd constants that mix the bits.
- */
-function hashPriority(id: number): number {
-  const mixed = Math.imul(id, 0x9e37_79b1);
-  return Math.imul(mixed ^ (mixed >>> 15), 0x2c1b_3c6d) >>> 2;
 }

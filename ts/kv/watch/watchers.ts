@@ -1,4 +1,5 @@
 import { toLatin1 } from '../../base/bytes.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import { CHANGE, ChangeReader, type ChangeRequest } from '../../proto/change-frames.js';
 import type { PendingRequest } from '../pending-request.js';
 import { PrefixFilter } from './prefix-filter.js';
@@ -32,7 +33,7 @@ interface Cohort {
  */
 export class WatcherSet {
   /** Keyed by position. */
-  readonly #cohorts = new Map<number, Cohort>();
+  readonly #cohorts = new KeyedMap<number, Cohort>();
   readonly #index = new RangeIndex<Watcher>();
   /** A fast check that rules out most unwatched keys before `#index` is searched. */
   readonly #prefixFilter = new PrefixFilter();
@@ -43,7 +44,7 @@ export class WatcherSet {
   }
 
   get all(): Watcher[] {
-    return [...this.#cohorts.values()].flatMap(({ members }) => [...members]);
+    return [...this.#cohorts].flatMap(([, { members }]) => [...members]);
   }
 
   /** The positions at which watchers are waiting. */
@@ -55,7 +56,7 @@ export class WatcherSet {
     return [...(this.#cohorts.get(position)?.members ?? [])];
   }
 
-  add(request: ChangeRequest, pending: PendingRequest): void {
+  add(request: ChangeRequest, pending: PendingRequest): Watcher {
     const { position } = request;
     const cohort = this.#cohorts.get(position) ?? { position, members: new Set() };
     // Latin-1 strings sort like their bytes. An empty `end` means that the range has no upper bound.
@@ -65,6 +66,7 @@ export class WatcherSet {
     cohort.members.add(watcher);
     this.#index.add(watcher);
     this.#prefixFilter.add(watcher);
+    return watcher;
   }
 
   delete(watcher: Watcher): void {
@@ -115,7 +117,8 @@ export class WatcherSet {
    * cohort.
    */
   #mergeCohortAt(advancing: Cohort, position: number): Cohort {
-    const waiting = this.#cohorts.get(position);
+    // This runs for each change. Usually all watchers have already joined the advancing cohort.
+    const waiting = this.#cohorts.size === 0 ? undefined : this.#cohorts.get(position);
     if (waiting === undefined) return advancing;
     this.#cohorts.delete(position);
     const [smaller, larger] =

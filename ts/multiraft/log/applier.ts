@@ -37,6 +37,8 @@ export class Applier {
   /** True after `requestApply`. The storage engine then starts the write at once, not together with other groups. */
   #isUrgent = false;
   #paused = false;
+  /** See `stopAt`. */
+  #stop: { readonly index: number; readonly onReached: () => void } | undefined;
   readonly #timer: CoalescingTimer;
   readonly #onTimer = (): void => {
     this.#applyDue = true;
@@ -84,9 +86,8 @@ export class Applier {
 
   /** True if nothing more can be submitted now. */
   get hasNothingToSubmit(): boolean {
-    return (
-      this.#paused || this.#submittedForApply >= this.#targetIndex || this.#pendingBatches.length >= PENDING_BATCHES_MAX
-    );
+    const limit = Math.min(this.#targetIndex, this.#stop?.index ?? this.#targetIndex);
+    return this.#paused || this.#submittedForApply >= limit || this.#pendingBatches.length >= PENDING_BATCHES_MAX;
   }
 
   /**
@@ -129,6 +130,19 @@ export class Applier {
     this.#applied = index;
   }
 
+  /**
+   * Makes `run` call `onReached` once `index` is applied, before it submits any later entry. The store is then exactly
+   * at `index`, unless a later entry had been submitted before this call, or a snapshot has skipped the index. Replaces
+   * any earlier stop.
+   */
+  stopAt(index: number, onReached: () => void): void {
+    this.#stop = { index, onReached };
+  }
+
+  cancelStop(): void {
+    this.#stop = undefined;
+  }
+
   /** Makes the next `run` apply without delay, because a request needs the entries to be in the store. */
   requestApply(): void {
     this.#applyDue = true;
@@ -143,6 +157,11 @@ export class Applier {
    */
   run(wantsResults: (from: number, to: number) => boolean): boolean {
     if (this.#paused) return false;
+    const stop = this.#stop;
+    if (stop !== undefined && (this.#applied >= stop.index || this.#submittedForExecution > stop.index)) {
+      this.#stop = undefined;
+      stop.onReached();
+    } else if (stop !== undefined && this.#targetIndex >= stop.index) return this.#runToStop(stop.index, wantsResults);
     if (this.#submittedForApply >= this.#targetIndex) {
       this.#applyDue = false;
       this.#isUrgent = false;
@@ -150,7 +169,7 @@ export class Applier {
     }
     const needsResults = wantsResults(this.#submittedForExecution, this.#targetIndex);
     const due = this.#applyDue || this.#unappliedBytes >= this.#limits.applyLagBytesMax;
-    if (due && this.#pendingBatches.length < PENDING_BATCHES_MAX) return this.#apply(needsResults);
+    if (due && this.#pendingBatches.length < PENDING_BATCHES_MAX) return this.#apply(this.#targetIndex, needsResults);
     if (needsResults) {
       // `execute` returns false if it has queued the work for the apply thread.
       if (!this.#stateMachine.execute(this.#groupId, this.#targetIndex)) this.#awaitedResultIndex = this.#targetIndex;
@@ -161,8 +180,17 @@ export class Applier {
     return false;
   }
 
-  #apply(needsResults: boolean): boolean {
-    const to = this.#targetIndex;
+  /** Applies the entries up to `index` without delay, because all later ones wait for that. */
+  #runToStop(index: number, wantsResults: (from: number, to: number) => boolean): boolean {
+    if (this.hasNothingToSubmit) return false;
+    this.requestApply();
+    const isApplied = this.#apply(index, wantsResults(this.#submittedForExecution, index));
+    this.requestApply(); // a request may have asked for the later entries too
+    if (isApplied) this.run(wantsResults);
+    return isApplied;
+  }
+
+  #apply(to: number, needsResults: boolean): boolean {
     this.#submittedForExecution = to;
     this.#submittedForApply = to;
     this.#unappliedBytes = 0;

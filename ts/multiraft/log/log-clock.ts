@@ -4,9 +4,10 @@ import type { Clock } from '../../base/clock.js';
 export const LOG_TIME_STEP_MS_MAX = 60_000;
 
 /**
- * Computes log time on the leader. Log time is a clock that is stored in every log record, so that all replicas agree
- * on when keys expire. A record's time is the previous record's time plus the time elapsed since this leader's last
- * record, capped at one minute. Log time never decreases, and changes of the wall clock do not affect it.
+ * Computes log time, a clock that is stored in every log record so that all replicas agree on it. A record's time is
+ * the previous record's time plus the monotonic time since this replica created or received that record, capped at one
+ * minute. So log time continues through an election, never decreases, and never runs faster than the replicas'
+ * monotonic clocks. No wall clock affects it.
  */
 export class LogClock {
   readonly #clock: Clock;
@@ -18,7 +19,7 @@ export class LogClock {
     this.#countedUntil = clock.now();
   }
 
-  /** Called when this replica becomes leader. Time that elapsed earlier is not counted. */
+  /** Called when another replica's record has become the end of the log. Earlier time is not counted. */
   start(): void {
     this.#countedUntil = this.#clock.now();
   }

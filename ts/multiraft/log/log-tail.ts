@@ -47,11 +47,12 @@ export class LogTail {
   /** Called after a snapshot has replaced the state machine and the log. */
   resetTo(end: LogEnd): void {
     this.#end = end;
+    this.#clock.start();
   }
 
-  onBecomeLeader(): void {
-    // Log time advances from here on, with this node's clock.
-    this.#clock.start();
+  /** Returns the log time for the next record. The caller must pass it to `seal`. */
+  advanceTime(): number {
+    return this.#clock.next(this.#end.time);
   }
 
   /**
@@ -67,9 +68,13 @@ export class LogTail {
    * the WAL write. The record is at `[start, end)` of the buffer `slab`, and becomes the end of the log. `kind` is one
    * of `RECORD_KINDS`.
    */
-  seal(entry: Entry, kind: number, { slab, start, end, commandCount }: Omit<PendingRecord<unknown>, 'waiters'>): void {
+  seal(
+    entry: Entry,
+    kind: number,
+    { slab, start, end, commandCount }: Omit<PendingRecord<unknown>, 'waiters'>,
+    time = this.advanceTime(),
+  ): void {
     const { index, term } = entry;
-    const time = this.#clock.next(this.#end.time);
     const skipped = Math.min(Math.max(0, this.#revisionToExceed + 1 - this.#end.nextRevision), REVISIONS_SKIPPED_MAX);
     const firstRevision = this.#end.nextRevision + skipped;
     this.#revisionToExceed = 0;
@@ -103,7 +108,8 @@ export class LogTail {
    * Called when a record, received or created here, was submitted to the WAL. Moves the end of the log to it. Returns
    * its payload if it is a membership configuration, and null otherwise.
    */
-  onAppended({ entry, kind, time, nextRevision, slab, start, end }: StagedRecord): Uint8Array | null {
+  onAppended({ entry, kind, time, nextRevision, slab, start, end, from }: StagedRecord): Uint8Array | null {
+    if (from !== 0) this.#clock.start();
     const { index, term } = entry;
     this.#end = { index, term, time, nextRevision };
     return kind === RECORD_KINDS.conf ? slab.bytes.subarray(start + RECORD_HEADER_BYTES, end) : null;

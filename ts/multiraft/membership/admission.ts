@@ -5,7 +5,7 @@ import { LIMITS } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
-import type { ReplicaId } from '../../raft/messages.js';
+import type { ConfState, ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { LogDamage, Storage } from '../../storage/index.js';
 import { tryParseHostPort } from '../../transport/address.js';
@@ -53,6 +53,8 @@ export interface AdmissionOptions {
   readonly level: () => FeatureLevel;
   /** Returns the meta group's members according to the whole log, including uncommitted configurations. */
   readonly knownMembers: () => KnownMembers;
+  /** Returns the last configuration in the meta group's log, committed or not. */
+  readonly latestConf: () => ConfState;
   /** The version of this software, and the feature levels that it supports. */
   readonly build: Build;
 }
@@ -322,17 +324,13 @@ export class Admission {
   advanceRepair(raft: RaftNode, isPersisted: boolean): boolean {
     const { repair } = this;
     const { storage, logger, nodeId, metaGroupId, network } = this.#options;
-    if (
-      repair.phase === 'persisting' &&
-      isPersisted &&
-      !this.#persistence.tryWrite(() => storage.setRepaired(metaGroupId))
-    )
-      return false;
+    if (repair.phase === 'persisting' && isPersisted) {
+      // The write that clears the suspicion of a rollback also stores the recovered incarnations, so they come first.
+      this.#incarnations.markAllRecovered();
+      if (!this.#persistence.tryWrite(() => storage.setRepaired(metaGroupId))) return false;
+    }
     if (!repair.advance(raft, isPersisted)) return false;
     if (repair.phase === 'intact') {
-      this.#incarnations.markAllRecovered();
-      // Redundant: the first `setRepaired` in this method has already cleared the log's damage mark on disk.
-      storage.setRepaired(metaGroupId);
       logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: nodeId });
       network.announce();
     } else logger.info('log repair is in progress', { node: nodeId, phase: repair.phase });
@@ -342,6 +340,7 @@ export class Admission {
   /** Builds this node's hello for peer `to`. */
   hello(to: ReplicaId): PeerHello {
     const { nodeId, storage, labels, initialCluster } = this.#options;
+    const { voters, outgoing } = this.#options.latestConf();
     return {
       ...toBuildInfo(this.#options.build),
       ...this.#options.knownMembers(),
@@ -361,8 +360,9 @@ export class Admission {
       knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableDirectoryIdOf(to)),
       confirmedIncarnation: this.#incarnations.confirmFor(to),
       frameBytesMax: LIMITS.peerFrameBytesMax,
-      term: this.#options.term(),
-      isLogDamaged: this.repair.phase !== 'intact',
+      ...this.repair.helloFields(this.#options.term()),
+      voters,
+      outgoing,
       incarnation: this.#incarnations.current,
     };
   }
@@ -407,10 +407,11 @@ export class Admission {
       error: peerError,
     });
     if (this.membership.onHello(peerHello)) this.#persistence.saveMembers();
-    this.repair.onHello(peerHello);
+    const isTermNewlyKnown = this.repair.onHello(peerHello);
     const rollbackReason = this.#incarnations.onHello(peerHello);
     if (rollbackReason !== '') this.#suspectDataLoss(rollbackReason);
-    else if (this.#incarnations.needsNewHello(peerHello.node)) this.#options.network.announce();
+    if (isTermNewlyKnown || (rollbackReason === '' && this.#incarnations.needsNewHello(peerHello.node)))
+      this.#options.network.announce();
     this.tryAdmit();
   }
 

@@ -6,10 +6,16 @@
 // all members of a shard. `conf.voters` is the desired number of voters, and `conf.nextId` is the next unused member
 // id. In the meta group, member ids are node ids. In a shard, an id combines a node id with an *ordinal* that grows
 // with each addition, so that a node which returns to the shard gets a new id.
+import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
+import { describeToleranceLoss, faultToleranceOf } from '../../base/fault-tolerance.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
-import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
+import { type Labels, mayVote } from '../../base/labels.js';
+import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
+import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
+import { type GroupConf, isDiverged, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
 import type { MembershipChange } from '../../proto/members.js';
+import type { Forceable } from '../../proto/placement.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
 import { pickSplitLimits, type SplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -23,7 +29,15 @@ export type PlacementChange =
 /** A join request. `hostsShards` returns whether a node has any shard replica. */
 type JoinChange = Extract<MembershipChange, { type: 'join' }> & { readonly hostsShards: (node: number) => boolean };
 
-type RequestedChange = Exclude<MembershipChange, { type: 'join' }> | JoinChange | PlacementChange;
+/** Records the result of a consistency check, in any group. */
+type VerdictChange = { readonly type: 'verdict'; readonly verdict: Verdict };
+
+type RequestedChange =
+  | Exclude<MembershipChange, { type: 'join' }>
+  | JoinChange
+  | PlacementChange
+  | MemberStep
+  | VerdictChange;
 
 /** The leader's view of the members. */
 export interface MemberView {
@@ -31,6 +45,8 @@ export interface MemberView {
   isConnected(id: ReplicaId): boolean;
   /** Returns whether the member has all or nearly all of the leader's log. */
   isCaughtUp(id: ReplicaId): boolean;
+  /** Returns the labels of the member's node. Empty if that node has not connected to this process yet. */
+  labelsOf(id: ReplicaId): Labels;
 }
 
 /**
@@ -38,16 +54,19 @@ export interface MemberView {
  * null if the change has to wait.
  *
  * @throws EraftError `ERAFT_BAD_REQUEST` if the change is invalid, `ERAFT_VERSION` if the joining node's version is
- *   incompatible, or `ERAFT_UNAVAILABLE` if the change is not possible now.
+ *   incompatible, `ERAFT_NEEDS_FORCE` if it would reduce fault tolerance, or `ERAFT_UNAVAILABLE` if it is not possible
+ *   now.
  */
 export function applyChange(conf: GroupConf, change: RequestedChange, view: MemberView): GroupConf | null {
   switch (change.type) {
     case 'join':
       return applyJoin(conf, change, view);
     case 'remove':
-      return applyRemove(conf, change.id, view);
+      return checkTolerance(conf, applyRemove(conf, change.id, view), change, view);
     case 'replace':
-      return applyReplace(conf, change.id, change.by, view);
+      return checkTolerance(conf, applyReplace(conf, change.id, change.by, view), change, view);
+    case 'moveVote':
+      return applyVoteMove(conf, change.from, change.to, view);
     case 'voters':
       return conf.voters === change.count ? conf : { ...conf, voters: change.count };
     case 'limits':
@@ -56,7 +75,31 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
       return applyPlacement(conf, change.nodes, view);
     case 'drop':
       return applyDrop(conf, change.replica);
+    case 'verdict':
+      return isDeepStrictEqual(conf.verdict ?? NO_VERDICT, change.verdict)
+        ? conf
+        : { ...conf, verdict: change.verdict };
   }
+}
+
+/** Returns `next`, unless its voters survive fewer failures than those of `conf` and the change is not forced. */
+function checkTolerance(
+  conf: GroupConf,
+  next: GroupConf | null,
+  { force }: Forceable,
+  view: MemberView,
+): GroupConf | null {
+  if (next === null || force === true) return next;
+  const toleranceOf = (of: GroupConf) =>
+    faultToleranceOf(
+      membersWithRole(of, ROLE.voter).map((id) => ({ ...view.labelsOf(id), isUp: view.isConnected(id) })),
+    );
+  const loss = describeToleranceLoss(toleranceOf(conf), toleranceOf(next));
+  if (loss === undefined) return next;
+  throw new EraftError(
+    'ERAFT_NEEDS_FORCE',
+    `with the voters ${membersWithRole(next, ROLE.voter).join(', ')}, the cluster ${loss}`,
+  );
 }
 
 /** Receives the resulting configuration, or the error that prevented the change. */
@@ -144,6 +187,8 @@ export class MembershipChanges {
     if (conf === this.#confWithoutLearners) return null;
     const afterPromotion = promoteLearners(conf, view);
     if (afterPromotion !== conf) return afterPromotion;
+    const afterJoins = completeJoins(conf, view);
+    if (afterJoins !== conf) return afterJoins;
     if (membersWithRole(conf, ROLE.learner).length === 0) this.#confWithoutLearners = conf;
     return null;
   }
@@ -184,6 +229,7 @@ function tryChange(
 ): GroupConf | null {
   try {
     const wanted = applyChange(conf, change, view);
+    if (wanted !== null) assertKeepsGoodData(wanted);
     if (isDryRun && wanted !== null && wanted !== conf && !mayBegin(wanted)) return null;
     const result = isDryRun ? conf : wanted;
     if (result === conf) done(conf);
@@ -195,14 +241,44 @@ function tryChange(
   }
 }
 
+/** Refuses a configuration whose voters have all diverged. It would discard the right data, and serve nothing. */
+function assertKeepsGoodData(conf: GroupConf): void {
+  const voters = membersWithRole(conf, ROLE.voter);
+  if (voters.length === 0 || !voters.every((id) => isDiverged(conf, id))) return;
+  throw new EraftError(
+    'ERAFT_BAD_REQUEST',
+    `nothing was changed, because only diverged replicas would vote (node ${voters.map(nodeOf).join(', ')}). Run eraft doctor, and rebuild them first`,
+  );
+}
+
 /** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */
 export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
-  const voterCount = membersWithRole(conf, ROLE.voter).length;
-  const caughtUpLearners = membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id));
-  const maxVoters = Math.min(conf.voters, voterCount + caughtUpLearners.length);
+  const voters = membersWithRole(conf, ROLE.voter);
+  const learners = promotableLearners(conf, view);
+  const maxVoters = Math.min(conf.voters, voters.length + learners.length);
   const targetVoters = maxVoters % 2 === 1 ? maxVoters : maxVoters - 1;
-  if (targetVoters <= voterCount) return conf;
-  return withRoles(conf, new Map(caughtUpLearners.slice(0, targetVoters - voterCount).map((id) => [id, ROLE.voter])));
+  if (targetVoters <= voters.length) return conf;
+  const promoted = chooseNewVoters(voters, learners, targetVoters - voters.length, view.labelsOf);
+  return withRoles(conf, new Map(promoted.map((id) => [id, ROLE.voter])));
+}
+
+function promotableLearners(conf: GroupConf, view: MemberView): ReplicaId[] {
+  return membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id) && mayVote(view.labelsOf(id)));
+}
+
+/** Records that joining nodes have caught up, so that no later leader takes them for abandoned joins. */
+function completeJoins(conf: GroupConf, view: MemberView): GroupConf {
+  const caughtUp = [...conf.members].filter(([id, { isJoining }]) => isJoining && view.isCaughtUp(id));
+  if (caughtUp.length === 0) return conf;
+  const joined = caughtUp.map(([id, { isJoining: _, ...member }]) => [id, member] as const);
+  return { ...conf, members: new Map([...conf.members, ...joined]) };
+}
+
+/** Exchanges the roles of a voter and a learner. Does nothing if another change has altered either of them. */
+function applyVoteMove(conf: GroupConf, from: ReplicaId, to: ReplicaId, view: MemberView): GroupConf | null {
+  if (conf.members.get(from)?.role !== ROLE.voter || conf.members.get(to)?.role !== ROLE.learner) return conf;
+  if (!view.isCaughtUp(to)) return null;
+  return withRoles(conf, new Map<ReplicaId, number>().set(from, ROLE.learner).set(to, ROLE.voter));
 }
 
 /**
@@ -219,7 +295,11 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
       (node) => [makeReplicaId(node, ordinal), { directoryId: null, role: ROLE.learner, address: '' }] as const,
     );
     // With node id zero, `nextId` is the lowest id that has the next ordinal.
-    return { ...conf, members: new Map([...conf.members, ...learners]), nextId: makeReplicaId(0, ordinal + 1) };
+    return {
+      ...conf,
+      members: new Map<ReplicaId, Member>([...conf.members, ...learners]),
+      nextId: makeReplicaId(0, ordinal + 1),
+    };
   }
   const replicas = [...replicaByNode.values()];
   if (replicas.length === conf.members.size && replicas.every((id) => conf.members.get(id)?.role === ROLE.voter))
@@ -275,7 +355,7 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
     );
   const id = Math.max(conf.nextId, ...members.map(([memberId]) => memberId + 1));
   if (joiningNode.id !== undefined && joiningNode.id !== id) throw wrongJoinIdError(conf, joiningNode.id, id);
-  const member: Member = { directoryId, role: ROLE.learner, address };
+  const member: Member = { directoryId, role: ROLE.learner, address, isJoining: true };
   return { ...conf, members: new Map([...kept, [id, member]]), nextId: id + 1 };
 }
 
@@ -311,7 +391,7 @@ function applyRemove(conf: GroupConf, id: ReplicaId, view: MemberView): GroupCon
     throw new EraftError('ERAFT_BAD_REQUEST', `cannot remove node ${id}: it is the only member`);
   }
   // The node is the only voter, and the others are learners. The first one that has caught up replaces it.
-  const replacement = [...members].find(([other]) => view.isCaughtUp(other));
+  const replacement = [...members].find(([other]) => promotableLearners(conf, view).includes(other));
   return replacement === undefined
     ? null
     : withChangedMembers(conf, members.set(replacement[0], { ...replacement[1], role: ROLE.voter }));
@@ -333,6 +413,10 @@ function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, 
     : '';
   if (problem !== '') throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${problem}`);
   if (oldMember?.role !== ROLE.voter || replacement.role === ROLE.voter) return applyRemove(conf, id, view);
+  if (!mayVote(view.labelsOf(replacementId))) {
+    const reason = `node ${replacementId} has the label vote=never. Choose another node, or restart it without the label`;
+    throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because ${reason}`);
+  }
   if (!view.isCaughtUp(replacementId)) return null;
   const members = new Map(conf.members).set(replacementId, { ...replacement, role: ROLE.voter });
   members.delete(id);

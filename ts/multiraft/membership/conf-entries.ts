@@ -1,5 +1,12 @@
 import type { FeatureLevel } from '../../base/feature-level.js';
-import { confStateOf, decodeGroupConf, encodeGroupConf, type GroupConf, withRoles } from '../../proto/group-conf.js';
+import {
+  confStateOf,
+  decodeGroupConf,
+  encodeGroupConf,
+  type GroupConf,
+  isDiverged,
+  withRoles,
+} from '../../proto/group-conf.js';
 import type { Configuration } from '../../raft/configuration.js';
 import type { ConfState, ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
@@ -15,6 +22,7 @@ export interface ConfEntriesOptions {
   /** The queue of requested membership changes. */
   readonly changes: MembershipChanges;
   readonly isConnected: (id: ReplicaId) => boolean;
+  readonly labelsOf: MemberView['labelsOf'];
   /**
    * Returns the maximum feature level that a member supports, or zero if the member is disconnected. A feature level is
    * a version of replicated behaviour.
@@ -57,8 +65,8 @@ export class ConfEntries {
     isCaughtUp: MemberView['isCaughtUp'],
   ) {
     this.#options = options;
-    const { membership, isConnected } = options;
-    this.#memberView = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp };
+    const { membership, isConnected, labelsOf } = options;
+    this.#memberView = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp, labelsOf };
     // `confRecords` are the configuration entries that were found in the log at startup.
     const recovered = confRecords.map(({ index, conf }) => ({ index, conf: decodeGroupConf(conf) }));
     // `membership.index` is the log index of the configuration that is already adopted.
@@ -88,6 +96,15 @@ export class ConfEntries {
    */
   get level(): FeatureLevel {
     return (this.#pending.at(-1)?.conf ?? this.#options.membership.conf).level;
+  }
+
+  /**
+   * Returns whether the adopted configuration, or a later one in the log, marks the member as diverged. A mark counts
+   * before it is known to be committed, because a replica that has restarted may not learn that for a long time.
+   */
+  isDiverged(id: ReplicaId): boolean {
+    if (isDiverged(this.#options.membership.conf, id)) return true;
+    return this.#pending.length > 0 && this.#pending.some(({ conf }) => isDiverged(conf, id));
   }
 
   /** Called after a snapshot has replaced the log. */

@@ -12,11 +12,10 @@ export interface GroupMembers {
   readonly id: ReplicaId;
   /** The version of this software, and the feature levels (versions of replicated behaviour) that it supports. */
   readonly build: Build;
-  /**
-   * The payload of the no-op entries that this replica creates as leader. In the meta group it is a random candidate
-   * for the cluster id, and in other groups it is empty.
-   */
-  readonly noopPayload: Uint8Array;
+  /** The random cluster id that this replica puts into its no-op entries. Empty outside the meta group. */
+  readonly clusterIdCandidate: Uint8Array;
+  /** Set only in the meta group, where it is empty until the entry that defines the cluster id is applied. */
+  readonly clusterId?: string;
   /** The latest committed configuration. */
   readonly conf: GroupConf;
   /** The log index of `conf`. */

@@ -51,6 +51,7 @@ const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
 // - All peers that saw a later incarnation are down, or there are none.
 // - The copy was taken from a running node, such as by a volume snapshot, and the node has not restarted since.
 // - The peer crashed within milliseconds of the first hello, before it had stored the incarnation.
+// - The node crashed before its disk accepted the suspicion, and restarted while those peers were down.
 export class Incarnations {
   /** The incarnation id of this process: 16 hexadecimal digits. */
   readonly current: string;

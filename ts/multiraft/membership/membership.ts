@@ -81,10 +81,8 @@ export class Membership {
   readonly directoryId: DirectoryId;
   readonly build: Build;
   readonly #addresses: ReadonlyMap<ReplicaId, string>;
-  /**
-   * The payload of this node's no-op entries. The payload of the very first entry in the log becomes the cluster id.
-   */
-  readonly noopPayload: Uint8Array;
+  /** The id in this node's no-op entries. That of the very first entry in the log becomes the cluster id. */
+  readonly clusterIdCandidate: Uint8Array;
   /** The cluster id, or an empty string until the entry that defines it is applied here. */
   clusterId = '';
   /** The log index of `conf`. */
@@ -112,7 +110,7 @@ export class Membership {
     this.directoryId = init.directoryId;
     this.build = init.build;
     this.#addresses = init.addresses;
-    this.noopPayload = Buffer.from(init.clusterIdCandidate, 'hex');
+    this.clusterIdCandidate = Buffer.from(init.clusterIdCandidate, 'hex');
     this.index = init.index;
     // A new cluster starts at the lowest feature level (version of replicated behaviour) that this software supports.
     const startingConf = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
@@ -362,8 +360,8 @@ export class Membership {
       return [id, { ...member, directoryId }];
     });
     // Cluster-wide settings come from the snapshot. Here `voters` is a count: how many voters the cluster should have.
-    const { voters, level, splitLimits } = conf;
-    return { ...this.#conf, members: new Map(members), voters, level, splitLimits };
+    const { voters, level, splitLimits, verdict } = conf;
+    return { ...this.#conf, members: new Map(members), voters, level, splitLimits, verdict };
   }
 
   #setMember(id: ReplicaId, member: Member): void {

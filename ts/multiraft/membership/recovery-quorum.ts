@@ -12,6 +12,8 @@ export interface KnownMembers {
   readonly nextId: number;
 }
 
+type Voters = Pick<PeerHello, 'voters' | 'outgoing'>;
+
 // SAFETY: this node has lost data and may have forgotten a vote. It must learn the term of every possible recipient of
 // that vote, although it may also have forgotten who the members are.
 // Claim:   once `allResponded` is true, every node that may still count such a vote has responded or been removed.
@@ -24,6 +26,32 @@ export interface KnownMembers {
 //
 // Assumes: ids are never reused (ts/multiraft/membership/changes.ts).
 // Tested:  test/multiraft/repair.test.ts
+//
+// SAFETY: several nodes are under repair at once. They must not wait for each other, although none of them can vouch
+// for its own term. An *intact quorum* is a set of peers with intact logs that includes a quorum of the last
+// configuration in the log of each of them.
+// Claim 1: a node that has heard from an intact quorum knows a term at least as high as that of every leader that was
+//          elected before the node's process started.
+// Why:     suppose that such a leader L has a higher term than all of these peers. Then none of them voted for L. Take
+//          the peer whose last configuration is the furthest along, and let C be the configuration before that one. C
+//          was committed in a term below L's, so L has it. L was elected under C, a successor of C, or a configuration
+//          that follows a committed successor of C. The peers include a quorum of a successor of C, which intersects
+//          the quorums of C and of all its successors (joint consensus). That excludes the first two cases. In the
+//          third, one of the peers has the committed successor, so the same step applies to it, and ends with a peer
+//          whose last configuration is further along than the furthest one.
+// Claim 2: once this node and a damaged peer have both heard from an intact quorum, the peer's term may count as its
+//          response.
+// Why:     the response must cover each term in which the peer has used, or can still use, a vote or an acknowledgement
+//          of this node. A peer under repair is neither a candidate nor a leader, and has discarded the votes that it
+//          had collected, so only the terms that it has won matter. It reports the higher of its current term, which
+//          covers its present process, and the term of its intact quorum, which covers the earlier ones by claim 1.
+//          This node's own intact quorum covers the leaders that have been removed since.
+//
+// This node's intact quorum alone would not be enough. After its members have responded, they may elect the peer with
+// the help of this node's forgotten vote, and the peer may then lose its log.
+//
+// Assumes: a configuration change starts only after the previous one is committed (ts/raft/conf-change.ts).
+// Tested:  test/multiraft/repair.test.ts, test/kv/log-repair.test.ts
 /**
  * Collects the current terms of the peers for a node that has lost part of its log (see repair.ts), and tracks which
  * peers have yet to respond. A peer responds with its hello, the handshake message of a connection.
@@ -32,6 +60,9 @@ export class RecoveryQuorum {
   readonly #nodeId: ReplicaId;
   /** The highest term of each peer that has responded. */
   readonly #terms = new Map<ReplicaId, number>();
+  /** The latest configuration that each peer has reported while its log was intact. */
+  readonly #confOfIntactPeer = new Map<ReplicaId, Voters>();
+  #hasHeardIntactQuorum = false;
   readonly #members = new Set<ReplicaId>();
   readonly #removed = new Set<ReplicaId>();
   readonly #requiredCount: number;
@@ -46,12 +77,22 @@ export class RecoveryQuorum {
   }
 
   /**
-   * Records a peer's hello. Its term counts only if the peer's own log is intact, and the peer is not uninitialized
-   * (still waiting to be admitted with a new data directory).
+   * Records a peer's hello. Its term counts if the peer's own log is intact, or if the peer has heard from an intact
+   * quorum. It never counts if the peer is uninitialized (still waiting to be admitted with a new data directory).
    */
-  onHello({ node, term, isLogDamaged, isUninitialized, members, nextId }: PeerHello): void {
-    this.#mergeMembers({ members, nextId });
-    if (!isLogDamaged && !isUninitialized) this.#terms.set(node, Math.max(term, this.#terms.get(node) ?? 0));
+  onHello(hello: PeerHello): void {
+    const { node, term, isLogDamaged, voters, outgoing } = hello;
+    this.#mergeMembers(hello);
+    if (hello.isUninitialized || (isLogDamaged && !hello.hasHeardIntactQuorum)) return;
+    this.#terms.set(node, Math.max(term, this.#terms.get(node) ?? 0));
+    if (isLogDamaged) return;
+    this.#confOfIntactPeer.set(node, { voters, outgoing });
+    this.#hasHeardIntactQuorum ||= containsIntactQuorum(this.#confOfIntactPeer);
+  }
+
+  /** True once `highestTerm` includes the terms of an intact quorum (see the SAFETY comment). */
+  get hasHeardIntactQuorum(): boolean {
+    return this.#hasHeardIntactQuorum;
   }
 
   #mergeMembers({ members, nextId }: KnownMembers): void {
@@ -73,7 +114,7 @@ export class RecoveryQuorum {
    * that requires all peers.
    */
   get quorumResponded(): boolean {
-    return this.#isInitialCluster ? this.#terms.size >= this.#requiredCount : this.allResponded;
+    return this.#isInitialCluster ? this.#confOfIntactPeer.size >= this.#requiredCount : this.allResponded;
   }
 
   /**
@@ -82,12 +123,26 @@ export class RecoveryQuorum {
    */
   describe(needsAll: boolean): string {
     if (!needsAll && this.#isInitialCluster)
-      return `it needs responses from ${this.#requiredCount} peers and has ${this.#terms.size}`;
+      return `it needs responses from ${this.#requiredCount} peers and has ${this.#confOfIntactPeer.size}`;
     return `it is waiting for node ${this.#awaitedPeers.join(', ')} (if a node is permanently lost, remove it with eraft node remove)`;
   }
 
   get #awaitedPeers(): readonly ReplicaId[] {
     const others = [...this.#members].filter((id) => id !== this.#nodeId && !this.#removed.has(id));
-    return others.filter((id) => !this.#terms.has(id)).sort((a, b) => a - b);
+    const responded = this.#hasHeardIntactQuorum ? this.#terms : this.#confOfIntactPeer;
+    return others.filter((id) => !responded.has(id)).sort((a, b) => a - b);
   }
+}
+
+/**
+ * Returns whether some of these peers form an intact quorum. Peers whose configuration lacks a quorum are left out, so
+ * that a lagging peer with an obsolete configuration does not block the repair.
+ */
+function containsIntactQuorum(confOfPeer: ReadonlyMap<ReplicaId, Voters>): boolean {
+  const hasMajority = (ids: readonly ReplicaId[]): boolean =>
+    2 * ids.filter((id) => confOfPeer.has(id)).length > ids.length;
+  const kept = [...confOfPeer].filter(
+    ([, { voters, outgoing }]) => hasMajority(voters) && (outgoing.length === 0 || hasMajority(outgoing)),
+  );
+  return kept.length > 0 && (kept.length === confOfPeer.size || containsIntactQuorum(new Map(kept)));
 }

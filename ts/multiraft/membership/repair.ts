@@ -42,8 +42,9 @@ export type RepairPhase = 'intact' | 'collectingTerms' | 'catchingUp' | 'persist
 // that it acknowledged beyond that index may have been committed and then lost.
 //
 // Assumes: hellos are newer than this process's start, because connections do not outlive a process. Peers that are
-//          under repair themselves are not counted. The log stays marked as damaged on disk until the new term and vote
-//          are durable. A single node has no peers to repair from, and refuses to open instead.
+//          under repair themselves count only as recovery-quorum.ts describes. The log stays marked as damaged on disk
+//          until the new term and vote are durable. A single node has no peers to repair from, and refuses to open
+//          instead.
 // Tested:  test/multiraft/repair.test.ts, test/raft/transcripts/follower-lost-log.txt
 export class LogRepair {
   /** Collects the peers' terms, and decides when enough peers have responded. */
@@ -98,9 +99,22 @@ export class LogRepair {
     return `this node may have lost acknowledged writes (${this.#damage?.description}) and does not vote; ${activity}`;
   }
 
-  /** Records the term and the members that a peer reports. */
-  onHello(hello: PeerHello): void {
+  /**
+   * Records the term and the members that a peer reports. Returns true if this node must send new hellos, because other
+   * nodes under repair may count its term from now on.
+   */
+  onHello(hello: PeerHello): boolean {
+    const hadHeard = this.#recoveryQuorum.hasHeardIntactQuorum;
     this.#recoveryQuorum.onHello(hello);
+    return this.#phase !== 'intact' && !hadHeard && this.#recoveryQuorum.hasHeardIntactQuorum;
+  }
+
+  /** Returns the fields of this node's hello that a peer's repair relies on. */
+  helloFields(currentTerm: number): Pick<PeerHello, 'term' | 'isLogDamaged' | 'hasHeardIntactQuorum'> {
+    if (this.#phase === 'intact') return { term: currentTerm, isLogDamaged: false, hasHeardIntactQuorum: false };
+    const { highestTerm, hasHeardIntactQuorum } = this.#recoveryQuorum;
+    const term = Math.max(currentTerm, highestTerm, this.#damage?.highestTerm ?? 0);
+    return { term, isLogDamaged: true, hasHeardIntactQuorum };
   }
 
   /** Called when the committed configuration at `index` has become the current one, from the log or from a snapshot. */

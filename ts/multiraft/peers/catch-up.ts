@@ -28,7 +28,7 @@ export class LaggingFollowers {
   #add(leader: RaftNode): void {
     // A follower that has this index has either all committed entries, or all but the last `#lagBytesMin` of the log.
     const recentIndex = Math.min(leader.commit, leader.suffixStart(this.#lagBytesMin));
-    for (const member of [...leader.conf.allVoters, ...leader.conf.learners]) {
+    for (const member of new Set([...leader.conf.allVoters, ...leader.conf.learners])) {
       if (member === leader.id || leader.hasAcknowledged(member, recentIndex) || leader.needsSnapshot(member)) continue;
       this.#groupCountByNode.set(nodeOf(member), (this.#groupCountByNode.get(nodeOf(member)) ?? 0) + 1);
     }

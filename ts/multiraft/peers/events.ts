@@ -96,6 +96,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       scheduler.shardMap.onNodeReachable(node);
       // Compare shard maps with the peer, to receive missed updates.
       scheduler.antiEntropy.onConnected(node);
+      this.#options.wallClocks.onConnected(node);
     } else {
       scheduler.shardMap.onNodeUnreachable(node);
       scheduler.partitionDetector.flapDetector.onDisconnected(node, this.#options.clock.now());
@@ -142,7 +143,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
   /** Dispatches control messages, which concern a group but are not Raft messages (ts/proto/control-messages.ts). */
   #onControlMessages(from: number, head: Uint8Array): void {
     const { isParticipating } = this.#options.admission;
-    const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector } = this.#options.scheduler;
+    const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector, links } = this.#options.scheduler;
     for (const message of decodeControlMessages(head)) {
       // The cases before the `isParticipating` check also apply while this node does not participate in Raft, for
       // example during log repair. The node still routes client requests then, and so needs the shard descriptors (key
@@ -150,9 +151,15 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       // detected.
       if (message.type === 'descriptor') descriptorBroadcast.onDescriptor(message);
       else if (message.type === 'digest') antiEntropy.onDigest(from, message.sums);
+      else if (message.type === 'readClock' || message.type === 'clock')
+        this.#options.wallClocks.onMessage(from, message);
       else if (message.type === 'unreachableCount' || message.type === 'reconnect')
         partitionDetector.onControlMessage(from, message, this.#options.clock.now());
+      else if (message.type === 'ping' || message.type === 'pong')
+        links.onControlMessage(from, message, this.#options.clock.now());
       else if (!isParticipating) continue;
+      else if (message.type === 'replicaTask' || message.type === 'replicaTaskReport')
+        this.#options.scheduler.consistencyChecker.onControlMessage(from, message);
       else if (message.type === 'quiesce' || message.type === 'quiesced' || message.type === 'unquiesce')
         this.#onQuiesceMessage(from, message);
       else if (message.type === 'split' || message.type === 'place' || message.type === 'transferLeadership')

@@ -153,12 +153,14 @@ export class DescriptorBroadcast<Waiter> {
     const range = this.#options.stateMachine.keyRange(groupId);
     if (range === null) return null;
     const { voters, learners } = confStateOf(conf);
+    const { verdict } = conf;
     const [start, end] = [toLatin1(range.start), toLatin1(range.end)];
     return {
       ...{ group: groupId, start, end, system: range.system },
       ...{ nodes: voters.map(nodeOf), learners: learners.map(nodeOf), confIndex },
       ...{ leader: term === 0 ? 0 : this.#options.nodeId, term, hasSteppedDown: false },
       ...{ bytes: range.bytes, index: applier.applied, origin: conf.origin },
+      ...(verdict && { verdict: { ...verdict, diverged: verdict.diverged.map(nodeOf) } }),
     };
   }
 }

@@ -17,8 +17,7 @@ export class ShardMembers implements GroupMembers {
   readonly id: ReplicaId;
   /** The version of this software. */
   readonly build: Build;
-  /** The payload of a new leader's no-op entry, which is empty in a shard. */
-  readonly noopPayload = NO_BYTES;
+  readonly clusterIdCandidate = NO_BYTES;
   #conf: GroupConf;
   #confIndex: number;
 

@@ -29,6 +29,11 @@ export class SplitTracker {
   /** The number of this group's splits that were applied since this process started. */
   appliedCount = 0;
 
+  /** Returns whether the log has a split entry after `index`. */
+  hasSplitAfter(index: number): boolean {
+    return this.#lastSplitIndex > index;
+  }
+
   onSplitAppended(index: number): void {
     this.#lastSplitIndex = index;
   }
@@ -63,7 +68,8 @@ export class SplitTracker {
 /**
  * Returns the first configuration of a split child. Its members have the same ids and roles as in `conf`, the parent's
  * configuration. Node details (data directory ids and addresses) and the thresholds for automatic splits are cleared,
- * because only the meta group, which holds the cluster's metadata, stores them.
+ * because only the meta group, which holds the cluster's metadata, stores them. The verdict of the
+ * consistency checks is kept, because each replica of the child starts with the data of the parent's replica.
  *
  * @param parent - The parent's group id.
  * @param origin - Records which shard was split, and why.

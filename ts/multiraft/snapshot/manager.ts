@@ -51,6 +51,8 @@ export interface SnapshotManagerOptions {
   readonly fail: (error: EraftError) => void;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
+  /** Returns whether the local replica has diverged, so that its data must not reach another replica. */
+  readonly isDiverged: () => boolean;
   /**
    * Takes the encoded Raft configuration `conf` of a snapshot, and returns the configuration to save when installing
    * it. The result adds details about the members that this node knows and the snapshot lacks.

@@ -25,7 +25,15 @@ export interface SnapshotSenderOptions {
   readonly group: number;
   readonly raft: Pick<
     RaftNode,
-    'term' | 'role' | 'firstIndex' | 'progress' | 'suffixStart' | 'needsSnapshot' | 'offerSnapshot' | 'onSnapshotFailed'
+    | 'term'
+    | 'role'
+    | 'firstIndex'
+    | 'progress'
+    | 'suffixStart'
+    | 'needsSnapshot'
+    | 'offerSnapshot'
+    | 'onSnapshotFailed'
+    | 'forcedSnapshotIndex'
   >;
   readonly files: SnapshotFiles;
   readonly network: Network;
@@ -42,6 +50,8 @@ export interface SnapshotSenderOptions {
   readonly requestSnapshot: () => void;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
+  /** Returns whether the local replica has diverged, so that its data must not reach another replica. */
+  readonly isDiverged: () => boolean;
   /** Must be called after a frame was queued. */
   readonly requestNetworkFlush: () => void;
 }
@@ -178,8 +188,15 @@ export class SnapshotSender {
     if (this.#transfers.size === 0) return;
     for (const transfer of [...this.#transfers.values()]) {
       if (!this.#options.raft.needsSnapshot(transfer.to)) this.#end(transfer);
+      else if (this.#options.isDiverged()) this.#suspend(transfer);
       else this.#advanceTransfer(transfer);
     }
+  }
+
+  /** Keeps a transfer queued, so that it sends nothing until it ends with this replica's leadership. */
+  #suspend(transfer: Transfer): void {
+    if (transfer.phase === 'delivered') this.#fail(transfer, 'this replica has diverged');
+    else this.#setPhase(transfer, 'queued');
   }
 
   #advanceTransfer(transfer: Transfer): void {
@@ -208,7 +225,8 @@ export class SnapshotSender {
     const latest = files.latest();
     // The log must still have all entries after the snapshot, and the snapshot must include the current configuration.
     // An older configuration may omit the receiver, which would then conclude that it is not a member.
-    if (latest === null || latest.index < Math.max(raft.firstIndex - 1, this.#options.confIndex())) {
+    const minIndex = Math.max(raft.firstIndex - 1, this.#options.confIndex(), raft.forcedSnapshotIndex(transfer.to));
+    if (latest === null || latest.index < minIndex) {
       this.#unpin(transfer);
       // Until the new snapshot exists, keep the last `trailingLogBytes` of the log for this follower.
       this.logRetention.onAwaitingSnapshot(transfer.to, latest?.index ?? 0, raft.suffixStart(limits.trailingLogBytes));

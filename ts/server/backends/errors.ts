@@ -1,5 +1,6 @@
 // Errors that both HTTP backends (uWebSockets.js and node:http) use.
 import { EraftError } from '../../base/errors.js';
+import { describeNetworkError } from '../../base/network-errors.js';
 import { HttpProblem } from '../http/problem.js';
 
 /** Explains why a port could not be bound, based on the `code` of the system error `cause`. */
@@ -14,17 +15,15 @@ export function listenError(host: string, port: number, cause: Error): EraftErro
       { cause },
     );
   }
-  const explanation =
-    reason === 'EACCES'
-      ? 'this process lacks the privilege to bind ports below 1024'
-      : reason === 'EADDRNOTAVAIL' || reason === 'ENOTFOUND' || reason === 'EAI_AGAIN'
-        ? 'the address does not belong to this machine'
-        : `the operating system reported ${reason}`;
-  return new EraftError(
-    'ERAFT_IO',
-    `cannot listen on ${host}:${port}\n  why:  ${explanation}\n  do:   choose another address to listen on`,
-    { cause },
-  );
+  const isPrivileged = reason === 'EACCES' && port > 0 && port < 1024;
+  const explanation = isPrivileged
+    ? 'this process lacks the privilege to bind ports below 1024'
+    : describeNetworkError(cause);
+  const advice =
+    reason === 'EMFILE' ? 'raise the limit on open files (ulimit -n)' : 'choose another address to listen on';
+  return new EraftError('ERAFT_IO', `cannot listen on ${host}:${port}\n  why:  ${explanation}\n  do:   ${advice}`, {
+    cause,
+  });
 }
 
 export function bodyTooLargeError(bytes: number, bytesMax: number): EraftError {

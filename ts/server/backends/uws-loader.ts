@@ -1,6 +1,7 @@
 // Loads uWebSockets.js, and declares the parts of its API that backends/uws.ts uses. The package is optional (see
 // `peerDependencies` in package.json), so programs that use eraft must compile without its type definitions.
 import { EraftError } from '../../base/errors.js';
+import { summarizeLoadError } from '../../base/load-errors.js';
 
 export interface UwsRequest {
   getHeader(name: string): string;
@@ -99,8 +100,8 @@ export interface Uws {
 export const LISTEN_EXCLUSIVELY = 1;
 
 /**
- * A constant instead of a literal in `import()`, so that bundlers do not try to resolve this optional package in every
- * program that imports eraft.
+ * Bundlers must not try to resolve this optional package in every program that imports eraft. A constant instead of a
+ * literal in `import()` stops some of them, and the comments in that call stop the others.
  */
 const PACKAGE_NAME = 'uWebSockets.js';
 
@@ -111,18 +112,18 @@ const PACKAGE_NAME = 'uWebSockets.js';
 export async function loadUws(): Promise<Uws> {
   let module: unknown;
   try {
-    module = await import(PACKAGE_NAME);
+    module = await import(/* webpackIgnore: true */ /* @vite-ignore */ PACKAGE_NAME);
   } catch (cause) {
-    const message = cause instanceof Error ? cause.message : String(cause);
     const isMissing = (cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND';
     const reason = isMissing
       ? 'the optional package uWebSockets.js is not installed'
-      : `the installed uWebSockets.js failed to load: ${message.split('\n')[0]}`;
+      : `the installed uWebSockets.js failed to load: ${summarizeLoadError(cause)}`;
+    const advice = isMissing ? 'install it' : 'install a release of it that supports this system';
     throw new EraftError(
       'ERAFT_CONFIG',
       `cannot serve with uWebSockets.js on Node ${process.versions.node}, ${process.platform} ${process.arch}\n` +
         `  why:  ${reason}\n` +
-        '  do:   install it (see "The web server" in docs/operations.md), or use the built-in server: --server ws',
+        `  do:   ${advice} (see "The web server" in docs/operations.md), or use the built-in server: --server ws`,
       { cause },
     );
   }

@@ -1,5 +1,6 @@
 // The HTTP API, for curl and for languages without a client library. It is specified in docs/http.md. `buildRoutes`
 // maps each path to its handler.
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
@@ -68,6 +69,7 @@ export class HttpApi {
   readonly #responseMemory: ResponseMemory;
   readonly #logger: Logger;
   readonly #isLoopbackOnly: boolean;
+  readonly #clock: Clock;
   readonly #routes: ReadonlyMap<string, Route>;
   readonly #consoleFiles = new ConsoleFiles();
   #deps: HttpDeps | undefined;
@@ -75,11 +77,18 @@ export class HttpApi {
   #onIdle: (() => void) | undefined;
 
   /** @param isLoopbackOnly - True if the server listens only on a loopback address. */
-  constructor(limits: ServerLimits, responseMemory: ResponseMemory, logger: Logger, isLoopbackOnly: boolean) {
+  constructor(
+    limits: ServerLimits,
+    responseMemory: ResponseMemory,
+    logger: Logger,
+    isLoopbackOnly: boolean,
+    clock: Clock,
+  ) {
     this.#limits = limits;
     this.#responseMemory = responseMemory;
     this.#logger = logger;
     this.#isLoopbackOnly = isLoopbackOnly;
+    this.#clock = clock;
     this.#routes = buildRoutes(limits);
   }
 
@@ -111,9 +120,9 @@ export class HttpApi {
     this.#closing.abort();
     if (this.stats.inFlight === 0) return;
     await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, this.#limits.drainMs);
+      const timer = this.#clock.after(this.#limits.drainMs, resolve);
       this.#onIdle = () => {
-        clearTimeout(timer);
+        timer.cancel();
         resolve();
       };
     });

@@ -2,6 +2,8 @@
 // sign in, so they require no authentication.
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import type { BackendRequest } from '../backends/backend.js';
@@ -65,17 +67,21 @@ export class ConsoleFiles {
   }
 
   #load(path: string): Promise<LoadedFile> {
-    return readAndCompress(path === '/' ? '/index.html' : path).catch(() => {
+    return readAndCompress(path === '/' ? '/index.html' : path).catch((error: NodeJS.ErrnoException) => {
       this.#cache.delete(path);
-      const message =
-        'cannot read the files of the web console; if your program is bundled, exclude eraft from the bundle';
+      const reason =
+        error.syscall === undefined || error.code === 'ENOENT'
+          ? '; a bundler may have left out node_modules/eraft/build/ts/console'
+          : ` (${error.code})`;
+      const message = `cannot read the files of the web console${reason}`;
       throw new HttpProblem(404, 'PATH_NOT_FOUND', /* outcome */ null, message);
     });
   }
 }
 
 async function readAndCompress(path: string): Promise<LoadedFile> {
-  const plain = await readFile(new URL(`../../console${path}`, import.meta.url));
+  // Bundlers take `new URL(path, import.meta.url)` for an import, and fail on it.
+  const plain = await readFile(join(dirname(fileURLToPath(import.meta.url)), '../../console', path));
   const etag = `W/"${createHash('sha256').update(plain).digest('hex').slice(0, 16)}"`;
   return { plain, gzipped: await promisify(gzip)(plain), etag };
 }

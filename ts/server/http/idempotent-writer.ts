@@ -13,7 +13,7 @@
 //          (native/core/src/store/apply/staged_sessions.rs).
 // Tested:  test/server/idempotency.test.ts (duplicates sent concurrently, after a restart, and to another node).
 import { type Clock, type Random, systemClock } from '../../base/clock.js';
-import { EraftError } from '../../base/errors.js';
+import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { KiB, UINT32_MAX } from '../../base/limits.js';
 import { NumberMap } from '../../base/number-map.js';
 import type { Condition, Operation } from '../../client/key-value.js';
@@ -53,6 +53,11 @@ const RESULTS_RETAINED = 16;
 const EMPTY = new Uint8Array(0);
 /** The size limit of the Idempotency-Key header. */
 const HEADER_BYTES_MAX = 1 * KiB;
+/** The errors of a request that was forwarded to a node that has stopped, or that no longer leads. */
+const LEADER_CHANGE_CODES: readonly ErrorCode[] = ['ERAFT_NOT_LEADER', 'ERAFT_UNAVAILABLE', 'ERAFT_OUTCOME_UNKNOWN'];
+/** The bounds of the exponential backoff after such an error. */
+const RETRY_MS_MIN = 10;
+const RETRY_MS_MAX = 500;
 const SESSION_EXPIRED_MESSAGE =
   'the session of this Idempotency-Key has expired, so it is unknown whether the write was executed';
 
@@ -149,7 +154,8 @@ export class IdempotentWriter implements Requester {
   async #tryRegister(key: Uint8Array, timeoutMs: number): Promise<string | undefined> {
     const group = this.#shardMap.shards[shardIndexOf(this.#shardMap, key)]?.group ?? META_GROUP;
     const secret = generateSessionSecret(this.#random);
-    const result = await this.#sendWrite(encodeRegisterFrame(secret), group, timeoutMs);
+    const frame = encodeRegisterFrame(secret);
+    const result = await this.#retryLeaderChanges(timeoutMs, (ms) => this.#sendWrite(frame, group, ms));
     if (result.status === BATCH_STATUS.wrongShard) return undefined;
     const { firstRevision } = result;
     const name = `${firstRevision}-${Buffer.from(secret).toString('hex')}`;
@@ -174,7 +180,8 @@ export class IdempotentWriter implements Requester {
    */
   async write(idempotencyKey: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<HttpWriteResult> {
     try {
-      return decodeWriteResult(await this.#execute(idempotencyKey, write, timeoutMs), write);
+      const result = await this.#retryLeaderChanges(timeoutMs, (ms) => this.#execute(idempotencyKey, write, ms));
+      return decodeWriteResult(result, write);
     } catch (error) {
       if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || idempotencyKey.group === META_GROUP)
         throw error;
@@ -183,6 +190,30 @@ export class IdempotentWriter implements Requester {
       // The session's group does not exist. Groups are never deleted, so the session must predate a restore from
       // backup.
       throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
+    }
+  }
+
+  /**
+   * Repeats `attempt` while it fails because the leader has changed, for at most `timeoutMs`. That is safe because the
+   * session deduplicates writes, and a session that was opened twice only leaves an unused one behind. After an attempt
+   * with an unknown outcome, no error is reported as `not-applied`.
+   */
+  async #retryLeaderChanges<T>(timeoutMs: number, attempt: (remainingMs: number) => Promise<T>): Promise<T> {
+    const deadline = this.#clock.now() + timeoutMs;
+    let isInDoubt = false;
+    for (let delayMs = RETRY_MS_MIN; ; delayMs = Math.min(2 * delayMs, RETRY_MS_MAX)) {
+      try {
+        return await attempt(Math.max(1, Math.ceil(deadline - this.#clock.now())));
+      } catch (error) {
+        if (!EraftError.is(error)) throw error;
+        isInDoubt ||= error.outcome === 'unknown';
+        if (!LEADER_CHANGE_CODES.includes(error.code) || this.#clock.now() + 2 * delayMs >= deadline) {
+          if (!isInDoubt || error.outcome === 'unknown') throw error;
+          const message = `the write was sent and may have been applied: ${error.message}`;
+          throw new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause: error });
+        }
+      }
+      await new Promise<void>((resolve) => this.#clock.after(delayMs, resolve));
     }
   }
 

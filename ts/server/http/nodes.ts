@@ -17,17 +17,20 @@ export async function listNodes({ request, deps, signal }: RequestContext): Prom
  * - `replace` replaces node `id` with node `by`.
  * - `lead` transfers leadership to node `id`.
  * - `voters` sets the number of voters to `count`.
+ *
+ * `force` confirms a change that reduces fault tolerance.
  */
 export async function changeNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
-  const query = new Query(request.query, ['op', 'id', 'by', 'count', 'timeout']);
+  const query = new Query(request.query, ['op', 'id', 'by', 'count', 'force', 'timeout']);
   const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
+  const changeOptions = { ...options, force: query.flag('force') };
   const { cluster } = deps;
   const nodeIdParameter = (name: string): number => query.requiredInteger(name, UINT32_MAX);
   switch (query.text('op')) {
     case 'remove':
-      return jsonResponse(200, await cluster.remove(nodeIdParameter('id'), options));
+      return jsonResponse(200, await cluster.remove(nodeIdParameter('id'), changeOptions));
     case 'replace':
-      return jsonResponse(200, await cluster.replace(nodeIdParameter('id'), nodeIdParameter('by'), options));
+      return jsonResponse(200, await cluster.replace(nodeIdParameter('id'), nodeIdParameter('by'), changeOptions));
     case 'lead':
       return jsonResponse(200, await cluster.lead(nodeIdParameter('id'), options));
     case 'voters':

@@ -14,20 +14,16 @@ export function health(deps: HttpDeps | undefined): HttpResponse {
   return role === 'failed' ? textResponse(503, 'failed\n') : textResponse(200, 'ok\n');
 }
 
-/**
- * The readiness probe. It succeeds if the leader of any shard is reachable and this node is a working member of the
- * cluster. An `uninitialized` node is new and has yet to confirm its identity with its peers. `identityMismatch` means
- * that the cluster knows another data directory under this node's id.
- */
+/** The readiness probe. It succeeds if the node can serve its users; see ts/kv/status/readiness.ts. */
 export function ready({ deps }: Pick<RequestContext, 'deps'>): HttpResponse {
   const { role } = deps.service.status();
   // The leader of the Raft group that stores the cluster's metadata. The id is 0 if no leader is known.
   const { id: metaLeaderId } = deps.service.leader;
-  const isReady =
-    deps.service.canReachLeader && !['failed', 'identityMismatch', 'uninitialized', 'removed'].includes(role);
+  const reason = deps.service.notReadyReason;
+  const isReady = reason === undefined;
   return jsonResponse(
     isReady ? 200 : 503,
-    { ready: isReady, role, leader: metaLeaderId === 0 ? null : metaLeaderId },
+    { ready: isReady, role, leader: metaLeaderId === 0 ? null : metaLeaderId, reason },
     isReady ? {} : { 'Retry-After': '1' },
   );
 }

@@ -8,6 +8,7 @@ import type { KeyValue } from '../../client/key-value.js';
 import type { TrendPoint } from '../../doctor/trend.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from '../backends/backend.js';
+import type { ServerEnvironment } from '../environment.js';
 import type { ClusterStatus, ServedService } from '../node-interface.js';
 import type { ResponseMemory } from '../response-memory.js';
 import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
@@ -20,6 +21,7 @@ const HTTP_TIMEOUT_MS_MAX = 60_000;
 
 /** The services that handlers use. They become available when the node has finished recovering its data. */
 export interface HttpDeps {
+  readonly environment: ServerEnvironment;
   /** The node's key-value service. `kv`, `cluster` and `users` are in-process clients of it. */
   readonly service: ServedService;
   readonly kv: KeyValue;

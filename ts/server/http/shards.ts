@@ -2,8 +2,8 @@
 // them.
 
 import { UINT32_MAX } from '../../base/limits.js';
-import type { Cluster, Configuration } from '../../client/admin/cluster.js';
-import { configurationJson, moveWarning } from '../../client/admin/placement.js';
+import type { Configuration } from '../../client/admin/cluster.js';
+import { configurationJson } from '../../client/admin/placement.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { pickSplitLimits, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
@@ -29,6 +29,10 @@ export async function listShards({ request, deps, signal }: RequestContext): Pro
  * - `release` returns shard `id` to automatic placement.
  * - `replicas` sets the number of replicas per shard to `count`.
  * - `limits` sets the `size` (bytes) and `load` (operations per second) at which shards split automatically.
+ * - `check` compares the replicas of shard `id`, or of all shards.
+ * - `rebuild` replaces the data of the diverged replica of shard `id` on `node`.
+ *
+ * `force` confirms a change that reduces fault tolerance, or the rebuild of a shard in which no quorum agrees.
  */
 export async function changeShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, [
@@ -44,12 +48,15 @@ export async function changeShards({ request, deps, signal }: RequestContext): P
     'timeout',
   ]);
   const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
+  const changeOptions = { ...options, force: query.flag('force') };
   const { cluster } = deps;
   switch (query.text('op')) {
     case 'split':
-      return configurationResponse(await cluster.split(query.required('key'), options));
+      return configurationResponse(await cluster.split(query.required('key'), changeOptions));
     case 'move':
-      return configurationResponse(await move(cluster, query, options));
+      return configurationResponse(
+        await cluster.move(query.requiredInteger('id', UINT32_MAX), parseNodeIds(query), changeOptions),
+      );
     case 'lead':
       await cluster.lead(query.requiredInteger('node', UINT32_MAX), {
         ...options,
@@ -57,25 +64,24 @@ export async function changeShards({ request, deps, signal }: RequestContext): P
       });
       return configurationResponse(await cluster.shards(options));
     case 'release':
-      return configurationResponse(await cluster.release(query.requiredInteger('id', UINT32_MAX), options));
+      return configurationResponse(await cluster.release(query.requiredInteger('id', UINT32_MAX), changeOptions));
     case 'replicas':
-      return configurationResponse(await cluster.setReplicas(query.requiredOddInteger('count', VOTERS_MAX), options));
+      return configurationResponse(
+        await cluster.setReplicas(query.requiredOddInteger('count', VOTERS_MAX), changeOptions),
+      );
     case 'limits':
       return jsonResponse(200, await cluster.setSplitLimits(parseSplitLimits(query), options));
+    case 'check':
+      return jsonResponse(200, {
+        shards: await cluster.check({ ...options, shard: query.integer('id', 1, UINT32_MAX) }),
+      });
+    case 'rebuild': {
+      const [id, node] = [query.requiredInteger('id', UINT32_MAX), query.requiredInteger('node', UINT32_MAX)];
+      return jsonResponse(200, await cluster.rebuild(id, node, { ...options, force: query.flag('force') }));
+    }
     default:
-      throw badRequest('op must be split, move, lead, release, replicas or limits');
+      throw badRequest('op must be split, move, lead, release, replicas, limits, check or rebuild');
   }
-}
-
-async function move(cluster: Cluster, query: Query, options: CallOptions): Promise<Configuration> {
-  const id = query.requiredInteger('id', UINT32_MAX);
-  const targetNodes = parseNodeIds(query);
-  // The warning is empty unless the move would reduce the shard's replicas to fewer than three.
-  const warning = query.flag('force') ? '' : moveWarning(await cluster.shards(options), id, targetNodes);
-  if (warning === '') return await cluster.move(id, targetNodes, options);
-  throw badRequest(
-    `${warning}, and would be unavailable while one of its nodes is down; list three nodes, or add force=true`,
-  );
 }
 
 function configurationResponse(configuration: Configuration): HttpResponse {

@@ -1,5 +1,4 @@
 // /v1/snapshot: POST creates a Raft snapshot on this node, and GET streams a backup (docs/snapshot-format.md).
-import { now } from '../../base/timers.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
@@ -34,17 +33,18 @@ export async function streamSnapshot(context: RequestContext): Promise<HttpRespo
   const { request, response, deps, signal } = context;
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   const { service } = deps;
+  const { clock } = deps.environment;
   // Without a leader, this read fails before the headers are sent, so the client gets a proper error status.
   await deps.kv.get(PROBE_KEY, { timeoutMs, signal });
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
   // If a shard has no leader, `backup` waits for one as long as the callback returns true. The timeout restarts after
   // each chunk.
-  let deadline = now() + timeoutMs;
-  for await (const bytes of service.backup(() => !signal.aborted && now() < deadline)) {
+  let deadline = clock.now() + timeoutMs;
+  for await (const bytes of service.backup(() => !signal.aborted && clock.now() < deadline)) {
     if (!response.started) response.start(200, HEADERS);
     await writeChunk(context, bytes);
     if (response.aborted) return undefined;
-    deadline = now() + timeoutMs;
+    deadline = clock.now() + timeoutMs;
   }
   response.end();
   return undefined;

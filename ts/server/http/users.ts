@@ -37,9 +37,12 @@ export async function listUsers({ request, deps, signal }: RequestContext): Prom
 export async function changeUsers(context: RequestContext): Promise<HttpResponse> {
   const { deps, caller } = context;
   const transport = new LocalTransport({
+    get isStopped() {
+      return deps.service.isStopped;
+    },
     handle: (frame, requester) => deps.service.handle(frame, Object.assign(requester, { caller })),
   });
-  await using callerKv = new KeyValueClient({ transport });
+  await using callerKv = new KeyValueClient({ ...deps.environment, transport });
   return await applyUserChange(callerKv.users, context);
 }
 
@@ -57,7 +60,8 @@ async function applyUserChange(users: Users, { request, body, signal }: RequestC
   }
   if (op === 'remove') await users.remove(name, options);
   else if (op === 'revoke') await users.revoke(name, query.text('id') ?? '', options);
-  else throw badRequest('op must be add, update, remove, issue or revoke');
+  else if (op === 'confirm') await users.confirm(options);
+  else throw badRequest('op must be add, update, remove, issue, revoke or confirm');
   return jsonResponse(200, { ok: true });
 }
 

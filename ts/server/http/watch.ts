@@ -3,7 +3,6 @@
 // therefore sees no gaps and no duplicates.
 
 import { EraftError } from '../../base/errors.js';
-import { clearInterval, setInterval } from '../../base/timers.js';
 import { onAbort } from '../../client/abort.js';
 import type { WatchOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
@@ -42,13 +41,16 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
     onAbort(signal, () => watchAbort.abort()),
   );
   let isWaitingForChanges = false;
-  const keepaliveTimer = setInterval(() => {
+  const { clock } = deps.environment;
+  const keepAlive = (): void => {
+    keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
     if (!isWaitingForChanges) return;
     // A node that knows no leader (id 0) may be partitioned. End the stream so that the client reconnects, possibly to
     // another node.
     if (deps.service.leader.id === 0) watchAbort.abort();
     else response.write(':\n\n'); // an empty comment, as a keep-alive
-  }, KEEPALIVE_INTERVAL_MS);
+  };
+  let keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
   try {
     for await (const { changes, cursor } of deps.kv.watch({ ...options, signal: watchAbort.signal }).batches()) {
       const retry = response.started ? '' : RETRY_FIELD;
@@ -64,7 +66,7 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
       throw error instanceof TypeError || error instanceof RangeError ? badRequest(error.message) : error;
     if (!watchAbort.signal.aborted) response.write(problemEvent(errorResponse(error)));
   } finally {
-    clearInterval(keepaliveTimer);
+    keepaliveTimer.cancel();
     for (const removeListener of abortListenerRemovers) removeListener();
   }
   response.end();

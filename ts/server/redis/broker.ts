@@ -1,9 +1,12 @@
 // The pub/sub subscriptions of this node. PUBLISH goes through the Raft log, and the message then appears in a shard's
 // change log, the list of recent changes from which watches are served. Every node with subscribers follows the change
 // logs. Subscribers therefore receive each message once and in order, even across leader changes.
+
 import { equalBytes } from '../../base/bytes.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Logger } from '../../base/logger.js';
 import type { RawChange } from '../../client/watch/change-log.js';
+import { requiredReserveFor } from '../../kv/auth/quota.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
 import { ChangeFeed } from './change-feed.js';
@@ -54,7 +57,10 @@ export class Broker {
   /** A feed follows the change logs of all shards. It is reference-counted by `retain` and `release`. */
   readonly #messageFeed: ChangeFeed;
   readonly #keyChangeFeed: ChangeFeed;
-  readonly #subscribers = { channel: new Map<string, Subscribers>(), pattern: new Map<string, Subscribers>() };
+  readonly #subscribers = {
+    channel: new KeyedMap<string, Subscribers>(),
+    pattern: new KeyedMap<string, Subscribers>(),
+  };
 
   constructor({
     service,
@@ -90,13 +96,13 @@ export class Broker {
   }
 
   names(kind: SubscriptionKind): string[] {
-    return [...this.#subscribers[kind].keys()];
+    return this.#subscribers[kind].keys();
   }
 
   /** Returns the number of subscriptions on this node that match `channel`. */
   async countReceivers(channel: string): Promise<number> {
     let count = this.#subscribers.channel.get(channel)?.size ?? 0;
-    await this.#timeSlicer.forEach(this.#subscribers.pattern.entries(), ([pattern, { size }]) => {
+    await this.#timeSlicer.forEach(this.#subscribers.pattern[Symbol.iterator](), ([pattern, { size }]) => {
       if (matchesGlob(pattern, channel)) count += size;
     });
     return count;
@@ -123,9 +129,7 @@ export class Broker {
       // A feed that has failed and restarted returns a different promise.
       if (feeds.some((feed, i) => feed.whenStarted() !== started[i]))
         throwRedisError('TRYAGAIN this node missed messages while subscribing');
-      const { pattern: patterns } = this.#subscribers;
-      if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
-        throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
+      if (kind === 'pattern') this.#checkPatternLimit(session, names);
       // Subscriptions count against the quota of eraft watches of the authenticated user (`caller`). These watches are
       // unrelated to the WATCH command.
       const rejection = session.caller?.checkWatchLimit(
@@ -138,11 +142,27 @@ export class Broker {
     }
   }
 
+  /** Throws if the new patterns among `names` exceed the node's limit, or the user's fair share of it. */
+  #checkPatternLimit({ caller }: Session, names: readonly string[]): void {
+    const { pattern: patterns } = this.#subscribers;
+    const added = names.filter((name) => !patterns.has(name)).length;
+    const free = PATTERNS_MAX - patterns.size - added;
+    if (free < 0)
+      throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
+    if (added === 0 || caller?.fairShare === undefined || free >= requiredReserveFor(PATTERNS_MAX - free)) return;
+    const isOwn = ([session]: [Session, number]): boolean => session.caller?.name === caller.name;
+    const held = [...patterns].filter(([, subscribers]) => [...subscribers].some(isOwn)).length;
+    if (free < requiredReserveFor(held + added))
+      throwRedisError(
+        `ERR ${caller.name} has its share of the ${PATTERNS_MAX} distinct patterns of this node; subscribe to channels instead`,
+      );
+  }
+
   #add(session: Session, kind: SubscriptionKind, name: string, sinceRevision: number): number {
     if (!session.subscribed[kind].has(name) && !session.connection.isClosed) {
       const byName = this.#subscribers[kind];
       byName.set(name, (byName.get(name) ?? new Map()).set(session, sinceRevision));
-      session.subscribed[kind].add(name);
+      session.subscribed[kind].set(name, true);
       for (const feed of this.#feedsFor(kind, name)) feed.retain();
       this.#stats.subscriptions++;
       session.caller?.setWatchCount(session.subscriptions);
@@ -164,7 +184,7 @@ export class Broker {
 
   unsubscribeAll(session: Session): void {
     for (const kind of ['channel', 'pattern'] as const)
-      for (const name of session.subscribed[kind]) this.unsubscribe(session, kind, name);
+      for (const [name] of session.subscribed[kind]) this.unsubscribe(session, kind, name);
   }
 
   /**

@@ -186,8 +186,8 @@ function reset(session: Session): Reply {
 }
 
 /** Replies with the Unix time as seconds and microseconds. */
-function time(): Reply {
-  const now = Date.now();
+function time({ context }: Session): Reply {
+  const now = context.service.unixMs() ?? context.store.unixMs();
   return array([Math.floor(now / 1000), (now % 1000) * 1000].map(String).map(bulk));
 }
 
@@ -203,7 +203,10 @@ export const CONNECTION_COMMANDS: Commands = {
   reset: { arity: 1, ordering: 'exclusive', inMulti: 'runs', run: reset },
   ping: { arity: -1, run: ping },
   echo: { arity: 2, run: (_, args) => bulk(toByteString(args[1])) },
-  select: okCommand(2, (_, args) => parseInteger(args[1]) === 0 || throwRedisError('ERR DB index is out of range')),
+  // `dispatch` rejects every index but 0.
+  select: okCommand(2, (session) => {
+    session.wantsOtherDatabase = false;
+  }),
   time: { arity: 1, run: time },
   info: { arity: -1, run: info },
   // A master with replication offset 0 and no replicas.

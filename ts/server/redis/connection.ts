@@ -5,8 +5,7 @@
 // Claim:   a command sees the effects of all earlier commands on its connection and of no later ones, even if the
 //          client does not wait for replies.
 // Why:     a command starts only if all commands in flight have its ordering class. The write path keeps writes to one
-//          shard in order. Reads change nothing, and concurrent reads start in the same event-loop turn, so they see
-//          the same state.
+//          shard in order. Concurrent reads start together, and are combined into one read (pipelined-reads.ts).
 // Limit:   other clients may observe concurrent writes to different shards in any order.
 // Tested:  test/redis/commands.test.ts
 import type { Socket } from 'node:net';
@@ -20,7 +19,7 @@ import { type RedisContext, Session, type SessionConnection } from './session.js
 
 /** The limit on queued commands, and separately on unsent replies. */
 const PIPELINE_COMMANDS_MAX = 1_024;
-/** The limit on the memory of queued and running commands together. */
+/** The limit on the memory of queued and running commands together, and separately on their size in the Raft log. */
 const PIPELINE_BYTES_MAX = 4 * MiB;
 /** The limit on reads in flight. It is low, because each read can return a megabyte. */
 const CONCURRENT_READS_MAX = 128;
@@ -72,6 +71,7 @@ export class RedisConnection implements SessionConnection {
   /** True once no more commands are started. The connection closes after the pending replies. */
   #isEnding = false;
   #isPumpScheduled = false;
+  #isWaitingForFairShare = false;
 
   /** @param onMemoryGrowth - Called whenever `memoryBytes` increases. */
   constructor(socket: Socket, context: RedisContext, onMemoryGrowth: () => void) {
@@ -90,6 +90,11 @@ export class RedisConnection implements SessionConnection {
     });
     socket.on('end', () => this.#schedulePump());
     socket.on('close', () => this.destroy());
+  }
+
+  /** Identifies whose memory this connection uses: that of its user, if the user has a fair share, or else its own. */
+  get owner(): object {
+    return this.#session.caller?.fairShare ?? this;
   }
 
   /** Sends a pub/sub message after the replies that are already pending. */
@@ -203,14 +208,16 @@ export class RedisConnection implements SessionConnection {
 
   /** Starts queued commands in order, until one of them has to wait. */
   #startQueued(): void {
-    // Concurrent reads must start in the same turn, so none may join those already in flight (see the SAFETY note).
+    // Concurrent reads must start together, so none may join those already in flight (see the SAFETY note).
     if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
+    if (this.#queued.length === 0 || this.#waitForFairShare()) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {
       if (
         this.#isEnding ||
         this.#replySlots.length >= PIPELINE_COMMANDS_MAX ||
-        this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES
+        this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES ||
+        this.#session.replicatingBytes >= PIPELINE_BYTES_MAX
       )
         break;
       // The last argument is true between writes. A GET is then ordered as a write, so that it does not stall the
@@ -227,6 +234,19 @@ export class RedisConnection implements SessionConnection {
       if (this.#context.timeSlicer.isExhausted) break;
     }
     this.#queued.splice(0, startedCount);
+  }
+
+  /** Returns true if the user has done more than its share of work. `#pump` then runs again when it may continue. */
+  #waitForFairShare(): boolean {
+    const delayMs = this.#session.caller?.fairShare?.workDelayMs ?? 0;
+    if (delayMs > 0 && !this.#isWaitingForFairShare) {
+      this.#isWaitingForFairShare = true;
+      this.#context.clock.after(delayMs, () => {
+        this.#isWaitingForFairShare = false;
+        this.#pump();
+      });
+    }
+    return delayMs > 0;
   }
 
   #canStart(ordering: OrderingClass | undefined): boolean {

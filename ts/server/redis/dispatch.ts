@@ -86,7 +86,9 @@ export function orderingFor(
   // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
   // avoid the cost, this applies only once such a retry has happened on this node.
   if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'exclusive';
-  if (command === GET_COMMAND && isBetweenWrites) return 'write';
+  // Concurrent reads through the log keep their order only if there is a single log.
+  if (command === GET_COMMAND && isBetweenWrites && context.service.shardCount <= 1) return 'write';
+  if (command.isLogRead && context.service.shardCount > 1) return 'exclusive';
   // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
   // guarantees that order, so PUBLISH can run concurrently with writes.
   if (command.ordering === 'publish' && context.store.deps.shardMap.onlyShard !== undefined) return 'write';
@@ -137,6 +139,9 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
 
 function validateCommand(session: Session, { name, command, args }: ParsedCommand): Command {
   if (command === undefined) return rejectUnknownCommand(args);
+  // This comes first, because the client's wish counts whatever the reason for which the SELECT is rejected.
+  const selectsOtherDatabase = name === 'select' && lowerCaseArg(args[1]) !== '0';
+  if (selectsOtherDatabase) session.wantsOtherDatabase = true;
   const { arity, permissions = noPermissions } = command;
   // As in Redis, a negative arity is a minimum.
   if (arity < 0 ? args.length < -arity : args.length !== arity) throwWrongArity(name);
@@ -152,6 +157,12 @@ function validateCommand(session: Session, { name, command, args }: ParsedComman
     );
   if (command.inMulti === 'refused' && session.transaction.isOpen)
     throwRedisError('ERR Command not allowed inside a transaction');
+  if (selectsOtherDatabase) throwRedisError('ERR DB index is out of range');
+  // Channels do not belong to a database. All other commands that the state machine can run may use keys.
+  if (session.wantsOtherDatabase && command.replicated !== undefined && command.ordering !== 'publish')
+    throwRedisError(
+      'ERR this connection asked for a database other than 0, and eraft has only database 0. Configure the client for database 0, with a key prefix if necessary, or send SELECT 0',
+    );
   return command;
 }
 

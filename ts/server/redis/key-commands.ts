@@ -53,7 +53,10 @@ function writeCommand(arity: number, keysOf = firstArg, right: 'read' | 'write' 
  * A read that goes through the Raft log to the interpreter. TTLs, for example, are measured by a clock that is stored
  * in the log, which only the state machine can read.
  */
-const replicatedReadCommand = (arity: number): Command => writeCommand(arity, firstArg, 'read');
+const replicatedReadCommand = (arity: number): Command => ({
+  ...writeCommand(arity, firstArg, 'read'),
+  isLogRead: true,
+});
 
 /**
  * Defines a read that this node serves with `run`. It goes through the Raft log only inside MULTI, or if one of its
@@ -64,9 +67,16 @@ function readCommand(arity: number, run: (session: Session, args: Args) => Reply
 }
 
 function singleKeyReadCommand(reply: (value: Uint8Array | undefined, resp3: boolean) => Reply): Command {
-  return readCommand(2, ({ context, resp3 }, args) => {
+  return readCommand(2, ({ reads, resp3, caller }, args) => {
     const key = argAt(args, 1);
-    return isValidKey(key) ? context.store.get(key).then((value) => reply(value, resp3)) : reply(undefined, resp3);
+    if (!isValidKey(key)) return reply(undefined, resp3);
+    let found: Uint8Array | undefined;
+    const onValue = (_: Buffer, value: Uint8Array): void => {
+      found = value;
+      // STRLEN and TYPE read a whole value, which the size of their reply does not show.
+      if (reply !== valueReply) caller?.chargeWork(value.length);
+    };
+    return reads.read([key], onValue).then(() => reply(found, resp3));
   });
 }
 
@@ -99,33 +109,6 @@ function set(session: Session, args: Args): ReplyOrPromise {
   return isPlain ? session.context.store.put(key, value).then(() => OK) : session.runReplicated({ args, keys: [key] });
 }
 
-const hasCode = (error: unknown, ...codes: EraftError['code'][]): boolean =>
-  EraftError.is(error) && codes.includes(error.code);
-
-/** Reads the keys atomically if they fit into one request and response, and splits them in halves otherwise. */
-async function readKeys(
-  session: Session,
-  keys: Args,
-  onValue: (key: Buffer, value: Uint8Array) => void,
-): Promise<void> {
-  const read = async (subset: Args): Promise<void> => {
-    try {
-      const entries = await session.context.store.getMany(subset);
-      for (const [i, entry] of entries.entries()) if (entry !== undefined) onValue(argAt(subset, i), entry.value);
-    } catch (error) {
-      if (
-        subset.length === 1 ||
-        session.connection.isClosed ||
-        !hasCode(error, 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE')
-      )
-        throw error;
-      await read(subset.slice(0, subset.length >> 1));
-      await read(subset.slice(subset.length >> 1));
-    }
-  };
-  await read(keys.filter(isValidKey));
-}
-
 /**
  * Runs `build` for a reply that needs many reads. Until `build` ends, each value passed to `encodeValue` counts against
  * REPLY_BYTES_MAX and against the connection's memory usage.
@@ -153,14 +136,17 @@ export async function withReplyAccounting(
 function mget(session: Session, args: Args): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const values = new Map<Buffer, Reply>();
-    await readKeys(session, allArgs(args), (key, value) => values.set(key, encodeValue(value)));
+    await session.reads.read(allArgs(args).filter(isValidKey), (key, value) => values.set(key, encodeValue(value)));
     return array(allArgs(args).map((key) => values.get(key) ?? nil(session.resp3)));
   });
 }
 
 async function exists(session: Session, args: Args): Promise<Reply> {
   let count = 0;
-  await readKeys(session, allArgs(args), () => count++);
+  await session.reads.read(allArgs(args).filter(isValidKey), (_, value) => {
+    session.caller?.chargeWork(value.length);
+    count++;
+  });
   return integer(count);
 }
 

@@ -2,7 +2,6 @@
 
 import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
-import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
 import { type Command, type Commands, requireReadAll, requireWriteAll } from './command.js';
@@ -24,19 +23,21 @@ import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
 const PAGE_BYTES = 32 * KiB;
+/** The work of scanning one key, as the state machine counts it. */
+const KEY_WORK = 256;
 const COUNT_DEFAULT = 10;
 const COUNT_MAX = 10_000;
-const FLUSH_BATCH_KEYS = 10_000;
 
 /** Yields, in key order, pages of the keys that start with the pattern's literal prefix. */
 async function* scanKeyPages(
-  { context, connection }: Session,
+  { context, connection, caller }: Session,
   pattern: string,
   options: { gt?: Buffer; limit?: number } = {},
 ) {
   const prefix = fromLatin1(literalPrefix(validatePattern(pattern)));
   for await (const page of context.store.scan({ prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...options }).pages()) {
     if (connection.isClosed) return;
+    caller?.chargeWork(KEY_WORK * page.length);
     yield page.map(({ key }) => key);
   }
 }
@@ -71,16 +72,27 @@ function parseScanOptions(args: Args): { pattern: string; limit: number; type: s
   return options;
 }
 
+/** Returns the last key that a scan has returned, or undefined for the cursor 0, which starts a scan. */
+function lastKeyOfCursor({ context }: Session, cursor: string): Buffer | undefined {
+  if (Number(cursor) === 0) return undefined;
+  return (
+    context.cursors.get(cursor) ??
+    throwRedisError(
+      'ERR invalid cursor: it is from another node, or this node has restarted or discarded it. Start again with cursor 0, and send all calls of the scan to one node',
+    )
+  );
+}
+
 /**
  * Implements SCAN. Redis clients require a numeric cursor, so the cursor is a random id under which this node caches
- * the last key. An unknown cursor restarts the scan, which is allowed because SCAN may return a key twice but must not
- * miss one.
+ * the last key. An unknown cursor is an error. Restarting the scan instead would never end if a load balancer sends the
+ * calls to different nodes.
  */
 function scan(session: Session, args: Args): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
     const { cursors } = session.context;
-    const gt = cursors.get(toByteString(args[1])); // the last key returned; scan the keys greater than it
+    const gt = lastKeyOfCursor(session, toByteString(args[1]));
     const found: Reply[] = [];
     // All values are strings, so for any other TYPE the limit is 0. The cursor stays '0' ("scan complete") unless the
     // limit is reached.
@@ -90,7 +102,7 @@ function scan(session: Session, args: Args): Promise<Reply> {
       for (const key of page) {
         if (--remaining > 0) continue;
         cursor = String(randomInt(1, 2 ** 48));
-        cursors.add(cursor, key);
+        cursors.add(cursor, key, session.caller?.name);
       }
     }
     return array([bulk(cursor), array(found)]);
@@ -105,15 +117,7 @@ async function dbSize(session: Session): Promise<Reply> {
 
 async function flushDb({ context }: Session, args: Args): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
-  const deleteBatch = async (): Promise<boolean> =>
-    (await context.store.deleteRange({ gte: '', limit: FLUSH_BATCH_KEYS })).count === FLUSH_BATCH_KEYS;
-  const throwPartialFailure = (cause: Error): never => {
-    throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted before this error: ${cause.message}`, {
-      cause,
-    });
-  };
-  for (let mayHaveMore = await deleteBatch(); mayHaveMore; )
-    mayHaveMore = await deleteBatch().catch(throwPartialFailure);
+  await context.store.deleteRange({ gte: '' });
   return OK;
 }
 

@@ -1,8 +1,20 @@
 const ENTRY_OVERHEAD_BYTES = 256;
 
-/** A size-limited map from names to bytes that evicts the least recently used entries. */
+/** The entries that one user has added. */
+interface Share {
+  readonly user: string;
+  /** Ordered from least to most recently used. */
+  readonly names: Set<string>;
+  bytes: number;
+}
+
+/**
+ * A size-limited map from names to bytes. It evicts the least recently used entry of the user who takes the most space,
+ * so that one user cannot evict the entries of others.
+ */
 export class LruCache {
-  readonly #entries = new Map<string, Buffer>();
+  readonly #entries = new Map<string, { readonly value: Buffer; readonly share: Share }>();
+  readonly #shares = new Map<string, Share>();
   readonly #bytesMax: number;
   #bytes = 0;
 
@@ -10,28 +22,43 @@ export class LruCache {
     this.#bytesMax = bytesMax;
   }
 
+  /** Returns an entry of any user. */
   get(name: string): Buffer | undefined {
-    const found = this.#entries.get(name);
-    // Reinsert the entry, so that the map stays ordered from least to most recently used.
-    if (found !== undefined && this.#entries.delete(name)) this.#entries.set(name, found);
-    return found;
+    const entry = this.#entries.get(name);
+    // Reinsert the name, which makes it the most recently used one.
+    if (entry?.share.names.delete(name)) entry.share.names.add(name);
+    return entry?.value;
   }
 
-  /** Stores a copy of `bytes`, unless `name` is already present. */
-  add(name: string, bytes: Uint8Array): void {
+  /** Stores a copy of `bytes` and charges it to `user`, unless `name` is already present. */
+  add(name: string, bytes: Uint8Array, user = ''): void {
     if (this.get(name) !== undefined) return;
+    const share = this.#shares.get(user) ?? { user, names: new Set(), bytes: 0 };
+    this.#shares.set(user, share);
+    share.names.add(name);
     // Unlike `Buffer.from(bytes)`, this copy does not keep one of Node's shared pool buffers alive.
-    this.#entries.set(name, Buffer.from(new Uint8Array(bytes).buffer));
-    this.#bytes += ENTRY_OVERHEAD_BYTES + bytes.length;
-    for (const [oldest, { length }] of this.#entries) {
-      if (this.#bytes <= this.#bytesMax) break;
-      this.#entries.delete(oldest);
-      this.#bytes -= ENTRY_OVERHEAD_BYTES + length;
-    }
+    this.#entries.set(name, { value: Buffer.from(new Uint8Array(bytes).buffer), share });
+    this.#charge(share, ENTRY_OVERHEAD_BYTES + bytes.length);
+    while (this.#bytes > this.#bytesMax) this.#evictOne();
   }
 
   clear(): void {
     this.#entries.clear();
+    this.#shares.clear();
     this.#bytes = 0;
+  }
+
+  #evictOne(): void {
+    const share = [...this.#shares.values()].reduce((a, b) => (b.bytes > a.bytes ? b : a));
+    const [oldest = ''] = share.names;
+    this.#charge(share, -ENTRY_OVERHEAD_BYTES - (this.#entries.get(oldest)?.value.length ?? 0));
+    this.#entries.delete(oldest);
+    share.names.delete(oldest);
+    if (share.names.size === 0) this.#shares.delete(share.user);
+  }
+
+  #charge(share: Share, bytes: number): void {
+    share.bytes += bytes;
+    this.#bytes += bytes;
   }
 }

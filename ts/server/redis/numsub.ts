@@ -2,8 +2,8 @@
 // cluster-wide count to know how many of its servers will answer a broadcast. The nodes exchange their counts as
 // pub/sub messages.
 
-import { randomUUID } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
+import { secretBytes } from '../../base/token.js';
 import type { ChangeFeed } from './change-feed.js';
 import { discoverRedisNodes } from './discovery.js';
 import { throwRedisError } from './replies.js';
@@ -47,7 +47,7 @@ export class ClusterNumsub {
     const pendingNodes = new Set(others.map(({ nodeId }) => nodeId));
     let sums = channels.map(this.#countLocal);
     if (pendingNodes.size === 0) return sums;
-    const id = randomUUID();
+    const id = secretBytes(16, this.#store.deps.secretRandom).toString('hex');
     let finish = (): void => undefined;
     const finished = new Promise<void>((resolve) => {
       finish = resolve;

@@ -56,7 +56,7 @@ function unsubscribeCommand(commandName: string, kind: SubscriptionKind): Comman
     arity: -1,
     inMulti: 'refused',
     run(session, args) {
-      const names = args.length > 1 ? args.slice(1).map(toByteString) : [...session.subscribed[kind]];
+      const names = args.length > 1 ? args.slice(1).map(toByteString) : session.subscribed[kind].keys();
       const confirm = (encodedName: string): string =>
         push(session.resp3, [bulk(commandName), encodedName, integer(session.subscriptions)]);
       const replies = names.map((name) => {

@@ -4,20 +4,28 @@
 
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
+import { KiB } from '../../base/limits.js';
 import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js';
 import { argAt, type Command, type Commands } from './command.js';
 import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
+/** The state machine rejects a larger source (native/core/src/redis/arguments.rs), so it is not cached. */
+const SOURCE_BYTES_MAX = 64 * KiB;
+
 /** Caches and returns the source. It does not wait for compilation, because a pipelined EVALSHA may follow at once. */
-function cacheScript({ context }: Session, source: Buffer): Buffer {
-  context.scripts.add(createHash('sha1').update(source).digest('hex'), source);
+function cacheScript({ context, caller }: Session, source: Buffer): Buffer {
+  if (source.length > SOURCE_BYTES_MAX) return source;
+  context.scripts.add(createHash('sha1').update(source).digest('hex'), source, caller?.name);
   return source;
 }
 
-function lookUpScript({ context }: Session, sha1: Buffer): Buffer {
-  return context.scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
+function lookUpScript({ context, caller }: Session, sha1: Buffer): Buffer {
+  const source =
+    context.scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
+  caller?.recordBytesSent(source.length); // the source goes into the log, as with EVAL
+  return source;
 }
 
 /** Returns the keys of `EVAL script numkeys key… arg…`. */

@@ -7,12 +7,14 @@ import { discoverRedisNodes, type RedisNode } from './discovery.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
 import type { RedisService } from './service.js';
 
-/**
- * Clients may ask for any master name. The `+switch-master` event, which announces a new master, is published for at
- * most this many names.
- */
+/** Clients may ask for any master name. A change of the master is announced for at most this many names. */
 const MASTER_NAMES_MAX = 16;
 const NAME_BYTES_MAX = 128;
+/**
+ * After a failover, Redis Sentinel announces on this channel that the old master is now a replica. node-redis does not
+ * receive `+switch-master`, and relies on this event.
+ */
+const NEW_REPLICA_CHANNEL = '+slave';
 
 interface Topology {
   readonly name: string;
@@ -21,15 +23,24 @@ interface Topology {
   readonly others: readonly RedisNode[];
 }
 
-export class Sentinel {
-  readonly #service: RedisService;
-  readonly #broker: Broker;
-  /** For each master name, the node that clients were last told is the master. `onLeaderChange` compares against it. */
-  readonly #reportedMasters = new Map<string, RedisNode>();
+export interface SentinelDeps {
+  readonly service: RedisService;
+  readonly broker: Broker;
+  /** The name that SENTINEL MASTERS reports. */
+  readonly masterName: string;
+}
 
-  constructor(service: RedisService, broker: Broker) {
-    this.#service = service;
-    this.#broker = broker;
+export class Sentinel {
+  readonly #deps: SentinelDeps;
+  /**
+   * For each master name, the node that clients were last told is the master. The configured name is always present,
+   * because a client may listen on this node after it has asked another one.
+   */
+  readonly #reportedMasters = new Map<string, RedisNode | undefined>();
+
+  constructor(deps: SentinelDeps) {
+    this.#deps = deps;
+    this.#reportedMasters.set(deps.masterName, undefined);
   }
 
   /**
@@ -38,25 +49,35 @@ export class Sentinel {
    * @throws RedisError if no leader is known. This node may be partitioned, and the error makes the client try another
    *   node.
    */
-  async topology(name: string): Promise<Topology> {
-    const nodes = await discoverRedisNodes(this.#service);
+  async topology(name = this.#deps.masterName): Promise<Topology> {
+    const nodes = await discoverRedisNodes(this.#deps.service);
     const master = chooseMaster(nodes) ?? throwRedisError('TRYAGAIN this node has no known leader');
-    if (!this.#reportedMasters.has(name) && this.#reportedMasters.size < MASTER_NAMES_MAX)
-      this.#reportedMasters.set(name, master);
-    return { name, master, others: nodes.filter(({ isSelf }) => !isSelf) };
+    const hasRoom = this.#reportedMasters.has(name) || this.#reportedMasters.size < MASTER_NAMES_MAX;
+    if (hasRoom && this.#reportedMasters.get(name) === undefined) this.#reportedMasters.set(name, master);
+    // Clients try the sentinels in order, and the master is the one that they must be able to do without.
+    const others = nodes.filter(({ isSelf }) => !isSelf).sort((a, b) => Number(a === master) - Number(b === master));
+    return { name, master, others };
   }
 
-  /** Publishes `+switch-master` to this node's subscribers for each name whose master has changed. */
+  /** Tells this node's subscribers about the new master, if there is one. */
   async onLeaderChange(): Promise<void> {
-    if (this.#reportedMasters.size === 0) return;
-    const master = chooseMaster(await discoverRedisNodes(this.#service));
+    const master = chooseMaster(await discoverRedisNodes(this.#deps.service));
+    if (master === undefined) return;
     for (const [name, previous] of this.#reportedMasters) {
-      if (master === undefined || master.nodeId === previous.nodeId) continue;
       this.#reportedMasters.set(name, master);
-      const message = [name, previous.host, previous.port, master.host, master.port].join(' ');
-      // Pattern subscribers receive the message only if their pattern names it, so `PSUBSCRIBE *` does not.
-      void this.#broker.deliver('+switch-master', message, (pattern) => pattern.includes('switch-master'));
+      const { host, port } = previous ?? master;
+      // This event makes ioredis reconnect, so it is sent only for a change.
+      if (master.nodeId !== previous?.nodeId)
+        await this.#publish('+switch-master', [name, host, port, master.host, master.port]);
+      // This one only makes node-redis ask again, which also removes a node that hangs from its list of sentinels.
+      const replica = ['slave', `${host}:${port}`, host, port];
+      await this.#publish(NEW_REPLICA_CHANNEL, [...replica, '@', name, master.host, master.port]);
     }
+  }
+
+  /** Pattern subscribers receive the event only if their pattern names it, so `PSUBSCRIBE *` does not. */
+  #publish(channel: string, words: readonly (string | number)[]): Promise<void> {
+    return this.#deps.broker.deliver(channel, words.join(' '), (pattern) => pattern.includes(channel.slice(1)));
   }
 }
 
@@ -86,15 +107,15 @@ function describeMaster({ name, master, others }: Topology, resp3: boolean): Rep
 }
 
 /**
- * Builds a SENTINEL subcommand. `arity` counts all words, including SENTINEL. The third word is the master name, and
- * 'eraft' is used if there is none.
+ * Builds a SENTINEL subcommand. `arity` counts all words, including SENTINEL. The third word, if any, is the master
+ * name.
  */
 function topologyCommand(arity: number, reply: (topology: Topology, resp3: boolean) => Reply): Command {
   return {
     arity,
     ordering: 'read',
     run: async ({ context, resp3 }, args) =>
-      reply(await context.sentinel.topology(args[2]?.toString('latin1', 0, NAME_BYTES_MAX) ?? 'eraft'), resp3),
+      reply(await context.sentinel.topology(args[2]?.toString('latin1', 0, NAME_BYTES_MAX)), resp3),
   };
 }
 

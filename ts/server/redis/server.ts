@@ -5,8 +5,9 @@
 // It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (ordering and limits) and
 // dispatch.ts (the command table). docs/redis.md is the user documentation.
 import { once } from 'node:events';
-import { type AddressInfo, createServer, type Socket } from 'node:net';
-import { systemClock } from '../../base/clock.js';
+import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
+import type { Clock, Random } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { LocalTransport } from '../../client/local-transport.js';
@@ -31,10 +32,10 @@ const SCRIPT_CACHE_BYTES_MAX = 16 * MiB;
 const CURSOR_CACHE_BYTES_MAX = 8 * MiB;
 const TCP_KEEP_ALIVE_MS = 60_000;
 /**
- * With TLS, this many connections beyond `connectionsMax` may complete the handshake, so that they can be told that the
- * limit is reached.
+ * This many connections beyond `connectionsMax` are accepted, so that they can be told that the limit is reached.
+ * Further ones are closed at once.
  */
-const TLS_EXTRA_CONNECTIONS = 16;
+const EXTRA_CONNECTIONS = 16;
 
 export interface RedisAddresses {
   readonly listen: HostPort;
@@ -43,6 +44,21 @@ export interface RedisAddresses {
    * `listen`, with a wildcard host replaced by the host that the node advertises to its other clients.
    */
   readonly advertise?: string | undefined;
+  /** The name that SENTINEL MASTERS reports. Default: `mymaster`. */
+  readonly masterName?: string | undefined;
+}
+
+/** The sources of time and randomness, and the listening socket. The simulator replaces them. */
+export interface RedisEnvironment {
+  /** The timers of this clock do not keep the process running. */
+  readonly clock: Clock;
+  /** Shows the same time as `clock`, but its timers keep the process running. */
+  readonly keepAliveClock: Clock;
+  /** The wall clock, in milliseconds since 1970. */
+  readonly unixMs: () => number;
+  /** Absent outside of tests, because secrets must come from the operating system's secure generator. */
+  readonly random?: Random;
+  readonly createTcpServer: (options: ServerOpts) => Server;
 }
 
 export interface RedisServerOptions extends RedisAddresses {
@@ -51,13 +67,14 @@ export interface RedisServerOptions extends RedisAddresses {
   readonly connectionsMax: number;
   /**
    * The memory limit for the requests, replies and subscriptions of all connections. When it is exceeded, the
-   * connection that uses the most is closed.
+   * largest connection of the user that uses the most is closed.
    */
   readonly memoryBytesMax: number;
   readonly tls?: TlsContext | undefined;
   /** The time that `close` allows for commands in flight. */
   readonly drainMs: number;
   readonly logger: Logger;
+  readonly environment: RedisEnvironment;
 }
 
 export class RedisServer {
@@ -72,22 +89,26 @@ export class RedisServer {
   };
   readonly #options: RedisServerOptions;
   /** Its timers do not keep the process running. */
-  readonly #clock = systemClock({ keepAlive: false });
+  readonly #clock: Clock;
   readonly #connections = new Set<RedisConnection>();
-  readonly #server = createServer({
-    noDelay: true,
-    allowHalfOpen: true,
-    keepAlive: true,
-    keepAliveInitialDelay: TCP_KEEP_ALIVE_MS,
-  });
+  readonly #server: Server;
   #port = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
   #context: RedisContext | undefined;
   #unsubscribeLeaderChange: (() => void) | undefined;
 
   constructor(options: RedisServerOptions) {
+    if (options.masterName !== undefined && !/^[!-~]{1,128}$/.test(options.masterName))
+      throw new EraftError('ERAFT_CONFIG', 'redisMasterName must have 1 to 128 ASCII characters, without spaces');
     this.#options = options;
-    if (options.tls !== undefined) this.#server.maxConnections = options.connectionsMax + TLS_EXTRA_CONNECTIONS;
+    this.#clock = options.environment.clock;
+    this.#server = options.environment.createTcpServer({
+      noDelay: true,
+      allowHalfOpen: true,
+      keepAlive: true,
+      keepAliveInitialDelay: TCP_KEEP_ALIVE_MS,
+    });
+    this.#server.maxConnections = options.connectionsMax + EXTRA_CONNECTIONS;
   }
 
   /**
@@ -116,14 +137,14 @@ export class RedisServer {
 
   /** Starts serving commands, once the node has recovered its data. */
   attach(service: RedisService): void {
-    const { logger, listen, advertise } = this.#options;
+    const { logger, listen, advertise, environment, masterName = 'mymaster' } = this.#options;
     const { stats } = this;
-    const store = new RedisStore({ transport: new LocalTransport(service) });
+    const store = new RedisStore({ ...environment, transport: new LocalTransport(service) }, service);
     // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
     // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.
     const timeSlicer = new TimeSlicer(this.#clock);
     const broker = new Broker({ service, store, stats, timeSlicer, logger });
-    const sentinel = new Sentinel(service, broker);
+    const sentinel = new Sentinel({ service, broker, masterName });
     const [scripts, cursors] = [new LruCache(SCRIPT_CACHE_BYTES_MAX), new LruCache(CURSOR_CACHE_BYTES_MAX)];
     this.#context = {
       service,
@@ -133,6 +154,7 @@ export class RedisServer {
       scripts,
       cursors,
       sessions: new Set(),
+      slots: { max: this.#options.connectionsMax, open: this.#connections },
       preAuth: new PreAuthConnections(
         this.#clock,
         this.#options.handshakeMs,
@@ -196,7 +218,13 @@ export class RedisServer {
 
   #enforceMemoryLimit(): void {
     while (this.stats.memoryBytes > this.#options.memoryBytesMax) {
-      const largest = [...this.#connections].reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a));
+      const bytesByOwner = new Map<object, number>();
+      for (const { owner, memoryBytes } of this.#connections)
+        bytesByOwner.set(owner, (bytesByOwner.get(owner) ?? 0) + memoryBytes);
+      const [largestOwner] = [...bytesByOwner].reduce((a, b) => (b[1] > a[1] ? b : a));
+      const largest = [...this.#connections]
+        .filter(({ owner }) => owner === largestOwner)
+        .reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a));
       largest.evict('the memory limit for all Redis clients is exceeded, and this client uses the most');
     }
   }

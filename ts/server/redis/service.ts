@@ -9,8 +9,11 @@ import type { ClusterStatus } from '../../kv/status/status.js';
 export interface RedisService extends FrameService {
   readonly nodeId: number;
   readonly access: AccessControl;
+  readonly shardCount: number;
   /** `address` is where the node serves WebSocket and HTTP clients. */
   status(): { readonly address: string };
+  /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
+  unixMs(): number | undefined;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
   /** Sets a function whose result is merged into this node's status, where other nodes can read it. */
   setExtraStatusFields(fields: () => object): void;

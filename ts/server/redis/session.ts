@@ -2,16 +2,18 @@
 
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Logger } from '../../base/logger.js';
-import type { Caller, Credentials } from '../../kv/auth/access-control.js';
+import type { Caller, ConnectionSlots, Credentials } from '../../kv/auth/access-control.js';
 import type { Broker } from './broker.js';
 import { postProcessReply, type ReplicatedCommand } from './command.js';
 import type { LruCache } from './lru-cache.js';
+import { PipelinedReads } from './pipelined-reads.js';
 import type { PreAuthConnections } from './pre-auth.js';
 import type { Reply } from './replies.js';
 import type { Sentinel } from './sentinel.js';
 import type { RedisService, RedisStats } from './service.js';
-import type { RedisStore } from './store.js';
+import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 import { Transaction } from './transaction.js';
 
@@ -29,6 +31,7 @@ export interface RedisContext {
   /** Maps SCAN cursors to the last key that was returned. */
   readonly cursors: LruCache;
   readonly sessions: Set<Session>;
+  readonly slots: ConnectionSlots;
   /** The connections that have not yet authenticated. */
   readonly preAuth: PreAuthConnections;
   readonly stats: RedisStats;
@@ -59,19 +62,31 @@ export class Session {
   readonly connection: SessionConnection;
   readonly id: number;
   readonly transaction = new Transaction(this);
+  readonly reads: PipelinedReads;
   /** The channel names and patterns to which the client has subscribed. */
-  readonly subscribed = { channel: new Set<string>(), pattern: new Set<string>() };
+  readonly subscribed = { channel: new KeyedMap<string, true>(), pattern: new KeyedMap<string, true>() };
   readonly clientInfo = { name: '', 'lib-name': '', 'lib-ver': '' };
   /** Resolves when the most recent SUBSCRIBE has completed. It never rejects. */
   lastSubscribe: Promise<unknown> = Promise.resolve();
   resp3 = false;
+  /**
+   * True from a SELECT of another database until `SELECT 0`. Some clients ignore the error of that SELECT, and their
+   * commands must not reach the keys of database 0, which probably belong to another application.
+   */
+  wantsOtherDatabase = false;
   /** The authenticated user, with permissions and quota. Undefined until the client has authenticated. */
   caller: Caller | undefined;
+  /**
+   * The size of the session's requests to the state machine that have no result yet. It can far exceed what the client
+   * has sent, because EVALSHA expands to the script's source, and a script carries its user's key prefixes.
+   */
+  replicatingBytes = 0;
 
   constructor(context: RedisContext, connection: SessionConnection, id: number) {
     this.context = context;
     this.connection = connection;
     this.id = id;
+    this.reads = new PipelinedReads(context.store, connection);
     this.reset();
   }
 
@@ -92,6 +107,7 @@ export class Session {
     this.context.broker.unsubscribeAll(this);
     this.transaction.discard();
     this.resp3 = false;
+    this.wantsOtherDatabase = false;
     this.clientInfo.name = '';
     this.caller?.close();
     this.caller = undefined;
@@ -111,6 +127,7 @@ export class Session {
       socket: { remote: connection.address },
       credentials,
       onRevoked: () => connection.end(),
+      slots: context.slots,
     } as const;
     // On success, this also closes `previous`.
     const caller = context.service.access.authenticate(authRequest, previous);
@@ -135,8 +152,23 @@ export class Session {
     // `aclScope` lists the key prefixes that a script may access. `watched` holds the versions that WATCH saw.
     const { args, keys, aclScope } = command;
     const watched = this.transaction.watchedStampsFor(keys);
-    const result = await this.context.store.run({ commands: [args], keys, resp3: this.resp3, watched, aclScope });
+    const result = await this.runInStateMachine({ commands: [args], keys, resp3: this.resp3, watched, aclScope });
     if (result.hasWatchedKeyChanged) this.transaction.invalidateWatch();
     return postProcessReply(command, result.replies()[0]);
+  }
+
+  /** Sends a request through the Raft log. Charges its memory to the connection, and its work to the user. */
+  async runInStateMachine(request: RedisRequest): Promise<RedisResult> {
+    const { caller, connection } = this;
+    const { commands, aclScope } = request;
+    const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
+    this.replicatingBytes += bytes;
+    connection.trackMemory(bytes);
+    try {
+      return await this.context.store.run({ ...request, onWork: (work) => caller?.chargeWork(work) });
+    } finally {
+      this.replicatingBytes -= bytes;
+      connection.trackMemory(-bytes);
+    }
   }
 }

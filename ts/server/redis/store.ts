@@ -4,10 +4,11 @@
 // A request declares its keys in advance, because they determine which shards take part. A script may also use
 // undeclared keys. If one of them is in another shard, the request changes nothing, reports that key, and is retried
 // with that key declared.
+import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { createCodec } from '../../client/codec.js';
-import { KeyValueClient } from '../../client/key-value-client.js';
+import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
 import type { Command } from '../../client/options.js';
 import { createCommand } from '../../client/options.js';
 import type { TypedHandleDeps } from '../../client/typed-handle.js';
@@ -16,6 +17,7 @@ import type { AclScope } from '../../kv/auth/access-control.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
+import type { RedisService } from './service.js';
 
 /** Commands that the state machine executes atomically. */
 export interface RedisRequest {
@@ -32,6 +34,15 @@ export interface RedisRequest {
    * key.
    */
   readonly aclScope?: AclScope | undefined;
+  /** Called after each execution of the request, including retries, with the cost of the state machine's work. */
+  readonly onWork?: (work: number) => void;
+}
+
+/** Returns the size that the commands have in the Raft log, where each command and argument has a 4-byte length. */
+export function encodedBytes(commands: readonly Args[]): number {
+  let bytes = 4 * commands.length;
+  for (const args of commands) for (const arg of args) bytes += 4 + arg.length;
+  return bytes;
 }
 
 /** Limited, because a request is retried once for each undeclared key in another shard. */
@@ -42,10 +53,13 @@ const RESULT_STATUS = { done: 0, watchedKeyChanged: 1, rolledBack: 2, keyMissing
 
 export class RedisResult {
   readonly revision: number;
+  /** The cost of the state machine's work, in the unit of its cost budget. */
+  readonly work: number;
   readonly #status: number;
   readonly #bytes: Uint8Array | undefined;
 
-  constructor(revision: number, status: number, bytes: Uint8Array | undefined) {
+  constructor(revision: number, work: number, status: number, bytes: Uint8Array | undefined) {
+    this.work = work;
     this.revision = revision;
     this.#status = status;
     this.#bytes = bytes;
@@ -93,7 +107,12 @@ const RESULT_DECODER: ResultDecoder = {
   decode(_call, result, revision) {
     assertCommandOk(result, 'the command');
     // `revision` is the revision of this write. The `result.revision` field is reused to carry a RESULT_STATUS.
-    return new RedisResult(revision, result.revision, result.isValueOmitted ? undefined : result.copyValue());
+    return new RedisResult(
+      revision,
+      result.number,
+      result.revision,
+      result.isValueOmitted ? undefined : result.copyValue(),
+    );
   },
 };
 
@@ -107,16 +126,27 @@ export class RedisStore extends KeyValueClient {
   readonly deps: TypedHandleDeps = KeyValueClient.depsOf(this);
   /** True once a script has been retried because it used an undeclared key. */
   hasSeenUndeclaredKeys = false;
-  /** The most recent pending retry of each script, by source. */
+  /** The most recent pending retry of each script, by the SHA-1 of its source. */
   readonly #retriesByScript = new Map<string, Promise<RedisResult>>();
+  /** This node's wall clock, in milliseconds since 1970. */
+  readonly unixMs: () => number;
+  readonly #service: RedisService;
+
+  constructor(options: KeyValueClientOptions & { readonly unixMs: () => number }, service: RedisService) {
+    super(options);
+    this.#service = service;
+    this.unixMs = options.unixMs;
+  }
 
   /**
    * Executes the request like any other write: exactly once, and in order with the other writes to its shard. If a
    * script needs undeclared keys in other shards, it is retried with those keys added.
    */
   async run(request: RedisRequest): Promise<RedisResult> {
-    const timeMs = Date.now(); // constant across retries, because a script may derive keys from the time
+    // The time is constant across retries, because a script may derive keys from it. Zero selects the shard's own time.
+    const timeMs = this.#service.unixMs() ?? 0;
     const result = await this.#runOnce(request, /* discoveredKeys */ [], timeMs);
+    request.onWork?.(result.work);
     const { missingKey } = result;
     if (missingKey === undefined) return result;
     this.#validateKeyCount(request);
@@ -125,7 +155,8 @@ export class RedisStore extends KeyValueClient {
     // keep changing the keys that it needs.
     const { clock, timeoutMs } = this.deps;
     const deadline = clock.now() + timeoutMs;
-    const script = toByteString(request.commands[0]?.[1]); // the first argument of EVAL
+    const source = request.commands[0]?.[1] ?? ''; // the first argument of EVAL
+    const script = createHash('sha1').update(source).digest('hex');
     const run = (): Promise<RedisResult> => this.#retryWithDiscoveredKeys(request, [missingKey], timeMs, deadline);
     const retry = this.#retriesByScript.get(script)?.then(run, run) ?? run();
     this.#retriesByScript.set(script, retry);
@@ -146,6 +177,7 @@ export class RedisStore extends KeyValueClient {
           'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
         );
       const result = await this.#runOnce(request, discoveredKeys, timeMs);
+      request.onWork?.(result.work);
       const { missingKey } = result;
       if (missingKey === undefined) return result;
       discoveredKeys.unshift(missingKey);
@@ -159,7 +191,7 @@ export class RedisStore extends KeyValueClient {
   #validateKeyCount({ keys }: RedisRequest): void {
     if (keys.length <= DECLARED_KEYS_MAX) return;
     const groups = new Set(keys.filter(isValidKey).map((key) => this.deps.shardMap.shardForKey(key).group));
-    if (groups.size > 1 && new Set(keys.map(toByteString)).size > DECLARED_KEYS_MAX)
+    if (groups.size > 1 && distinctKeysDescending(keys).length > DECLARED_KEYS_MAX)
       throwRedisError(
         `CROSSSLOT more than ${DECLARED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer keys per command`,
       );
@@ -215,12 +247,16 @@ function encodeRequest(
  * the least. Those two suffice if they are in the same shard, because all keys between them are then in that shard too.
  */
 function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number): Args {
-  const sorted = keys.filter(isValidKey).sort((a, b) => Buffer.compare(b, a));
-  const unique = sorted.filter((key, i) => sorted[i + 1]?.equals(key) !== true);
+  const unique = distinctKeysDescending(keys);
   const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
   // The 64 KiB are a margin for the rest of the batch.
   const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.batchBytesMax - 64 * KiB;
   return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
+}
+
+function distinctKeysDescending(keys: Args): Args {
+  const sorted = keys.filter(isValidKey).sort((a, b) => Buffer.compare(b, a));
+  return sorted.filter((key, i) => sorted[i + 1]?.equals(key) !== true);
 }
 
 /** Concatenates the items, each preceded by its length as a u32. */

@@ -9,14 +9,15 @@
 //          while it exists, that command sees a different stamp and invalidates the transaction.
 // Assumes: while keys are watched, the connection's commands run one at a time (dispatch.ts).
 // Tested:  test/redis/commands.test.ts
+
 import { fromLatin1 } from '../../base/bytes.js';
-import { LIMITS } from '../../base/limits.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
 import { type Command, type Commands, postProcessReply, type ReplicatedCommand } from './command.js';
 import { array, catchToReply, OK, type Reply, type ReplyOrPromise, throwRedisError, toByteString } from './replies.js';
 import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-reader.js';
 import type { Session } from './session.js';
-import { isValidKey } from './store.js';
+import { encodedBytes, isValidKey } from './store.js';
 
 const WATCH = fromLatin1('watch');
 const STAMP_BYTES = 16;
@@ -26,7 +27,7 @@ type QueuedCommand = readonly [command: Command, args: Args];
 export class Transaction {
   readonly #session: Session;
   /** Maps each watched key to its version stamp. */
-  readonly #watched = new Map<string, string>();
+  readonly #watched = new KeyedMap<string, string>();
   /** The commands queued since MULTI, or undefined outside a transaction. */
   #queue: QueuedCommand[] | undefined;
   /** The size that the queued commands will have in the Raft log. */
@@ -63,17 +64,12 @@ export class Transaction {
   }
 
   add(command: Command, args: Args): Reply {
-    // In the log, the command and each of its arguments have a 4-byte length.
-    this.#queuedBytes += args.reduce((bytes, arg) => bytes + 4 + arg.length, 4);
+    this.#queuedBytes += encodedBytes([args]);
     if (this.#queuedBytes > REQUEST_BYTES_MAX) {
       this.markFailed();
       throwRedisError(
         `ERR the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`,
       );
-    }
-    if (hasOversizedValue(command, args)) {
-      this.markFailed();
-      throwRedisError(`ERR the value exceeds the limit of ${LIMITS.valueBytesMax} bytes`);
     }
     // Copy the arguments, or they would keep the whole receive buffer alive.
     this.#queue?.push([command, args.map((arg) => Buffer.from(arg))]);
@@ -140,7 +136,7 @@ export class Transaction {
       this.#hasRejectedCommand,
       this.#isWatchInvalid,
     ];
-    const { resp3, context, caller } = this.#session;
+    const { resp3, caller } = this.#session;
     // The nil reply, in RESP3 or RESP2.
     const abortedReply = resp3 ? '_\r\n' : '*-1\r\n';
     this.discard();
@@ -152,7 +148,12 @@ export class Transaction {
     const steps = queue.map((queued) => this.#prepareStep(queued));
     const replicated = steps.filter((step) => typeof step !== 'function');
     const [commands, keys] = [replicated.map(({ args }) => args), replicated.flatMap(({ keys }) => keys)];
-    const result = await context.store.run({
+    // Each EVALSHA has become its script's source. The sources are still shared, but encoding would copy each one.
+    if (encodedBytes(commands) > REQUEST_BYTES_MAX)
+      throwRedisError(
+        `EXECABORT with the sources of its scripts, the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`,
+      );
+    const result = await this.#session.runInStateMachine({
       commands,
       keys,
       resp3,
@@ -198,15 +199,6 @@ export class Transaction {
     this.#memoryBytes += bytes;
     this.#session.connection.trackMemory(bytes);
   }
-}
-
-/**
- * Returns true if a write has a value above eraft's size limit, which aborts the whole transaction. Redis has no such
- * limit, so its clients would not expect one write to fail while the others are applied. `mayRetry` marks the commands
- * that run a script. They are exempt, because their arguments are not necessarily stored.
- */
-function hasOversizedValue({ ordering, mayRetry }: Command, args: Args): boolean {
-  return ordering === 'write' && !mayRetry && args.some(({ length }) => length > LIMITS.valueBytesMax);
 }
 
 /**

@@ -1,15 +1,16 @@
 // Tracks all WebSocket connections of a server: their shared memory limits, statistics, leader broadcasts and shutdown.
 // "The leader" is that of the meta group, the Raft group that stores the cluster's metadata. A "turn" is one iteration
 // of the event loop.
-import { type Clock, systemClock } from '../../base/clock.js';
+import type { Clock } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
-import type { Caller } from '../../kv/auth/access-control.js';
+import type { Caller, ConnectionSlots } from '../../kv/auth/access-control.js';
 import type { Requester } from '../../kv/requester.js';
 import { encodeError, encodeLeader } from '../../proto/connection-frames.js';
 import { META_GROUP, readFrameHeader } from '../../proto/frame.js';
 import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
 import { parseCredentials } from '../credentials.js';
+import { type ServerEnvironment, SYSTEM_ENVIRONMENT } from '../environment.js';
 import type { ServerLimits } from '../limits.js';
 import type { LeaderInfo, ServedService } from '../node-interface.js';
 import { ITEM_OVERHEAD_BYTES, RequestMemory } from '../request-memory.js';
@@ -31,16 +32,6 @@ export interface ConnectionStats {
   readonly rejected: Map<ErrorCode, number>;
 }
 
-/** The clock and the microtask queue. Tests replace them to run in virtual time. */
-export interface HubTiming {
-  /** Timers of this clock must not keep the process alive. */
-  readonly clock: Clock;
-  /** Runs `callback` before control returns to the event loop. */
-  readonly defer: (callback: () => void) => void;
-}
-
-const SYSTEM_TIMING: HubTiming = { clock: systemClock({ keepAlive: false }), defer: queueMicrotask };
-
 export class ConnectionHub implements ConnectionDeps {
   readonly limits: ServerLimits;
   readonly clock: Clock;
@@ -60,8 +51,9 @@ export class ConnectionHub implements ConnectionDeps {
   readonly responseMemory: ResponseMemory;
   readonly requestMemory: RequestMemory;
   readonly #logger: Logger;
-  readonly #defer: HubTiming['defer'];
+  readonly #defer: ServerEnvironment['defer'];
   readonly #connections = new Set<ClientConnection>();
+  readonly #slots: ConnectionSlots;
   #awaitingFlush: ClientConnection[] = [];
   #awaitingTurnEnd: ClientConnection[] = [];
   /** The node's key-value service, which handles the requests. Undefined until the node has recovered its data. */
@@ -73,8 +65,13 @@ export class ConnectionHub implements ConnectionDeps {
   #onNoFramesInFlight: (() => void) | undefined;
   #onAllClosed: (() => void) | undefined;
 
-  constructor(limits: ServerLimits, logger: Logger, { clock, defer }: HubTiming = SYSTEM_TIMING) {
+  constructor(
+    limits: ServerLimits,
+    logger: Logger,
+    { clock, defer }: Pick<ServerEnvironment, 'clock' | 'defer'> = SYSTEM_ENVIRONMENT,
+  ) {
     this.limits = limits;
+    this.#slots = { max: limits.connectionsMax, open: this.#connections };
     this.clock = clock;
     this.responseMemory = new ResponseMemory(limits.unreadBytesTotalMax, clock);
     this.requestMemory = new RequestMemory(limits.bytesInFlightTotalMax);
@@ -158,7 +155,13 @@ export class ConnectionHub implements ConnectionDeps {
     if (this.#service === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this node is still recovering its data');
     const credentials = parseCredentials(source.authorization ?? '', source.certificate);
-    return this.#service.access.authenticate({ protocol: 'websocket', socket: source, credentials, onRevoked });
+    return this.#service.access.authenticate({
+      protocol: 'websocket',
+      socket: source,
+      credentials,
+      onRevoked,
+      slots: this.#slots,
+    });
   }
 
   handle(frame: Uint8Array, requester: Requester): void {
@@ -170,6 +173,11 @@ export class ConnectionHub implements ConnectionDeps {
     } else {
       this.#service.handle(frame, requester);
     }
+  }
+
+  /** Passes on a `cancelWatch` frame, which must never get a response of its own. */
+  cancelWatch(frame: Uint8Array, requester: Requester): void {
+    this.#service?.handle(frame, requester);
   }
 
   leaderFrame(): Uint8Array {

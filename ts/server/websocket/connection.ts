@@ -31,6 +31,7 @@ export interface ConnectionDeps extends ResponseWriterDeps {
   authenticate(socket: BackendSocket, onRevoked: () => void): Caller | EraftError;
   /** Passes a request frame to the key-value service. */
   handle(frame: Uint8Array, requester: Requester): void;
+  cancelWatch(frame: Uint8Array, requester: Requester): void;
   /** Returns the encoded frame that tells the client which node is the current leader. */
   leaderFrame(): Uint8Array;
   /**
@@ -271,6 +272,11 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   #handleRequest(caller: Caller, header: FrameHeader, bytes: Uint8Array): void {
     const { limits } = this.#hub;
+    if (header.kind === FRAME.cancelWatch) {
+      // The watch may have been answered in the meantime.
+      if (this.#watches.has(header.request)) this.#hub.cancelWatch(bytes, this);
+      return;
+    }
     if (header.kind === FRAME.hello || header.request === 0 || this.#inFlight.has(header.request)) {
       const reason =
         header.kind === FRAME.hello

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 /// wording of the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The data directory is locked. `pid` is the holder, if the lock file names one; it may be
-    /// this process.
+    /// The data directory is locked. `pid` is the holder, if the lock file names one in this pid
+    /// namespace; it may be this process.
     Locked { pid: Option<u32> },
     /// The data directory belongs to node `found`.
     WrongNode { found: u32, expected: u32 },

@@ -21,6 +21,7 @@ use super::incarnations::Incarnations;
 use super::lock::{DirLock, write_error};
 use super::maintenance::Maintenance;
 use super::options::Options;
+use super::os_error::restart_remedy;
 use super::reads::ReadQueue;
 use super::snapshots::SnapshotManager;
 use super::split::SplitChildren;
@@ -368,7 +369,7 @@ impl Core {
     }
 
     fn wake_all_threads(&self) {
-        self.apply_queue.wake_thread();
+        self.apply_queue.wake_all_threads();
         self.read_queue.wake_threads();
         self.maintenance.wake_thread();
         self.snapshots.wake_thread();
@@ -414,7 +415,7 @@ fn wal_failure(error: &WalError) -> EngineError {
         ErrorCode::Failed,
         "cannot write the log; this node has stopped",
         &error.to_string(),
-        "check the disk, then restart the node",
+        &restart_remedy(&error.to_string()),
         "no acknowledged write was lost",
     )
     .with_cause(Cause::LogWriteFailed)

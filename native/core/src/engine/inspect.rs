@@ -211,7 +211,7 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
         }
     }
     let log_dir = dir.join(LOG_DIR);
-    if log_dir.exists() {
+    if exists(&log_dir)? {
         object.raw_field("log", inspect_wal(fs, &log_dir)?.finish());
     }
     object.raw_field("store", store_json(&dir.join(STORE_DIR))?);
@@ -220,6 +220,11 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
         json_array(snapshots_json(fs, &dir.join(SNAPSHOT_DIR))?.into_iter()),
     );
     Ok(object)
+}
+
+/// Unlike `Path::exists`, does not take a path that cannot be accessed for a missing one.
+fn exists(path: &Path) -> Result<bool, EngineError> {
+    path.try_exists().map_err(|e| io_error(path, &e))
 }
 
 /// Formats a cluster id. Returns an empty string if the cluster has no id yet.
@@ -234,7 +239,7 @@ fn format_cluster_id(cluster_id: [u8; 16]) -> String {
 /// in the log.
 fn store_json(path: &Path) -> Result<String, EngineError> {
     // Every RocksDB database has a CURRENT file.
-    if !path.join("CURRENT").exists() {
+    if !exists(&path.join("CURRENT"))? {
         return Ok("null".to_owned());
     }
     let groups = inspect_store(path).map_err(|e| store_open_error(path, &e))?;
@@ -257,7 +262,7 @@ fn store_json(path: &Path) -> Result<String, EngineError> {
 }
 
 fn snapshots_json(fs: &dyn FileSystem, path: &Path) -> Result<Vec<String>, EngineError> {
-    if !path.exists() {
+    if !exists(path)? {
         return Ok(Vec::new());
     }
     let names = fs.list(path).map_err(|e| io_error(path, &e))?;

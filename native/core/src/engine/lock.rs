@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 
 use super::cause::Cause;
 use super::error::{EngineError, ErrorCode};
+use super::identity::IDENTITY_FILE;
+use super::os_error;
 use crate::sys::{self, FileSystem, Lock};
 
 pub const LOCK_FILE: &str = "LOCK";
@@ -33,12 +35,18 @@ impl DirLock {
     /// Locks the existing directory `dir`. `memory_disk_name` identifies the in-memory file system
     /// that tests use, or is `None` for the real file system.
     ///
-    /// @throws ERAFT_DATA_LOCKED with the holder's pid; ERAFT_IO if the lock file cannot be created
+    /// @throws ERAFT_DATA_LOCKED with the holder's pid; ERAFT_IO if the lock file cannot be
+    ///   created, or if this process runs as root and the directory belongs to another user
     pub fn acquire(
         fs: &dyn FileSystem,
         dir: &Path,
         memory_disk_name: Option<&str>,
     ) -> Result<DirLock, EngineError> {
+        let mut own_text = std::process::id().to_string();
+        if memory_disk_name.is_none() {
+            check_owner(dir)?;
+            own_text = format!("{own_text} {}", pid_scope());
+        }
         let key = match memory_disk_name {
             // Do not use `join`: an absolute path would replace the disk's name.
             Some(name) => PathBuf::from(format!("memory:{name}:{}", dir.display())),
@@ -49,14 +57,14 @@ impl DirLock {
             .get_or_insert_default()
             .insert(key.clone())
         {
-            return Err(locked_error(dir, &std::process::id().to_string()));
+            return Err(locked_error(dir, &own_text));
         }
         // Created before the flock, so that an early return drops it and removes the registry
         // entry.
         let mut lock = DirLock { file: None, key };
         let path = dir.join(LOCK_FILE);
         // Takes the flock, and writes this process's pid into the file for error messages.
-        match fs.lock(&path, &format!("{}\n", std::process::id())) {
+        match fs.lock(&path, &format!("{own_text}\n")) {
             Ok(file) => lock.file = Some(file),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let text = sys::read_file(fs, &path).unwrap_or_default(); // empty if unreadable
@@ -79,19 +87,62 @@ impl Drop for DirLock {
     }
 }
 
-/// `holder` is the pid of the lock's holder, or empty if it is unknown.
+/// Refuses to use another user's directory as root. New files are private to the user who creates
+/// them, so the directory's owner could never open it again.
+fn check_owner(dir: &Path) -> Result<(), EngineError> {
+    let Some(owner) = sys::owner_locked_out(dir, IDENTITY_FILE) else {
+        return Ok(());
+    };
+    let dir = dir.display();
+    Err(EngineError::detailed(
+        ErrorCode::Io,
+        &format!("cannot open {dir} as root: it belongs to uid {owner}"),
+        "its owner could not read the files that root creates in it",
+        &format!(
+            "run this as the owner (sudo -u '#{owner}', or docker run --user {owner}). If only \
+             root is to use it from now on: chown -R root {dir}"
+        ),
+        "nothing was changed",
+    )
+    .with_cause(Cause::Io(io::ErrorKind::PermissionDenied)))
+}
+
+/// Identifies the processes among which this process's pid is unique: the host name, followed by
+/// the ids of the running kernel and of the pid namespace. Empty on systems without /proc.
+fn pid_scope() -> String {
+    let read = |name| std::fs::read_to_string(Path::new("/proc/sys/kernel").join(name));
+    let host = read("hostname").unwrap_or_default();
+    let boot = read("random/boot_id").unwrap_or_default();
+    let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();
+    let scope = format!("{} {} {}", host.trim(), boot.trim(), namespace.display());
+    scope.trim().to_owned()
+}
+
+/// `holder` is the text of the lock file: the holder's pid and its `pid_scope`. Either may be
+/// missing.
 fn locked_error(dir: &Path, holder: &str) -> EngineError {
-    let is_this_process = holder == std::process::id().to_string();
-    let (problem, remedy) = match (holder, is_this_process) {
-        ("", _) => (
+    let (pid, scope) = holder.split_once(' ').unwrap_or((holder, ""));
+    let pid = pid.parse::<u32>().ok();
+    let (host, ids) = scope.split_once(' ').unwrap_or_default();
+    // The host name is not compared, because it can change while a process runs.
+    let is_local = pid_scope().ends_with(ids.trim());
+    let (problem, remedy) = match pid {
+        None => (
             "another process is using it".to_owned(),
             "stop the other process, or use another data directory".to_owned(),
         ),
-        (_, true) => (
-            format!("this process (pid {holder}) has already opened it"),
+        Some(pid) if !is_local => (
+            format!(
+                "an eraft process in another container or on another host is using it (host name \
+                 {host}, pid {pid} there)"
+            ),
+            "stop eraft there, or give each container and host its own data directory".to_owned(),
+        ),
+        Some(pid) if pid == std::process::id() => (
+            format!("this process (pid {pid}) has already opened it"),
             "close the first store, reuse it, or open both with `shared: true`".to_owned(),
         ),
-        (pid, false) => (
+        Some(pid) => (
             format!("another eraft process is using it (pid {pid})"),
             format!("stop pid {pid}, or use another data directory"),
         ),
@@ -104,7 +155,7 @@ fn locked_error(dir: &Path, holder: &str) -> EngineError {
         "nothing was changed",
     )
     .with_cause(Cause::Locked {
-        pid: holder.parse().ok(),
+        pid: pid.filter(|_| is_local),
     })
 }
 
@@ -127,22 +178,12 @@ pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
 }
 
 fn describe_io_error(code: ErrorCode, path: &Path, error: &io::Error) -> EngineError {
-    let remedy = match error.kind() {
-        io::ErrorKind::PermissionDenied => {
-            "give the user that runs eraft read and write permission, or use another data directory"
-        }
-        io::ErrorKind::NotFound => "check the path: it or its parent directory does not exist",
-        io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
-            "use another path: a file exists where a directory is expected"
-        }
-        io::ErrorKind::StorageFull => "free space on this file system",
-        _ => "check the disk and the system log",
-    };
+    let reason = error.to_string();
     EngineError::detailed(
         code,
         &format!("cannot use {}", path.display()),
-        &error.to_string(),
-        remedy,
+        &reason,
+        &os_error::remedy(&reason, Some(path)),
         "no acknowledged write was affected",
     )
     .with_cause(Cause::Io(error.kind()))

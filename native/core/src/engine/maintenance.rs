@@ -21,12 +21,14 @@ use rustc_hash::FxHashSet;
 use super::cause::Cause;
 use super::core::Core;
 use super::error::{EngineError, ErrorCode};
-use super::reserve;
+use super::{os_error, reserve};
 use crate::store::StoreError;
 
 /// How often maintenance runs without a request. Polling is needed to notice the flushes that
 /// RocksDB starts on its own when a memtable is full.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The WAL counts as idle after this long without a write.
+const LOG_IDLE_MS: u64 = 10_000;
 
 #[derive(Default)]
 pub(crate) struct Maintenance {
@@ -34,8 +36,8 @@ pub(crate) struct Maintenance {
     wake: Condvar,
     /// Groups whose logs have not yet been compacted as far as the Raft layer allows.
     groups_to_compact: Mutex<FxHashSet<u32>>,
-    /// The size of the log entries that the store has executed since this counter last triggered a
-    /// flush.
+    /// The log entries that the store has executed since this counter last triggered a flush: their
+    /// size, plus their cost divided by `COST_PER_LOG_BYTE`.
     unflushed_log_bytes: AtomicU64,
     /// When to retry a flush that failed on a full disk, on the engine's clock. Zero if no retry is
     /// pending.
@@ -47,6 +49,8 @@ pub(crate) struct Maintenance {
     written_bytes_at_space_check: AtomicU64,
     /// Serializes writes of the incarnations file, which the JavaScript thread also writes.
     pub incarnations_file_lock: Mutex<()>,
+    /// When to retry a failed write of the incarnations file. Zero if no retry is pending.
+    incarnations_retry_at_ms: AtomicU64,
     /// The store's size on disk at the last maintenance run.
     pub store_bytes: AtomicU64,
 }
@@ -61,6 +65,10 @@ struct Requests {
 
 /// Free space is checked again after this many bytes have been written to the store.
 const SPACE_CHECK_BYTES: u64 = 1024 * 1024;
+
+/// This much work (see `store/apply/cost.rs`) takes about as long to replay as one byte of plain
+/// puts.
+const COST_PER_LOG_BYTE: usize = 16;
 
 impl Maintenance {
     pub fn wake_thread(&self) {
@@ -127,9 +135,11 @@ impl Maintenance {
         max - hasher.finish() % (max / 2).max(1)
     }
 
-    /// Counts the bytes of log entries that the store has executed (applied in memory), and
-    /// requests a flush when they reach the threshold.
-    pub fn on_executed(&self, core: &Core, bytes: usize) {
+    /// Counts the log entries that the store has executed (applied in memory), and requests a flush
+    /// when they reach the threshold. All entries since the last flush are replayed after a crash,
+    /// and a small entry can be expensive, so their cost counts as well as their size.
+    pub fn on_executed(&self, core: &Core, log_bytes: usize, cost: usize) {
+        let bytes = log_bytes + cost / COST_PER_LOG_BYTE;
         let unflushed = self
             .unflushed_log_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed)
@@ -156,6 +166,7 @@ fn is_flush_retry_due(core: &Core) -> bool {
 
 /// Body of the maintenance thread. Returns when the engine stops.
 pub(crate) fn run(core: &Core) {
+    let mut last_log_write = LastLogWrite::default();
     while !core.stopped() {
         let requests = {
             let mut requests = core.maintenance.requests.lock();
@@ -169,33 +180,70 @@ pub(crate) fn run(core: &Core) {
             std::mem::take(&mut *requests)
         };
         if !core.stopped() {
-            if requests.write_incarnations {
+            if requests.write_incarnations || is_incarnations_retry_due(core) {
                 write_incarnations(core);
             }
             let is_emergency_flush = release_reserve_if_low(core);
-            run_once(
-                core,
-                requests.flush || is_emergency_flush || is_flush_retry_due(core),
-            );
+            let flush = requests.flush || is_emergency_flush || is_flush_retry_due(core);
+            let reclaim = core.store.is_reclaim_due(core.clock.ms(), flush);
+            run_once(core, flush || reclaim);
+            if reclaim && !core.stopped() {
+                core.store.start_reclaim();
+            }
+            if last_log_write.is_log_idle(core) {
+                core.wal.delete_extra_spare();
+            }
             refill_reserve(core);
         }
     }
 }
 
+/// The WAL's durable sequence number, and the time at which maintenance first saw it.
+#[derive(Default)]
+struct LastLogWrite {
+    sequence: u64,
+    seen_at_ms: u64,
+}
+
+impl LastLogWrite {
+    fn is_log_idle(&mut self, core: &Core) -> bool {
+        let (sequence, now_ms) = (core.wal.durable_seq(), core.clock.ms());
+        if sequence != self.sequence {
+            (self.sequence, self.seen_at_ms) = (sequence, now_ms);
+        }
+        now_ms >= self.seen_at_ms + LOG_IDLE_MS
+    }
+}
+
 /// Writes any pending change of the incarnations file when the engine closes.
 pub(super) fn on_close(core: &Core) {
-    if std::mem::take(&mut core.maintenance.requests.lock().write_incarnations) {
+    let retry_at = &core.maintenance.incarnations_retry_at_ms;
+    let is_requested = std::mem::take(&mut core.maintenance.requests.lock().write_incarnations);
+    if is_requested || retry_at.load(Ordering::Relaxed) != 0 {
         write_incarnations(core);
     }
 }
 
 /// Writes the incarnations file. Besides the random ids of this directory's starts, it holds the
-/// ids that peers have reported for their starts. Errors are ignored, because peers report their
-/// ids again when they reconnect.
+/// ids that peers have reported for their starts. It also holds any suspicion of a rollback, which
+/// a restart must not forget: the peer that reported the rollback may be down by then. A failed
+/// write is therefore retried until it succeeds. Stopping the node instead would lose the
+/// suspicion.
 fn write_incarnations(core: &Core) {
     let _file_lock = core.maintenance.incarnations_file_lock.lock();
     let incarnations = core.incarnations.lock().clone();
-    let _ = incarnations.write(&*core.fs, &core.dir);
+    let retry_at = match incarnations.write(&*core.fs, &core.dir) {
+        Ok(()) => 0,
+        Err(_) => core.clock.ms() + POLL_INTERVAL.as_millis() as u64,
+    };
+    core.maintenance
+        .incarnations_retry_at_ms
+        .store(retry_at, Ordering::Relaxed);
+}
+
+fn is_incarnations_retry_due(core: &Core) -> bool {
+    let retry_at = &core.maintenance.incarnations_retry_at_ms;
+    (1..=core.clock.ms()).contains(&retry_at.load(Ordering::Relaxed))
 }
 
 /// Deletes the reserve file if the disk is running out of space. Returns true if it did, in which
@@ -239,10 +287,11 @@ fn refill_reserve(core: &Core) {
 pub(crate) fn step(core: &Core) -> bool {
     let requests = std::mem::take(&mut *core.maintenance.requests.lock());
     let flush = requests.flush || is_flush_retry_due(core);
-    if requests.write_incarnations {
+    let must_write_incarnations = requests.write_incarnations || is_incarnations_retry_due(core);
+    if must_write_incarnations {
         write_incarnations(core);
     }
-    if flush || requests.compact || requests.write_incarnations {
+    if flush || requests.compact || must_write_incarnations {
         run_once(core, flush);
         return true;
     }
@@ -285,7 +334,7 @@ fn run_once(core: &Core, flush: bool) {
                     ErrorCode::Failed,
                     "cannot flush the store; this node has stopped",
                     &error.to_string(),
-                    "check the disk, then restart the node",
+                    &os_error::restart_remedy(&error.to_string()),
                     "no acknowledged write was lost",
                 )
                 .with_cause(Cause::StoreFlushFailed),

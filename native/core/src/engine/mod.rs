@@ -10,10 +10,11 @@
 //! (`native/binding`).
 //! May import: `wal`, `store`, `snapshot`, `command`, `record`, `sys`.
 //!
-//! There is one thread each for the WAL, apply, maintenance, snapshots and reclaiming the space of
-//! deleted files, plus a pool of read threads. A panic in any of them does not end the process. It
-//! *fails* the engine, whose calls then return errors. In *stepped mode*, which the simulator uses,
-//! there are no threads and the caller drives all work through `EngineHandle::step`.
+//! There is one thread each for the WAL, apply, expensive log entries, maintenance, snapshots and
+//! reclaiming the space of deleted files, plus a pool of read threads. A panic in any of them does
+//! not end the process. It *fails* the engine, whose calls then return errors. In *stepped mode*,
+//! which the simulator uses, there are no threads and the caller drives all work through
+//! `EngineHandle::step`.
 //!
 //! Start reading at `EngineHandle`, which `native/binding` calls.
 
@@ -39,6 +40,7 @@ mod maintenance;
 mod memory_disk;
 mod open;
 mod options;
+mod os_error;
 mod reads;
 mod reconcile;
 mod repair;
@@ -238,10 +240,7 @@ fn validate_options(options: &Options) -> Result<(), EngineError> {
         options.stepped || options.read_threads > 0,
         "readThreads must be at least 1",
     )?;
-    require(
-        options.stepped || options.memory_disk.is_none() || options.read_threads <= 64,
-        "readThreads must be at most 64",
-    )?;
+    require(options.read_threads <= 64, "readThreads must be at most 64")?;
     require(
         options.queue_bytes_max > 0,
         "queueBytesMax must be positive",
@@ -268,6 +267,7 @@ fn start_threads(core: &Arc<Core>) -> Result<Vec<JoinHandle<()>>, EngineError> {
     }
     let mut entry_points: Vec<(String, ThreadEntryPoint)> = vec![
         ("eraft-apply".to_owned(), apply::run),
+        ("eraft-expensive".to_owned(), apply::run_expensive),
         ("eraft-maint".to_owned(), maintenance::run),
         ("eraft-snapshot".to_owned(), snapshots::run),
     ];

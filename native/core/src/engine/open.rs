@@ -22,7 +22,7 @@ use super::lock::DirLock;
 use super::memory_disk::{self, NamedDisk};
 use super::options::Options;
 use super::snapshots::Catalog;
-use super::{data_dir, dir_swap, reconcile, repair, reserve};
+use super::{data_dir, dir_swap, os_error, reconcile, repair, reserve};
 use crate::store::{AppliedPosition, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions};
 use crate::sys::{FileSystem, RealFileSystem};
 use crate::wal::{Damage, GroupState, Wal, WalError, WalOptions};
@@ -229,6 +229,7 @@ pub(super) fn open_store(
         cache_bytes: options.cache_bytes,
         memtable_bytes: options.memtable_bytes,
         compression: options.compression,
+        max_open_files: options.store_files_max,
         memory_disk: in_memory_disk,
         // Seeds the ids of the RocksDB snapshots that scans pin. The rotation makes it differ from
         // the WAL's salt.
@@ -309,6 +310,7 @@ fn check_log_matches_store(
 
 pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
     let summary = format!("cannot open the log in {}", path.display());
+    let io_remedy = os_error::remedy(&error.to_string(), Some(path));
     let (code, remedy) = match error {
         WalError::Corrupted { .. } => (
             ErrorCode::DataDamaged,
@@ -319,10 +321,7 @@ pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
             ErrorCode::DataVersion,
             "use the version of eraft that wrote it, or a newer one",
         ),
-        WalError::Io { .. } => (
-            ErrorCode::Io,
-            "check permissions, free space and the disk, then start again",
-        ),
+        WalError::Io { .. } => (ErrorCode::Io, &*io_remedy),
         WalError::InvalidOptions { .. } => (ErrorCode::Config, "correct the log size options"),
         _ => (
             ErrorCode::Failed,
@@ -341,6 +340,7 @@ pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
 pub(super) fn store_open_error(path: &Path, error: &StoreError) -> EngineError {
     let summary = format!("cannot open the store in {}", path.display());
     let converted = store_error(error);
+    let io_remedy = os_error::remedy(&converted.message, Some(path));
     let (code, remedy) = match error {
         StoreError::IdentityMismatch => (
             ErrorCode::DataMismatch,
@@ -351,10 +351,7 @@ pub(super) fn store_open_error(path: &Path, error: &StoreError) -> EngineError {
             "use the version of eraft that wrote it, or a newer one",
         ),
         StoreError::Corrupted { .. } => (ErrorCode::DataDamaged, "restore a backup"),
-        StoreError::Io { .. } | StoreError::DiskFull { .. } => (
-            ErrorCode::Io,
-            "check permissions, free space and the disk, then start again",
-        ),
+        StoreError::Io { .. } | StoreError::DiskFull { .. } => (ErrorCode::Io, &*io_remedy),
         _ => (
             converted.code,
             "start again; if that does not help, report it as a bug",

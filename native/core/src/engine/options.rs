@@ -49,6 +49,8 @@ pub struct Options {
     pub cache_bytes: usize,
     pub memtable_bytes: usize,
     pub compression: Compression,
+    /// The number of files that RocksDB may keep open.
+    pub store_files_max: i32,
     /// The number of threads that serve reads from disk. Must be at least 1, unless `stepped` is
     /// set.
     pub read_threads: usize,

@@ -202,7 +202,7 @@ fn serve(core: &Core, job: Job) {
 }
 
 /// Converts a WAL read error into the error that the caller receives.
-fn wal_read_error(error: &WalError) -> EngineError {
+pub(super) fn wal_read_error(error: &WalError) -> EngineError {
     let code = match error {
         WalError::Corrupted { .. } => ErrorCode::DataDamaged,
         WalError::UnsupportedFormat { .. } => ErrorCode::DataVersion,

@@ -21,6 +21,7 @@ use super::core::store_error;
 use super::durable::await_durable;
 use super::error::{EngineError, ErrorCode};
 use super::open::{LOG_DIR, log_error};
+use super::os_error;
 use super::replay::replay;
 use super::snapshots::{apply_pending_log_bases, remove_snapshot_files};
 use crate::command::Split;
@@ -169,7 +170,7 @@ fn reconcile_error(dir: &Path, error: &EngineError) -> EngineError {
             dir.display()
         ),
         &error.message,
-        "check the disk and its free space, then start again",
+        &os_error::remedy(&error.message, Some(dir)),
         "no data was lost; the operation resumes at the next start",
     )
 }

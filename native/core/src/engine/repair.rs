@@ -24,6 +24,7 @@ use std::path::Path;
 
 use super::durable::await_durable;
 use super::error::EngineError;
+use super::os_error;
 use crate::store::Store;
 use crate::wal::{Batch, GroupState, Wal, WalError};
 
@@ -105,7 +106,7 @@ fn repair_error(dir: &Path, error: &EngineError) -> EngineError {
             dir.display()
         ),
         &error.message,
-        "check the disk and its free space, then start again",
+        &os_error::remedy(&error.message, Some(dir)),
         "the damaged files were set aside, and this attempt lost no data",
     )
 }

@@ -3,9 +3,10 @@
 
 use super::core::store_error;
 use super::error::{EngineError, ErrorCode};
+use super::reads::wal_read_error;
 use crate::record;
 use crate::store::{ApplyMode, Store, StoreError};
-use crate::wal::Wal;
+use crate::wal::{Wal, WalError};
 
 /// The bytes of log entries that are read and applied at a time.
 const READ_BATCH_BYTES: usize = 4 * 1024 * 1024;
@@ -28,8 +29,10 @@ pub(super) fn replay(
     let mut next_index = store.applied(group).index + 1;
     while next_index <= last_index {
         let entries = wal.read(group, next_index, last_index, READ_BATCH_BYTES);
-        let entries = entries
-            .map_err(|e| replay_error(next_index, ErrorCode::DataDamaged, &e.to_string()))?;
+        let entries = entries.map_err(|error| match error {
+            WalError::Io { .. } => wal_read_error(&error),
+            _ => replay_error(next_index, ErrorCode::DataDamaged, &error.to_string()),
+        })?;
         // A record is one encoded entry. "Trusted" skips the checksums, which the WAL has verified.
         let mut records = record::records_without_checksum_check(&entries).map_while(Result::ok);
         let applied = store

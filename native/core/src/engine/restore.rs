@@ -30,7 +30,7 @@ use super::snapshots::{
     SNAPSHOT_DIR, applied_position_of, find_backup_defect, key_range_of, snapshot_error,
 };
 use crate::snapshot::{CONF_BYTES_MAX, Reader};
-use crate::store::{AppliedPosition, LogBase, StagedState, Store};
+use crate::store::{AppliedPosition, Deadlines, LogBase, StagedState, Store};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
 /// The marker file that exists while a restore is in progress.
@@ -50,7 +50,12 @@ const BACKUP_REVISION_LIMIT: u64 = 1 << 52;
 ///
 /// @throws ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION before anything is written; ERAFT_CONFIG,
 ///   ERAFT_IO, ERAFT_DISK_FULL
-pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<(), EngineError> {
+pub fn restore_data_dir(
+    file: &Path,
+    conf: Vec<u8>,
+    deadlines: Deadlines,
+    options: Options,
+) -> Result<(), EngineError> {
     // The bootstrap id is a hash of the new cluster's name and initial members.
     if options.bootstrap_id.is_none() {
         return Err(EngineError::new(
@@ -77,20 +82,23 @@ pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<
         &conf,
         file,
     )?;
-    let backup_id = shards[0].header().id; // the first snapshot's id also identifies the backup
-    create_cluster_dir(options, backup_id, |store| {
+    // The first snapshot's id also identifies the backup. Nodes that were restored with different
+    // `deadlines` have different data, so they get different ids and cannot form one cluster.
+    let mut origin_id = shards[0].header().id;
+    origin_id[15] ^= u8::from(deadlines == Deadlines::Remaining);
+    create_cluster_dir(options, origin_id, |store| {
         // Staged state is a set of rows that no group uses yet. Each shard is loaded as a temporary
         // group. These groups all store their client keys in the keyspace (RocksDB key prefix) of
         // `merged`, which the meta group finally takes over.
         let merged = store.create_staged_state();
         for shard in &mut shards {
             let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
-            // Only the meta group's client sessions and user accounts are kept.
+            // Only the meta group's own rows, such as the user accounts, are kept.
             let staged = store.stage_shard_for_merge(&merged, &key_range, group == META_GROUP);
             load_snapshot(store, group, &staged.map_err(|e| store_error(&e))?, shard)?;
         }
         store
-            .merge_shards(META_GROUP, &merged)
+            .merge_shards(META_GROUP, &merged, deadlines)
             .map_err(|e| store_error(&e))?;
         Ok(conf)
     })

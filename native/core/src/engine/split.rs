@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::core::Core;
 use super::error::{EngineError, ErrorCode};
+use super::os_error;
 use super::snapshots::submit_log_base;
 use crate::store::{LogBase, SplitChild};
 use crate::wal::{Batch, HardState, WalError};
@@ -114,7 +115,10 @@ fn start_log_error(child: &SplitChild, error: &WalError) -> EngineError {
             child.group
         ),
         &error.to_string(),
-        "check the disk, then restart the node; the split resumes at startup",
+        &format!(
+            "{}; the split resumes at startup",
+            os_error::restart_remedy(&error.to_string())
+        ),
         "no acknowledged write was lost",
     )
 }

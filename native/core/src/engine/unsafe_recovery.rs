@@ -29,7 +29,7 @@ use super::replay::replay;
 use super::restore::{self, check_restorable, create_cluster_dir};
 use super::snapshots::{key_range_of, snapshot_error};
 use crate::snapshot::{Reader, SnapshotId};
-use crate::store::{AppliedPosition, KeyRange, StagedState, Store};
+use crate::store::{AppliedPosition, Deadlines, KeyRange, StagedState, Store};
 
 /// The bytes of rows that are copied in one write.
 const COPY_BATCH_BYTES: usize = 4 * 1024 * 1024;
@@ -93,7 +93,7 @@ pub fn recover_data_dir(
                 recover_shard(core, store, &merged, shard)?;
             }
             store
-                .merge_shards(META_GROUP, &merged)
+                .merge_shards(META_GROUP, &merged, Deadlines::Absolute)
                 .map_err(|e| store_error(&e))?;
             Ok(conf)
         })
@@ -156,8 +156,8 @@ fn recover_shard(
     shard: &mut SurvivingShard,
 ) -> Result<(), EngineError> {
     // `staged` shares the keyspace (RocksDB key prefix) of `merged`, so client keys that are
-    // written to it also belong to `merged`. Client sessions and users are kept only for the meta
-    // group.
+    // written to it also belong to `merged`. Only the meta group's own rows, such as the user
+    // accounts, are kept.
     let staged = store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
     let staged = staged.map_err(|e| store_error(&e))?;
     if let Some(reader) = &mut shard.received_snapshot {

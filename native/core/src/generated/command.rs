@@ -368,7 +368,7 @@ impl<'a> CommandHeader {
 /// RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
 /// the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
 ///
-/// Redis returns an entry whose revision is a result code:
+/// Redis returns the cost of its work in `number`, and an entry whose revision is a result code:
 ///
 /// ```text
 /// 0  the value is a list of RESP replies.
@@ -2801,6 +2801,9 @@ impl<'a> ConfState<'a> {
   pub const VT_ORIGIN_FROM: ::flatbuffers::VOffsetT = 20;
   pub const VT_ORIGIN_BY: ::flatbuffers::VOffsetT = 22;
   pub const VT_ORIGIN_LIMIT: ::flatbuffers::VOffsetT = 24;
+  pub const VT_CHECKED_AT_MS: ::flatbuffers::VOffsetT = 26;
+  pub const VT_DIVERGED: ::flatbuffers::VOffsetT = 28;
+  pub const VT_IS_DISPUTED: ::flatbuffers::VOffsetT = 30;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2812,15 +2815,18 @@ impl<'a> ConfState<'a> {
     args: &'args ConfStateArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ConfState<'bldr>> {
     let mut builder = ConfStateBuilder::new(_fbb);
+    builder.add_checked_at_ms(args.checked_at_ms);
     builder.add_origin_limit(args.origin_limit);
     builder.add_split_load(args.split_load);
     builder.add_split_size(args.split_size);
     builder.add_next_id(args.next_id);
+    if let Some(x) = args.diverged { builder.add_diverged(x); }
     builder.add_origin_from(args.origin_from);
     builder.add_parent(args.parent);
     if let Some(x) = args.level_since { builder.add_level_since(x); }
     builder.add_level(args.level);
     if let Some(x) = args.members { builder.add_members(x); }
+    builder.add_is_disputed(args.is_disputed);
     builder.add_origin_by(args.origin_by);
     builder.add_voters(args.voters);
     builder.finish()
@@ -2904,6 +2910,27 @@ impl<'a> ConfState<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(ConfState::VT_ORIGIN_LIMIT, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn checked_at_ms(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_CHECKED_AT_MS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn diverged(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(ConfState::VT_DIVERGED, None)}
+  }
+  #[inline]
+  pub fn is_disputed(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ConfState::VT_IS_DISPUTED, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ConfState<'_> {
@@ -2923,6 +2950,9 @@ impl ::flatbuffers::Verifiable for ConfState<'_> {
      .visit_field::<u32>("origin_from", Self::VT_ORIGIN_FROM, false)?
      .visit_field::<u8>("origin_by", Self::VT_ORIGIN_BY, false)?
      .visit_field::<u64>("origin_limit", Self::VT_ORIGIN_LIMIT, false)?
+     .visit_field::<u64>("checked_at_ms", Self::VT_CHECKED_AT_MS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("diverged", Self::VT_DIVERGED, false)?
+     .visit_field::<bool>("is_disputed", Self::VT_IS_DISPUTED, false)?
      .finish();
     Ok(())
   }
@@ -2939,6 +2969,9 @@ pub struct ConfStateArgs<'a> {
     pub origin_from: u32,
     pub origin_by: u8,
     pub origin_limit: u64,
+    pub checked_at_ms: u64,
+    pub diverged: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub is_disputed: bool,
 }
 impl<'a> Default for ConfStateArgs<'a> {
   #[inline]
@@ -2955,6 +2988,9 @@ impl<'a> Default for ConfStateArgs<'a> {
       origin_from: 0,
       origin_by: 0,
       origin_limit: 0,
+      checked_at_ms: 0,
+      diverged: None,
+      is_disputed: false,
     }
   }
 }
@@ -3009,6 +3045,18 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ConfStateBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u64>(ConfState::VT_ORIGIN_LIMIT, origin_limit, 0);
   }
   #[inline]
+  pub fn add_checked_at_ms(&mut self, checked_at_ms: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_CHECKED_AT_MS, checked_at_ms, 0);
+  }
+  #[inline]
+  pub fn add_diverged(&mut self, diverged: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ConfState::VT_DIVERGED, diverged);
+  }
+  #[inline]
+  pub fn add_is_disputed(&mut self, is_disputed: bool) {
+    self.fbb_.push_slot::<bool>(ConfState::VT_IS_DISPUTED, is_disputed, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ConfStateBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ConfStateBuilder {
@@ -3037,6 +3085,9 @@ impl ::core::fmt::Debug for ConfState<'_> {
       ds.field("origin_from", &self.origin_from());
       ds.field("origin_by", &self.origin_by());
       ds.field("origin_limit", &self.origin_limit());
+      ds.field("checked_at_ms", &self.checked_at_ms());
+      ds.field("diverged", &self.diverged());
+      ds.field("is_disputed", &self.is_disputed());
       ds.finish()
   }
 }

@@ -4,10 +4,11 @@
 //! `self.keys` is the request's access to the stored data (`KeyAccess`). Each write takes an
 //! `Event`, which selects the keyspace notification that subscribers receive.
 
-use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_key_value, validate_size};
+use super::arguments::{
+    SYNTAX_ERROR, SizeLimit, integer, lowercase_name, validate_db_index, validate_key_value,
+};
 use super::expiry::TimeUnit;
 use super::{Event, RedisError, RedisResult, Reply, Request, command_error, glob};
-use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The amount that every command charges to the request's cost budget, a deterministic limit on its
 /// work. One unit corresponds to copying one byte.
@@ -157,8 +158,8 @@ impl Request<'_> {
                 Ok(Reply::ok())
             }
             ("publish", [channel, message]) => {
-                validate_size("channel", channel.len(), KEY_BYTES_MAX)?;
-                validate_size("message", message.len(), VALUE_BYTES_MAX)?;
+                SizeLimit::CHANNEL.validate(channel.len())?;
+                SizeLimit::MESSAGE.validate(message.len())?;
                 self.keys.publish(channel, message)?;
                 Ok(Reply::Integer(0)) // subscribers are not replicated, so their number is unknown
             }
@@ -224,8 +225,6 @@ impl Request<'_> {
         if from == to || (!overwrite && self.keys.get(to)?.is_some()) {
             return Ok(false);
         }
-        // Validate the new key before deleting the old one.
-        validate_key_value(to, /* value_bytes */ 0)?;
         self.keys.delete(from, Event::RenameFrom)?;
         self.put(to, &entry.value, entry.expires, Event::RenameTo)?;
         Ok(true)
@@ -290,12 +289,5 @@ impl Request<'_> {
             Reply::Bulk("0".into()),
             Reply::Array(keys),
         ]))
-    }
-}
-
-fn validate_db_index(index: &[u8]) -> RedisResult<()> {
-    match integer(index)? {
-        0 => Ok(()),
-        _ => command_error("DB index is out of range"),
     }
 }

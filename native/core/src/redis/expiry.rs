@@ -1,9 +1,9 @@
 //! Redis commands that read or set a key's TTL.
 //!
-//! Expiry times are stored in *log time*, a clock that the leader advances through the Raft log, so
-//! all replicas agree on it. `self.keys.now()` is the current log time. An absolute Unix time is
-//! first converted to a duration, using the clock of the node that received the request
-//! (`received_at_ms`), and then to log time.
+//! Expiry times are stored in *TTL time*, a clock that the leader advances through the Raft log, so
+//! all replicas agree on it. `self.keys.now()` is the current TTL time. An absolute Unix time is
+//! first converted to a duration, using the Unix time at which the request was received
+//! (`received_at_ms`), and then to TTL time.
 //!
 //! The `Event` that is passed with a write selects its keyspace notification.
 
@@ -47,8 +47,8 @@ fn invalid_expire_time<T>(command_name: &str) -> RedisResult<T> {
 }
 
 impl Request<'_> {
-    /// Converts a TTL or timestamp argument to an expiry time in log time. A time in the past
-    /// yields the current log time.
+    /// Converts a TTL or timestamp argument to an expiry time in TTL time. A time in the past
+    /// yields the current TTL time.
     fn expiry_time(&self, command_name: &str, unit: TimeUnit, time: i64) -> RedisResult<u64> {
         let origin_ms = if unit.is_absolute {
             0

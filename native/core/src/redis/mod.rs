@@ -31,7 +31,7 @@ pub(crate) struct Entry {
     /// The shard's command counter at the time the value was last written, like etcd's
     /// `mod_revision`.
     pub revision: u64,
-    /// The expiry time in log time, a clock that the leader advances through the Raft log. `None`
+    /// The expiry time in TTL time, a clock that the leader advances through the Raft log. `None`
     /// if the key has no TTL.
     pub expires: Option<u64>,
 }
@@ -76,10 +76,10 @@ fn command_error<T>(message: impl std::fmt::Display) -> RedisResult<T> {
 
 /// A request's access to the stored keys.
 pub(crate) trait KeyAccess {
-    /// Returns the current log time.
+    /// Returns the current TTL time.
     fn now(&self) -> u64;
-    /// Converts `time` from the log time of the executing shard to that of the shard that owns
-    /// `key`. Each shard has its own log time. The two shards differ only in a cross-shard
+    /// Converts `time` from the TTL time of the executing shard to that of the shard that owns
+    /// `key`. Each shard has its own TTL time. The two shards differ only in a cross-shard
     /// transaction, so by default `time` is returned unchanged.
     fn to_shard_time(&self, _key: &[u8], time: u64) -> u64 {
         time
@@ -108,7 +108,7 @@ pub(crate) trait KeyAccess {
 pub(crate) struct Request<'k> {
     /// The stored data and the request's cost budget.
     pub keys: &'k mut dyn KeyAccess,
-    /// The Unix time at which a node received the request, by that node's clock. It is part of the
-    /// log entry, so all replicas use the same value for TIME and for absolute expiry times.
+    /// The Unix time at which a node received the request, by the cluster's clocks. It is part of
+    /// the log entry, so all replicas use the same value for TIME and for absolute expiry times.
     pub received_at_ms: i64,
 }

@@ -5,13 +5,13 @@
 //! `Request::keys` holds that budget and gives access to the stored data; it is unrelated to the
 //! script's KEYS.
 
-use super::arguments::{integer, lowercase_name, validate_size};
+use super::arguments::{SizeLimit, integer, lowercase_name};
 use super::commands::is_write;
 use super::lua::{self, ScriptHost, VALUE_COST, Value};
 use super::{RedisError, RedisResult, Reply, Request, command_error};
 
-/// Kept small because every execution writes the source to the Raft log.
-const SOURCE_BYTES_MAX: usize = 64 * 1024;
+/// The length of the longest number in a reply, which is printed without an exponent.
+const DOUBLE_BYTES_MAX: usize = 330;
 /// The flags accepted in a first line such as `#!lua flags=no-writes`. Only `no-writes` has an
 /// effect. The empty string allows `flags=` with no value.
 const SHEBANG_FLAGS: [&str; 6] = [
@@ -60,7 +60,7 @@ impl Request<'_> {
     /// Validates the script's size and shebang line. Returns the code after the shebang, and
     /// whether the `no-writes` flag is set.
     fn strip_shebang<'s>(&mut self, source: &'s [u8]) -> RedisResult<(&'s [u8], bool)> {
-        validate_size("script", source.len(), SOURCE_BYTES_MAX)?;
+        SizeLimit::SCRIPT.validate(source.len())?;
         self.keys.charge(lua::startup_cost(source))?;
         if !source.starts_with(b"#!") {
             return Ok((source, false));
@@ -203,7 +203,10 @@ impl Script<'_, '_> {
         match ["err", "ok", "double", "map", "set"].map(field) {
             [Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Error),
             [_, Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Status),
-            [_, _, Some(Value::Number(number)), ..] => Ok(Reply::Double(*number)),
+            [_, _, Some(Value::Number(number)), ..] => {
+                self.charge(DOUBLE_BYTES_MAX)?;
+                Ok(Reply::Double(*number))
+            }
             [.., Some(Value::Table(map)), _] => self
                 .lua_to_replies(map.iter().flat_map(|(key, value)| [key, value]))
                 .map(Reply::Map),

@@ -22,8 +22,8 @@ pub enum SnapshotError {
     /// have, or passes received data that does not match what the sender announced.
     #[error("{reason}")]
     Rejected { reason: String },
-    #[error("no disk space left for the snapshot {}", file.display())]
-    DiskFull { file: PathBuf },
+    #[error("cannot use the snapshot {}: {reason}", file.display())]
+    DiskFull { file: PathBuf, reason: String },
     #[error("cannot {action} {}: {reason}", file.display())]
     Io {
         action: &'static str,
@@ -43,6 +43,7 @@ impl SnapshotError {
             if crate::sys::is_resource_exhaustion(&error) {
                 return SnapshotError::DiskFull {
                     file: file.to_path_buf(),
+                    reason: error.to_string(),
                 };
             }
             SnapshotError::Io {

@@ -3,8 +3,8 @@
 //! ```text
 //! 0        8         12             16                20      24             40        56   72      80     88     96         104
 //! | magic  | version | header bytes | chunk bytes max | group | bootstrap id | cluster | id | index | term | time | revision |
-//! 104             112          120           124      128
-//! | next revision | conf index | conf length | bounds | conf …, start …, end …, zeros up to 8 | crc32c | zero |
+//! 104             112          120           124      128        136         144
+//! | next revision | conf index | conf length | bounds | downtime | unix time | conf …, start …, end …, zeros up to 8 | crc32c | zero |
 //! ```
 //! Little-endian. `bounds` holds, from the low bits up: the lengths of `start` and `end` (15 bits
 //! each), a zero bit, and the `system` flag. The checksum covers all preceding bytes.
@@ -21,7 +21,7 @@ pub use crate::record::CONF_BYTES_MAX;
 pub const VERSION: u32 = 4;
 
 /// The size of the fields before `conf`.
-pub(super) const HEADER_FIXED_BYTES: usize = 128;
+pub(super) const HEADER_FIXED_BYTES: usize = 144;
 /// The checksum and four zero bytes that end the header.
 const HEADER_SUFFIX_BYTES: usize = 8;
 pub(super) const HEADER_BYTES_MIN: usize = HEADER_FIXED_BYTES + HEADER_SUFFIX_BYTES;
@@ -49,6 +49,10 @@ pub struct Header {
     /// The log time at that entry, in milliseconds. Log time is a clock that the leader stores in
     /// each entry.
     pub time: u64,
+    /// The real time that log time had missed by then, in milliseconds.
+    pub downtime: u64,
+    /// An upper bound of the Unix time at that entry, in milliseconds. Zero if none is known.
+    pub unix_time: u64,
     /// The last revision (a per-group command counter, as in etcd) assigned up to that entry.
     pub revision: u64,
     /// The lowest revision that the next entry may use. It can exceed `revision + 1`, because
@@ -105,6 +109,8 @@ impl Header {
         // Packs two lengths and a flag; see the layout at the top of this file.
         let bounds = self.start.len() | self.end.len() << 15 | usize::from(self.system) << 31;
         put_u32(&mut out, 124, bounds as u32);
+        put_u64(&mut out, 128, self.downtime);
+        put_u64(&mut out, 136, self.unix_time);
         let mut at = HEADER_FIXED_BYTES;
         for field in [&self.conf, &self.start, &self.end] {
             out[at..at + field.len()].copy_from_slice(field);
@@ -172,6 +178,8 @@ impl Header {
             index: get_u64(bytes, 72),
             term: get_u64(bytes, 80),
             time: get_u64(bytes, 88),
+            downtime: get_u64(bytes, 128),
+            unix_time: get_u64(bytes, 136),
             revision: get_u64(bytes, 96),
             next_revision: get_u64(bytes, 104),
             conf_index: get_u64(bytes, 112),
@@ -185,7 +193,7 @@ impl Header {
         let is_valid = header.index > 0
             && header.index < INTEGER_MAX
             && header.term < INTEGER_MAX
-            && header.time < INTEGER_MAX
+            && header.time.max(header.downtime).max(header.unix_time) < INTEGER_MAX
             && header.revision < header.next_revision
             && header.next_revision < INTEGER_MAX
             && header.conf_index <= header.index

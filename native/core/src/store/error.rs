@@ -3,6 +3,7 @@
 //! (safety rule 6 in docs/design-safety.md).
 
 use crate::command::BatchError;
+use crate::sys;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
@@ -89,17 +90,54 @@ impl StoreError {
 }
 
 impl From<rocksdb::Error> for StoreError {
-    /// Classifies the error. A full disk can be recognized only by the message, because RocksDB's C
-    /// API has no error codes.
     fn from(error: rocksdb::Error) -> StoreError {
-        let kind = error.kind();
-        let reason = error.into_string();
-        match kind {
-            rocksdb::ErrorKind::Corruption | rocksdb::ErrorKind::InvalidArgument => {
-                StoreError::Corrupted { reason }
-            }
-            _ if reason.contains("No space left on device") => StoreError::DiskFull { reason },
-            _ => StoreError::Io { reason },
+        classify(error.kind(), error.into_string())
+    }
+}
+
+/// Classifies an error of RocksDB. Its kind is not enough: RocksDB reports corruption whenever it
+/// cannot open a table file, even for lack of permission or file descriptors. That is corruption
+/// only if the file is missing.
+fn classify(kind: rocksdb::ErrorKind, reason: String) -> StoreError {
+    match (kind, sys::errno_in(&reason)) {
+        (_, Some(libc::ENOSPC)) => StoreError::DiskFull { reason },
+        (rocksdb::ErrorKind::Corruption, None | Some(libc::ENOENT)) => {
+            StoreError::Corrupted { reason }
         }
+        // Removes RocksDB's own diagnosis, which surrounds the real cause.
+        (rocksdb::ErrorKind::Corruption, Some(_)) => {
+            let cause = reason.trim_start_matches("Corruption: ");
+            let cause = cause.split(" The file ").next().unwrap_or(cause);
+            StoreError::Io {
+                reason: cause.trim().to_owned(),
+            }
+        }
+        _ => StoreError::Io { reason },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_file_that_cannot_be_opened_is_corruption_only_if_it_is_missing() {
+        let classified = |errno| {
+            let text = std::io::Error::from_raw_os_error(errno).to_string();
+            let (cause, _) = text.split_once(" (").unwrap();
+            let reason = format!(
+                "Corruption: IO error: 9.sst: {cause}  The file MANIFEST-5 may be corrupted."
+            );
+            classify(rocksdb::ErrorKind::Corruption, reason)
+        };
+        for errno in [libc::EACCES, libc::EMFILE, libc::ENFILE, libc::EIO] {
+            let StoreError::Io { reason } = classified(errno) else {
+                panic!("errno {errno} is not an I/O error");
+            };
+            assert_eq!(sys::errno_in(&reason), Some(errno));
+            assert!(!reason.to_lowercase().contains("corrupt"), "{reason}");
+        }
+        let missing = classified(libc::ENOENT);
+        assert!(matches!(missing, StoreError::Corrupted { .. }));
     }
 }

@@ -35,6 +35,7 @@ mod error;
 mod expiry;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod keyed_hash;
 mod read;
 mod shard;
 #[allow(clippy::module_inception)]
@@ -42,16 +43,20 @@ mod store;
 mod txn;
 mod watch;
 
+pub use apply::cost::CallLimits;
 pub use db::inspect::{StoredGroup, inspect_store};
 pub use db::memory_disk::MemoryDisk;
 pub use db::options::{Compression, StoreLimits, StoreOptions};
 pub use db::status::StoreStatus;
 pub use error::StoreError;
+pub use expiry::clock::RealTime;
 pub use read::point::{CachedRead, ReadTier};
 pub use read::read_snapshot::ReadSnapshot;
 pub use shard::descriptor::KeyRange;
+pub use shard::digest::IncrementalDigest;
 pub use shard::export::Export;
 pub use shard::log_base::LogBase;
+pub use shard::merge::Deadlines;
 pub use shard::replace::StagedState;
 pub use shard::split::SplitChild;
 pub use store::{AppliedPosition, ApplyMode, Store};

@@ -32,23 +32,25 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use super::apply::apply_state::{ApplyState, ApplyStates};
+use super::apply::cost::CallLimits;
 use super::apply::executor::{ExecutionContext, Executor};
 use super::apply::writer::Writer;
 use super::db::database::Database;
 use super::db::keyspace::{Garbage, Keyspace};
 use super::db::options::StoreLimits;
 use super::db::orphans::find_orphans;
+use super::db::reclaim::{DeletionSample, Reclaimer};
 use super::db::status::{StoreStatus, status};
 use super::read::cross_shard_snapshots::CrossShardSnapshots;
 use super::read::row_cache::RowCache;
 use super::read::scan_snapshots::ScanSnapshots;
 use super::shard::descriptor::RangeDescriptor;
-use super::shard::digest::CachedDigest;
+use super::shard::digest::{CachedDigest, IncrementalDigest};
 use super::shard::group_state::{read_group_states, read_tombstones};
 use super::shard::published::{PublishedGroup, PublishedState};
 use super::txn::TxnLocks;
 use super::watch::change_log::ChangeLog;
-use super::{StoreError, StoreOptions};
+use super::{RealTime, StoreError, StoreOptions};
 use crate::panics::catch_panic;
 use crate::record::RecordView;
 
@@ -59,6 +61,7 @@ pub struct AppliedPosition {
     pub term: u64,
     /// Log time: a replicated clock in ms, which the leader stores in each record.
     pub time: u64,
+    pub real_time: RealTime,
     /// Counts the group's commands, as in etcd.
     pub revision: u64,
     /// All zeros until the log's first no-op entry, which carries the id, is applied.
@@ -95,6 +98,10 @@ pub struct Store {
     pub(super) row_cache: RowCache,
     /// The last result of `digest`, a hash of a group's state for comparing replicas.
     pub(super) cached_digest: Mutex<Option<CachedDigest>>,
+    /// The digests that consistency checks are computing, by group.
+    pub(super) started_digests: Mutex<FxHashMap<u32, IncrementalDigest>>,
+    pub(super) deletion_sample: Mutex<DeletionSample>,
+    pub(super) reclaimer: Mutex<Reclaimer>,
     pub(super) deletions_since_flush: AtomicU32,
     pub(super) bytes_since_flush: AtomicU64,
     /// RocksDB's super version number as of the last `reload_flushed_indexes_if_stale`. Each flush
@@ -172,11 +179,14 @@ impl Store {
             writer: Mutex::default(),
             apply_states,
             published: Mutex::new(published),
+            deletion_sample: Mutex::default(),
+            reclaimer: Mutex::new(Reclaimer::new(database.clone())),
             database,
             // The cache gives clients tokens that show whether a key has changed. The seed is
             // random for each open, so a token from before a restart never matches a new one.
             row_cache: RowCache::new(options.row_cache_bytes(), options.snapshot_id_seed),
             cached_digest: Mutex::default(),
+            started_digests: Mutex::default(),
             deletions_since_flush: AtomicU32::new(0),
             bytes_since_flush: AtomicU64::new(0),
             checked_super_version: AtomicU64::new(0),
@@ -230,6 +240,25 @@ impl Store {
         mode: ApplyMode,
         results: &mut Vec<u8>,
     ) -> Result<AppliedPosition, StoreError> {
+        let limits = match mode.no_slowdown {
+            true => CallLimits::NONBLOCKING,
+            false => CallLimits::RELAXED,
+        };
+        Ok(self
+            .execute_within(limits, group, records, mode, results)?
+            .0)
+    }
+
+    /// Like `execute`, with the given limits on the work of the call. Also returns the cost of that
+    /// work (see `cost.rs`).
+    pub fn execute_within<'r>(
+        &self,
+        limits: CallLimits,
+        group: u32,
+        records: &mut dyn Iterator<Item = RecordView<'r>>,
+        mode: ApplyMode,
+        results: &mut Vec<u8>,
+    ) -> Result<(AppliedPosition, usize), StoreError> {
         let group_entry = self.apply_states.find_or_create(group, || {
             let descriptor = self.published.lock().create_group(group);
             ApplyState::new(descriptor, AppliedPosition::default(), ChangeLog::default())
@@ -250,7 +279,7 @@ impl Store {
         let results_start = results.len();
         let savepoint = state.apply_batch.begin();
         let timers_start = state.apply_batch.timers.writes().len();
-        let mut executor = Executor::new(context, &mut state.apply_batch);
+        let mut executor = Executor::new(context, &mut state.apply_batch, limits);
         let result = catch_panic(|| {
             while !executor.is_full(results.len() - results_start) {
                 let Some(record) = records.next() else { break };
@@ -258,6 +287,7 @@ impl Store {
             }
             Ok(())
         });
+        let cost = executor.budget.call_cost();
         let index = state.apply_batch.applied.index + 1;
         let result = result.unwrap_or_else(|panic| {
             Err(StoreError::invalid_entry(
@@ -280,7 +310,7 @@ impl Store {
             .expiry_index
             .lock()
             .on_executed(&state.apply_batch.timers.writes()[timers_start..]);
-        Ok(state.apply_batch.applied)
+        Ok((state.apply_batch.applied, cost))
     }
 
     /// Returns the approximate memory use of the group's open apply batch.

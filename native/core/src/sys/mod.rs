@@ -20,7 +20,9 @@ use std::sync::Arc;
 pub(crate) use file_shrinker::{FileShrinker, IO_CHUNK_BYTES};
 pub use memory::{Fault, MemoryFileSystem};
 pub(crate) use memory_state::Prng;
-pub(crate) use permissions::{make_private, restrict_to_owner};
+pub(crate) use permissions::{
+    effective_user, find_file_of_other_user, make_private, owner_locked_out, restrict_to_owner,
+};
 pub use real::RealFileSystem;
 
 /// The mode for `FileSystem::open`.
@@ -190,6 +192,18 @@ pub fn write_file_durably(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io:
         path.parent()
             .expect("a file path must have a parent directory"),
     )
+}
+
+/// Returns the errno whose description `message` contains. RocksDB reports an errno only as text.
+pub(crate) fn errno_in(message: &str) -> Option<i32> {
+    const ERRNO_MAX: i32 = 133; // the highest on Linux
+    let find = |errno| {
+        let text = io::Error::from_raw_os_error(errno).to_string();
+        let (description, _) = text.split_once(" (os error")?;
+        // The description comes after any path, and may be a prefix of another description.
+        Some((message.rfind(description)?, description.len(), errno))
+    };
+    (1..=ERRNO_MAX).filter_map(find).max().map(|found| found.2)
 }
 
 /// Returns true if the error means that disk space, quota, file descriptors or memory ran out. The

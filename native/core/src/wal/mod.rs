@@ -316,6 +316,22 @@ impl Wal {
         self.shared.wake_preallocator.notify_all();
     }
 
+    /// Deletes the smaller spare file if there are two. The second one only saves work while the
+    /// WAL grows quickly. Blocks.
+    pub fn delete_extra_spare(&self) {
+        let extra = {
+            let spares = &mut self.shared.state.lock().spares;
+            let smallest = (0..spares.len()).min_by_key(|&index| spares[index].bytes);
+            smallest
+                .filter(|_| spares.len() > 1)
+                .map(|index| spares.remove(index))
+        };
+        if let Some(spare) = extra {
+            // If this fails, the next start adopts or deletes the file.
+            let _ = self.shared.fs.remove(&spare.path);
+        }
+    }
+
     /// Durably clears `GroupState::damage`, the mark of a group that lost data to corruption. Call
     /// it once the group has again received every entry that it may have acknowledged. Blocks.
     ///

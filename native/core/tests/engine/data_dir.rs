@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use eraft_core::engine::{Cause, ErrorCode, INCARNATIONS_FILE, Options, memory_files};
+use eraft_core::sys::Fault;
 
 use crate::support::batches::{self, GROUP, LogBuilder};
 use crate::support::engines::*;
@@ -188,5 +189,30 @@ fn concurrent_updates_of_peer_data_and_repair_state_succeed() {
         handle.set_membership_record(&[round; 100]).unwrap();
         handle.set_rollback_suspected("for this test").unwrap();
         handle.set_repaired(GROUP).unwrap();
+    }
+}
+
+#[test]
+fn a_rollback_suspicion_is_written_again_after_a_failed_write() {
+    for fault in [Fault::Full, Fault::Error] {
+        let name = disk_name("suspicion");
+        let start = || {
+            let options = Options {
+                track_incarnations: true,
+                repair: true,
+                ..memory_options(&name)
+            };
+            open(options).unwrap()
+        };
+        let handle = start();
+        submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
+        run_until_idle(&handle);
+        handle.engine().fail_operation(1, fault).unwrap();
+        handle.set_rollback_suspected("it is an old copy").unwrap();
+        run_until_idle(&handle);
+        handle.set_now(10_000).unwrap();
+        run_until_idle(&handle);
+        handle.engine().crash(/* seed */ 1).unwrap();
+        assert!(start().recovered()[0].log.damage.is_some(), "{fault:?}");
     }
 }

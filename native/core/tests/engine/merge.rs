@@ -13,6 +13,7 @@ use eraft_core::engine::{
 };
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::snapshot::{Reader, snapshot_name};
+use eraft_core::store::Deadlines;
 use eraft_core::sys::{self, FileSystem, OpenMode, RealFileSystem};
 
 use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME};
@@ -122,7 +123,12 @@ fn restore(name: &str, bytes: &[u8]) -> Result<(), EngineError> {
     let file = fs.open(&path, OpenMode::Create).unwrap();
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
     // "alone" stands for the new cluster's Raft configuration, which the engine treats as opaque.
-    restore_data_dir(&path, b"alone".to_vec(), memory_options(name))
+    restore_data_dir(
+        &path,
+        b"alone".to_vec(),
+        Deadlines::Absolute,
+        memory_options(name),
+    )
 }
 
 #[test]
@@ -140,11 +146,7 @@ fn a_backup_of_several_shards_is_restored_as_one_shard() {
         ("q", "6"),
         ("r", "5"),
     ];
-    assert_eq!(
-        (found, sessions),
-        (to_map(&all), 1),
-        "only the session of group 1 is kept"
-    );
+    assert_eq!((found, sessions), (to_map(&all), 0), "no session is kept");
     // `recovered` lists the groups found at startup. The third shard has the longest log, of 5
     // entries.
     let group = &handle.recovered()[0];
@@ -211,8 +213,9 @@ fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String
     // "alone" stands for the new cluster's Raft configuration.
     recover_data_dir(handle.engine(), &[], b"alone".to_vec(), new_options).unwrap();
     close(handle);
-    let handle = open(options(dir, /* no memory disk */ None)).unwrap();
-    let (found, _) = read_contents(&handle, &RealFileSystem, dir);
+    let handle = open(options(dir, /* memory_disk */ None)).unwrap();
+    let (found, sessions) = read_contents(&handle, &RealFileSystem, dir);
+    assert_eq!(sessions, 0, "no session is kept");
     close(handle);
     found
 }
@@ -229,7 +232,7 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
         write(
             &handle,
             &mut first,
-            &[put_text("a", "1"), put_text("m", "2")],
+            &[put_text("a", "1"), put_text("m", "2"), Batch::register()],
         );
         apply(&handle, &first);
         let mut second = split(&handle, &mut first, /* new group */ 2, "m");

@@ -5,6 +5,7 @@ mod backup_stream;
 mod crash;
 mod data_dir;
 mod execute;
+mod expensive;
 mod failures;
 mod flushes;
 mod groups;

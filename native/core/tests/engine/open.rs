@@ -320,6 +320,16 @@ fn invalid_options_are_rejected() {
         ..threaded_options(&name)
     };
     assert_eq!(error_code(open(without_read_threads)), ErrorCode::Config);
+    let dir = tempfile::tempdir().unwrap();
+    let with_too_many_read_threads = Options {
+        stepped: false,
+        read_threads: 65,
+        ..disk_options(dir.path())
+    };
+    assert_eq!(
+        error_code(open(with_too_many_read_threads)),
+        ErrorCode::Config
+    );
     assert_eq!(
         error_code(open(Options {
             // Not a multiple of 4096.

@@ -10,10 +10,11 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use eraft_core::engine::{
-    Cause, EngineHandle, ErrorCode, Options, crash_memory_disk, delete_memory_disk, inspect_files,
-    memory_files, restore_data_dir,
+    Cause, EngineError, EngineHandle, ErrorCode, Options, crash_memory_disk, delete_memory_disk,
+    inspect_files, memory_files, restore_data_dir,
 };
 use eraft_core::snapshot::Reader;
+use eraft_core::store::Deadlines;
 use eraft_core::sys::{self, Fault, FileSystem, OpenMode};
 
 use crate::support::batches::{Batch, GROUP, LogBuilder};
@@ -100,13 +101,17 @@ fn write_backup_file(name: &str, bytes: &[u8]) -> PathBuf {
     path
 }
 
+fn restore_with_deadlines(file: &Path, conf: Vec<u8>, options: Options) -> Result<(), EngineError> {
+    restore_data_dir(file, conf, Deadlines::Absolute, options)
+}
+
 #[test]
 fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     let bytes = backup();
     let name = disk_name("restored");
     let file = write_backup_file(&name, &bytes);
     let new_conf = b"new members".to_vec();
-    restore_data_dir(&file, new_conf, restored_options(&name)).unwrap();
+    restore_with_deadlines(&file, new_conf, restored_options(&name)).unwrap();
     let handle = open(Options {
         // `entropy` seeds generated ids, and is new at each start.
         entropy: [5; 32],
@@ -186,12 +191,9 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
         let mut bad = bytes.clone();
         bad[offset] ^= 0x20;
         let file = write_backup_file(&name, &bad);
-        let error = restore_data_dir(
-            &file,
-            /* members */ Vec::new(),
-            restored_options(&name),
-        )
-        .unwrap_err();
+        let error =
+            restore_with_deadlines(&file, /* conf */ Vec::new(), restored_options(&name))
+                .unwrap_err();
         assert_eq!(error.code, ErrorCode::DataDamaged, "byte {offset}");
         assert!(
             matches!(&error.cause, Some(Cause::SnapshotDamaged { file: damaged_file, .. }) if *damaged_file == file),
@@ -208,7 +210,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
         ..restored_options(&name)
     };
     assert_eq!(
-        restore_data_dir(&file, /* members */ Vec::new(), without_bootstrap_id)
+        restore_with_deadlines(&file, /* conf */ Vec::new(), without_bootstrap_id)
             .unwrap_err()
             .code,
         ErrorCode::Config
@@ -218,7 +220,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
     // used.
     let code = |outcome: Result<(), eraft_core::engine::EngineError>| outcome.unwrap_err().code;
     assert_eq!(
-        code(restore_data_dir(
+        code(restore_with_deadlines(
             &file,
             /* members */ Vec::new(),
             restored_options(&name)
@@ -227,7 +229,7 @@ fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
     );
     close(handle);
     assert_eq!(
-        code(restore_data_dir(
+        code(restore_with_deadlines(
             &file,
             /* members */ Vec::new(),
             restored_options(&name)
@@ -249,7 +251,7 @@ fn restore_without_faults(bytes: &[u8]) -> (RangeInclusive<u64>, (u64, String)) 
     let name = disk_name("count");
     let file = write_backup_file(&name, bytes);
     let start = memory_files(&name).unwrap().operation_count();
-    restore_data_dir(&file, NEW_CONF.to_vec(), restored_options(&name)).unwrap();
+    restore_with_deadlines(&file, NEW_CONF.to_vec(), restored_options(&name)).unwrap();
     let end = memory_files(&name).unwrap().operation_count();
     let handle = open(restored_options(&name)).unwrap();
     let state = digest(&handle);
@@ -269,7 +271,7 @@ fn a_failed_restore_can_be_retried_without_cleanup() {
         let file = write_backup_file(&name, &bytes);
         let disk = memory_files(&name).unwrap();
         disk.fail_at(operation, Fault::Full);
-        let restore = || restore_data_dir(&file, NEW_CONF.to_vec(), restored_options(&name));
+        let restore = || restore_with_deadlines(&file, NEW_CONF.to_vec(), restored_options(&name));
         if let Err(error) = restore() {
             failed += 1;
             let retry = restore();
@@ -301,7 +303,7 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
         memory_files(&name)
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);
-        let outcome = restore_data_dir(&file, NEW_CONF.to_vec(), restored_options(&name));
+        let outcome = restore_with_deadlines(&file, NEW_CONF.to_vec(), restored_options(&name));
         // Loses a random subset of the unsynced writes.
         crash_memory_disk(&name, /* seed */ operation).unwrap();
         let context = format!("operation {operation} ({outcome:?})");

@@ -18,7 +18,7 @@ const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
 const VERSION_OFFSET: usize = 8;
 const HEADER_SIZE_OFFSET: usize = 12;
 const CONF_SIZE_OFFSET: usize = 120;
-const HEADER_CRC_OFFSET: usize = 136;
+const HEADER_CRC_OFFSET: usize = 152;
 const FIRST_CHUNK_OFFSET: usize = 144;
 
 const CHUNK_HEADER_BYTES: usize = 32;
@@ -43,6 +43,8 @@ fn header(id: u8) -> Header {
         index: 90,
         term: 4,
         time: 1234,
+        downtime: 56,
+        unix_time: 7890,
         // The last revision used. Revisions may have gaps, so the next one is stored too.
         revision: 500,
         next_revision: 501,
@@ -189,7 +191,7 @@ fn the_bytes_match_the_format_specification() {
             .collect::<Vec<u8>>()
     };
     // Magic, format version, header size, maximum chunk size, group.
-    let mut header_bytes = [b"ERAFTSNP".to_vec(), u32s(&[4, 144, 2 << 20, 1])].concat();
+    let mut header_bytes = [b"ERAFTSNP".to_vec(), u32s(&[4, 160, 2 << 20, 1])].concat();
     // Bootstrap id, cluster id, snapshot id.
     header_bytes.extend([7; 16]);
     header_bytes.extend([8; 16]);
@@ -198,6 +200,8 @@ fn the_bytes_match_the_format_specification() {
     header_bytes.extend(u64s(&[90, 4, 1234, 500, 501, 80]));
     // The length of `conf`. Then the length of `start` in the low bits, with `system` in bit 31.
     header_bytes.extend(u32s(&[7, 1 | 1 << 31]));
+    // Downtime, Unix time.
+    header_bytes.extend(u64s(&[56, 7890]));
     header_bytes.extend(b"members"); // `conf`
     header_bytes.extend(b"b"); // `start`
     let header_crc = crc32c::crc32c(&header_bytes);

@@ -150,6 +150,42 @@ fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
     assert_eq!(store.digest(GROUP).unwrap(), parent_digest);
 }
 
+#[test]
+fn deleted_values_are_reclaimed_without_further_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir);
+    let mut log = LogBuilder::default();
+    let mut apply = |batch| {
+        let record = log.record(&[batch]);
+        let mut records = parse_records(&record);
+        store
+            .apply(GROUP, &mut records, WITHOUT_RESULTS, &mut Vec::new())
+            .unwrap();
+    };
+    (0..8).for_each(|n| apply(incompressible_batch("a", n)));
+    store.flush().unwrap();
+    let is_due_at = |now_ms| store.is_reclaim_due(now_ms, /* will_flush */ false);
+    // Keys that were never flushed leave no garbage, and one MiB is too little.
+    apply((0..500).fold(Batch::new(), |batch, n| {
+        batch.delete(format!("absent{n}").as_bytes())
+    }));
+    apply(Batch::new().delete_range(
+        b"a0", b"a1", /* no limit */ -1, /* from_end */ false,
+    ));
+    assert!(!is_due_at(0) && !is_due_at(60_000));
+    apply(Batch::new().delete_range(
+        b"a1", b"a7", /* no limit */ -1, /* from_end */ false,
+    ));
+    assert!(!is_due_at(70_000) && is_due_at(80_000));
+    store.flush().unwrap();
+    let digest = store.digest(GROUP).unwrap();
+    store.start_reclaim();
+    wait_until(|| store.status().bytes < 2 << 20);
+    assert!(!is_due_at(90_000) && !is_due_at(900_000));
+    store.flush().unwrap(); // The flush clears the cached digest, so that it is recomputed.
+    assert_eq!(store.digest(GROUP).unwrap(), digest);
+}
+
 /// Returns a batch with 1 MiB of incompressible values.
 fn incompressible_batch(prefix: &str, n: u64) -> Batch {
     let mut state = n;

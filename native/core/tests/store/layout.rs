@@ -113,7 +113,8 @@ fn keys_and_values_have_their_documented_form() {
                 &[0, 0, 0, 0], // Lengths of the start and end keys of its range (u16 each).
                 // Index, term, time and revision of the last applied entry.
                 &u64_bytes(&[2, 4, START_TIME + 2, 4]),
-                &[0; 16], // Cluster id.
+                &[0; 16],            // Cluster id.
+                &u64_bytes(&[0, 0]), // Downtime and Unix time.
             ]
             .concat(),
         ),

@@ -108,7 +108,9 @@ fn range_deletions_in_a_record_are_limited_in_cost_and_number() {
     // Returns 16 deletions of all keys from `from` upwards. An empty end means no upper bound.
     let ranges = |from: &[u8]| {
         (0..16).fold(Batch::new(), |batch, _| {
-            batch.delete_range(from, b"", NO_LIMIT, /* from_end */ false)
+            batch.delete_range(
+                from, b"", /* limit */ 10_000, /* from_end */ false,
+            )
         })
     };
     let status = |replies: Vec<Reply>| -> Vec<u8> {
@@ -237,6 +239,24 @@ fn a_large_apply_batch_ends_early_at_a_record_boundary() {
             .index,
         100
     );
+}
+
+#[test]
+fn a_deletion_without_a_limit_does_not_follow_a_large_one_in_the_same_record() {
+    let mut db = TestStore::new();
+    let key = |n: u16| [&b"a"[..], &n.to_be_bytes(), &[0; 4000]].concat();
+    for part in 0..10 {
+        db.apply_one((0..200).fold(Batch::new(), |batch, n| {
+            batch.put(&key(part * 200 + n), b"")
+        }));
+    }
+    let ranges = Batch::new()
+        .delete_range(b"a", b"b", NO_LIMIT, /* from_end */ false)
+        .delete_range(b"b", b"c", NO_LIMIT, /* from_end */ false)
+        .delete_range(b"b", b"c", /* limit */ 1, /* from_end */ false);
+    let results = db.apply_one(ranges).results;
+    let statuses: Vec<u8> = results.iter().map(|result| result.status).collect();
+    assert_eq!(statuses, [OK, RETRY_LATER, OK]);
 }
 
 #[test]

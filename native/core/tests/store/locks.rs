@@ -17,9 +17,8 @@ const PAGE_BYTES: u32 = 1_000;
 /// Applies a command to the key "lock". `client` is repeated to form the requester's 16-byte id.
 ///
 /// `LOCK` and `RENEW` return the fencing token or `NOT_HELD`. A `LOCK` that fails joins the queue.
-/// `UNLOCK` returns 1 on success, and otherwise 0. `ttl_ms` limits how long the client holds the
-/// lock, or keeps its place in the queue.
-fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ttl_ms: i64) -> i64 {
+/// `UNLOCK` returns 1 on success, and otherwise 0.
+pub fn lock_command(shards: &mut ShardedStore, kind: u8, client: u8, ttl_ms: i64) -> i64 {
     // After a split, the lock is in the newest group.
     let group = *shards.store().groups().last().unwrap_or(&GROUP);
     shards

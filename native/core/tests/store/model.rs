@@ -18,6 +18,7 @@ use crate::support::strategies::{BatchSpec, add_command, batch_spec, scan};
 const LIMITS: fn() -> StoreLimits = || StoreLimits {
     sessions_max: 3,
     delete_range_keys_max: 4,
+    range_tombstone_keys_min: 2,
     ..StoreLimits::default()
 };
 

@@ -56,7 +56,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
             term: 3,
             time: START_TIME + 1,
             revision: 2,
-            cluster_id: [0; 16],
+            ..AppliedPosition::default()
         }
     );
     assert_eq!(store.flushed_index(GROUP), 0);
@@ -78,7 +78,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
             term: 3,
             time: START_TIME + 1,
             revision: 2,
-            cluster_id: [0; 16],
+            ..AppliedPosition::default()
         }
     );
     assert_eq!(store.flushed_index(GROUP), 1);

@@ -8,6 +8,7 @@
 
 use eraft_core::command::flag::CROSS_SHARD;
 use eraft_core::command::kind::{APPEND, DECIDE, FORGET, IMPORT, INCREMENT, PREPARE, PUT, RESOLVE};
+use eraft_core::store::Deadlines;
 use eraft_core::store::{Store, StoreError};
 
 use crate::support::batches::{Batch, GROUP as PARTICIPANT, ScanRequest};
@@ -285,7 +286,7 @@ fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
 
 /// Merges groups into one, as the restore of a backup does. Each element of `groups` is a group id
 /// and the store from which to take that group. They must be in key order.
-fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
+pub fn merge(groups: &[(u32, &ShardedStore)], deadlines: Deadlines) -> ShardedStore {
     let merged = ShardedStore::new();
     // A staged state is a set of RocksDB key prefixes whose rows readers cannot see yet. `target`
     // will become the state of the merged group.
@@ -319,7 +320,7 @@ fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
             )
             .unwrap();
     }
-    store.merge_shards(PARTICIPANT, &target).unwrap();
+    store.merge_shards(PARTICIPANT, &target, deadlines).unwrap();
     merged
 }
 
@@ -328,7 +329,10 @@ fn merging_groups_keeps_unresolved_transaction_writes() {
     let shards = &mut two_shards();
     shards.prepare_and_import(b"a");
     shards.cross_shard_command(INCREMENT, b"a", b"", 1);
-    let merged = merge(&[(PARTICIPANT, shards), (COORDINATOR, shards)]);
+    let merged = merge(
+        &[(PARTICIPANT, shards), (COORDINATOR, shards)],
+        Deadlines::Absolute,
+    );
     assert_eq!(merged.value(PARTICIPANT, b"a").unwrap(), b"2");
 }
 
@@ -351,11 +355,14 @@ fn merging_a_lagging_group_does_not_overwrite_keys_of_its_split_child() {
             .put_with_ttl(b"d", b"1", 100),
     );
     ahead.advance_time(3, 200);
-    let merged = merge(&[
-        (PARTICIPANT, &lagging),
-        (3, &ahead),
-        (COORDINATOR, &lagging),
-    ]);
+    let merged = merge(
+        &[
+            (PARTICIPANT, &lagging),
+            (3, &ahead),
+            (COORDINATOR, &lagging),
+        ],
+        Deadlines::Absolute,
+    );
     assert_eq!(merged.value(PARTICIPANT, b"a").unwrap(), b"2");
     assert_eq!(merged.value(PARTICIPANT, b"c").unwrap(), b"newer");
     assert_eq!(merged.value(PARTICIPANT, b"d"), None);

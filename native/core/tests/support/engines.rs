@@ -47,6 +47,7 @@ pub fn options(dir: &Path, memory: Option<&str>) -> Options {
         cache_bytes: MIB,
         memtable_bytes: 4 * MIB,
         compression: Compression::None,
+        store_files_max: 1024,
         read_threads: 1,
         // RocksDB writes up to this size run on the calling thread.
         inline_bytes_max: 4096,

@@ -29,7 +29,7 @@ import * as flatbuffers from 'flatbuffers';
  * RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
  * the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
  *
- * Redis returns an entry whose revision is a result code:
+ * Redis returns the cost of its work in `number`, and an entry whose revision is a result code:
  *
  * ```text
  * 0  the value is a list of RESP replies.

@@ -96,8 +96,28 @@ originLimit():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
+checkedAtMs():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 26);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
+diverged(index: number):bigint|null {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? this.bb!.readUint64(this.bb!.__vector(this.bb_pos + offset) + index * 8) : BigInt(0);
+}
+
+divergedLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+isDisputed():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 30);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startConfState(builder:flatbuffers.Builder) {
-  builder.startObject(11);
+  builder.startObject(14);
 }
 
 static addMembers(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset) {
@@ -156,12 +176,36 @@ static addOriginLimit(builder:flatbuffers.Builder, originLimit:bigint) {
   builder.addFieldInt64(10, originLimit, BigInt('0'));
 }
 
+static addCheckedAtMs(builder:flatbuffers.Builder, checkedAtMs:bigint) {
+  builder.addFieldInt64(11, checkedAtMs, BigInt('0'));
+}
+
+static addDiverged(builder:flatbuffers.Builder, divergedOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(12, divergedOffset, 0);
+}
+
+static createDivergedVector(builder:flatbuffers.Builder, data:bigint[]):flatbuffers.Offset {
+  builder.startVector(8, data.length, 8);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt64(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startDivergedVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(8, numElems, 8);
+}
+
+static addIsDisputed(builder:flatbuffers.Builder, isDisputed:boolean) {
+  builder.addFieldInt8(13, +isDisputed, +false);
+}
+
 static endConfState(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createConfState(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset, nextId:bigint, voters:number, level:number, levelSinceOffset:flatbuffers.Offset, parent:number, splitSize:bigint, splitLoad:bigint, originFrom:number, originBy:number, originLimit:bigint):flatbuffers.Offset {
+static createConfState(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset, nextId:bigint, voters:number, level:number, levelSinceOffset:flatbuffers.Offset, parent:number, splitSize:bigint, splitLoad:bigint, originFrom:number, originBy:number, originLimit:bigint, checkedAtMs:bigint, divergedOffset:flatbuffers.Offset, isDisputed:boolean):flatbuffers.Offset {
   ConfState.startConfState(builder);
   ConfState.addMembers(builder, membersOffset);
   ConfState.addNextId(builder, nextId);
@@ -174,6 +218,9 @@ static createConfState(builder:flatbuffers.Builder, membersOffset:flatbuffers.Of
   ConfState.addOriginFrom(builder, originFrom);
   ConfState.addOriginBy(builder, originBy);
   ConfState.addOriginLimit(builder, originLimit);
+  ConfState.addCheckedAtMs(builder, checkedAtMs);
+  ConfState.addDiverged(builder, divergedOffset);
+  ConfState.addIsDisputed(builder, isDisputed);
   return ConfState.endConfState(builder);
 }
 }

@@ -6,7 +6,7 @@ import * as flatbuffers from 'flatbuffers';
 
 /**
  * The head of a forwarded request or its reply. `request` counts up from a random start, so that different processes
- * do not use the same id.
+ * do not use the same id. If `relay_to` is not 0, the receiver passes the request on to that node.
  */
 export class Forward {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -36,8 +36,13 @@ deadlineMs():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
+relayTo():number {
+  const offset = this.bb!.__offset(this.bb_pos, 8);
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+}
+
 static startForward(builder:flatbuffers.Builder) {
-  builder.startObject(2);
+  builder.startObject(3);
 }
 
 static addRequest(builder:flatbuffers.Builder, request:bigint) {
@@ -48,15 +53,20 @@ static addDeadlineMs(builder:flatbuffers.Builder, deadlineMs:number) {
   builder.addFieldInt32(1, deadlineMs, 0);
 }
 
+static addRelayTo(builder:flatbuffers.Builder, relayTo:number) {
+  builder.addFieldInt32(2, relayTo, 0);
+}
+
 static endForward(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createForward(builder:flatbuffers.Builder, request:bigint, deadlineMs:number):flatbuffers.Offset {
+static createForward(builder:flatbuffers.Builder, request:bigint, deadlineMs:number, relayTo:number):flatbuffers.Offset {
   Forward.startForward(builder);
   Forward.addRequest(builder, request);
   Forward.addDeadlineMs(builder, deadlineMs);
+  Forward.addRelayTo(builder, relayTo);
   return Forward.endForward(builder);
 }
 }

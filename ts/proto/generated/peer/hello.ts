@@ -149,8 +149,43 @@ labels(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
+voters(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 44);
+  return offset ? this.bb!.readUint32(this.bb!.__vector(this.bb_pos + offset) + index * 4) : 0;
+}
+
+votersLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 44);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+votersArray():Uint32Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 44);
+  return offset ? new Uint32Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
+outgoing(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 46);
+  return offset ? this.bb!.readUint32(this.bb!.__vector(this.bb_pos + offset) + index * 4) : 0;
+}
+
+outgoingLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 46);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+outgoingArray():Uint32Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 46);
+  return offset ? new Uint32Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
+heardIntactQuorum():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 48);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startHello(builder:flatbuffers.Builder) {
-  builder.startObject(20);
+  builder.startObject(23);
 }
 
 static addVersion(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset) {
@@ -250,12 +285,58 @@ static addLabels(builder:flatbuffers.Builder, labelsOffset:flatbuffers.Offset) {
   builder.addFieldOffset(19, labelsOffset, 0);
 }
 
+static addVoters(builder:flatbuffers.Builder, votersOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(20, votersOffset, 0);
+}
+
+static createVotersVector(builder:flatbuffers.Builder, data:number[]|Uint32Array):flatbuffers.Offset;
+/**
+ * @deprecated This Uint8Array overload will be removed in the future.
+ */
+static createVotersVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
+static createVotersVector(builder:flatbuffers.Builder, data:number[]|Uint32Array|Uint8Array):flatbuffers.Offset {
+  builder.startVector(4, data.length, 4);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt32(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startVotersVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(4, numElems, 4);
+}
+
+static addOutgoing(builder:flatbuffers.Builder, outgoingOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(21, outgoingOffset, 0);
+}
+
+static createOutgoingVector(builder:flatbuffers.Builder, data:number[]|Uint32Array):flatbuffers.Offset;
+/**
+ * @deprecated This Uint8Array overload will be removed in the future.
+ */
+static createOutgoingVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
+static createOutgoingVector(builder:flatbuffers.Builder, data:number[]|Uint32Array|Uint8Array):flatbuffers.Offset {
+  builder.startVector(4, data.length, 4);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt32(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startOutgoingVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(4, numElems, 4);
+}
+
+static addHeardIntactQuorum(builder:flatbuffers.Builder, heardIntactQuorum:boolean) {
+  builder.addFieldInt8(22, +heardIntactQuorum, +false);
+}
+
 static endHello(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset, levelMax:number, bootstrapIdOffset:flatbuffers.Offset, node:number, directoryId:bigint, to:number, clientAddressOffset:flatbuffers.Offset, peerAddressOffset:flatbuffers.Offset, uninitialized:boolean, knownDirectoryId:bigint, frameBytesMax:number, term:bigint, logDamaged:boolean, incarnation:bigint, clusterOffset:flatbuffers.Offset, knownIncarnationsOffset:flatbuffers.Offset, confirmedIncarnation:bigint, membersOffset:flatbuffers.Offset, nextId:number, labelsOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset, levelMax:number, bootstrapIdOffset:flatbuffers.Offset, node:number, directoryId:bigint, to:number, clientAddressOffset:flatbuffers.Offset, peerAddressOffset:flatbuffers.Offset, uninitialized:boolean, knownDirectoryId:bigint, frameBytesMax:number, term:bigint, logDamaged:boolean, incarnation:bigint, clusterOffset:flatbuffers.Offset, knownIncarnationsOffset:flatbuffers.Offset, confirmedIncarnation:bigint, membersOffset:flatbuffers.Offset, nextId:number, labelsOffset:flatbuffers.Offset, votersOffset:flatbuffers.Offset, outgoingOffset:flatbuffers.Offset, heardIntactQuorum:boolean):flatbuffers.Offset {
   Hello.startHello(builder);
   Hello.addVersion(builder, versionOffset);
   Hello.addLevelMax(builder, levelMax);
@@ -277,6 +358,9 @@ static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset
   Hello.addMembers(builder, membersOffset);
   Hello.addNextId(builder, nextId);
   Hello.addLabels(builder, labelsOffset);
+  Hello.addVoters(builder, votersOffset);
+  Hello.addOutgoing(builder, outgoingOffset);
+  Hello.addHeardIntactQuorum(builder, heardIntactQuorum);
   return Hello.endHello(builder);
 }
 }

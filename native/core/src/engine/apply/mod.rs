@@ -5,10 +5,14 @@
 //! Both steps run inline on the caller's thread when they are cheap, and on the apply thread
 //! otherwise. `store/store.rs` explains why results may be returned before the write.
 //!
+//! All groups share the apply thread, so it gives up on an entry that takes more than a few
+//! milliseconds, such as a long script. The *expensive-entry thread* then executes that entry. It
+//! serves the waiting groups in turn, one entry each, and delays no group with only cheap entries.
+//!
 //! ```text
 //! mod      entry points and the inline fast paths
 //! queue    pending work, and the permits to execute and to write
-//! thread   the apply thread
+//! thread   the apply thread and the expensive-entry thread
 //! steps    one unit of execution or writing, and its error handling
 //! ```
 //! SAFETY: each group's entries are executed in log order, exactly once.
@@ -40,15 +44,15 @@ use std::sync::atomic::Ordering;
 
 pub(crate) use self::queue::ApplyQueue;
 use self::queue::{ExecuteJob, PendingWrite};
-use self::steps::{StepOutcome, execute_step, write_all};
-pub(crate) use self::thread::{run, step};
+use self::steps::{Runner, StepOutcome, execute_step, write_all};
+pub(crate) use self::thread::{run, run_expensive, step};
 use super::completions::CompletionQueues;
 use super::core::{Core, Group};
 use super::error::EngineError;
 
 /// Limit on the total size of all groups' unwritten apply batches. At the limit, execution waits
-/// until the largest batch is written. Groups that are suspended for a snapshot install or a
-/// replica removal do not count: they cannot be written now and must not block the others.
+/// until the largest batch is written. Groups that cannot be written now do not count, because they
+/// must not block the others (see `ApplyQueue::unwritable_groups`).
 const UNWRITTEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// `Options::inline_bytes_max` limits inline writes. Executing is much cheaper, so its inline limit
 /// is this many times larger.
@@ -173,7 +177,7 @@ fn try_execute_inline(core: &Core, job: &mut ExecuteJob) -> bool {
     }
     fits_inline(core, job)
         && matches!(
-            execute_step(core, job, /* non_blocking */ true),
+            execute_step(core, job, Runner::Inline),
             Ok(StepOutcome::Done)
         )
 }
@@ -198,11 +202,11 @@ fn fits_inline(core: &Core, job: &ExecuteJob) -> bool {
 /// Returns the group with the largest apply batch if the unwritten batches have reached
 /// `UNWRITTEN_BYTES_MAX`. That batch must be written before execution continues.
 fn group_to_write_first(core: &Core) -> Option<u32> {
-    let suspended = core.apply_queue.suspended();
+    let unwritable = core.apply_queue.unwritable_groups();
     // *Open batch* is the store's name for an unwritten apply batch.
-    let is_full = core.store.open_batch_bytes_excluding(&suspended) >= UNWRITTEN_BYTES_MAX;
+    let is_full = core.store.open_batch_bytes_excluding(&unwritable) >= UNWRITTEN_BYTES_MAX;
     is_full
-        .then(|| core.store.largest_group_excluding(&suspended))
+        .then(|| core.store.largest_group_excluding(&unwritable))
         .flatten()
 }
 

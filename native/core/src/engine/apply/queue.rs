@@ -27,6 +27,7 @@ const JOBS_PER_WRITE_MAX: usize = 1024;
 pub(crate) struct ApplyQueue {
     state: Mutex<State>,
     wake: Condvar,
+    wake_expensive: Condvar,
 }
 
 /// At most one thread executes a given group. At most one thread writes, and its write may cover
@@ -37,6 +38,11 @@ struct State {
     jobs: VecDeque<ExecuteJob>,
     /// The ids of the groups that are being executed.
     executing: Vec<u32>,
+    /// The groups whose first job waits for the expensive-entry thread, in order of arrival.
+    awaiting_expensive: VecDeque<u32>,
+    /// The group that the expensive-entry thread is executing. It is also in `executing`. It must
+    /// not be written meanwhile, because the writing thread would wait for the group's lock.
+    executing_expensive: Option<u32>,
     /// Groups whose apply batches are waiting to be written.
     pending_writes: VecDeque<PendingWrite>,
     /// The number of jobs executed since the last write. Setting it to `JOBS_PER_WRITE_MAX` makes
@@ -94,6 +100,9 @@ impl Drop for Permit<'_> {
         if state.is_draining {
             self.queue.wake.notify_all(); // the apply thread may be waiting for this permit
         }
+        if state.next_expensive_group().is_some() {
+            self.queue.wake_expensive.notify_all();
+        }
     }
 }
 
@@ -104,8 +113,15 @@ impl ApplyQueue {
         self.wake.notify_all();
     }
 
+    /// Wakes both threads, so that they notice that the engine has stopped.
+    pub fn wake_all_threads(&self) {
+        self.wake_thread();
+        self.wake_expensive.notify_all();
+    }
+
     pub fn clear(&self) {
         let mut state = self.state.lock();
+        state.awaiting_expensive.clear();
         state.jobs.clear();
         state.pending_writes.clear();
     }
@@ -123,12 +139,23 @@ impl ApplyQueue {
         }
     }
 
-    /// Requeues a partly executed job: ahead of its group's other jobs, or at the back if there are
-    /// none.
+    /// Requeues a partly executed job ahead of its group's other jobs. All of them move behind the
+    /// jobs of other groups.
     pub(super) fn push_remainder(&self, job: ExecuteJob) {
         let jobs = &mut self.state.lock().jobs;
-        let next = jobs.iter().position(|other| other.group.id == job.group.id);
-        jobs.insert(next.unwrap_or(jobs.len()), job);
+        let (same_group, other_groups): (VecDeque<_>, _) = jobs
+            .drain(..)
+            .partition(|other| other.group.id == job.group.id);
+        *jobs = other_groups;
+        jobs.push_back(job);
+        jobs.extend(same_group);
+    }
+
+    /// Requeues a job for the expensive-entry thread. The caller must hold the group's permit, whose
+    /// release wakes that thread.
+    pub(super) fn push_expensive(&self, job: ExecuteJob) {
+        self.state.lock().awaiting_expensive.push_back(job.group.id);
+        self.push_remainder(job);
     }
 
     /// Queues a write, unless an equal request is already queued. Does not wake the apply thread.
@@ -176,7 +203,8 @@ impl ApplyQueue {
     /// Returns a permit to write inline, if no other work is running or ready to run.
     pub(super) fn try_write_permit(&self, group: u32) -> Option<Permit<'_>> {
         let state = &mut *self.state.lock();
-        let busy = !state.executing.is_empty() || state.is_writing() || state.is_suspended(group);
+        let is_executing_cheap = state.executing.len() > state.executing_expensive.iter().len();
+        let busy = is_executing_cheap || state.is_writing() || !state.is_writable(group);
         let idle = !busy
             && state
                 .next_write_position()
@@ -207,6 +235,17 @@ impl ApplyQueue {
         Some(Work::Execute(job, permit))
     }
 
+    /// Takes the next job for the expensive-entry thread, together with its permit.
+    pub(super) fn take_expensive_work(&self) -> Option<Work<'_>> {
+        let state = &mut *self.state.lock();
+        let group = state.next_expensive_group()?;
+        state.awaiting_expensive.retain(|other| *other != group);
+        let position = state.jobs.iter().position(|job| job.group.id == group)?;
+        let job = state.jobs.remove(position)?;
+        state.executing_expensive = Some(group);
+        Some(Work::Execute(job, self.grant_execute(state, group)))
+    }
+
     /// Suspends the group until `resume`; later requests stay queued. Returns false, and does
     /// nothing, if the group has running or queued work or is already suspended.
     pub(crate) fn suspend(&self, group: u32) -> bool {
@@ -225,8 +264,11 @@ impl ApplyQueue {
         !busy
     }
 
-    pub(super) fn suspended(&self) -> Vec<u32> {
-        self.state.lock().suspended.clone()
+    /// Returns the groups that are suspended or are executing an expensive entry.
+    pub(super) fn unwritable_groups(&self) -> Vec<u32> {
+        let state = self.state.lock();
+        let suspended = state.suspended.iter().copied();
+        suspended.chain(state.executing_expensive).collect()
     }
 
     /// Undoes `suspend`. Does nothing if the group is not suspended.
@@ -248,7 +290,10 @@ impl ApplyQueue {
 
     fn grant_execute(&self, state: &mut State, group: u32) -> Permit<'_> {
         state.executing.push(group);
-        let release = |state: &mut State, group| state.executing.retain(|other| *other != group);
+        let release = |state: &mut State, group| {
+            state.executing.retain(|other| *other != group);
+            state.executing_expensive.take_if(|other| *other == group);
+        };
         Permit {
             queue: self,
             release,
@@ -274,6 +319,14 @@ impl ApplyQueue {
         }
     }
 
+    /// Sleeps until there may be work for the expensive-entry thread.
+    pub(super) fn wait_for_expensive_work(&self, stopped: impl Fn() -> bool) {
+        let mut state = self.state.lock();
+        if state.next_expensive_group().is_none() && !stopped() {
+            self.wake_expensive.wait(&mut state);
+        }
+    }
+
     /// Sleeps for `duration` even if new work arrives, because an immediate retry would fail again.
     pub(super) fn back_off(&self, duration: Duration, stopped: impl Fn() -> bool) {
         let deadline = Instant::now() + duration;
@@ -285,6 +338,10 @@ impl ApplyQueue {
 impl State {
     fn is_suspended(&self, group: u32) -> bool {
         self.suspended.contains(&group)
+    }
+
+    fn is_writable(&self, group: u32) -> bool {
+        !self.is_suspended(group) && self.executing_expensive != Some(group)
     }
 
     fn is_writing(&self) -> bool {
@@ -309,7 +366,7 @@ impl State {
         let all = std::mem::take(&mut self.pending_writes);
         for write in all {
             let is_duplicate = taken.iter().any(|other| other.group.id == write.group.id);
-            if is_duplicate || self.is_suspended(write.group.id) {
+            if is_duplicate || !self.is_writable(write.group.id) {
                 self.pending_writes.push_back(write);
             } else {
                 taken.push(write);
@@ -320,13 +377,27 @@ impl State {
 
     fn next_write_position(&self) -> Option<usize> {
         let mut writes = self.pending_writes.iter();
-        writes.position(|write| !self.is_suspended(write.group.id))
+        writes.position(|write| self.is_writable(write.group.id))
     }
 
     fn next_job_position(&self) -> Option<usize> {
         let mut jobs = self.jobs.iter();
         jobs.position(|job| {
-            !self.is_suspended(job.group.id) && !self.executing.contains(&job.group.id)
+            let group = job.group.id;
+            !self.is_suspended(group)
+                && !self.executing.contains(&group)
+                && !self.awaiting_expensive.contains(&group)
+        })
+    }
+
+    /// Returns the next group that the expensive-entry thread can execute. A group's pending write
+    /// goes first, because it would otherwise have to wait for the expensive entry.
+    fn next_expensive_group(&self) -> Option<u32> {
+        self.awaiting_expensive.iter().copied().find(|group| {
+            let mut writes = self.pending_writes.iter();
+            !self.executing.contains(group)
+                && !self.writing.contains(group)
+                && !writes.any(|write| write.group.id == *group)
         })
     }
 

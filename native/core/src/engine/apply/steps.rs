@@ -9,10 +9,10 @@ use super::queue::{ExecuteJob, PendingWrite};
 use crate::engine::cause::Cause;
 use crate::engine::core::{Core, Group};
 use crate::engine::error::{EngineError, ErrorCode};
-use crate::engine::split;
+use crate::engine::{os_error, split};
 use crate::panics::catch_panic;
 use crate::record::{self, RecordView};
-use crate::store::{AppliedPosition, ApplyMode, StoreError};
+use crate::store::{AppliedPosition, ApplyMode, CallLimits, StoreError};
 use crate::wal::WalError;
 
 /// Maximum log bytes executed in one call. Bounds how long other threads wait for the store's lock
@@ -22,13 +22,34 @@ const EXECUTE_BYTES_MAX: usize = 1024 * 1024;
 /// does not count.
 const ATTEMPTS_MAX: u32 = 5;
 
+/// The thread that executes a step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Runner {
+    /// The caller's thread, which never waits for the disk.
+    Inline,
+    ApplyThread,
+    ExpensiveThread,
+}
+
+impl Runner {
+    fn call_limits(self) -> CallLimits {
+        match self {
+            Runner::Inline => CallLimits::NONBLOCKING,
+            Runner::ApplyThread => CallLimits::SHORT,
+            Runner::ExpensiveThread => CallLimits::ONE_EXPENSIVE_RECORD,
+        }
+    }
+}
+
 /// The outcome of one unit of work.
 pub(super) enum StepOutcome {
     /// The job is complete.
     Done,
     /// Progress was made, and work remains.
     Partial,
-    /// No progress: the work would block, the disk is full, or a transient error occurred.
+    /// No progress: the work would block, or is too expensive for this thread.
+    Busy,
+    /// No progress: the disk is full, or a transient error occurred.
     RetryLater,
 }
 
@@ -45,11 +66,11 @@ pub(super) enum ApplyError {
 }
 
 /// Executes up to `EXECUTE_BYTES_MAX` of the job, queues the commands' results for the JavaScript
-/// thread and advances `group.executed`. With `non_blocking` it never waits for the disk.
+/// thread and advances `group.executed`.
 pub(super) fn execute_step(
     core: &Core,
     job: &mut ExecuteJob,
-    non_blocking: bool,
+    runner: Runner,
 ) -> Result<StepOutcome, EngineError> {
     let group = job.group.clone();
     let from = group.executed.load(Ordering::Acquire) + 1;
@@ -57,8 +78,8 @@ pub(super) fn execute_step(
         return Ok(StepOutcome::Done);
     }
     let mut results = Vec::new();
-    match read_and_execute(core, job, from, non_blocking, &mut results) {
-        Ok((executed, bytes)) => {
+    match read_and_execute(core, job, from, runner, &mut results) {
+        Ok(executed) => {
             job.attempts = 0;
             // Queue the results first, so that a thread that sees the new index also finds them.
             job.completions.push_results(group.id, results);
@@ -70,8 +91,6 @@ pub(super) fn execute_step(
                     .results_queued
                     .store(executed.index, Ordering::Release);
             }
-            // Counts the bytes towards the next memtable flush.
-            core.maintenance.on_executed(core, bytes);
             // Write a shard split immediately. Until it is written, the group that was split cannot
             // execute further entries, and the new group cannot serve requests.
             if core.store.has_pending_split(group.id) {
@@ -124,9 +143,9 @@ pub(super) fn write_all(
     Ok(())
 }
 
-/// Returns `RetryLater` if the failure is retryable, and otherwise the error that stops the storage
-/// engine. Counts transient errors in `attempts`. Once that count reaches `ATTEMPTS_MAX`, calls
-/// `fatal_error` with the last error's text.
+/// Returns `Busy` or `RetryLater` if the failure is retryable, and otherwise the error that stops
+/// the storage engine. Counts transient errors in `attempts`. Once that count reaches
+/// `ATTEMPTS_MAX`, calls `fatal_error` with the last error's text.
 pub(super) fn retry_or_fail(
     core: &Core,
     failure: ApplyError,
@@ -134,7 +153,7 @@ pub(super) fn retry_or_fail(
     fatal_error: impl Fn(&str) -> EngineError,
 ) -> Result<StepOutcome, EngineError> {
     match failure {
-        ApplyError::Busy => Ok(StepOutcome::RetryLater),
+        ApplyError::Busy => Ok(StepOutcome::Busy),
         ApplyError::DiskFull => {
             core.set_store_full(true);
             Ok(StepOutcome::RetryLater)
@@ -151,34 +170,25 @@ pub(super) fn retry_or_fail(
 }
 
 /// Executes entries starting at index `from`. Reads them from the WAL's in-memory tail without
-/// copying if possible, and otherwise from disk. Returns the position of the last executed entry
-/// and the log bytes consumed.
+/// copying if possible, and otherwise from disk. Returns the position of the last executed entry.
 fn read_and_execute(
     core: &Core,
     job: &ExecuteJob,
     from: u64,
-    non_blocking: bool,
+    runner: Runner,
     results: &mut Vec<u8>,
-) -> Result<(AppliedPosition, usize), ApplyError> {
+) -> Result<AppliedPosition, ApplyError> {
     let group = job.group.id;
-    let mode = ApplyMode {
-        wants_results: job.want_results,
-        no_slowdown: non_blocking,
-    };
     if let Some((chunks, _)) = core.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
-        let bytes = chunks.iter().map(|chunk| chunk.len()).sum();
         // A record is one encoded log entry. `records_without_checksum_check` does not verify their
         // checksums again.
         let mut records = chunks
             .iter()
             .flat_map(|chunk| record::records_without_checksum_check(chunk))
             .map_while(Result::ok);
-        return Ok((
-            execute_records(core, group, from, &mut records, mode, results)?,
-            bytes,
-        ));
+        return execute_records(core, job, from, &mut records, runner, results);
     }
-    if non_blocking {
+    if runner == Runner::Inline {
         return Err(ApplyError::Busy);
     }
     let chunk = core
@@ -186,23 +196,27 @@ fn read_and_execute(
         .read(group, from, job.to, EXECUTE_BYTES_MAX)
         .map_err(|error| classify_wal_error(group, from, &error))?;
     let mut records = record::records_without_checksum_check(&chunk).map_while(Result::ok);
-    Ok((
-        execute_records(core, group, from, &mut records, mode, results)?,
-        chunk.len(),
-    ))
+    execute_records(core, job, from, &mut records, runner, results)
 }
 
 fn execute_records<'r>(
     core: &Core,
-    group: u32,
+    job: &ExecuteJob,
     from: u64,
     records: &mut dyn Iterator<Item = RecordView<'r>>,
-    mode: ApplyMode,
+    runner: Runner,
     results: &mut Vec<u8>,
 ) -> Result<AppliedPosition, ApplyError> {
-    let executed = core
+    let group = job.group.id;
+    let mode = ApplyMode {
+        wants_results: job.want_results,
+        no_slowdown: runner == Runner::Inline,
+    };
+    let mut log_bytes = 0;
+    let mut records = records.inspect(|record| log_bytes += record.bytes().len());
+    let (executed, cost) = core
         .store
-        .execute(group, records, mode, results)
+        .execute_within(runner.call_limits(), group, &mut records, mode, results)
         .map_err(|error| classify_store_error(error, |reason| apply_failed(group, from, reason)))?;
     // Success without progress would make the caller loop forever.
     if executed.index < from {
@@ -212,6 +226,7 @@ fn execute_records<'r>(
             "the log has no entry at that index",
         )));
     }
+    core.maintenance.on_executed(core, log_bytes, cost);
     Ok(executed)
 }
 
@@ -254,7 +269,7 @@ pub(super) fn write_failed(groups: &[u32], reason: &str) -> EngineError {
             ids.join(", ")
         ),
         reason,
-        "check the disk, then restart the node",
+        &os_error::restart_remedy(reason),
         "no acknowledged write was lost",
     )
     .with_cause(Cause::StoreWriteFailed)

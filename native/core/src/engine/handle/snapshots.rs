@@ -20,6 +20,32 @@ impl EngineHandle {
         self.submit_snapshot_request(SnapshotRequest::Create { group }, tag)
     }
 
+    /// Writes the applied state to a snapshot file that is kept for the operator. The response is
+    /// the file's path within the data directory, and arrives when the file is durable.
+    pub fn archive_state(&self, group: u32, tag: u32) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::Archive { group }, tag)
+    }
+
+    /// See `Store::start_digest`.
+    pub fn start_digest(&self, group: u32) -> Result<u64, EngineError> {
+        self.with_healthy_core(|core| Ok(core.store.start_digest(group)))
+    }
+
+    /// Performs one step of the group's digest on the snapshot thread. The response is the digest,
+    /// or is empty if more steps remain.
+    pub fn advance_digest(&self, group: u32, tag: u32) -> Result<(), EngineError> {
+        let digest = self.with_core(|core| Ok(core.store.started_digest(group)))?;
+        let digest = digest.ok_or_else(|| EngineError::bad_request("no digest was started"))?;
+        self.submit_snapshot_request(SnapshotRequest::AdvanceDigest(digest), tag)
+    }
+
+    pub fn stop_digest(&self, group: u32) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.store.stop_digest(group);
+            Ok(())
+        })
+    }
+
     /// Opens a stream of the group's data for a backup. The data comes from a *cross-shard
     /// snapshot*, which is not a file but a point-in-time view of several shards. If
     /// `cross_shard_snapshot_id` is 0, it comes from the group's current state. The response is the

@@ -254,15 +254,44 @@ impl EngineHandle {
     }
 
     /// Adds the group's current state to the cross-shard snapshot `snapshot_id`, a point-in-time
-    /// view of several shards.
+    /// view of several shards. Returns the transaction locks on its keys.
     pub fn pin_cross_shard_snapshot(
         &self,
         snapshot_id: u64,
         group: u32,
-    ) -> Result<(), EngineError> {
+    ) -> Result<Vec<TxnLockInfo>, EngineError> {
         self.with_healthy_core(|core| {
             core.store
                 .pin_cross_shard_snapshot(snapshot_id, group)
+                .map_err(|e| store_error(&e))
+        })
+    }
+
+    /// See `Store::pinned_write_set`.
+    pub fn pinned_write_set(
+        &self,
+        snapshot_id: u64,
+        coordinator: u32,
+        lock_id: &[u8],
+        chunk_index: usize,
+    ) -> Result<Vec<u8>, EngineError> {
+        self.with_healthy_core(|core| {
+            core.store
+                .pinned_write_set(snapshot_id, coordinator, lock_id, chunk_index)
+                .map_err(|e| store_error(&e))
+        })
+    }
+
+    /// See `Store::resolve_pinned_lock`.
+    pub fn resolve_pinned_lock(
+        &self,
+        snapshot_id: u64,
+        group: u32,
+        chunk: &[u8],
+    ) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.store
+                .resolve_pinned_lock(snapshot_id, group, chunk)
                 .map_err(|e| store_error(&e))
         })
     }
@@ -367,6 +396,14 @@ impl EngineHandle {
         self.with_healthy_core(|core| {
             let (applied, digest) = core.store.digest(group).map_err(|e| store_error(&e))?;
             Ok((applied.index, digest))
+        })
+    }
+
+    /// Fault injection; see `Store::alter_value`.
+    pub fn alter_value(&self, group: u32, key: &[u8]) -> Result<bool, EngineError> {
+        self.with_healthy_core(|core| {
+            let altered = core.store.alter_value(group, key);
+            altered.map_err(|e| store_error(&e))
         })
     }
 

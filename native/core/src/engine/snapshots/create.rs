@@ -11,19 +11,28 @@
 //! Tested:  tests/engine/snapshot.rs, which applies entries between any two chunks.
 
 use super::{
-    CREATING_SUFFIX, Responder, StepOutcome, Task, Worker, busy_error, delete_dropped_files,
-    snapshot_dir_path, snapshot_error, snapshot_path, with_suffix,
+    ARCHIVE_DIR, CREATING_SUFFIX, Responder, StepOutcome, Task, Worker, busy_error,
+    delete_dropped_files, snapshot_dir_path, snapshot_error, snapshot_path, with_suffix,
 };
 use crate::engine::core::{Core, store_error};
 use crate::engine::error::EngineError;
 use crate::engine::lock::io_error;
-use crate::snapshot::{Header, Reader, SnapshotId, Writer};
+use crate::snapshot::{Header, Reader, SnapshotId, Writer, snapshot_name};
 use crate::store::{Export, KeyRange};
 
 pub(super) struct CreateTask {
     export: Export,
     writer: Writer,
     header: Header,
+    purpose: Purpose,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The snapshot is added to the catalog, from which it is sent to followers.
+    Replication,
+    /// The snapshot is moved to `ARCHIVE_DIR` when it is complete.
+    Archive,
 }
 
 /// No snapshot is started while the snapshot thread has this many tasks, because each task's export
@@ -49,9 +58,15 @@ enum Plan {
 }
 
 /// Queues a task that creates the group's snapshot, or responds at once if none is needed or none
-/// can be started. A successful response has no payload. `core` is the storage engine's shared
-/// state, and `worker` is the state of the snapshot thread.
-pub(super) fn begin(core: &Core, worker: &mut Worker, group: u32, responder: Responder) {
+/// can be started. A successful response is empty, except for an archive. `core` is the storage
+/// engine's shared state, and `worker` is the state of the snapshot thread.
+pub(super) fn begin(
+    core: &Core,
+    worker: &mut Worker,
+    group: u32,
+    purpose: Purpose,
+    responder: Responder,
+) {
     if worker.task_of(group).is_some() {
         return responder.respond(Err(&busy_error(
             "another snapshot operation on this group is in progress",
@@ -62,7 +77,7 @@ pub(super) fn begin(core: &Core, worker: &mut Worker, group: u32, responder: Res
             "too many snapshot operations are in progress; retry later",
         )));
     }
-    match plan(core, group, worker.started_count) {
+    match plan(core, group, purpose, worker.started_count) {
         Ok(Plan::UpToDate) => responder.respond(Ok(&[])),
         Ok(Plan::Create(task)) => {
             worker.started_count += 1;
@@ -81,6 +96,9 @@ pub(super) fn step(
 ) -> StepOutcome {
     match write_next_chunk(&mut task) {
         Ok(false) => worker.tasks.push_back((Task::Create(task), responder)),
+        Ok(true) if task.purpose == Purpose::Archive => {
+            responder.respond(finish_archive(core, *task).as_ref().map(String::as_bytes))
+        }
         Ok(true) => responder.respond(finish(core, *task).as_ref().map(|()| &[][..])),
         Err(error) => {
             task.abandon(core);
@@ -92,7 +110,7 @@ pub(super) fn step(
 
 /// Prepares the task and creates its temporary file, unless the latest snapshot is up to date.
 /// `sequence` is the number of snapshots started earlier.
-fn plan(core: &Core, group: u32, sequence: u64) -> Result<Plan, EngineError> {
+fn plan(core: &Core, group: u32, purpose: Purpose, sequence: u64) -> Result<Plan, EngineError> {
     let export = export(core, group)?;
     let header = build_header(core, group, &export, sequence);
     let latest = core
@@ -101,7 +119,7 @@ fn plan(core: &Core, group: u32, sequence: u64) -> Result<Plan, EngineError> {
         .lock()
         .latest(group)
         .map(|reader| reader.header().index);
-    if latest == Some(header.index) {
+    if purpose == Purpose::Replication && latest == Some(header.index) {
         return Ok(Plan::UpToDate);
     }
     let snapshot_dir = snapshot_dir_path(&core.dir);
@@ -109,16 +127,25 @@ fn plan(core: &Core, group: u32, sequence: u64) -> Result<Plan, EngineError> {
         .create_dir(&snapshot_dir)
         .map_err(|e| io_error(&snapshot_dir, &e))?;
     let path = snapshot_path(&core.dir, (group, header.index, header.term));
-    let writer = Writer::begin(
-        &*core.fs,
-        &path,
-        &with_suffix(&path, CREATING_SUFFIX),
-        &header,
-    );
+    // An unfinished archive is in the snapshot directory too, where startup finds and deletes it.
+    let temporary_path = with_suffix(&path, CREATING_SUFFIX);
+    let final_path = match purpose {
+        Purpose::Replication => path,
+        Purpose::Archive => {
+            let archive_dir = core.dir.join(ARCHIVE_DIR);
+            core.fs
+                .create_dir(&archive_dir)
+                .and_then(|()| core.fs.sync_dir(&core.dir))
+                .map_err(|e| io_error(&archive_dir, &e))?;
+            core.dir.join(archive_path(&header))
+        }
+    };
+    let writer = Writer::begin(&*core.fs, &final_path, &temporary_path, &header);
     Ok(Plan::Create(Box::new(CreateTask {
         export,
         writer: writer.map_err(|e| snapshot_error(&e))?,
         header,
+        purpose,
     })))
 }
 
@@ -149,6 +176,8 @@ pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u
         index: applied.index,
         term: applied.term,
         time: applied.time,
+        downtime: applied.real_time.downtime,
+        unix_time: applied.real_time.unix_time,
         revision: applied.revision,
         next_revision: applied.revision + 1,
         conf_index,
@@ -184,11 +213,28 @@ fn write_next_chunk(task: &mut CreateTask) -> Result<bool, EngineError> {
     Ok(is_done)
 }
 
+/// Returns the path of an archive, relative to the data directory.
+fn archive_path(header: &Header) -> String {
+    let name = snapshot_name((header.group, header.index, header.term));
+    format!("{ARCHIVE_DIR}/{name}")
+}
+
+fn finish_archive(core: &Core, task: CreateTask) -> Result<String, EngineError> {
+    let CreateTask { writer, header, .. } = task;
+    writer.finish(&*core.fs).map_err(|error| {
+        let path = snapshot_path(&core.dir, (header.group, header.index, header.term));
+        let _ = core.fs.remove(&with_suffix(&path, CREATING_SUFFIX));
+        snapshot_error(&error)
+    })?;
+    Ok(archive_path(&header))
+}
+
 fn finish(core: &Core, task: CreateTask) -> Result<(), EngineError> {
     let CreateTask {
         writer,
         header,
         export,
+        ..
     } = task;
     drop(export); // lets RocksDB discard overwritten data
     let fs = &*core.fs;

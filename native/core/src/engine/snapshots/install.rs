@@ -37,6 +37,7 @@ use crate::engine::cause::Cause;
 use crate::engine::core::{Core, store_error};
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::identity::Identity;
+use crate::engine::os_error;
 use crate::engine::split;
 use crate::snapshot::{CONF_BYTES_MAX, Header, Reader, SnapshotError, SnapshotKey};
 use crate::store::{LogBase, StagedState, Store, StoreError};
@@ -347,7 +348,10 @@ fn install_error(base: &LogBase, error: &EngineError) -> EngineError {
             base.index
         ),
         &error.message,
-        "check the disk and its file system, then restart the node; the install resumes at startup",
+        &format!(
+            "{}; the install resumes at startup",
+            os_error::restart_remedy(&error.message)
+        ),
         "the replica has either its previous state or the snapshot's",
     )
     .with_cause(Cause::SnapshotInstallFailed)

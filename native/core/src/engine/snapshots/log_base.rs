@@ -5,7 +5,7 @@
 use crate::engine::core::store_error;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::snapshot::Header;
-use crate::store::{AppliedPosition, KeyRange, LogBase, Store};
+use crate::store::{AppliedPosition, KeyRange, LogBase, RealTime, Store};
 use crate::wal::{Batch, GroupState, HardState, Wal, WalError};
 
 /// Submits the rebase to the WAL. Returns the sequence number of that write, which the WAL reports
@@ -79,6 +79,10 @@ pub(in crate::engine) fn applied_position_of(header: &Header) -> AppliedPosition
         index: header.index,
         term: header.term,
         time: header.time,
+        real_time: RealTime {
+            downtime: header.downtime,
+            unix_time: header.unix_time,
+        },
         revision: header.revision,
         cluster_id: header.cluster_id,
     }

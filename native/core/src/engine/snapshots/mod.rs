@@ -1,5 +1,5 @@
 //! Creates, receives and installs the snapshots of a data directory. Replica removal runs here too,
-//! so that it is serialized with installs.
+//! so that it is serialized with installs, and so do digests, which must not delay client reads.
 //!
 //! ```text
 //! mod       requests and the job queue
@@ -16,6 +16,9 @@
 //! A complete snapshot is `snapshots/<group>-<index>-<term>.snap`. The additional suffix `.tmp`
 //! marks a file that is being created, which is deleted at startup. `.part` marks one that is being
 //! received, which is kept. File names are built from numbers, never from text sent by a peer.
+//!
+//! An *archive* is a snapshot that preserves the data of a diverged replica for the operator. It
+//! lies in `diverged/`, and is never sent to a peer or deleted.
 
 mod backup;
 mod catalog;
@@ -49,8 +52,10 @@ use super::error::{EngineError, ErrorCode};
 use crate::snapshot::{
     Announcement, CHUNK_TARGET_BYTES, SnapshotError, SnapshotId, SnapshotKey, snapshot_name,
 };
+use crate::store::IncrementalDigest;
 
 pub(super) const SNAPSHOT_DIR: &str = "snapshots";
+const ARCHIVE_DIR: &str = "diverged";
 /// The file name suffixes of snapshots that are being created and received.
 const CREATING_SUFFIX: &str = ".tmp";
 const RECEIVING_SUFFIX: &str = ".part";
@@ -59,6 +64,10 @@ const RECEIVING_SUFFIX: &str = ".part";
 pub(crate) enum SnapshotRequest {
     /// Creates a snapshot of the applied state.
     Create { group: u32 },
+    /// Writes the applied state to an archive. The response is its path within the data directory.
+    Archive { group: u32 },
+    /// Performs one step of a digest. The response is the digest, or empty if more steps remain.
+    AdvanceDigest(IncrementalDigest),
     /// Opens a stream of the group's state for a backup. The state is read from the given
     /// cross-shard snapshot (a point-in-time view of several shards), or is the current applied
     /// state if `cross_shard_snapshot_id` is 0.

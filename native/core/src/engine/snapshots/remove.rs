@@ -9,6 +9,7 @@ use super::{
 use crate::engine::core::{Core, store_error};
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::lock::io_error;
+use crate::engine::os_error;
 use crate::engine::split;
 use crate::snapshot::snapshot_key_from_name;
 use crate::store::StoreError;
@@ -205,7 +206,10 @@ fn removal_error(group: u32, error: &EngineError) -> EngineError {
         ErrorCode::Failed,
         &format!("cannot remove the replica of group {group}; this node has stopped"),
         &error.message,
-        "check the disk and its file system, then restart the node; the removal resumes at startup",
+        &format!(
+            "{}; the removal resumes at startup",
+            os_error::restart_remedy(&error.message)
+        ),
         "the group's other replicas have its data",
     )
 }

@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use super::create::CreateTask;
+use super::create::{CreateTask, Purpose};
 use super::install::InstallTask;
 use super::remove::RemoveTask;
 use super::stream::Stream;
 use super::{
     Job, Responder, SnapshotRequest, create, delete_dropped_files, install, receive, remove, stream,
 };
-use crate::engine::core::Core;
+use crate::engine::core::{Core, store_error};
 use crate::snapshot::Receiver;
 
 /// The bounds of the backoff for a task that is waiting for disk space, for a WAL write to become
@@ -181,7 +181,17 @@ fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
         Job::CancelReceive(group) => return receive::cancel(core, worker, group),
     };
     match request {
-        SnapshotRequest::Create { group } => create::begin(core, worker, group, responder),
+        SnapshotRequest::Create { group } => {
+            create::begin(core, worker, group, Purpose::Replication, responder)
+        }
+        SnapshotRequest::Archive { group } => {
+            create::begin(core, worker, group, Purpose::Archive, responder)
+        }
+        SnapshotRequest::AdvanceDigest(digest) => {
+            let digest = digest.advance().map_err(|e| store_error(&e));
+            let digest = digest.map(Option::unwrap_or_default);
+            responder.respond(digest.as_ref().map(String::as_bytes));
+        }
         SnapshotRequest::OpenStream {
             group,
             cross_shard_snapshot_id,

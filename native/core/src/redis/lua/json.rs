@@ -7,9 +7,20 @@ use super::{RedisResult, ScriptHost, Value, array_items, script_error};
 
 /// The cost of encoding or decoding one byte of JSON, relative to copying one byte.
 const BYTE_COST: usize = 16;
+/// The memory that an object, and an element of an array or object, take during a conversion. The
+/// text `{"":0},` has only seven bytes, so `BYTE_COST` does not cover them.
+const OBJECT_COST: usize = 1024;
+const ELEMENT_COST: usize = 128;
 
 pub(super) fn decode(host: &mut dyn ScriptHost, text: &[u8]) -> RedisResult<Value<'static>> {
     host.charge(BYTE_COST * text.len())?;
+    // Charge the memory before it is allocated. This also counts the characters within strings.
+    let memory_cost = |byte: &u8| match byte {
+        b'{' => OBJECT_COST,
+        b'[' | b',' => ELEMENT_COST,
+        _ => 0,
+    };
+    host.charge(text.iter().map(memory_cost).sum())?;
     serde_json::from_slice(text)
         .map(json_to_lua)
         .or_else(|error| script_error(format!("Invalid JSON: {error}")))
@@ -68,10 +79,13 @@ fn table_to_json(host: &mut dyn ScriptHost, pairs: &[(Value<'_>, Value<'_>)]) ->
             .iter()
             .map(|item| lua_to_json(host, item.unwrap_or(&Value::Nil)))
             .collect(),
-        _ => pairs
-            .iter()
-            .map(|(key, value)| Ok((json_string(host, key)?, lua_to_json(host, value)?)))
-            .collect(),
+        _ => {
+            host.charge(OBJECT_COST)?;
+            pairs
+                .iter()
+                .map(|(key, value)| Ok((json_string(host, key)?, lua_to_json(host, value)?)))
+                .collect()
+        }
     }
 }
 

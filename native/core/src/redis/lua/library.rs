@@ -1,7 +1,7 @@
 //! Rust implementations of the Lua library functions that do not access keys. `prelude.lua`, which
 //! sets up a script's globals, makes them available to scripts.
 
-use super::{RedisResult, ScriptHost, VALUE_COST, Value, json, patterns, script_error};
+use super::{RedisResult, ScriptHost, VALUE_COST, Value, format, json, patterns, script_error};
 
 /// The error for a call that matches no function's signature.
 const BAD_ARGUMENTS: &str = "wrong number of arguments, or one of a wrong type";
@@ -38,6 +38,9 @@ pub(in crate::redis) fn call_library(
             host.charge(SHA1_BYTE_COST * text.len())?;
             Value::text(sha1(&text))
         }
+        (b"format", [Text(template), args @ ..]) => {
+            Value::text(format::format(host, template, args)?)
+        }
         // `cjson.encode` and `cjson.decode`.
         (b"encode", [value]) => Value::text(json::encode(host, value)?),
         (b"decode", [Text(text)]) => json::decode(host, text)?,
@@ -54,14 +57,24 @@ pub(in crate::redis) fn call_library(
 /// Converts a number or a numeric string. Each argument has already been charged `VALUE_COST` cost
 /// units, which pays for parsing as many bytes. Longer strings are rejected, because their work
 /// would be unpaid.
-fn to_number(value: &Value<'_>) -> Option<f64> {
+pub(super) fn to_number(value: &Value<'_>) -> Option<f64> {
     match value {
         Value::Number(number) => Some(*number),
         Value::Text(text) if text.len() <= VALUE_COST => {
-            str::from_utf8(text).ok()?.trim().parse().ok()
+            let text = str::from_utf8(text).ok()?.trim();
+            match text.strip_prefix("0x") {
+                Some(digits) => Some(u64::from_str_radix(digits, 16).ok()? as f64),
+                None => text.parse().ok(),
+            }
         }
         _ => None,
     }
+}
+
+/// Lua's operator `^`; see `portable.h`.
+#[unsafe(no_mangle)]
+extern "C" fn eraft_lua_pow(base: f64, exponent: f64) -> f64 {
+    libm::pow(base, exponent)
 }
 
 /// Evaluates a `math` function with the `libm` crate, so that all replicas get the same result. The

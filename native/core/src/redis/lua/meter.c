@@ -28,6 +28,16 @@ void eraft_meter_run(void (*work)(void *), void *work_context, bool (*charge)(vo
   struct job job = {.charge = charge, .charge_context = charge_context};
   eraft_meter_pending = 0;
   current = &job;
+  // Other code in the process may have changed the locale, or this thread's rounding of numbers.
+  // The C libraries return a static object for the "C" locale, so creating it cannot fail.
+  locale_t c_locale = newlocale(LC_ALL_MASK, "C", (locale_t)0);
+  locale_t previous_locale = uselocale(c_locale);
+  fenv_t previous_environment;
+  fegetenv(&previous_environment);
+  fesetenv(FE_DFL_ENV);
   if (!_setjmp(job.abort_point)) work(work_context);
+  fesetenv(&previous_environment);
+  uselocale(previous_locale);
+  freelocale(c_locale);
   current = NULL;
 }

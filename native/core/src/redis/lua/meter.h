@@ -9,12 +9,20 @@
 
 // Include the system headers first, so that the macros below do not affect them.
 #include <ctype.h>
+#include <fenv.h>
+#include <locale.h>
 #include <math.h>
 #include <setjmp.h>
 #include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#ifdef __APPLE__
+#include <xlocale.h>
+#endif
+
+#include "portable.h"
 
 // The costs of a loop iteration, a slow library call and a printed character; and how much cost may
 // accumulate in `eraft_meter_pending` before it is charged.
@@ -56,16 +64,10 @@ static inline void meter_printed(int digits) { meter(METER_SLOW_CALL + METER_DIG
 #undef sprintf
 #undef strchr
 #define memcmp(a, b, bytes) memcmp(a, b, meter_bytes(bytes))
-#define memcpy(to, from, bytes) memcpy(to, from, meter_bytes(bytes))
+#define memcpy(to, from, bytes) memcpy(to, portable_bytes(from), meter_bytes(bytes))
 #define strlen(text) meter_bytes(strlen(text))
 #define strchr(text, byte) strchr(meter_text(text), byte)
 #define strtod(text, end) strtod(meter_parsed(text), end)
 #define strtoul(text, end, base) strtoul(meter_parsed(text), end, base)
 #define sprintf(...) meter_printed(sprintf(__VA_ARGS__))
-#define pow(x, y) (meter(METER_SLOW_CALL), pow(x, y))
-#define fmod(x, y) (meter(4 * METER_SLOW_CALL), fmod(x, y))
-
-// Make the behavior independent of the locale and the C library.
-#define strcoll(a, b) strcmp(meter_text(a), b)
-#undef BUFSIZ
-#define BUFSIZ 8192
+#define fmod(x, y) (meter(4 * METER_SLOW_CALL), portable_call(fmod, x, y))

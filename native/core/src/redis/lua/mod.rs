@@ -8,12 +8,18 @@
 //!          script, so earlier scripts leave no trace. Lua hashes objects by the lower 32 bits of
 //!          their addresses, which equal their offsets in the arena. No function exposes an
 //!          address, the wall clock or true randomness. Work is counted (`meter.h`), never timed.
+//!          `portable.h` replaces what C leaves to the platform.
 //! Assumes: all replicas have the same Lua version, prelude and costs, so a change to any of them
-//!          needs a new feature level (like etcd's cluster version). The replicas' C libraries
-//!          agree on the `^` operator and on number formatting (docs/redis.md).
+//!          needs a new feature level (like etcd's cluster version). The C library parses and
+//!          prints finite numbers with correct rounding, as glibc, musl and that of macOS do.
 //! Tested:  test/redis/scripts.test.ts
+//!
+//! Lua's hash functions cannot be keyed, because they determine the order in which a script sees a
+//! table. Instead, the meter charges each step along a hash chain, so colliding strings or numbers
+//! only use up the script's budget.
 
 mod arena;
+mod format;
 mod json;
 mod library;
 mod meter;

@@ -54,7 +54,6 @@ function _G.pcall(...) return unwrap_error(pcall(...)) end
 local labels, label_count = {}, 0
 function tostring(value)
   local kind, meta = type(value), metatable_of(value)
-  if value ~= value then return 'nan' end
   local has_address = kind == 'table' or kind == 'function' or kind == 'userdata'
   if not has_address or (meta and rawget(meta, '__tostring')) then return raw_tostring(value) end
   if not labels[value] then
@@ -66,6 +65,7 @@ end
 
 function unpack(list, from, to) return raw_unpack(list, integer(from, 1), integer(to or #list)) end
 function string.rep(part, times) return rep(part, integer(times)) end
+function string.format(template, ...) return host('format', text(template), ...) end
 
 -- String patterns. The matcher is in patterns.rs.
 

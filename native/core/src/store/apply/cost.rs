@@ -5,6 +5,10 @@
 //! commands are charged for the bytes that they access, and are rejected once their record has used
 //! up its budget. Plain puts and deletes cost only their own size, and are never rejected.
 //!
+//! A record holds the commands of many users, and a single script can use up a whole budget. So
+//! *large* Redis requests have a second budget per record. Once that is used up, the record still
+//! executes all other commands, including small Redis requests.
+//!
 //! SAFETY: all replicas reject the same commands.
 //! Claim:   whether a command is rejected depends only on the log and the preceding state.
 //! Why:     charges are lengths of keys and values, independent of caching and timing. Reading a
@@ -24,42 +28,123 @@ use crate::store::StoreError;
 /// command that exceeds its own budget is rejected with `OVER_LIMIT`. The last command may start
 /// just below the record's limit, so a record can cost twice this value, about 30 ms of work.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// A Redis request that costs more than this is large.
+const SMALL_REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// The fixed cost of each key that a range scan finds, in addition to its length.
 const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
 /// cannot be charged because they differ between replicas.
 const RANGE_SCANS_MAX: usize = 64;
-/// The budget of a `Store::execute` call on a thread that must not block, such as the JavaScript
-/// thread. More expensive work fails with `Busy`, and is retried on a background thread. It rejects
-/// no command, so it may differ between replicas.
-const NONBLOCKING_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Like `NONBLOCKING_BYTES_MAX`, for Redis requests. It is lower because running a Lua script takes
-/// longer than copying the number of bytes that it is charged.
-const NONBLOCKING_REDIS_BYTES_MAX: usize = 512 * 1024;
-/// A `Store::execute` call runs several records. It ends at the next record boundary once it has
-/// cost this much.
-const CALL_BYTES_MAX: usize = 4 * COST_BYTES_MAX;
+/// A record that has cost this much starts no deleteRange without a limit. The shard's reads wait
+/// for a whole record, and can run between two large deletions only if each has its own record.
+const UNLIMITED_DELETION_START_MAX: usize = 8 * 1024 * 1024;
+
+/// Limits on the work of one `Store::execute` call, so that a thread that others wait for is not
+/// busy for long. They reject no command, so they may differ between replicas.
+#[derive(Clone, Copy)]
+pub struct CallLimits {
+    /// The call ends at the next record boundary once it has cost this much.
+    end_at: usize,
+    /// Above this cost, the call fails with `Busy`. The caller retries it on another thread.
+    busy_above: usize,
+    /// Like `busy_above`, during a Redis request. Running a Lua script takes longer than copying
+    /// the number of bytes that it is charged.
+    redis_busy_above: usize,
+}
+
+const MIB: usize = 1024 * 1024;
+
+impl CallLimits {
+    /// For a caller that has a thread to itself.
+    pub const RELAXED: CallLimits = CallLimits {
+        end_at: 4 * COST_BYTES_MAX,
+        busy_above: usize::MAX,
+        redis_busy_above: usize::MAX,
+    };
+    /// For a thread that must not block, such as the JavaScript thread: about a millisecond.
+    pub const NONBLOCKING: CallLimits = CallLimits {
+        busy_above: 4 * MIB,
+        redis_busy_above: MIB / 2,
+        ..CallLimits::RELAXED
+    };
+    /// For a thread that all groups share: a few milliseconds.
+    pub const SHORT: CallLimits = CallLimits {
+        end_at: 2 * MIB,
+        busy_above: 4 * MIB,
+        redis_busy_above: 4 * MIB,
+    };
+    /// Allows any record, but ends the call after the first expensive one.
+    pub const ONE_EXPENSIVE_RECORD: CallLimits = CallLimits {
+        end_at: CallLimits::SHORT.busy_above,
+        ..CallLimits::RELAXED
+    };
+}
 
 /// The costs so far, in bytes, of the current `Store::execute` call, record and command.
-#[derive(Default)]
 pub(in crate::store) struct CostBudget {
+    call_limits: CallLimits,
     call_cost: usize,
+    /// Excludes `large_requests_cost`.
     record_cost: usize,
+    large_requests_cost: usize,
     command_cost: usize,
+    /// The budget of the current command.
+    command_cost_max: usize,
     range_scan_count: usize,
     /// True if the record's budget was already used up when the current command started.
     is_record_exhausted: bool,
 }
 
 impl CostBudget {
+    pub(in crate::store) fn new(call_limits: CallLimits) -> CostBudget {
+        CostBudget {
+            call_limits,
+            call_cost: 0,
+            record_cost: 0,
+            large_requests_cost: 0,
+            command_cost: 0,
+            command_cost_max: COST_BYTES_MAX,
+            range_scan_count: 0,
+            is_record_exhausted: false,
+        }
+    }
+
+    pub(in crate::store) fn call_cost(&self) -> usize {
+        self.call_cost
+    }
+
     pub(in crate::store) fn begin_record(&mut self) {
-        (self.record_cost, self.range_scan_count) = (0, 0);
+        (
+            self.record_cost,
+            self.large_requests_cost,
+            self.range_scan_count,
+        ) = (0, 0, 0);
     }
 
     #[inline]
     pub(in crate::store) fn begin_command(&mut self) {
-        self.command_cost = 0;
+        (self.command_cost, self.command_cost_max) = (0, COST_BYTES_MAX);
         self.is_record_exhausted = self.record_cost >= COST_BYTES_MAX;
+    }
+
+    /// Follows `begin_command` if the command is a Redis request.
+    pub(in crate::store) fn begin_redis_request(&mut self) {
+        if self.large_requests_cost >= COST_BYTES_MAX {
+            self.command_cost_max = SMALL_REQUEST_BYTES_MAX;
+        }
+    }
+
+    /// Ends a Redis request that was executed, and returns its cost.
+    pub(in crate::store) fn end_redis_request(&mut self) -> usize {
+        if self.command_cost > SMALL_REQUEST_BYTES_MAX && !self.is_command_budget_reduced() {
+            self.record_cost -= self.command_cost;
+            self.large_requests_cost += self.command_cost;
+        }
+        self.command_cost
+    }
+
+    fn is_command_budget_reduced(&self) -> bool {
+        self.command_cost_max < COST_BYTES_MAX
     }
 
     /// Returns the rejection for the current command, if a budget is exhausted. Call this before
@@ -69,7 +154,12 @@ impl CostBudget {
         if self.is_record_exhausted {
             return Some(Outcome::rejected(RETRY_LATER));
         }
-        (self.command_cost > COST_BYTES_MAX).then_some(Outcome::rejected(OVER_LIMIT))
+        (self.command_cost > self.command_cost_max).then(|| {
+            match self.is_command_budget_reduced() {
+                true => Outcome::rejected(RETRY_LATER),
+                false => Outcome::rejected(OVER_LIMIT),
+            }
+        })
     }
 
     /// Counts one range scan, and returns a rejection if the scan must not run.
@@ -80,6 +170,10 @@ impl CostBudget {
             .or(too_many.then_some(Outcome::rejected(RETRY_LATER)))
     }
 
+    pub(in crate::store) fn allows_unlimited_deletion(&self) -> bool {
+        self.record_cost < UNLIMITED_DELETION_START_MAX
+    }
+
     /// Charges for reading or creating a value of `bytes`.
     #[inline]
     pub(in crate::store) fn charge(&mut self, bytes: usize) {
@@ -88,11 +182,18 @@ impl CostBudget {
         self.call_cost += bytes;
     }
 
+    /// Charges for work that stops as soon as the command exceeds its budget. The excess is left
+    /// out, because it differs between replicas: compiling a script is charged in small steps, but
+    /// in one step if the script is cached.
+    pub(in crate::store) fn charge_until_exceeded(&mut self, bytes: usize) {
+        self.charge(bytes.min((self.command_cost_max + 1).saturating_sub(self.command_cost)));
+    }
+
     /// Charges for a key that a range scan found. Returns false if the command has exceeded its
     /// budget.
     pub(in crate::store) fn charge_range_key(&mut self, key: &[u8]) -> bool {
         self.charge(key.len() + RANGE_KEY_COST);
-        self.command_cost <= COST_BYTES_MAX
+        self.command_cost <= self.command_cost_max
     }
 
     /// Charges for a key that an earlier command of this record deleted, and that a range scan now
@@ -103,14 +204,15 @@ impl CostBudget {
         self.call_cost += key.len() + RANGE_KEY_COST;
     }
 
-    /// Fails with `Busy` if the call has cost more than a thread that must not block may spend.
-    pub(in crate::store) fn check_nonblocking_limit(&self) -> Result<(), StoreError> {
-        self.check_below(NONBLOCKING_BYTES_MAX)
+    /// Fails with `Busy` if the call has cost more than its thread may spend.
+    #[inline]
+    pub(in crate::store) fn check_call_limit(&self) -> Result<(), StoreError> {
+        self.check_below(self.call_limits.busy_above)
     }
 
-    /// Like `check_nonblocking_limit`, with the lower limit for Redis requests.
-    pub(in crate::store) fn check_nonblocking_redis_limit(&self) -> Result<(), StoreError> {
-        self.check_below(NONBLOCKING_REDIS_BYTES_MAX)
+    /// Like `check_call_limit`, with the limit for Redis requests.
+    pub(in crate::store) fn check_redis_call_limit(&self) -> Result<(), StoreError> {
+        self.check_below(self.call_limits.redis_busy_above)
     }
 
     fn check_below(&self, bytes_max: usize) -> Result<(), StoreError> {
@@ -122,6 +224,6 @@ impl CostBudget {
 
     /// Returns true if the call should end after the current record.
     pub(in crate::store) fn is_call_exhausted(&self) -> bool {
-        self.call_cost >= CALL_BYTES_MAX
+        self.call_cost >= self.call_limits.end_at
     }
 }

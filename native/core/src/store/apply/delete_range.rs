@@ -1,10 +1,11 @@
-//! The deleteRange command, which writes one point deletion for each existing key. It finds the
+//! The deleteRange command, which adds one deletion to the overlay for each key. It finds the
 //! keys by merging RocksDB with the *overlay*, the in-memory writes that are not in RocksDB yet.
 //! The command's `key` and `value` are the bounds of the range, and its `number` is the most keys
 //! to delete, or -1 for all.
 //!
-//! It avoids RocksDB range tombstones because many of them slow down every read
-//! (facebook/rocksdb#3959), and because the result includes the number of deleted keys anyway.
+//! Only a large deletion reaches RocksDB as a range tombstone, because many of those slow down
+//! every read (facebook/rocksdb#3959). Reads wait until a deletion is written, and inserting a
+//! point tombstone for each key takes much longer than finding the keys.
 //! The `EmptyRanges` cache remembers deleted ranges, so that later scans skip their tombstones.
 
 use std::cmp::Ordering;
@@ -16,11 +17,20 @@ use rocksdb::{DBRawIterator, ReadOptions};
 use super::cost::CostBudget;
 use super::executor::Executor;
 use super::overlay::Lookup;
-use super::results::{OVER_LIMIT, Outcome};
+use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use crate::command::{Command, flag};
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_prefix};
+use crate::store::expiry::clock::ExpiryClock;
+
+/// The result of a range scan.
+pub(in crate::store) struct Listing {
+    /// The live keys, in the order of the scan.
+    pub(in crate::store) keys: Vec<Vec<u8>>,
+    /// True if the scan passed a row in RocksDB that has expired but is not deleted yet.
+    skipped_expired_row: bool,
+}
 
 impl Executor<'_> {
     pub(in crate::store) fn delete_range(
@@ -47,15 +57,47 @@ impl Executor<'_> {
             return Ok(rejection);
         }
         let limit = usize::try_from(command.number).ok();
+        if limit.is_none() && !self.budget.allows_unlimited_deletion() {
+            return Ok(Outcome::rejected(RETRY_LATER));
+        }
         let from_end = command.flags & flag::FROM_END != 0;
-        let Some(keys) = self.list_keys(first, end, limit, from_end)? else {
+        let Some(listing) = self.list_keys(first, end, limit, from_end)? else {
             return Ok(Outcome::rejected(OVER_LIMIT));
         };
-        for key in &keys {
+        for key in &listing.keys {
             self.apply_batch.overlay.delete(key, revision);
         }
-        self.record_empty_range(command, &keys);
-        Ok(Outcome::number(keys.len() as i64))
+        self.add_range_tombstone(command, &listing);
+        self.record_empty_range(command, &listing.keys);
+        Ok(Outcome::number(listing.keys.len() as i64))
+    }
+
+    /// Covers the deleted keys with a range tombstone, if there are many.
+    ///
+    /// SAFETY: a range tombstone does not change the state, so replicas may differ in using one.
+    /// Claim:   RocksDB has the same rows after the write as it would have without the tombstone.
+    /// Why:     the tombstone lies within the part of RocksDB that the scan visited. The scan skipped
+    ///          no expired row, so every row there has a write in the overlay. The write batch
+    ///          applies the overlay's puts after the tombstone.
+    /// Assumes: the group's rows in RocksDB do not change until this overlay is written.
+    /// Tested:  tests/store/model.rs; tests/store/range_tombstones.rs.
+    fn add_range_tombstone(&mut self, command: &Command<'_>, listing: &Listing) {
+        let [a, .., b] = &listing.keys[..] else {
+            return;
+        };
+        let is_large = listing.keys.len() >= self.context.limits.range_tombstone_keys_min;
+        if !is_large || listing.skipped_expired_row {
+            return;
+        }
+        // The scan left out the cached empty ranges, which may contain expired rows.
+        let empty_ranges = &self.apply_batch.empty_ranges;
+        let (scan_first, scan_end) = empty_ranges.trim(command.key, command.value);
+        let after_highest = [&a.max(b)[..], &[0]].concat();
+        let first = scan_first.max(&a.min(b)[..]);
+        let end = scan_end.min(&after_highest[..]);
+        if first < end {
+            self.apply_batch.overlay.add_range_tombstone(first, end);
+        }
     }
 
     /// Adds the range to `EmptyRanges`, the cache of ranges that are known to have no keys. If the
@@ -86,7 +128,7 @@ impl Executor<'_> {
         end: &[u8],
         limit: Option<usize>,
         from_end: bool,
-    ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+    ) -> Result<Option<Listing>, StoreError> {
         // While earlier writes are on their way from the overlay to RocksDB, a scan would find them
         // in neither place. A scan may also take too long for a thread that must not block
         // (`no_slowdown`). In both cases, the caller retries after `Busy`.
@@ -121,15 +163,15 @@ impl Executor<'_> {
             },
             limit: limit.unwrap_or(keys_max_without_limit + 1), // one extra key detects an overflow
             first_write_of_record: self.first_write_of_record,
-            time: self.time,
+            clock: self.clock,
             budget: &mut self.budget,
         };
-        let keys = if from_end {
+        let listing = if from_end {
             merger.keys(overlay_keys.rev())
         } else {
             merger.keys(overlay_keys)
         }?;
-        Ok(keys.filter(|keys| limit.is_some() || keys.len() <= keys_max_without_limit))
+        Ok(listing.filter(|found| limit.is_some() || found.keys.len() <= keys_max_without_limit))
     }
 }
 
@@ -145,8 +187,8 @@ struct KeyMerger<'m, 'o> {
     /// The overlay numbers its writes in order. This is the position of the first write of the
     /// current record (Raft log entry).
     first_write_of_record: usize,
-    /// The current log time (the replicated clock). Keys that have expired by then are skipped.
-    time: u64,
+    /// The current time. Keys that have expired by then are skipped.
+    clock: ExpiryClock,
     budget: &'m mut CostBudget,
 }
 
@@ -155,9 +197,9 @@ impl<'o> KeyMerger<'_, 'o> {
     fn keys(
         &mut self,
         overlay_keys: impl Iterator<Item = &'o [u8]>,
-    ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+    ) -> Result<Option<Listing>, StoreError> {
         let mut overlay_keys: Peekable<_> = overlay_keys.peekable();
-        let mut keys = Vec::new();
+        let (mut keys, mut skipped_expired_row) = (Vec::new(), false);
         while keys.len() < self.limit {
             // Compare the next key of each side. A side that has no more keys comes last.
             let overlay_first = self.earlier_to_later;
@@ -174,7 +216,7 @@ impl<'o> KeyMerger<'_, 'o> {
             let found = if advance_overlay {
                 let key = overlay_keys.next().expect("peeked");
                 // A write in the overlay takes precedence over the row in RocksDB.
-                let (position, is_live) = self.lookup.last_write(key, self.time);
+                let (position, is_live) = self.lookup.last_write(key, self.clock);
                 // Charge for skipping a deleted key only if this record deleted it. All replicas
                 // must charge the same, and on some of them older deletions have already left the
                 // overlay.
@@ -183,12 +225,16 @@ impl<'o> KeyMerger<'_, 'o> {
                 }
                 is_live.then_some(key)
             } else {
-                self.stored.live_key(self.time)?
+                let key = self.stored.live_key(self.clock)?;
+                skipped_expired_row |= key.is_none();
+                key
             };
             if let Some(key) = found {
                 if !self.budget.charge_range_key(key) {
                     return Ok(None);
                 }
+                // A long scan moves to the thread for expensive entries.
+                self.budget.check_call_limit()?;
                 keys.push(key.to_vec());
             }
             if advance_stored {
@@ -196,7 +242,10 @@ impl<'o> KeyMerger<'_, 'o> {
             }
         }
         self.stored.check_status()?;
-        Ok(Some(keys))
+        Ok(Some(Listing {
+            keys,
+            skipped_expired_row,
+        }))
     }
 }
 
@@ -235,12 +284,12 @@ impl<'d> StoredKeyIterator<'d> {
         Some(&key[PREFIX_BYTES..])
     }
 
-    /// Returns the current key, unless it has expired by `time`.
-    fn live_key(&self, time: u64) -> Result<Option<&[u8]>, StoreError> {
+    /// Returns the current key, unless it has expired by `clock`.
+    fn live_key(&self, clock: ExpiryClock) -> Result<Option<&[u8]>, StoreError> {
         let Some(row) = self.iterator.as_ref().and_then(|rows| rows.value()) else {
             return Ok(None);
         };
-        Ok(StoredValue::parse_if_live(row, time)?.and(self.key()))
+        Ok(StoredValue::parse_if_live(row, clock)?.and(self.key()))
     }
 
     fn advance(&mut self) {

@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use super::apply_batch::ApplyBatch;
-use super::cost::CostBudget;
+use super::cost::{CallLimits, CostBudget};
 use super::responses::{
     STATUS_APPLIED, STATUS_BLOCKED, STATUS_RESULTS_DISCARDED, STATUS_SEQUENCE_GAP,
     STATUS_UNKNOWN_SESSION, STATUS_WRONG_SECRET, STATUS_WRONG_SHARD,
@@ -17,10 +17,11 @@ use super::responses::{
 use super::results::ResultBuilder;
 use super::sessions::{ResultLocation, SessionTable};
 use super::staged_sessions::Admission;
-use crate::command::{BatchView, NUMBER_MAX, batches, parse_batch};
+use crate::command::{BatchView, batches, parse_batch};
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};
 use crate::store::db::database::Database;
 use crate::store::encode::ResultBatchHeader;
+use crate::store::expiry::clock::ExpiryClock;
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::{AppliedPosition, ApplyMode, StoreError, StoreLimits};
 
@@ -70,8 +71,10 @@ pub(in crate::store) struct Executor<'a> {
     /// (see `txn/cross_shard.rs`). This is the position of the first copy, or `usize::MAX` outside
     /// such a command.
     pub(in crate::store) first_imported_write: usize,
-    /// The log time of the current record: the replicated clock, in ms, that decides expiry.
-    pub(in crate::store) time: u64,
+    /// The time at the current record, which decides expiry.
+    pub(in crate::store) clock: ExpiryClock,
+    /// An upper bound of the Unix time at the current record, or zero if none is known.
+    pub(in crate::store) unix_time: u64,
     pub(in crate::store) term: u64,
     /// The bytes that the current record has added to the change log, which serves watches.
     pub(in crate::store) change_log_bytes: usize,
@@ -83,15 +86,17 @@ impl<'a> Executor<'a> {
     pub(in crate::store) fn new(
         context: ExecutionContext<'a>,
         apply_batch: &'a mut ApplyBatch,
+        call_limits: CallLimits,
     ) -> Executor<'a> {
         Executor {
             context,
             apply_batch,
             result_builder: ResultBuilder::default(),
-            budget: CostBudget::default(),
+            budget: CostBudget::new(call_limits),
             first_write_of_record: 0,
             first_imported_write: usize::MAX,
-            time: 0,
+            clock: ExpiryClock::default(),
+            unix_time: 0,
             term: 0,
             change_log_bytes: 0,
             key_buffer: Vec::new(),
@@ -122,15 +127,15 @@ impl<'a> Executor<'a> {
         let header = record.header();
         self.check_log_position(&header)?;
         self.first_write_of_record = self.apply_batch.overlay.writes().len();
-        // Log time never goes backwards, even if `header.time` does, so expired keys cannot
-        // reappear. `NUMBER_MAX` is the largest integer that JavaScript represents exactly.
-        self.time = header
-            .time
-            .min(NUMBER_MAX as u64)
-            .max(self.apply_batch.applied.time);
+        let (time, real_time) = self.apply_batch.applied.time_at(&record);
+        self.clock = ExpiryClock {
+            log_time: time,
+            downtime: real_time.downtime,
+        };
+        self.unix_time = real_time.unix_time;
         self.term = header.term;
         self.change_log_bytes = 0;
-        self.apply_batch.change_log.discard_old(self.time);
+        self.apply_batch.change_log.discard_old(time);
         self.budget.begin_record();
         self.result_builder.begin_record();
         let start = out.len();
@@ -149,10 +154,10 @@ impl<'a> Executor<'a> {
             _ => next_revision,
         };
         let batch_count = match header.kind {
-            // The first no-op entry of a log carries the cluster id. The payloads of later ones are
+            // The first no-op entry of a log carries the cluster id. The ids in later ones are
             // ignored.
             KIND_NOOP if cluster_id == [0; 16] => {
-                cluster_id = record.payload().try_into().unwrap_or_default();
+                cluster_id = record.payload().first_chunk().copied().unwrap_or_default();
                 0
             }
             KIND_NOOP | KIND_CONF => 0,
@@ -179,7 +184,8 @@ impl<'a> Executor<'a> {
         self.apply_batch.applied = AppliedPosition {
             index: header.index,
             term: header.term,
-            time: self.time,
+            time,
+            real_time,
             revision: first_revision + u64::from(header.count) - 1,
             cluster_id,
         };

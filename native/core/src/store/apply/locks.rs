@@ -1,13 +1,13 @@
 //! The distributed locks that clients use; the locks of cross-shard transactions are in `txn`. A
 //! held lock is a key with a TTL, and the holder chooses its value. The key's *revision*, a version
-//! number that grows with each command, is the fencing token. Times are log time, the replicated
-//! clock that each Raft entry carries.
+//! number that grows with each command, is the fencing token. Locks and waiters expire by log
+//! time, which no wall clock affects (see `expiry/clock.rs`).
 //!
 //! Every key with a TTL has a *timer row* that schedules its expiry. A lock's holder and wait queue
 //! are stored in that row, so a shard split keeps them with the key:
 //!
 //! ```text
-//! | holder's request id, 16 bytes | token u64 | then for each waiter: request id, 16 bytes | expiry log time u64 |
+//! | holder's request id, 16 bytes | token u64 | then for each waiter: request id, 16 bytes | expiry time u64 |
 //! ```
 //! SAFETY: a lock has at most one holder, and each later holder has a higher token.
 //! Claim:   a lock is granted only while its key is absent. Only the request that acquired it can
@@ -23,6 +23,7 @@ use super::results::Outcome;
 use crate::command::{Command, LOCK_REQUEST_ID_BYTES, kind};
 use crate::store::StoreError;
 use crate::store::db::keys::{NEVER, split_u64};
+use crate::store::expiry::clock::lock_expiry;
 use crate::store::watch::change_log::change;
 
 /// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
@@ -38,7 +39,7 @@ pub(in crate::store) struct LockState {
     revision_and_expiry: Option<(u64, u64)>,
     /// `None` if the lock is free, or if an ordinary write created its key.
     holder: Option<RequestId>,
-    /// The waiters in FIFO order. Each has the log time at which it is dropped unless it renews its
+    /// The waiters in FIFO order. Each has the time at which it is dropped unless it renews its
     /// request.
     waiters: Vec<(RequestId, u64)>,
 }
@@ -58,7 +59,11 @@ impl Executor<'_> {
             self.result_builder.push_outcome(rejection);
             return Ok(());
         }
-        let (name, expires_at) = (command.key, self.expiry_time(command.ttl_ms()));
+        let name = command.key;
+        let expires_at = match command.ttl_ms() {
+            0 => NEVER,
+            ttl_ms => lock_expiry(self.clock.log_time + ttl_ms),
+        };
         // `parse_batch` has checked that the value starts with a request id.
         let (&request_id, value) = command.value.split_first_chunk().expect("verified");
         let mut state = self.load_lock_state(name, revision)?;
@@ -107,7 +112,7 @@ impl Executor<'_> {
     /// Adds the request to the queue, or extends its expiry time if it is already waiting.
     ///
     /// Instead of a token, the result has a position in the *change log*, the stream that serves
-    /// watches. The client watches from there for a `LOCK_AVAILABLE` event, and then retries.
+    /// watches. The client watches from there for a `LOCK_AVAILABLE` event (see `save_lock_state`).
     fn enqueue_waiter(&mut self, state: &mut LockState, request_id: RequestId, expires_at: u64) {
         let count = state.waiters.len();
         match state
@@ -149,27 +154,32 @@ impl Executor<'_> {
             revision_and_expiry,
             holder: holder.map(|(request_id, _)| request_id),
             waiters: items
-                .filter(|(_, expires_at)| *expires_at > self.time)
+                .filter(|(_, expires_at)| !self.clock.has_passed(*expires_at))
                 .collect(),
         })
     }
 
     /// Stores the lock's state in its timer row, which is due when the key or the first waiter
-    /// expires. If the lock is free, notifies the first waiter through the change log.
+    /// expires. Notifies the first waiter through the change log. The event's revision is 0 if the
+    /// lock is free, and otherwise the holder's token. In the latter case, the waiter watches the
+    /// key itself, because an ordinary delete frees the lock without reading its queue.
     pub(in crate::store) fn save_lock_state(&mut self, name: &[u8], state: &LockState) {
         let first_waiter = state.waiters.first();
-        if let (None, Some((request_id, _))) = (state.revision_and_expiry, first_waiter) {
+        let (token, expires_at) = state.revision_and_expiry.unwrap_or((0, NEVER));
+        if let Some((request_id, _)) = first_waiter {
             self.emit_event(
                 change::LOCK_AVAILABLE,
-                /* revision */ 0,
+                /* revision */ token,
                 /* key */ request_id,
                 /* value */ &[],
             );
         }
-        let (token, expires_at) = state.revision_and_expiry.unwrap_or((0, NEVER));
-        let due = first_waiter.map_or(expires_at, |(_, waiter_expiry)| {
-            expires_at.min(*waiter_expiry)
-        });
+        let waiter_expiry = first_waiter.map_or(NEVER, |(_, waiter_expiry)| *waiter_expiry);
+        // Downtime makes the timer of a lock fire early. It is then only set again.
+        let due = self
+            .clock
+            .deadline(expires_at)
+            .min(self.clock.deadline(waiter_expiry));
         // Nothing is left to expire, so delete the row. Every write to `timers` states the row's
         // new due time, which is `NEVER` for a deletion.
         if due == NEVER {

@@ -51,7 +51,7 @@ impl<'a> Executor<'a> {
     pub(in crate::store) fn current(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current_including_expired(key)?;
         match current.stored(&self.apply_batch.overlay) {
-            Some(stored) if stored.expires_at <= self.time => {
+            Some(stored) if self.clock.has_passed(stored.expires_at) => {
                 // The caller will not see the expired value, so charge for reading it here.
                 self.budget.charge(stored.bytes.len());
                 Ok(CurrentValue::Absent)
@@ -94,11 +94,7 @@ impl<'a> Executor<'a> {
         prefix: Prefix,
         key: &[u8],
     ) -> Result<CurrentValue<'a>, StoreError> {
-        if self.context.mode.no_slowdown {
-            // A thread that must not block may do only a small amount of work. Beyond that, fail
-            // with `Busy`.
-            self.budget.check_nonblocking_limit()?;
-        }
+        self.budget.check_call_limit()?;
         if let Some(position) = overlay_position {
             return Ok(CurrentValue::InOverlay(position));
         }

@@ -11,12 +11,13 @@
 //! few bytes.
 
 use std::collections::BTreeSet;
-use std::hash::BuildHasher;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 
-use rustc_hash::{FxBuildHasher, FxHashMap};
+use rustc_hash::FxHashMap;
 
 use crate::store::db::keys::{NEVER, StoredValue};
+use crate::store::expiry::clock::ExpiryClock;
+use crate::store::keyed_hash::PROCESS_HASHER;
 
 /// Ends a chain of writes with the same key hash.
 const NO_WRITE: u32 = u32::MAX;
@@ -53,7 +54,7 @@ pub(in crate::store) struct Write {
     /// The revision of the command that made this write. As in etcd, it grows with each command.
     pub(in crate::store) revision: u64,
     pub(in crate::store) value: Value,
-    /// The log time (replicated clock) at which the key expires, or `NEVER`.
+    /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
     pub(in crate::store) expires_at: u64,
     /// Why the key changed, as reported to watchers: `ORDINARY_WRITE`, or a code for expiry or for
     /// a Redis command (see `change_log::cause`).
@@ -79,6 +80,12 @@ pub(in crate::store) struct Overlay {
     /// never exceeds `indexed_count`.
     sorted_keys: BTreeSet<Box<[u8]>>,
     sorted_count: usize,
+    /// A lower and an upper bound, both inclusive, on the keys of the writes from `sorted_count` up
+    /// to `bounded_count`. A range lookup outside these bounds need not sort those writes.
+    unsorted_bounds: Option<(Vec<u8>, Vec<u8>)>,
+    bounded_count: usize,
+    /// The first key and exclusive end of each range from `add_range_tombstone`.
+    range_tombstones: Vec<(Span, Span)>,
     /// The total size of the buffers, without bytes left over from undone appends.
     buffer_bytes: usize,
 }
@@ -90,6 +97,7 @@ pub(in crate::store) struct Savepoint {
     writes: usize,
     bytes: usize,
     buffers: usize,
+    range_tombstones: usize,
     buffer_bytes: usize,
 }
 
@@ -103,6 +111,18 @@ impl Overlay {
     #[inline]
     pub(in crate::store) fn delete(&mut self, key: &[u8], revision: u64) {
         self.push(key, revision, Value::Absent);
+    }
+
+    /// Lets the write to RocksDB delete all rows in `[first, end)` at once, before it applies this
+    /// overlay. Each of these rows must already have a write here. Lookups ignore the range.
+    pub(in crate::store) fn add_range_tombstone(&mut self, first: &[u8], end: &[u8]) {
+        let range = (self.store_bytes(first), self.store_bytes(end));
+        self.range_tombstones.push(range);
+    }
+
+    pub(in crate::store) fn range_tombstones(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let ranges = self.range_tombstones.iter();
+        ranges.map(|&(first, end)| (self.span_bytes(first), self.span_bytes(end)))
     }
 
     /// Appends `suffix` to a value that is not in the overlay. `existing` is that value, as read
@@ -268,15 +288,37 @@ impl Overlay {
         &mut self,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
     ) -> (impl DoubleEndedIterator<Item = &[u8]>, Lookup<'_>) {
-        self.index_all();
-        for position in self.sorted_count..self.writes.len() {
-            let key = self.key(&self.writes[position]).into();
-            self.sorted_keys.insert(key);
+        if self.may_have_unsorted_key(bounds) {
+            self.index_all();
+            for position in self.sorted_count..self.writes.len() {
+                let key = self.key(&self.writes[position]).into();
+                self.sorted_keys.insert(key);
+            }
+            (self.sorted_count, self.unsorted_bounds) = (self.writes.len(), None);
         }
-        self.sorted_count = self.writes.len();
         let this: &Overlay = self;
         let sorted_keys = this.sorted_keys.range::<[u8], _>(bounds);
         (sorted_keys.map(|key| &key[..]), Lookup(this))
+    }
+
+    /// Returns false if no write from `sorted_count` on has a key in the given range.
+    fn may_have_unsorted_key(&mut self, (start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> bool {
+        let new_writes = &self.writes[self.bounded_count..];
+        let keys = new_writes.iter().map(|write| self.key(write));
+        if let (Some(min), Some(max)) = (keys.clone().min(), keys.max()) {
+            let (min, max) = (min.to_vec(), max.to_vec());
+            self.unsorted_bounds = Some(match self.unsorted_bounds.take() {
+                Some((lowest, highest)) => (lowest.min(min), highest.max(max)),
+                None => (min, max),
+            });
+        }
+        self.bounded_count = self.writes.len();
+        let contains = |bounds: (Bound<&[u8]>, Bound<&[u8]>), key: &[u8]| {
+            RangeBounds::<[u8]>::contains(&bounds, key)
+        };
+        self.unsorted_bounds.as_ref().is_some_and(|(min, max)| {
+            contains((start, Bound::Unbounded), max) && contains((Bound::Unbounded, end), min)
+        })
     }
 
     pub(in crate::store) fn savepoint(&self) -> Savepoint {
@@ -284,6 +326,7 @@ impl Overlay {
             writes: self.writes.len(),
             bytes: self.bytes.len(),
             buffers: self.buffers.len(),
+            range_tombstones: self.range_tombstones.len(),
             buffer_bytes: self.buffer_bytes,
         }
     }
@@ -301,6 +344,8 @@ impl Overlay {
         }
         self.indexed_count = self.indexed_count.min(savepoint.writes);
         self.sorted_count = self.sorted_count.min(savepoint.writes);
+        self.bounded_count = self.bounded_count.min(savepoint.writes);
+        self.range_tombstones.truncate(savepoint.range_tombstones);
         self.bytes.truncate(savepoint.bytes);
         self.buffers.truncate(savepoint.buffers);
         self.buffer_bytes = savepoint.buffer_bytes;
@@ -331,21 +376,25 @@ impl Overlay {
         self.index.clear();
         self.index.shrink_to(RETAINED_WRITES_MAX);
         self.sorted_keys.clear();
+        self.range_tombstones.clear();
+        (self.unsorted_bounds, self.bounded_count) = (None, 0);
         (self.indexed_count, self.sorted_count, self.buffer_bytes) = (0, 0, 0);
     }
 }
 
+/// The hash must be keyed. A lookup walks all writes with the same hash, and that walk is not
+/// charged to any cost budget.
 fn hash(key: &[u8]) -> u64 {
-    FxBuildHasher.hash_one(key)
+    PROCESS_HASHER.hash(key)
 }
 
-/// Read-only access to an overlay whose writes are all indexed.
+/// Read-only access to the keys that `Overlay::keys_within` returned. All their writes are indexed.
 pub(in crate::store) struct Lookup<'o>(&'o Overlay);
 
 impl Lookup<'_> {
     /// Returns `(position, is_live)` for the last write of `key`. The key is live if it is neither
-    /// deleted nor expired at `time`. Panics if `key` has no write.
-    pub(in crate::store) fn last_write(&self, key: &[u8], time: u64) -> (usize, bool) {
+    /// deleted nor expired by `clock`. Panics if `key` has no write.
+    pub(in crate::store) fn last_write(&self, key: &[u8], clock: ExpiryClock) -> (usize, bool) {
         let position = self
             .0
             .find_indexed(key)
@@ -353,16 +402,19 @@ impl Lookup<'_> {
         let stored = self.0.stored_value(&self.0.writes[position]);
         (
             position,
-            stored.is_some_and(|stored| stored.expires_at > time),
+            stored.is_some_and(|stored| !clock.has_passed(stored.expires_at)),
         )
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::hash::BuildHasher;
     use std::ops::Bound;
 
-    use super::Overlay;
+    use rustc_hash::FxBuildHasher;
+
+    use super::{Overlay, hash};
 
     /// Returns the overlay's keys in order, with their current values.
     fn contents(overlay: &mut Overlay) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
@@ -376,6 +428,15 @@ mod tests {
                 (key, value)
             })
             .collect()
+    }
+
+    #[test]
+    fn keys_that_collide_in_fxhash_have_different_hashes() {
+        // This constant of FxHash makes it ignore the eight bytes that follow.
+        const CANCELLING: [u8; 8] = 0x1319_8a2e_0370_7344_u64.to_le_bytes();
+        let [a, b] = [1, 2].map(|last| [&[0; 16][..], &CANCELLING, &[last; 8]].concat());
+        assert_eq!(FxBuildHasher.hash_one(&a), FxBuildHasher.hash_one(&b));
+        assert_ne!(hash(&a), hash(&b));
     }
 
     #[test]

@@ -11,12 +11,17 @@
 //! Tested:  test/redis/scripts.test.ts
 
 use super::executor::Executor;
+use super::results::RETRY_LATER;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Command, Commands, flag, kind};
 use crate::redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
 use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
 use crate::store::watch::change_log::change;
+
+const TOO_MANY_KEYS: RedisError = RedisError::Abort(
+    "ERR in a script or MULTI, FLUSHDB, FLUSHALL, KEYS, SCAN and DBSIZE have a limit of 100,000 keys; nothing was changed. Run the command on its own",
+);
 
 /// The fixed cost of reading or writing a key. The cost budget counts work in bytes.
 const KEY_COST: usize = 256;
@@ -79,6 +84,7 @@ impl Executor<'_> {
         let watched: Vec<_> = sub_commands
             .filter(|sub_command| sub_command.kind == kind::UNCHANGED)
             .collect();
+        self.budget.begin_redis_request();
         if let Some(rejection) = self.budget.rejection() {
             self.result_builder.push_outcome(rejection);
             return Ok(());
@@ -90,6 +96,12 @@ impl Executor<'_> {
         let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
         let mut next_acl_scope =
             || AclScope(has_acl_scopes.then(|| list.next().unwrap_or_default()));
+        // For this kind of command, `number` is the Unix time at which a node received the request.
+        // It is zero if that node could not check its clock against any other.
+        let received_at_ms = match command.number {
+            0 => self.unix_time as i64,
+            received_at_ms => received_at_ms,
+        };
         let mut key_access = ExecutorKeyAccess {
             executor: self,
             readable: next_acl_scope(),
@@ -103,9 +115,7 @@ impl Executor<'_> {
         let result = run_commands(
             Request {
                 keys: &mut key_access,
-                // For this kind of command, `number` is the Unix time at which a node received the
-                // request.
-                received_at_ms: command.number,
+                received_at_ms,
             },
             command,
             list,
@@ -118,6 +128,7 @@ impl Executor<'_> {
             ..
         } = key_access;
         store_error.map_or(Ok(()), Err)?;
+        let cost = self.budget.end_redis_request();
         let (status, bytes) = match result {
             Ok(result) => {
                 let key_range = &self.context.descriptor.key_range;
@@ -136,6 +147,12 @@ impl Executor<'_> {
             }
             Err(reason) => {
                 self.apply_batch.undo_data_and_timers(savepoint);
+                // A request that was limited by the earlier ones of its record may succeed later.
+                let rejection = self.budget.rejection();
+                if let Some(rejection) = rejection.filter(|outcome| outcome.status == RETRY_LATER) {
+                    self.result_builder.push_outcome(rejection);
+                    return Ok(());
+                }
                 inaccessible_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
                     (RedisStatus::KeyInaccessible, key)
                 })
@@ -143,6 +160,8 @@ impl Executor<'_> {
         };
         self.result_builder
             .push_entry(Some((status as u64, &bytes)));
+        // The node that received the request charges this work to its user.
+        self.result_builder.set_last_number(cost as i64);
         Ok(())
     }
 }
@@ -245,12 +264,12 @@ impl<'a> ExecutorKeyAccess<'_, 'a> {
 }
 
 impl KeyAccess for ExecutorKeyAccess<'_, '_> {
-    /// The log time: the replicated clock by which keys expire.
+    /// The TTL time: the replicated clock by which keys expire.
     fn now(&self) -> u64 {
-        self.executor.time
+        self.executor.clock.ttl_time()
     }
 
-    /// Each shard has its own log time. Converts `time` from this shard's clock to that of the
+    /// Each shard has its own TTL time. Converts `time` from this shard's clock to that of the
     /// shard that owns `key`. The two differ only if the owner is a participant in a cross-shard
     /// transaction.
     fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
@@ -270,7 +289,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
             .map(|stored| Entry {
                 value: stored.bytes.to_vec(),
                 revision: stored.revision,
-                expires: (stored.expires_at != NEVER).then_some(stored.expires_at),
+                expires: (stored.expires_at != NEVER)
+                    .then(|| self.executor.clock.deadline(stored.expires_at)),
             });
         self.executor
             .budget
@@ -316,7 +336,11 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
                 prefix, &end, /* limit */ None, /* from_end */ false,
             )
         })?
-        .ok_or(BUDGET_EXCEEDED)
+        .map(|listing| listing.keys)
+        .ok_or_else(|| match self.executor.budget.rejection() {
+            Some(_) => BUDGET_EXCEEDED,
+            None => TOO_MANY_KEYS,
+        })
     }
 
     fn put(
@@ -365,12 +389,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
     }
 
     fn charge(&mut self, bytes: usize) -> RedisResult<()> {
-        self.executor.budget.charge(bytes);
-        // `no_slowdown` marks a thread that must not block, such as the JavaScript thread. There,
-        // expensive work fails with `StoreError::Busy`, and is retried on another thread.
-        if self.executor.context.mode.no_slowdown {
-            self.with_executor(|executor| executor.budget.check_nonblocking_redis_limit())?;
-        }
+        self.executor.budget.charge_until_exceeded(bytes);
+        self.with_executor(|executor| executor.budget.check_redis_call_limit())?;
         self.executor
             .budget
             .rejection()

@@ -120,6 +120,13 @@ impl ResultBuilder {
         self.push_entry_result(OK, /* flags */ 0, /* count */ 0, entry);
     }
 
+    /// Sets the `number` of the last result, which is its last field.
+    pub(in crate::store) fn set_last_number(&mut self, number: i64) {
+        if let Some(field) = self.results.last_chunk_mut() {
+            *field = number.to_le_bytes();
+        }
+    }
+
     /// Adds a placeholder result for a transaction, and returns its offset for
     /// `finish_transaction`.
     pub(in crate::store) fn begin_transaction(&mut self) -> usize {

@@ -16,12 +16,12 @@ use std::hash::Hasher;
 use std::hash::SipHasher;
 
 use rocksdb::ReadOptions;
-use rustc_hash::FxHashMap;
 
 use super::staged_sessions::StagedSession;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{PREFIX_BYTES, SESSION_ROW_TAG, group_prefix};
+use crate::store::keyed_hash::KeyedHashMap;
 
 /// The format version and the field sizes of a stored session. See `encode_session` for the layout.
 const SESSION_VERSION: u8 = 1;
@@ -95,7 +95,7 @@ impl Session {
 
 #[derive(Default)]
 pub(in crate::store) struct SessionTable {
-    pub(in crate::store) sessions: FxHashMap<u64, Session>,
+    pub(in crate::store) sessions: KeyedHashMap<u64, Session>,
     /// Maps `last_used` to the session id. The least recently used session is evicted when the
     /// table is full.
     pub(in crate::store) by_last_used: BTreeMap<u64, u64>,

@@ -5,8 +5,6 @@
 //! The staged changes are part of the *apply batch*, which collects the effects of a Raft group's
 //! log entries for the next RocksDB write. Each call of `Store::execute` adds some entries to it.
 
-use rustc_hash::FxHashMap;
-
 use super::results::ResultBuilder;
 use super::sessions::{
     AppliedBatch, ResultLocation, Session, SessionTable, encode_session, hash_secret,
@@ -16,6 +14,7 @@ use crate::command::limits::SESSION_RESULT_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::db::keys::{group_prefix, session_result_key, session_row_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::keyed_hash::KeyedHashMap;
 
 /// The new state of a session that the apply batch has used.
 pub(in crate::store) struct StagedSession {
@@ -63,7 +62,7 @@ pub(in crate::store) enum Admission {
 pub(in crate::store) struct StagedSessions {
     staged: Vec<StagedSession>,
     /// Maps a session id to its index in `staged`.
-    by_id: FxHashMap<u64, u32>,
+    by_id: KeyedHashMap<u64, u32>,
     live_count: usize,
     /// Where `evict` resumes its search of `SessionTable::by_last_used`. The table's sessions with
     /// a lower `last_used` are already in `staged`.

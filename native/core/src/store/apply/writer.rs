@@ -203,7 +203,7 @@ impl Store {
         });
         // Invalidates the cached rows of the keys that `batch` writes.
         self.row_cache
-            .record_writes(batch.key_hashes(), visible_from);
+            .record_writes(batch.overlay_keys(), visible_from);
         let result = self.database.write(batch.finish(), no_slowdown);
         if result.is_err() {
             self.published.lock().pending_write = None;
@@ -214,6 +214,10 @@ impl Store {
             visible_from,
             "RocksDB was written to without holding the writer lock"
         );
+        if batch.deletions() > 0 {
+            let mut sample = self.deletion_sample.lock();
+            batch.deleted_keys().for_each(|key| sample.add(key));
+        }
         // These counters help to decide when to flush the memtable.
         self.deletions_since_flush
             .fetch_add(batch.deletions(), Ordering::Relaxed);

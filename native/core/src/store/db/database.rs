@@ -15,7 +15,7 @@ use super::keys::{
     IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, group_prefix, keyspace_begin, keyspace_end,
     session_result_key, state_key,
 };
-use super::options::DELETIONS_WINDOW;
+use super::options::{DELETIONS_WINDOW, TABLE_FILE_BYTES};
 use super::write_batch::WriteBatchBuilder;
 use crate::store::shard::group_state::GroupState;
 use crate::store::{MemoryDisk, StoreError, StoreOptions};
@@ -27,7 +27,10 @@ const FORMAT_VERSION: u32 = 4;
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
 /// the next regular one.
-const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
+pub(super) const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
+/// RocksDB compacts a large range in parts of at most 25 table files, and deletes the input files
+/// after each part.
+const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
 /// Tests use an in-memory disk with background compactions disabled, to be deterministic. There,
 /// `flush` runs a compaction itself when there are this many level-0 files.
 const MEMORY_L0_FILES_MAX: usize = 4;
@@ -241,6 +244,26 @@ impl Database {
         // Both sizes overestimate the data to flush, so use the smaller one.
         let needed = written_bytes.min(self.unflushed_bytes()) + FLUSH_OVERHEAD_BYTES;
         sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
+    }
+
+    /// Returns true if the disk has room for a flush, and for compacting a range with `live_bytes`
+    /// of live rows. Always false for an in-memory disk, which `flush` compacts.
+    pub(super) fn has_disk_space_to_compact(&self, live_bytes: u64) -> bool {
+        // The files at both ends of the range are rewritten in full.
+        let output_bytes = live_bytes.min(COMPACTION_BYTES_MAX) + 2 * TABLE_FILE_BYTES;
+        let store_bytes = self.int_property(properties::LIVE_SST_FILES_SIZE);
+        let needed = output_bytes.min(store_bytes) + self.unflushed_bytes();
+        self.memory_disk.is_none()
+            && sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
+    }
+
+    /// Returns the uncompressed size of a row in the table files, ignoring the memtables. Returns
+    /// `None` if there is no such row or it cannot be read.
+    pub(super) fn flushed_row_bytes(&self, key: &[u8]) -> Option<u64> {
+        let mut options = read_options_for_tier(ReadTier::Persisted);
+        options.fill_cache(false);
+        let value = self.db.get_pinned_opt(key, &options).ok()??;
+        Some((key.len() + value.len()) as u64)
     }
 
     fn estimated_bytes_after_flush(&self) -> u64 {

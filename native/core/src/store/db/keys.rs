@@ -7,12 +7,12 @@
 //!
 //! The *kind* byte that follows says what the row holds: metadata of the store, the bookkeeping of
 //! one group, a client's data, or a *timer* that schedules the expiry of a client's key. Times are
-//! *log time*, the replicated clock that each Raft entry carries.
+//! those of the group's replicated clocks (see `expiry/clock.rs`).
 //!
 //! ```text
 //! key    | keyspace id u32 BE | kind u8 | suffix …
 //! value  | version u8 = 1 | revision u64 LE | bytes …
-//!        | version u8 = 2 | revision u64 LE | expiry log time u64 LE | bytes …
+//!        | version u8 = 2 | revision u64 LE | expiry time u64 LE | bytes …
 //!
 //! kind         suffix (numbers are big-endian)   contents
 //! 1 metadata   "identity"                        format version, cluster and node
@@ -33,6 +33,7 @@
 
 use crate::command::limits;
 use crate::store::apply::sessions::is_valid_session;
+use crate::store::expiry::clock::ExpiryClock;
 use crate::store::txn::{IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, is_valid_txn_lock_row};
 use crate::store::{KeyRange, StoreError};
 
@@ -277,7 +278,7 @@ fn is_valid_value(row: &[u8]) -> bool {
 #[derive(Clone, Copy)]
 pub(in crate::store) struct StoredValue<'v> {
     pub(in crate::store) revision: u64,
-    /// The log time at which the key expires, or `NEVER`.
+    /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
     pub(in crate::store) expires_at: u64,
     pub(in crate::store) bytes: &'v [u8],
 }
@@ -289,13 +290,13 @@ impl<'v> StoredValue<'v> {
             .ok_or_else(|| StoreError::corrupted("a value has a missing or invalid header"))
     }
 
-    /// Parses a row's value. Returns `None` if the key has expired at the log time `time`.
+    /// Parses a row's value. Returns `None` if the key has expired by `clock`.
     #[inline]
     pub(in crate::store) fn parse_if_live(
         row: &'v [u8],
-        time: u64,
+        clock: ExpiryClock,
     ) -> Result<Option<StoredValue<'v>>, StoreError> {
-        Ok(Some(StoredValue::parse(row)?).filter(|stored| stored.expires_at > time))
+        Ok(Some(StoredValue::parse(row)?).filter(|stored| !clock.has_passed(stored.expires_at)))
     }
 
     #[inline]

@@ -10,5 +10,6 @@ pub(super) mod keyspace;
 pub(super) mod memory_disk;
 pub(super) mod options;
 pub(super) mod orphans;
+pub(super) mod reclaim;
 pub(super) mod status;
 pub(super) mod write_batch;

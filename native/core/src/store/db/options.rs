@@ -14,6 +14,9 @@ use crate::store::{MemoryDisk, StoreError};
 
 const MIB: u64 = 1024 * 1024;
 
+/// The size of the table files that a compaction writes.
+pub(super) const TABLE_FILE_BYTES: u64 = 64 * MIB;
+
 /// The size of a sliding window over the entries of a table file. RocksDB compacts the file early
 /// if a window has too many tombstones. A scan has to skip each tombstone, which is slow for a
 /// queue that is consumed from its head.
@@ -41,6 +44,8 @@ pub struct StoreLimits {
     pub sessions_max: usize,
     /// The most keys that one delete-range command may delete.
     pub delete_range_keys_max: usize,
+    /// A delete-range command that deletes at least this many keys writes a range tombstone.
+    pub range_tombstone_keys_min: usize,
     /// The most RocksDB snapshots that scans may keep open (*pin*) between their pages.
     pub read_snapshots_max: usize,
     /// A snapshot that a scan has pinned is released after this long without use.
@@ -52,6 +57,7 @@ impl Default for StoreLimits {
         StoreLimits {
             sessions_max: limits::SESSIONS_MAX,
             delete_range_keys_max: limits::DELETE_RANGE_KEYS_MAX,
+            range_tombstone_keys_min: 8 * 1024,
             read_snapshots_max: 64,
             read_snapshot_idle_ms: 30_000,
         }
@@ -126,6 +132,10 @@ impl StoreOptions {
             );
         }
         options.set_max_open_files(self.max_open_files);
+        // Each shard of the cache of open files rounds its share up, so a small limit holds only
+        // with few shards.
+        let shards = self.max_open_files.clamp(16, 1024) / 16;
+        options.set_table_cache_num_shard_bits(shards.ilog2() as i32);
         // A store has few table files to load when it opens, so starting RocksDB's default of 16
         // threads would take longer than the loading itself.
         options.set_max_file_opening_threads(2);
@@ -171,7 +181,7 @@ impl StoreOptions {
         options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
         options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
         options.set_max_bytes_for_level_base(512 * MIB);
-        options.set_target_file_size_base(64 * MIB);
+        options.set_target_file_size_base(TABLE_FILE_BYTES);
         options.set_compression_type(match self.compression {
             Compression::None => DBCompressionType::None,
             Compression::Lz4 => DBCompressionType::Lz4,

@@ -13,11 +13,12 @@
 //! Most writes come from an `Overlay`: the list of writes that were executed in memory, but are not
 //! in RocksDB yet.
 
+use std::ops::Range;
+
 use rocksdb::WriteBatch;
 
 use super::keys::{PREFIX_BYTES, Prefix, StoredValue};
 use crate::store::apply::overlay::Overlay;
-use crate::store::read::row_cache::hash;
 
 const COUNT_OFFSET: usize = 8;
 const HEADER_BYTES: usize = 12;
@@ -34,8 +35,14 @@ pub(in crate::store) struct WriteBatchBuilder {
     deletions: u32,
     /// The overlay's writes in key order. It is a field so that its allocation is reused.
     sort_order: Vec<SortEntry>,
-    /// The hashes of the full RocksDB keys that `add_overlay` added.
-    key_hashes: Vec<u64>,
+    /// The positions in `bytes` of the full RocksDB keys that `add_overlay` put.
+    put_keys: Vec<Range<usize>>,
+    /// The positions in `deleted_key_bytes` of the full RocksDB keys that `add_overlay` deleted.
+    deleted_keys: Vec<Range<usize>>,
+    /// A key that a range tombstone deletes has no record in `bytes`, so deleted keys are copied.
+    deleted_key_bytes: Vec<u8>,
+    /// The position in `bytes` at which the key of the last record ends.
+    last_key_end: usize,
 }
 
 /// A reference to one write of an `Overlay`, for sorting by key.
@@ -54,7 +61,10 @@ impl WriteBatchBuilder {
         self.bytes.shrink_to(RETAINED_BYTES_MAX);
         self.bytes.resize(HEADER_BYTES, 0);
         (self.count, self.deletions) = (0, 0);
-        self.key_hashes.clear();
+        self.put_keys.clear();
+        self.deleted_keys.clear();
+        self.deleted_key_bytes.clear();
+        self.deleted_key_bytes.shrink_to(RETAINED_BYTES_MAX);
     }
 
     /// Returns the number of writes. Each one consumes a RocksDB sequence number.
@@ -67,15 +77,22 @@ impl WriteBatchBuilder {
         self.bytes.len()
     }
 
-    /// Returns the number of point deletions.
+    /// Returns the number of deleted keys, not counting those of `delete_range`.
     pub(in crate::store) fn deletions(&self) -> u32 {
         self.deletions
     }
 
-    /// Returns the hashes of the keys that `add_overlay` added, so that the caller can evict those
-    /// keys from its read cache.
-    pub(in crate::store) fn key_hashes(&self) -> &[u64] {
-        &self.key_hashes
+    /// Returns the full RocksDB keys that `add_overlay` added, so that the caller can evict them
+    /// from its read cache.
+    pub(in crate::store) fn overlay_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let put_keys = self.put_keys.iter().map(|key| &self.bytes[key.clone()]);
+        put_keys.chain(self.deleted_keys())
+    }
+
+    /// Returns the full RocksDB keys that `add_overlay` deleted.
+    pub(in crate::store) fn deleted_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let keys = self.deleted_keys.iter();
+        keys.map(|key| &self.deleted_key_bytes[key.clone()])
     }
 
     /// Adds a row whose key is `prefix` followed by `key`, and whose value is `header` followed by
@@ -129,10 +146,12 @@ impl WriteBatchBuilder {
         push_varint(&mut self.bytes, prefix.len() + key.len());
         self.bytes.extend_from_slice(prefix);
         self.bytes.extend_from_slice(key);
+        self.last_key_end = self.bytes.len();
     }
 
     /// Adds the last write of each key in `overlay`, in key order. RocksDB inserts a sorted batch
-    /// into the memtable faster.
+    /// into the memtable faster. The overlay's range tombstones come first, so that they hide none
+    /// of its puts, and they replace the deletions that they cover.
     pub(in crate::store) fn add_overlay(&mut self, prefix: &Prefix, overlay: &Overlay) {
         let writes = overlay.writes();
         self.sort(overlay);
@@ -142,8 +161,16 @@ impl WriteBatchBuilder {
             // abort the whole process in which it is embedded.
             panic!("cannot allocate {bytes} bytes for a write batch: {error}");
         }
+        let mut tombstones: Vec<_> = overlay.range_tombstones().collect();
+        tombstones.sort_unstable();
+        for (first, end) in &tombstones {
+            self.delete_range(
+                &[&prefix[..], *first].concat(),
+                &[&prefix[..], *end].concat(),
+            );
+        }
+        let mut tombstones = tombstones.into_iter().peekable();
         let sort_order = std::mem::take(&mut self.sort_order);
-        let mut stored_key = prefix.to_vec();
         for (position, entry) in sort_order.iter().enumerate() {
             let write = &writes[entry.write_index as usize];
             let key = overlay.key(write);
@@ -154,15 +181,29 @@ impl WriteBatchBuilder {
             }) {
                 continue; // superseded by a later write of the same key
             }
-            stored_key.truncate(PREFIX_BYTES);
-            stored_key.extend_from_slice(key);
-            self.key_hashes.push(hash(&stored_key));
-            match overlay.stored_value(write) {
-                None => self.delete(prefix, key),
-                Some(value) => self.put_value(prefix, key, value),
+            if let Some(value) = overlay.stored_value(write) {
+                self.put_value(prefix, key, value);
+                let key_start = self.last_key_end - key.len() - PREFIX_BYTES;
+                self.put_keys.push(key_start..self.last_key_end);
+            } else {
+                while tombstones.next_if(|(_, end)| *end <= key).is_some() {}
+                let is_covered = tombstones.peek().is_some_and(|(first, _)| *first <= key);
+                self.add_overlay_deletion(prefix, key, is_covered);
             }
         }
         self.sort_order = sort_order;
+    }
+
+    /// `is_covered` is true if a range tombstone of this batch already deletes the key.
+    fn add_overlay_deletion(&mut self, prefix: &Prefix, key: &[u8], is_covered: bool) {
+        match is_covered {
+            true => self.deletions += 1,
+            false => self.delete(prefix, key),
+        }
+        let start = self.deleted_key_bytes.len();
+        self.deleted_key_bytes.extend_from_slice(prefix);
+        self.deleted_key_bytes.extend_from_slice(key);
+        self.deleted_keys.push(start..self.deleted_key_bytes.len());
     }
 
     /// Sorts the overlay's writes by key, then by log order.

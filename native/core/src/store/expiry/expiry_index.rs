@@ -73,7 +73,7 @@ impl ExpiryIndex {
         index
     }
 
-    /// Returns a log time (the replicated clock) before which no timer is due.
+    /// Returns a TTL time (the replicated clock) before which no timer is due.
     pub(in crate::store) fn earliest_due(&self) -> u64 {
         let stored = self.by_due_time.first().map_or(NEVER, |(due, _)| *due);
         stored

@@ -1,8 +1,7 @@
 //! Finds expired keys, a bounded number at a time, so that the leader can propose their deletion.
 //! Each key with a TTL has a *timer row*, a RocksDB row with the time at which the key is due.
 //! `ExpiryIndex` divides the timers into *spans* of adjacent keys, and the search scans only the
-//! spans that may be due. All times are log time, the replicated clock that each Raft entry
-//! carries.
+//! spans that may be due. Timers are in TTL time, the replicated clock of `clock.rs`.
 
 use flatbuffers::FlatBufferBuilder;
 
@@ -26,7 +25,8 @@ const KEYS_BASE_LIMIT: usize = 128;
 
 impl Store {
     /// Returns a log time before which no key of the group expires, including keys that are not yet
-    /// written to RocksDB. Returns `None` if the group has no timers. Does no I/O.
+    /// written to RocksDB. It holds until more downtime is applied. Returns `None` if the group has
+    /// no timers. Does no I/O.
     pub fn earliest_expiry(&self, group: u32) -> Option<u64> {
         let due = self
             .apply_states
@@ -34,10 +34,10 @@ impl Store {
             .expiry_index
             .lock()
             .earliest_due();
-        (due != NEVER).then_some(due)
+        (due != NEVER).then(|| due.saturating_sub(self.applied(group).real_time.downtime))
     }
 
-    /// Appends to `out` a `CommandBatch` of expire commands for keys that are due at the log time
+    /// Appends to `out` a `CommandBatch` of expire commands for keys that are due at the time
     /// of the last applied entry. Appends nothing if there are none. If `earliest_expiry` is still
     /// in the past afterwards, more keys may be due. Reads from disk.
     pub fn find_expired_keys(&self, group: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
@@ -49,7 +49,7 @@ impl Store {
         let arrival_rate = apply_state.expiry_index.lock().take_arrival_rate();
         let mut search = ExpirySearch {
             keys_max: KEYS_MAX.min(KEYS_BASE_LIMIT + 2 * arrival_rate),
-            time: self.applied(group).time,
+            time: self.applied(group).clock().ttl_time(),
             ..ExpirySearch::default()
         };
         let (mut scanned_spans, mut outcome) = (Vec::new(), Ok(()));

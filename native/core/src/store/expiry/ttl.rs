@@ -1,5 +1,5 @@
-//! Keys with a time to live. All times are *log time*, the replicated clock that each record (Raft
-//! log entry) carries.
+//! Keys with a time to live. All times are *TTL time*, a replicated clock that advances with each
+//! record (Raft log entry; see `clock.rs`).
 //!
 //! A value's header holds its expiry time. A separate small *timer row* lets the leader find the
 //! key when it is due (`Store::find_expired_keys`) and propose an expire command. Plain puts and
@@ -11,10 +11,10 @@
 //! The `budget` limits the work of one record, and rejects commands once it is spent.
 //!
 //! SAFETY: an expired key is invisible, however late it is deleted.
-//! Claim:   from the first record whose log time reaches the expiry time, every command and read
+//! Claim:   from the first record whose time reaches the expiry time, every command and read
 //!          treats the key as absent.
-//! Why:     commands compare the expiry time with their record's log time, and reads with their
-//!          snapshot's. Both log times come from the log and never decrease. The expire command
+//! Why:     commands compare the expiry time with their record's time, and reads with their
+//!          snapshot's. Both times come from the log and never decrease. The expire command
 //!          checks the expiry time again, so it keeps a key that was rewritten after the leader
 //!          found it.
 //! Assumes: values are read through `Executor::current` or `StoredValue::parse_if_live`.
@@ -31,13 +31,13 @@ use crate::store::watch::change_log::cause;
 const LOCKED_KEY_RETRY_MS: u64 = 250;
 
 impl Executor<'_> {
-    /// Returns the log time that is `ttl_ms` after that of the current record. A TTL of zero yields
+    /// Returns the TTL time that is `ttl_ms` after that of the current record. A TTL of zero yields
     /// `NEVER`.
     #[inline]
     pub(in crate::store) fn expiry_time(&self, ttl_ms: u64) -> u64 {
         match ttl_ms {
             0 => NEVER,
-            _ => self.time.saturating_add(ttl_ms),
+            _ => self.clock.ttl_time().saturating_add(ttl_ms),
         }
     }
 
@@ -46,7 +46,8 @@ impl Executor<'_> {
     pub(in crate::store) fn set_expiry_of_last_write(&mut self, key: &[u8], expires_at: u64) {
         if expires_at != NEVER {
             self.apply_batch.overlay.last_write().expires_at = expires_at;
-            self.apply_batch.timers.put(key, expires_at, &[]);
+            let due = self.clock.deadline(expires_at);
+            self.apply_batch.timers.put(key, due, &[]);
         }
     }
 
@@ -122,7 +123,7 @@ impl Executor<'_> {
             None => Vec::new(),
         };
         self.budget.charge(contents.len());
-        let due = self.time + LOCKED_KEY_RETRY_MS;
+        let due = self.clock.ttl_time() + LOCKED_KEY_RETRY_MS;
         self.apply_batch.timers.put(key, due, &contents);
         Ok(())
     }
@@ -149,7 +150,7 @@ impl Executor<'_> {
             return Ok(None);
         };
         self.budget.charge(stored.bytes.len());
-        if stored.expires_at > self.time {
+        if !self.clock.has_passed(stored.expires_at) {
             return Ok(Some((stored.revision, stored.expires_at)));
         }
         self.apply_batch.overlay.delete(key, revision);

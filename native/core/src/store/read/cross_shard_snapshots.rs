@@ -2,28 +2,71 @@
 //! this node, under a common id. Each part is a `ReadSnapshot`, a RocksDB snapshot of one shard
 //! (Raft group). The caller (`ts/kv/cross-shard-snapshot`) ensures that the parts show the same
 //! point in time, limits their number, and closes them.
+//!
+//! A part may have keys that a cross-shard transaction has locked. Before such a part is read, the
+//! caller must pass it each lock's write set from the part of the lock's coordinator.
 
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use crate::store::{ReadSnapshot, Store, StoreError};
+use crate::store::{ReadSnapshot, Store, StoreError, TxnLockInfo};
 
-/// Keyed by snapshot id, then by the first key of each group's range.
-pub(in crate::store) type CrossShardSnapshots = FxHashMap<u64, BTreeMap<Vec<u8>, ReadSnapshot>>;
+/// Keyed by snapshot id, then by whether a group holds system keys, and the start of its range.
+pub(in crate::store) type CrossShardSnapshots =
+    FxHashMap<u64, BTreeMap<(bool, Vec<u8>), ReadSnapshot>>;
 
 impl Store {
     /// Adds the current state of `group` to a cross-shard snapshot, which is created if the id is
-    /// new. That state stays readable even if the group is split or removed.
-    pub fn pin_cross_shard_snapshot(&self, snapshot_id: u64, group: u32) -> Result<(), StoreError> {
+    /// new. That state stays readable even if the group is split or removed. Returns the locks on
+    /// its keys.
+    pub fn pin_cross_shard_snapshot(
+        &self,
+        snapshot_id: u64,
+        group: u32,
+    ) -> Result<Vec<TxnLockInfo>, StoreError> {
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-        let start = snapshot.descriptor().key_range.start.clone();
+        let descriptor = snapshot.descriptor();
+        let locks = descriptor.txn_locks.prepared_infos();
+        let key_range = &descriptor.key_range;
+        let position = (key_range.system, key_range.start.clone());
         self.cross_shard_snapshots
             .lock()
             .entry(snapshot_id)
             .or_default()
-            .insert(start, snapshot);
-        Ok(())
+            .insert(position, snapshot);
+        Ok(locks)
+    }
+
+    /// Returns one chunk of a lock's write set, as the snapshot's part of `coordinator` has it.
+    pub fn pinned_write_set(
+        &self,
+        snapshot_id: u64,
+        coordinator: u32,
+        lock_id: &[u8],
+        chunk_index: usize,
+    ) -> Result<Vec<u8>, StoreError> {
+        let lock_id = lock_id.try_into().map_err(|_| StoreError::SnapshotLost)?;
+        let snapshot = self.cross_shard_snapshot_for_group(snapshot_id, coordinator);
+        let snapshot = snapshot.ok_or(StoreError::SnapshotLost)?;
+        let txn_locks = &snapshot.descriptor().txn_locks;
+        Ok(txn_locks.write_set_chunk(lock_id, chunk_index))
+    }
+
+    /// Makes the snapshot's part of `group` show the writes in `chunk`, a result of
+    /// `pinned_write_set`. The chunks of a lock must be passed in order.
+    pub fn resolve_pinned_lock(
+        &self,
+        snapshot_id: u64,
+        group: u32,
+        chunk: &[u8],
+    ) -> Result<(), StoreError> {
+        let mut by_id = self.cross_shard_snapshots.lock();
+        let parts = by_id.get_mut(&snapshot_id);
+        parts
+            .and_then(|parts| parts.values_mut().find(|part| part.group() == group))
+            .and_then(|part| part.add_write_set_chunk(chunk))
+            .ok_or(StoreError::SnapshotLost)
     }
 
     /// Releases a cross-shard snapshot. Unknown ids are ignored.
@@ -41,7 +84,7 @@ impl Store {
         let by_id = self.cross_shard_snapshots.lock();
         let (_, snapshot) = by_id
             .get(&snapshot_id)?
-            .range(..=key.to_vec())
+            .range(..=(false, key.to_vec()))
             .next_back()?;
         Some(snapshot.clone())
     }

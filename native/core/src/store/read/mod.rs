@@ -5,5 +5,6 @@ pub(super) mod cross_shard_snapshots;
 pub(super) mod point;
 pub(super) mod read_snapshot;
 pub(super) mod row_cache;
+pub(super) mod rows;
 pub(super) mod scan;
 pub(super) mod scan_snapshots;

@@ -5,17 +5,18 @@
 //! A *stored key* is a client's key with its RocksDB prefix, and a *row* is the stored value with
 //! its header. The *row cache* keeps recently read rows in front of RocksDB.
 //!
-//! TTLs are checked against `applied.time`, the timestamp of the last applied log entry.
+//! TTLs are checked against the time of the last applied log entry.
 
 use std::borrow::Cow;
 
 use rocksdb::{DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind};
-use rustc_hash::FxHashMap;
 
-use super::row_cache::{RowCache, hash};
+use super::row_cache::RowCache;
 use crate::command::{ReadRequest, parse_read};
 use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_prefix};
 use crate::store::encode::{ReadResultWriter, WrittenEntry};
+use crate::store::expiry::clock::ExpiryClock;
+use crate::store::keyed_hash::KeyedHashMap;
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::{ReadSnapshot, Store, StoreError};
 
@@ -142,9 +143,10 @@ impl Store {
             return Ok(CachedRead::NotInMemory);
         };
         if let (Some(row), Some(mut row_cache)) = (&row, self.row_cache().try_lock()) {
-            row_cache.insert(&key, hash(&key), snapshot.sequence_number(), row);
+            let hash = self.row_cache().hash(&key);
+            row_cache.insert(&key, hash, snapshot.sequence_number(), row);
         }
-        append_cached_value(row.as_deref(), snapshot.applied().time, out)
+        append_cached_value(row.as_deref(), snapshot.applied().clock(), out)
     }
 
     /// Reads `key` from the row cache. Returns `None` on a miss.
@@ -163,7 +165,7 @@ impl Store {
         key: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<Option<CachedRead>, StoreError> {
-        let (key, time, sequence) = {
+        let (key, clock, sequence) = {
             let published = self.published.lock();
             let state = published.group_with_state(group);
             let state = state.filter(|state| is_readable(&state.descriptor, key));
@@ -173,15 +175,15 @@ impl Store {
             let sequence = self.database().db.latest_sequence_number();
             (
                 stored_key(&state.descriptor, key),
-                state.applied.time,
+                state.applied.clock(),
                 sequence,
             )
         };
         let Some(row_cache) = self.row_cache().try_lock() else {
             return Ok(None);
         };
-        let row = row_cache.find(&key, hash(&key), sequence);
-        row.map(|row| append_cached_value(Some(row), time, out))
+        let row = row_cache.find(&key, self.row_cache().hash(&key), sequence);
+        row.map(|row| append_cached_value(Some(row), clock, out))
             .transpose()
     }
 }
@@ -196,10 +198,10 @@ fn stored_key(descriptor: &RangeDescriptor, key: &[u8]) -> Vec<u8> {
 
 fn append_cached_value(
     row: Option<&[u8]>,
-    time: u64,
+    clock: ExpiryClock,
     out: &mut Vec<u8>,
 ) -> Result<CachedRead, StoreError> {
-    let Some(stored) = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, time))? else {
+    let Some(stored) = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, clock))? else {
         return Ok(CachedRead::Absent);
     };
     out.extend_from_slice(stored.bytes);
@@ -221,12 +223,12 @@ fn read_from_memory(
 ) -> Result<bool, StoreError> {
     let sequence = snapshot.sequence_number();
     let mut response = ReadResponse::new(snapshot, row_cache, request, out);
-    let mut row_cache = row_cache.try_lock();
     let mut stored_key = data_prefix(snapshot.descriptor().data_keyspace.id()).to_vec();
     let hashes: Vec<u64> = request
         .keys()
-        .map(|key| hash(replace_client_key(&mut stored_key, key)))
+        .map(|key| row_cache.hash(replace_client_key(&mut stored_key, key)))
         .collect();
+    let mut row_cache = row_cache.try_lock();
     for (index, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
         let is_batch_start = index % BATCH_KEYS == 0;
         if is_batch_start && let Some(row_cache) = &row_cache {
@@ -295,7 +297,7 @@ fn read_from_disk(
     let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
     let mut response = ReadResponse::new(snapshot, row_cache, request, out);
     // Where each large value was written in the response, so that a repeated key can copy it.
-    let mut large_values: FxHashMap<&[u8], WrittenEntry> = FxHashMap::default();
+    let mut large_values: KeyedHashMap<&[u8], WrittenEntry> = KeyedHashMap::default();
     let mut fetched_bytes = 0;
     let mut keys = request.keys().peekable();
     while keys.peek().is_some() {
@@ -346,7 +348,7 @@ fn read_from_disk(
 struct ReadResponse<'o> {
     writer: ReadResultWriter<'o>,
     no_values: bool,
-    time: u64,
+    clock: ExpiryClock,
     snapshot: &'o ReadSnapshot,
     /// The row cache tracks writes to keys, so it issues the tokens of `absence_token`. `None` if
     /// the request does not want them.
@@ -363,7 +365,7 @@ impl<'o> ReadResponse<'o> {
         ReadResponse {
             writer: ReadResultWriter::new(out, snapshot.revision(), request.count()),
             no_values: request.no_values,
-            time: snapshot.applied().time,
+            clock: snapshot.applied().clock(),
             snapshot,
             token_source: request.wants_absence_tokens.then_some(row_cache),
         }
@@ -371,15 +373,9 @@ impl<'o> ReadResponse<'o> {
 
     /// Returns a token for an absent key, or zero for no token. If two reads return the same token,
     /// the client knows that the key stayed absent in between.
-    ///
-    /// A key that a cross-shard transaction has locked gets no token. It may have expired here,
-    /// while the shard that executes the transaction still works on an unexpired copy.
     fn absence_token(&self, key: &[u8]) -> u64 {
         let descriptor = self.snapshot.descriptor();
-        let Some(row_cache) = self
-            .token_source
-            .filter(|_| !descriptor.txn_locks.is_locked(key))
-        else {
+        let Some(row_cache) = self.token_source else {
             return 0;
         };
         row_cache.absence_token(
@@ -390,8 +386,18 @@ impl<'o> ReadResponse<'o> {
 
     /// Adds the entry for the next key, given its row in RocksDB. Returns the written entry, or
     /// `None` if the key is absent or has expired.
+    ///
+    /// A request for absence tokens is one round of a double collect, and does not wait for locks.
+    /// A locked key may already have a newer value in its transaction's coordinator. It is reported
+    /// as absent and without a token, which matches no other round.
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<WrittenEntry>, StoreError> {
-        let stored = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, self.time))?;
+        let snapshot = self.snapshot;
+        if self.token_source.is_some() && snapshot.descriptor().txn_locks.is_locked(key) {
+            self.writer.push_absent(/* no token */ 0);
+            return Ok(None);
+        }
+        let row = snapshot.visible_row(key, row);
+        let stored = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, self.clock))?;
         let Some(stored) = stored else {
             self.writer.push_absent(self.absence_token(key));
             return Ok(None);

@@ -5,16 +5,21 @@ use std::sync::Arc;
 
 use rocksdb::{DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot};
 
+use super::rows::{PendingRows, Rows};
 use crate::command::ReadRequest;
 use crate::store::db::database::{Database, snapshot_options};
-use crate::store::db::keys::{Prefix, RowRange};
+use crate::store::db::keys::{Prefix, RowRange, data_prefix};
 use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::{AppliedPosition, Store, StoreError};
 
 /// An immutable view of one group's state. Clones share the snapshot, and may be sent to other
 /// threads.
 #[derive(Clone)]
-pub struct ReadSnapshot(Arc<ReadSnapshotInner>);
+pub struct ReadSnapshot {
+    inner: Arc<ReadSnapshotInner>,
+    /// Set only in a part of a cross-shard snapshot. See `rows.rs`.
+    pending_rows: Option<Arc<PendingRows>>,
+}
 
 struct ReadSnapshotInner {
     snapshot: OwnedSnapshot,
@@ -67,34 +72,62 @@ impl ReadSnapshot {
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
     ) -> ReadSnapshot {
-        ReadSnapshot(Arc::new(ReadSnapshotInner {
+        let inner = Arc::new(ReadSnapshotInner {
             sequence_number: snapshot.sequence_number(),
             snapshot,
             group,
             descriptor,
             applied,
-        }))
+        });
+        ReadSnapshot {
+            inner,
+            pending_rows: None,
+        }
+    }
+
+    /// Makes reads see one chunk of a lock's write set. Returns `None` if the chunk is malformed,
+    /// or the snapshot does not have its lock.
+    pub(super) fn add_write_set_chunk(&mut self, chunk: &[u8]) -> Option<()> {
+        let descriptor = &self.inner.descriptor;
+        let rows = Arc::make_mut(self.pending_rows.get_or_insert_default());
+        let keyspace = descriptor.data_keyspace.id();
+        descriptor.txn_locks.add_pending_rows(chunk, keyspace, rows)
+    }
+
+    /// Returns the row of a client's key, given the row that RocksDB has for it.
+    #[inline]
+    pub(super) fn visible_row<'r>(
+        &'r self,
+        key: &[u8],
+        stored: Option<&'r [u8]>,
+    ) -> Option<&'r [u8]> {
+        let Some(rows) = &self.pending_rows else {
+            return stored;
+        };
+        let prefix = data_prefix(self.descriptor().data_keyspace.id());
+        let pending = rows.get(&[&prefix[..], key].concat());
+        pending.map_or(stored, |row| row.as_deref())
     }
 
     /// Returns the snapshot's revision, a per-group command counter. The snapshot contains all
     /// commands up to this revision, and no later ones.
     pub fn revision(&self) -> u64 {
-        self.0.applied.revision
+        self.inner.applied.revision
     }
 
     /// Returns the position of the last log entry that the snapshot contains.
     pub(in crate::store) fn applied(&self) -> AppliedPosition {
-        self.0.applied
+        self.inner.applied
     }
 
     pub fn group(&self) -> u32 {
-        self.0.group
+        self.inner.group
     }
 
     /// Returns the group's key range, the location of its rows in RocksDB, and its transaction
     /// locks.
     pub(in crate::store) fn descriptor(&self) -> &RangeDescriptor {
-        &self.0.descriptor
+        &self.inner.descriptor
     }
 
     /// Fails with `WrongShard` if the group does not serve the requested keys, and with `KeyLocked`
@@ -110,7 +143,11 @@ impl ReadSnapshot {
         if !descriptor.accepts_read(reads_cluster_metadata, request.keys()) {
             return Err(StoreError::WrongShard);
         }
-        if txn_locks.has_locked_keys() && request.keys().any(is_blocked) {
+        // A cross-shard snapshot has the committed writes to its locked keys. A read that asks for
+        // absence tokens reports each locked key separately (see `point.rs`).
+        let handles_locks =
+            || request.cross_shard_snapshot_id.is_some() || request.wants_absence_tokens;
+        if txn_locks.has_locked_keys() && !handles_locks() && request.keys().any(is_blocked) {
             return Err(StoreError::KeyLocked);
         }
         Ok(())
@@ -118,17 +155,17 @@ impl ReadSnapshot {
 
     /// Returns RocksDB's sequence number of the snapshot.
     pub(in crate::store) fn sequence_number(&self) -> u64 {
-        self.0.sequence_number
+        self.inner.sequence_number
     }
 
     /// Returns options for reads that must not access the disk.
     pub(in crate::store) fn cache_only_options(&self) -> &ReadOptions {
-        &self.0.snapshot.cache_only_options
+        &self.inner.snapshot.cache_only_options
     }
 
     /// Returns options for reads that may access the disk.
     pub(in crate::store) fn disk_options(&self) -> &ReadOptions {
-        &self.0.snapshot.disk_options
+        &self.inner.snapshot.disk_options
     }
 
     /// Reads the row whose RocksDB key is `prefix` followed by `key`. May access the disk.
@@ -150,12 +187,29 @@ impl ReadSnapshot {
         self.database().db.raw_iterator_opt(options)
     }
 
+    /// Returns the rows of a range as clients see them, which includes any pending rows. The range
+    /// must not end before its start.
+    pub(in crate::store) fn rows(
+        &self,
+        (from, end): RowRange,
+        mut options: ReadOptions,
+        reverse: bool,
+    ) -> Rows<'_> {
+        let pending = self.pending_rows.as_ref();
+        let pending = pending.map(|rows| rows.range(from.clone()..end.clone()));
+        options.set_snapshot(self.rocksdb_snapshot());
+        options.set_iterate_lower_bound(from);
+        options.set_iterate_upper_bound(end);
+        let stored = self.database().db.raw_iterator_opt(options);
+        Rows::new(stored, pending.unwrap_or_default(), reverse)
+    }
+
     pub(in crate::store) fn rocksdb_snapshot(&self) -> &Snapshot<'_> {
-        &self.0.snapshot.snapshot
+        &self.inner.snapshot.snapshot
     }
 
     pub(in crate::store) fn database(&self) -> &Database {
-        &self.0.snapshot.database
+        &self.inner.snapshot.database
     }
 }
 

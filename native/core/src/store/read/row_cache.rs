@@ -18,12 +18,13 @@
 //! Tested:  `tests/store/concurrent.rs`, where readers share cached values during writes; the tests
 //!          below.
 
-use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
-use rustc_hash::FxBuildHasher;
+
+use crate::store::keyed_hash::KeyedHasher;
 
 const WRITE_STAMP_COUNT: usize = 1 << 16;
 /// One bucket has the size of a CPU cache line.
@@ -44,6 +45,9 @@ pub(in crate::store) struct RowCache {
     ring: Mutex<EntryRing>,
     /// Keeps a result of `absence_token` from matching one from another node or an earlier start.
     seed: u64,
+    /// Keyed, so that a client cannot choose keys that evict or invalidate the rows of another. Its
+    /// seed is injected, because a collision of write stamps changes an `absence_token`.
+    hasher: KeyedHasher,
 }
 
 /// A ring buffer of entries in insertion order, and a hash table that points into it.
@@ -70,17 +74,13 @@ struct Slot {
     tag: u32,
 }
 
-/// Hashes a full RocksDB key.
-pub(in crate::store) fn hash(key: &[u8]) -> u64 {
-    FxBuildHasher.hash_one(key)
-}
-
 impl RowCache {
     /// Creates a cache of about `capacity` bytes. `seed` must be different each time a store is
     /// opened.
     pub(in crate::store) fn new(capacity: usize, seed: u64) -> RowCache {
         RowCache {
             seed,
+            hasher: KeyedHasher::new(seed),
             write_stamps: (0..WRITE_STAMP_COUNT).map(|_| AtomicU64::new(0)).collect(),
             ring: Mutex::new(EntryRing {
                 capacity,
@@ -91,10 +91,20 @@ impl RowCache {
         }
     }
 
-    /// Stamps the keys with these hashes for a write that will become visible at `sequence`.
-    pub(in crate::store) fn record_writes(&self, hashes: &[u64], sequence: u64) {
-        for &hash in hashes {
-            self.write_stamps[stamp_index(hash)].store(sequence, Ordering::Release);
+    /// Hashes a full RocksDB key.
+    #[inline]
+    pub(in crate::store) fn hash(&self, key: &[u8]) -> u64 {
+        self.hasher.hash(key)
+    }
+
+    /// Stamps these full RocksDB keys for a write that will become visible at `sequence`.
+    pub(in crate::store) fn record_writes<'k>(
+        &self,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+        sequence: u64,
+    ) {
+        for key in keys {
+            self.write_stamps[stamp_index(self.hash(key))].store(sequence, Ordering::Release);
         }
     }
 
@@ -113,7 +123,8 @@ impl RowCache {
     /// Assumes: installing a Raft snapshot, whose writes are not stamped, uses a new keyspace id.
     /// Tested:  test/scenarios/shards/get-many.test.ts
     pub(in crate::store) fn absence_token(&self, stored_key: &[u8], sequence: u64) -> u64 {
-        let last_write = self.write_stamps[stamp_index(hash(stored_key))].load(Ordering::Acquire);
+        let last_write =
+            self.write_stamps[stamp_index(self.hash(stored_key))].load(Ordering::Acquire);
         if last_write > sequence {
             return 0;
         }
@@ -265,16 +276,18 @@ fn tag_of(hash: u64) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{RowCache, hash};
+    use super::RowCache;
 
     fn find(cache: &RowCache, key: &[u8], sequence: u64) -> Option<Vec<u8>> {
         let guard = cache.try_lock().expect("the cache is not locked");
-        guard.find(key, hash(key), sequence).map(<[u8]>::to_vec)
+        guard
+            .find(key, cache.hash(key), sequence)
+            .map(<[u8]>::to_vec)
     }
 
     fn insert(cache: &RowCache, key: &[u8], sequence: u64, value: &[u8]) {
         let mut guard = cache.try_lock().expect("the cache is not locked");
-        guard.insert(key, hash(key), sequence, value);
+        guard.insert(key, cache.hash(key), sequence, value);
     }
 
     #[test]
@@ -283,7 +296,7 @@ mod tests {
         insert(&cache, b"key", 10, b"old");
         assert_eq!(find(&cache, b"key", 9), Some(b"old".to_vec()));
         assert_eq!(find(&cache, b"key", 30), Some(b"old".to_vec()));
-        cache.record_writes(&[hash(b"key")], 20);
+        cache.record_writes([&b"key"[..]], 20);
         for sequence in [10, 19, 20, 30] {
             assert_eq!(find(&cache, b"key", sequence), None, "{sequence}");
         }

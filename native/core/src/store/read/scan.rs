@@ -3,6 +3,8 @@
 //! all its pages show the same point in time. A `ReadSnapshot` is a RocksDB snapshot together with
 //! the shard's metadata at that time.
 
+use rocksdb::ReadOptions;
+
 use super::read_snapshot::ReadSnapshot;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{ParsedScan, parse_scan};
@@ -133,19 +135,12 @@ fn read_page(
         .page_bytes
         .min(SCAN_PAGE_BYTES_MAX)
         .min(REPLY_BYTES_MAX);
-    let mut entries = snapshot.iterator(data_row_range_between(
-        descriptor.data_keyspace.id(),
-        scan_request.first,
-        scan_request.end,
-    ));
-    if scan_request.reverse {
-        entries.seek_to_last()
-    } else {
-        entries.seek_to_first()
-    }
+    let keyspace = descriptor.data_keyspace.id();
+    let range = data_row_range_between(keyspace, scan_request.first, scan_request.end);
+    let mut entries = snapshot.rows(range, ReadOptions::default(), scan_request.reverse);
     while let Some((key, row)) = entries.item() {
         // Skip the keys that have expired by the time of the last applied log entry.
-        if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().time)? {
+        if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().clock())? {
             let key = &key[PREFIX_BYTES..];
             let value = if scan_request.keys_only {
                 &[]
@@ -165,11 +160,7 @@ fn read_page(
             }
             page.push(key, stored.revision, value);
         }
-        if scan_request.reverse {
-            entries.prev()
-        } else {
-            entries.next()
-        }
+        entries.advance();
     }
     entries.status()?;
     check_unlocked(scan_request.first, scan_request.end)?;

@@ -66,19 +66,16 @@ impl Export {
     ) -> Result<bool, StoreError> {
         while let Some((from, end)) = self.remaining_ranges.pop() {
             let mut options = ReadOptions::default();
-            options.set_snapshot(self.snapshot.rocksdb_snapshot());
             options.fill_cache(false); // do not evict frequently read blocks
-            options.set_iterate_lower_bound(from);
-            options.set_iterate_upper_bound(end.clone());
-            let mut rows = self.snapshot.database().db.raw_iterator_opt(options);
-            rows.seek_to_first();
+            let range = (from, end.clone());
+            let mut rows = self.snapshot.rows(range, options, /* reverse */ false);
             while let Some((key, value)) = rows.item() {
                 if visit(&key[KEYSPACE_ID_BYTES..], value) {
                     // Appending a zero byte gives the smallest key after `key`.
                     self.remaining_ranges.push(([key, &[0]].concat(), end));
                     return Ok(false);
                 }
-                rows.next();
+                rows.advance();
             }
             rows.status()?;
         }

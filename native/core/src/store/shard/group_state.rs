@@ -5,11 +5,11 @@ use rocksdb::DB;
 
 use crate::store::db::database::read_metadata_rows;
 use crate::store::db::keys::{parse_state_key, parse_tombstone_key};
-use crate::store::{AppliedPosition, KeyRange, StoreError};
+use crate::store::{AppliedPosition, KeyRange, RealTime, StoreError};
 
 const FORMAT_VERSION: u8 = 2;
 /// The size of an encoded `GroupState` without its start and end keys.
-const FIXED_BYTES: usize = 62;
+const FIXED_BYTES: usize = 78;
 
 /// Where a group's rows are stored, and how far it has applied its log. A keyspace is a numeric
 /// prefix of RocksDB keys.
@@ -39,7 +39,7 @@ impl GroupState {
     ///     10  length of the start key, u16
     ///     12  length of the end key, u16
     ///     14  applied position (see `encode_applied`)
-    ///     62  start key, then end key
+    ///     78  start key, then end key
     /// ```
     pub(in crate::store) fn encode(&self) -> Vec<u8> {
         let KeyRange { start, end, system } = &self.key_range;
@@ -85,16 +85,21 @@ impl GroupState {
     }
 }
 
-/// Encodes `| index u64 | term u64 | log time u64 | revision u64 | cluster id, 16 bytes |`. Numbers
-/// are little-endian. Log time is the replicated clock that each Raft entry carries, and the
-/// revision counts the group's commands, as in etcd.
-pub(in crate::store) fn encode_applied(applied: AppliedPosition) -> [u8; 48] {
-    let mut value = [0; 48];
+/// Encodes the fields below. Numbers are little-endian. The revision counts the group's commands, as
+/// in etcd, and `expiry/clock.rs` describes the times.
+///
+/// ```text
+/// | index u64 | term u64 | log time u64 | revision u64 | cluster id, 16 bytes | downtime u64 | Unix time u64 |
+/// ```
+pub(in crate::store) fn encode_applied(applied: AppliedPosition) -> [u8; 64] {
+    let mut value = [0; 64];
     let numbers = [applied.index, applied.term, applied.time, applied.revision];
     for (index, number) in numbers.into_iter().enumerate() {
         value[index * 8..index * 8 + 8].copy_from_slice(&number.to_le_bytes());
     }
-    value[32..].copy_from_slice(&applied.cluster_id);
+    value[32..48].copy_from_slice(&applied.cluster_id);
+    value[48..56].copy_from_slice(&applied.real_time.downtime.to_le_bytes());
+    value[56..].copy_from_slice(&applied.real_time.unix_time.to_le_bytes());
     value
 }
 
@@ -110,6 +115,10 @@ fn decode_applied(value: &[u8]) -> AppliedPosition {
         index: u64_at(0),
         term: u64_at(8),
         time: u64_at(16),
+        real_time: RealTime {
+            downtime: u64_at(48),
+            unix_time: u64_at(56),
+        },
         revision: u64_at(24),
         cluster_id: value[32..48].try_into().expect("16 bytes"),
     }

@@ -4,19 +4,28 @@
 //! Each shard is first loaded as a separate group, but the client keys of all shards are written
 //! into one keyspace (RocksDB key prefix), so the final step copies nothing.
 //!
-//! Client sessions deduplicate retried writes. Their ids are unique only within a group, so only
-//! the sessions of the group that remains after the merge are kept. A client that retries a write
-//! from another group's session receives a "session expired" error. The write is never applied as a
-//! new one.
+//! Client sessions deduplicate retried writes. They are kept only if the store had a single group.
+//! A client that retries a write from a dropped session receives a "session expired" error, so the
+//! write is never applied as a new one.
 
 use crate::store::db::keys::{
-    METADATA_PREFIX, PREFIX_BYTES, StoredValue, data_and_timer_row_ranges, data_prefix,
-    log_base_key, state_key,
+    METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, StoredValue,
+    data_and_timer_row_ranges, data_prefix, group_prefix, log_base_key, state_key,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::{AppliedPosition, KeyRange, StagedState, Store, StoreError};
+use crate::store::expiry::clock::is_lock_expiry;
+use crate::store::{AppliedPosition, KeyRange, RealTime, StagedState, Store, StoreError};
 
 const BATCH_BYTES: usize = 1024 * 1024;
+
+/// What a merge preserves of each key's TTL. Locks always keep their remaining time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deadlines {
+    /// The Unix time at which the key expires.
+    Absolute,
+    /// The time that the key had left at its shard's last record.
+    Remaining,
+}
 
 impl AppliedPosition {
     /// Returns the field-wise maximum of two positions. A log that continues from it reuses no
@@ -26,6 +35,10 @@ impl AppliedPosition {
             index: self.index.max(other.index),
             term: self.term.max(other.term),
             time: self.time.max(other.time),
+            real_time: RealTime {
+                downtime: self.real_time.downtime.max(other.real_time.downtime),
+                unix_time: self.real_time.unix_time.max(other.real_time.unix_time),
+            },
             revision: self.revision.max(other.revision),
             cluster_id: self.cluster_id,
         }
@@ -34,8 +47,8 @@ impl AppliedPosition {
 
 impl Store {
     /// Returns the keyspaces into which to load one shard. Its client keys go into the data
-    /// keyspace of `merged`. Set `keeps_sessions` for the one shard whose sessions and user
-    /// accounts survive the merge. Those of any other shard go into a scratch keyspace, which the
+    /// keyspace of `merged`. Set `is_meta_group` for the group that remains after the merge. The
+    /// sessions and other per-group rows of any other shard go into a scratch keyspace, which the
     /// merged group does not use.
     ///
     /// Load a parent shard before the children that were split off from it. If the parent's state
@@ -45,10 +58,10 @@ impl Store {
         &self,
         merged: &StagedState,
         key_range: &KeyRange,
-        keeps_sessions: bool,
+        is_meta_group: bool,
     ) -> Result<StagedState, StoreError> {
         let _writer_lock = self.writer.lock();
-        let group_keyspace = match keeps_sessions {
+        let group_keyspace = match is_meta_group {
             true => merged.group_keyspace.clone(),
             false => self.published.lock().keyspaces.allocate(),
         };
@@ -70,25 +83,24 @@ impl Store {
         })
     }
 
-    /// Each shard measures expiry by its own clock, which its log entries advance. The merged group
-    /// continues from the latest of these clocks, `merged_time`. This shifts a shard's expiry times
-    /// by the difference, so that the remaining TTLs stay the same. Only keys for which `owns_key`
-    /// is true are changed.
+    /// Each shard measures expiry by its own clocks, and the merged group continues from the latest
+    /// of them. This moves the expiry times of a shard's keys and locks to the merged clocks. Only
+    /// keys for which `owns_key` is true are changed.
     fn rebase_expiry_times(
         &self,
         group: u32,
-        merged_time: u64,
+        ttl_shift_ms: u64,
+        lock_shift_ms: u64,
         owns_key: impl Fn(&[u8]) -> bool,
     ) -> Result<(), StoreError> {
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-        let shift_ms = merged_time - snapshot.applied().time;
         let keyspace = snapshot.descriptor().data_keyspace.id();
         // Find the keys with a TTL through their timer rows, which schedule their expiry.
         let [.., timer_rows] = snapshot.descriptor().row_ranges();
         let mut timers = snapshot.iterator(timer_rows);
         timers.seek_to_first();
         let mut batch = WriteBatchBuilder::default();
-        while shift_ms > 0 && timers.valid() {
+        while ttl_shift_ms.max(lock_shift_ms) > 0 && timers.valid() {
             batch.start();
             while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
                 let key = &key[PREFIX_BYTES..];
@@ -99,6 +111,11 @@ impl Store {
                     .filter(|_| owns_key(key))
                 {
                     let stored = StoredValue::parse(&row)?;
+                    let shift_ms = match is_lock_expiry(stored.expires_at) {
+                        _ if snapshot.applied().clock().has_passed(stored.expires_at) => 0,
+                        true => lock_shift_ms,
+                        false => ttl_shift_ms,
+                    };
                     let expires_at = stored.expires_at.saturating_add(shift_ms);
                     batch.put_value(
                         &data_prefix(keyspace),
@@ -129,15 +146,51 @@ impl Store {
         shards
     }
 
+    /// Deletes the client sessions of `merged`, and their stored results.
+    ///
+    /// SAFETY: a write that is in the merged data is not applied again.
+    /// Claim:   no session of a store with several groups survives the merge.
+    /// Why:     a session of the meta group can write to any shard, and the groups may have been
+    ///          captured at different times. The session may thus predate a write in the data, and
+    ///          would accept its retry as new. It may also report a write that the data lacks.
+    /// Tested:  tests/engine/merge.rs
+    fn delete_sessions(&self, merged: &StagedState) -> Result<(), StoreError> {
+        let prefix = group_prefix(merged.group_keyspace.id());
+        for tag in [SESSION_ROW_TAG, SESSION_RESULT_TAG] {
+            let [from, end] = [tag, tag + 1].map(|tag| [&prefix[..], &[tag]].concat());
+            self.database.delete_rows(&from, &end)?;
+        }
+        Ok(())
+    }
+
     /// Makes `merged` the state of `group`, which then serves all keys, and deletes the state of
     /// all other groups. Afterwards, call `override_applied_position` to store where the new Raft
     /// log starts, and close the store.
-    pub fn merge_shards(&self, group: u32, merged: &StagedState) -> Result<(), StoreError> {
+    pub fn merge_shards(
+        &self,
+        group: u32,
+        merged: &StagedState,
+        deadlines: Deadlines,
+    ) -> Result<(), StoreError> {
         let groups = self.groups();
         let applied = groups.iter().map(|group| self.applied(*group));
-        let applied = applied
+        let mut applied = applied
             .reduce(AppliedPosition::max_with)
             .unwrap_or_default();
+        // The merged group starts at the earliest Unix time of any shard with TTLs, and its first
+        // leader credits the time since then. With a Unix time of zero, it credits nothing.
+        let latest_unix_time = applied.real_time.unix_time;
+        let with_ttls = groups
+            .iter()
+            .filter(|group| self.earliest_expiry(**group).is_some());
+        let unix_times = with_ttls.map(|group| self.applied(*group).real_time.unix_time);
+        applied.real_time.unix_time = match deadlines {
+            Deadlines::Absolute => unix_times
+                .filter(|time| *time != 0)
+                .min()
+                .unwrap_or(latest_unix_time),
+            Deadlines::Remaining => 0,
+        };
         let shards = self.shards_in_order();
         for (index, (shard, key_range)) in shards.iter().enumerate() {
             // The loaded state of a shard may predate one of its splits. Its range then still
@@ -154,7 +207,21 @@ impl Store {
             };
             // Finish the cross-shard transactions that have locked this shard's keys.
             self.resolve_txn_locks_offline(*shard, owns_key)?;
-            self.rebase_expiry_times(*shard, applied.time, owns_key)?;
+            let position = self.applied(*shard);
+            // A shard whose last record is later has already counted a part of that credit.
+            let counted_ms = match (deadlines, position.real_time.unix_time) {
+                (Deadlines::Remaining, _) => 0,
+                (Deadlines::Absolute, 0) => latest_unix_time - applied.real_time.unix_time,
+                (Deadlines::Absolute, unix_time) => {
+                    unix_time.saturating_sub(applied.real_time.unix_time)
+                }
+            };
+            let ttl_shift_ms =
+                applied.clock().ttl_time() - position.clock().ttl_time() + counted_ms;
+            self.rebase_expiry_times(*shard, ttl_shift_ms, applied.time - position.time, owns_key)?;
+        }
+        if groups.len() > 1 {
+            self.delete_sessions(merged)?;
         }
         let mut batch = WriteBatchBuilder::default();
         batch.start();

@@ -45,7 +45,7 @@ impl Store {
         rows.seek(from);
         let (mut scanned_bytes, mut live_bytes, mut last_key) = (0, 0, Vec::new());
         // Expiry is judged by the timestamp of the last applied log entry.
-        let now = snapshot.applied().time;
+        let now = snapshot.applied().clock();
         for _ in 0..ROWS_MAX {
             let Some((key, raw_value)) = rows.item() else {
                 break;

@@ -154,12 +154,7 @@ impl Executor<'_> {
         // `budget` limits the work that one log entry may cause.
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
-        // `no_slowdown` means that this thread must not block. Fail with `Busy` if the work was too
-        // expensive for it. The entry is then retried on another thread.
-        match self.context.mode.no_slowdown {
-            true => self.budget.check_nonblocking_limit(),
-            false => Ok(()),
-        }
+        self.budget.check_call_limit()
     }
 
     /// Returns true if the current command may use `key`: it is either local and unlocked, or
@@ -175,12 +170,12 @@ impl Executor<'_> {
         }
     }
 
-    /// Converts `time` from this group's log time (its replicated clock, now `self.time`) to the
-    /// log time of the participant that owns `key`. Returns it unchanged for a local key.
+    /// Converts `time` from this group's TTL time (the replicated clock for expiry) to the TTL
+    /// time of the participant that owns `key`. Returns it unchanged for a local key.
     pub(in crate::store) fn to_participant_time(&self, key: &[u8], time: u64) -> u64 {
         let imported = self.apply_batch.txn_locks.find_imported(key, self.term);
         imported.map_or(time, |(_, lock, _)| {
-            time.saturating_sub(self.time)
+            time.saturating_sub(self.clock.ttl_time())
                 .saturating_add(lock.participant_time)
         })
     }
@@ -208,7 +203,7 @@ impl Executor<'_> {
         }
         self.budget.charge(item.stored.bytes.len());
         // Convert the expiry time from the participant's clock to this group's.
-        self.write_item(item.rebase_expiry(lock.participant_time, self.time));
+        self.write_item(item.rebase_expiry(lock.participant_time, self.clock.ttl_time()));
         None
     }
 
@@ -265,6 +260,6 @@ impl Executor<'_> {
             .imported
             .get_mut(&lock_id);
         let lock = Arc::make_mut(lock.expect("just found"));
-        lock.push_write(item.rebase_expiry(self.time, lock.participant_time));
+        lock.push_write(item.rebase_expiry(self.clock.ttl_time(), lock.participant_time));
     }
 }

@@ -116,6 +116,14 @@ impl TxnLock {
         [0, self.latest_items.len() - 1].map(|index| self.item(&self.latest_items[index]).key)
     }
 
+    pub(super) fn info(&self, lock_id: LockId) -> TxnLockInfo {
+        TxnLockInfo {
+            lock_id: lock_id.0,
+            coordinator: lock_id.coordinator(),
+            key_bounds: self.key_bounds().map(<[u8]>::to_vec),
+        }
+    }
+
     pub(super) fn write_set(&self) -> &[Arc<Vec<u8>>] {
         &self.chunks[1..]
     }
@@ -374,12 +382,7 @@ impl Store {
     pub fn txn_locks(&self, group: u32) -> Vec<TxnLockInfo> {
         let txn_locks = self.applied_txn_locks(group);
         let all = txn_locks.prepared.iter().chain(&txn_locks.imported);
-        all.map(|(lock_id, lock)| TxnLockInfo {
-            lock_id: lock_id.0,
-            coordinator: lock_id.coordinator(),
-            key_bounds: lock.key_bounds().map(<[u8]>::to_vec),
-        })
-        .collect()
+        all.map(|(lock_id, lock)| lock.info(*lock_id)).collect()
     }
 
     /// Reads the locks from `published`, which has each group's state as of the last write to

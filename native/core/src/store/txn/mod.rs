@@ -36,6 +36,7 @@ mod cross_shard;
 mod lock_table;
 mod participant;
 mod payload;
+mod pinned;
 
 pub use lock_table::TxnLockInfo;
 pub(super) use lock_table::{
@@ -59,11 +60,7 @@ impl Executor<'_> {
         command: &Command<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        // `budget` counts the work done so far. On a thread that must not block (`no_slowdown`),
-        // too much work fails the log entry with `Busy`, and another thread executes it again.
-        if self.context.mode.no_slowdown {
-            self.budget.check_nonblocking_limit()?;
-        }
+        self.budget.check_call_limit()?;
         let is_budget_used_up = self.budget.rejection().is_some();
         let result = match command.kind {
             // Take no new locks once the log entry has used up its budget. The other steps still

@@ -41,12 +41,13 @@ impl Executor<'_> {
             // The read counts towards `budget`. If the key was written recently, `current` only
             // points into `overlay`, the unwritten values, and `stored` fetches it from there.
             let current = wants_value.then(|| self.read_and_charge(key)).transpose()?;
-            let item = match &current {
+            let mut item = match &current {
                 Some(current) => {
                     TxnItem::from_stored(key, current.stored(&self.apply_batch.overlay))
                 }
                 None => TxnItem::key_only(key),
             };
+            item.stored.expires_at = self.clock.deadline(item.stored.expires_at);
             if read_set.len() + item.encoded_len() > ITEMS_BYTES_MAX
                 || self.budget.rejection().is_some()
             {
@@ -72,7 +73,7 @@ impl Executor<'_> {
             revision,
             TxnPayload {
                 lock_id,
-                time_or_chunk_index: self.time,
+                time_or_chunk_index: self.clock.ttl_time(),
                 item_or_chunk_count: count,
                 items: &read_set,
             }

@@ -10,8 +10,8 @@
 //!          | expiry time u64 | key | value |
 //! ```
 //! A *payload* is a read set or one chunk of a write set, and an *item* is one key in it. Each
-//! shard has its own replicated clock, its *log time*. Expiry times are always in the participant's
-//! log time.
+//! shard has its own replicated clock, its *TTL time*. Expiry times are always in the participant's
+//! TTL time.
 
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::db::keys::{NEVER, StoredValue, split_u64};
@@ -170,7 +170,7 @@ pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
 /// its two numbers differently.
 pub(super) struct TxnPayload<'p> {
     pub(super) lock_id: LockId,
-    /// In a read set, the participant's log time. In a write set, the index of this chunk.
+    /// In a read set, the participant's TTL time. In a write set, the index of this chunk.
     pub(super) time_or_chunk_index: u64,
     /// In a read set, the number of items. In a write set, the number of chunks after this one.
     pub(super) item_or_chunk_count: u32,

@@ -50,7 +50,7 @@ impl Executor<'_> {
                 return Err(StoreError::Busy);
             }
             match self.change_log_bytes <= RECORD_BYTES_MAX {
-                true => change_log.push(change, self.time),
+                true => change_log.push(change, self.clock.log_time),
                 false => change_log.stop_recording(),
             }
         }
@@ -73,14 +73,19 @@ impl Executor<'_> {
             key,
             value,
         };
-        self.apply_batch.change_log.push(change, self.time);
+        self.apply_batch
+            .change_log
+            .push(change, self.clock.log_time);
     }
 
     /// Executes the command that starts a watch. It keeps the change log recording for another
     /// `CHANGE_LOG_RETENTION_MS`, and tells the client the position (byte offset) in the change log
     /// from which to read.
     pub(in crate::store) fn push_watch_start_result(&mut self) {
-        let position = self.apply_batch.change_log.extend_recording(self.time);
+        let position = self
+            .apply_batch
+            .change_log
+            .extend_recording(self.clock.log_time);
         let group = self.context.group.to_le_bytes();
         // The client needs the end of the range to find the next shard to watch.
         let range_end = &self.context.descriptor.key_range.end;

@@ -40,8 +40,8 @@ pub(in crate::store) mod change {
     pub const SPLIT: u8 = 3;
     /// Only the key's TTL changed.
     pub const TOUCH: u8 = 4;
-    /// A distributed lock (`apply/locks.rs`) is free, and the first request in its wait queue may
-    /// now take it.
+    /// A request is first in the wait queue of a distributed lock (`apply/locks.rs`). It may take
+    /// the lock if the event's revision, the holder's token, is 0.
     pub const LOCK_AVAILABLE: u8 = 5;
     /// A Redis pub/sub message.
     pub const MESSAGE: u8 = 6;

@@ -157,7 +157,7 @@ impl ChangePageBuilder<'_> {
                 revision,
                 bytes: value,
                 ..
-            }) = StoredValue::parse_if_live(row, snapshot.applied().time)?
+            }) = StoredValue::parse_if_live(row, snapshot.applied().clock())?
             {
                 self.add(
                     Change {

@@ -1,0 +1,114 @@
+//! The replicated clocks of a group, by which keys and locks expire.
+//!
+//! *Log time* is in the header of each record (Raft log entry). Leaders advance it with monotonic
+//! clocks, so it misses the time in which no replica was running. That *downtime* is measured with
+//! wall clocks: a no-op record states the earliest and the latest Unix time that the clocks of a
+//! quorum allow (ts/multiraft/peers/wall-clocks.ts). Keys expire by *TTL time*, which is log time
+//! plus downtime. Locks and their queues expire by log time alone.
+//!
+//! SAFETY: downtime is credited once, and only if a quorum's clocks agree that it has passed.
+//! Claim:   while the wall clocks of a quorum are right, TTL time does not outrun real time.
+//! Why:     `unix_time` is an upper bound of real time, and advances with log time. A no-op record
+//!          credits only the amount by which its lower bound exceeds `unix_time`, and then resets
+//!          `unix_time` to its upper bound. So no interval is counted twice, and a wrong clock can
+//!          only reduce the credit.
+//! Assumes: a leader appends a no-op record before other commands whenever `unix_time` has ceased
+//!          to be an upper bound (ts/multiraft/log/leader-entries.ts).
+//! Tested:  tests/store/downtime.rs; test/scenarios/downtime.test.ts
+
+use crate::command::NUMBER_MAX;
+use crate::record::{KIND_NOOP, RecordView};
+use crate::store::AppliedPosition;
+use crate::store::db::keys::{NEVER, split_u64};
+
+/// The limit of each clock, such that it remains a safe JavaScript integer after an increment.
+const TIME_MAX: u64 = NUMBER_MAX as u64 - 1;
+
+/// A lock's key stores this number plus a log time as its expiry time. No TTL time is that large.
+const LOCK_EXPIRY_BASE: u64 = 3 << 62;
+
+/// The relation between a group's log time and real time, in milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RealTime {
+    /// The total real time that log time has missed.
+    pub downtime: u64,
+    /// An upper bound of the Unix time at the last record. Zero if none is known.
+    pub unix_time: u64,
+}
+
+impl AppliedPosition {
+    /// Returns the log time and the `RealTime` at `record`, which follows this position.
+    pub(in crate::store) fn time_at(&self, record: &RecordView<'_>) -> (u64, RealTime) {
+        let header = record.header();
+        // Log time never goes backwards, even if `header.time` does, so expired keys cannot
+        // reappear.
+        let time = header.time.min(TIME_MAX).max(self.time);
+        let mut real_time = self.real_time;
+        if real_time.unix_time != 0 {
+            real_time.unix_time = TIME_MAX.min(real_time.unix_time + (time - self.time));
+        }
+        if header.kind == KIND_NOOP
+            && let Some((earliest, latest)) = unix_time_bounds(record.payload())
+        {
+            if real_time.unix_time != 0 {
+                let missed = earliest.saturating_sub(real_time.unix_time);
+                real_time.downtime = TIME_MAX.min(real_time.downtime + missed);
+            }
+            real_time.unix_time = latest;
+        }
+        (time, real_time)
+    }
+
+    #[inline]
+    pub(in crate::store) fn clock(&self) -> ExpiryClock {
+        ExpiryClock {
+            log_time: self.time,
+            downtime: self.real_time.downtime,
+        }
+    }
+}
+
+/// Reads the payload of a no-op record: `| cluster id, 16 bytes | earliest u64 | latest u64 |`.
+fn unix_time_bounds(payload: &[u8]) -> Option<(u64, u64)> {
+    let (earliest, rest) = split_u64(payload.get(16..)?)?;
+    let (latest, _) = split_u64(rest)?;
+    Some((earliest.min(TIME_MAX), latest.min(TIME_MAX)))
+}
+
+/// The readings of a group's clocks at one record.
+#[derive(Clone, Copy, Default)]
+pub(in crate::store) struct ExpiryClock {
+    pub(in crate::store) log_time: u64,
+    pub(in crate::store) downtime: u64,
+}
+
+impl ExpiryClock {
+    #[inline]
+    pub(in crate::store) fn ttl_time(self) -> u64 {
+        self.log_time + self.downtime
+    }
+
+    /// Converts a stored expiry time to TTL time. For a lock, the result grows with later downtime.
+    #[inline]
+    pub(in crate::store) fn deadline(self, expires_at: u64) -> u64 {
+        match is_lock_expiry(expires_at) {
+            true => expires_at - LOCK_EXPIRY_BASE + self.downtime,
+            false => expires_at,
+        }
+    }
+
+    #[inline]
+    pub(in crate::store) fn has_passed(self, expires_at: u64) -> bool {
+        self.deadline(expires_at) <= self.ttl_time()
+    }
+}
+
+/// Returns the expiry time to store for a lock that ends at `log_time`.
+pub(in crate::store) fn lock_expiry(log_time: u64) -> u64 {
+    LOCK_EXPIRY_BASE.saturating_add(log_time)
+}
+
+#[inline]
+pub(in crate::store) fn is_lock_expiry(expires_at: u64) -> bool {
+    (LOCK_EXPIRY_BASE..NEVER).contains(&expires_at)
+}

@@ -1,0 +1,1 @@
+export function requireAddon(): typeof import('./index.js');

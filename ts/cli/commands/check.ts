@@ -1,0 +1,83 @@
+// `eraft check` compares the replicas of each shard, and `eraft shard rebuild` replaces the data of one that differs.
+import type { Command } from 'commander';
+import { formatCount, formatIdList } from '../../base/format.js';
+import { UINT32_MAX } from '../../base/limits.js';
+import type { ShardCheck } from '../../client/admin/cluster.js';
+import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { type Io, write } from '../io.js';
+import { addClientFlags, type ClientFlags, integerArgument, withClient } from './client-options.js';
+
+interface CheckFlags extends ClientFlags {
+  readonly json?: boolean;
+  readonly shard?: string;
+  readonly force?: boolean;
+}
+
+const parseId = (name: string, argument: string): number => integerArgument(name, argument, 1, UINT32_MAX);
+
+/** Returns a headline for the shard and, unless it is consistent, a line for each replica and the next step. */
+function formatCheck({ shard, outcome, index, diverged, replicas, problem }: ShardCheck): string[] {
+  if (problem !== undefined) return [`shard ${shard}: NOT CHECKED: ${problem}`];
+  if (outcome === 'consistent')
+    return [`shard ${shard}: consistent (${formatCount(replicas.length, 'replica')} at index ${index})`];
+  const [headline, ...advice] = {
+    diverged: [
+      `DIVERGED on ${formatIdList('node', diverged)}`,
+      ...diverged.map((node) => `eraft shard rebuild ${shard} ${node}`),
+    ],
+    disputed: ['DISPUTED: the replicas differ, and no quorum agrees', 'eraft doctor'],
+    incomplete: ['INCOMPLETE', 'repeat the check when all nodes are running and have caught up'],
+  }[outcome];
+  return [
+    `shard ${shard}: ${headline} (index ${index})`,
+    ...replicas.map((replica) => `  node ${replica.node}: ${replica.digest ?? `not compared: ${replica.problem}`}`),
+    ...advice.map((step) => `  do: ${step}`),
+  ];
+}
+
+async function print(flags: CheckFlags, io: Io, json: object, lines: readonly string[]): Promise<void> {
+  // Some of the text comes from servers. Replace control characters to prevent terminal escape injection.
+  const text = lines.map((line) => line.replaceAll(/\p{Cc}/gu, ' ')).join('\n');
+  await write(io.stdout, `${flags.json === true ? JSON.stringify(json, null, 2) : text}\n`);
+}
+
+async function check(flags: CheckFlags, io: Io): Promise<ExitCode> {
+  const shard = flags.shard === undefined ? undefined : parseId('--shard', flags.shard);
+  const shards = await withClient(flags, io, ({ cluster }) => cluster.check({ shard }));
+  const failedCount = shards.filter(({ outcome }) => outcome !== 'consistent').length;
+  const summary =
+    failedCount === 0
+      ? 'All replicas agree.'
+      : `The check failed for ${failedCount} of ${formatCount(shards.length, 'shard')}.`;
+  await print(flags, io, { shards }, [...shards.flatMap(formatCheck), summary]);
+  return failedCount === 0 ? EXIT.ok : EXIT.failure;
+}
+
+async function rebuild(shardArgument: string, nodeArgument: string, flags: CheckFlags, io: Io): Promise<ExitCode> {
+  const [shard, node] = [parseId('<shard>', shardArgument), parseId('<node>', nodeArgument)];
+  const result = await withClient(flags, io, ({ cluster }) => cluster.rebuild(shard, node, { force: flags.force }));
+  const { archive, check: shardCheck } = result;
+  const headline =
+    archive === undefined
+      ? `shard ${shard} had not diverged on node ${node}, and was left as it is`
+      : `rebuilt shard ${shard} on node ${node}; its old data is in ${archive} in that node's data directory`;
+  await print(flags, io, result, [headline, ...formatCheck(shardCheck)]);
+  return shardCheck.outcome === 'consistent' ? EXIT.ok : EXIT.failure;
+}
+
+export function addCheckCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+  addClientFlags(
+    program.command('check').description('compare the replicas of every shard; exits with 1 unless all agree'),
+  )
+    .option('--shard <id>', 'check only this shard')
+    .option('--json', 'print JSON')
+    .action((flags: CheckFlags) => run(() => check(flags, io)));
+}
+
+export function addRebuildCommand(shardCommand: Command, io: Io, run: (action: CommandAction) => void): void {
+  const description = "replace the data of a diverged replica with the leader's, and keep the old data in a file";
+  addClientFlags(shardCommand.command('rebuild <shard> <node>').description(description))
+    .option('--force', 'trust the leader although no quorum agrees with it')
+    .option('--json', 'print JSON')
+    .action((shard: string, node: string, flags: CheckFlags) => run(() => rebuild(shard, node, flags, io)));
+}

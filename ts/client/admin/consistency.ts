@@ -1,0 +1,97 @@
+// Consistency checks and rebuilds. Each runs on the leader of one shard, which the client polls until it has finished.
+import { EraftError } from '../../base/errors.js';
+import {
+  type ConsistencyRequest,
+  decodeConsistencyReply,
+  encodeConsistencyRequest,
+  type ShardCheck,
+} from '../../proto/consistency.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
+import { decodeShardMap, encodeShardsRequest } from '../../proto/shard-map.js';
+import type { CallOptions } from '../key-value.js';
+import { type AdminDeps, createAdminSender, randomJobId } from './maintenance.js';
+
+/** Bounds of the interval at which the progress is polled. */
+const POLL_MS_MIN = 5;
+const POLL_MS_MAX = 500;
+
+/** The result of {@link Cluster.rebuild}. */
+export interface Rebuild {
+  /** The check of the shard that followed the rebuild. */
+  readonly check: ShardCheck;
+  /**
+   * The file that holds the replica's old data, relative to the data directory of its node. `undefined` if the replica
+   * had not diverged, and was left as it is.
+   */
+  readonly archive: string | undefined;
+}
+
+/**
+ * Checks one shard, or the meta group and all shards, one after another. An unavailable shard is reported as
+ * incomplete, so that it does not hide the results of the others.
+ */
+export async function checkShards(
+  deps: AdminDeps,
+  shard: number | undefined,
+  options: CallOptions | undefined,
+): Promise<readonly ShardCheck[]> {
+  const checks = new Map<number, ShardCheck>();
+  for (;;) {
+    // The shards are listed again after each round, because they may have split in the meantime.
+    const groups = await listGroups(deps, options);
+    if (shard !== undefined) assertExists(groups, shard);
+    const unchecked = (shard === undefined ? groups : [shard]).filter((group) => !checks.has(group));
+    if (unchecked.length === 0) return [...checks.values()];
+    for (const group of unchecked) checks.set(group, await checkShard(deps, group, options));
+  }
+}
+
+async function checkShard(deps: AdminDeps, shard: number, options: CallOptions | undefined): Promise<ShardCheck> {
+  try {
+    return (await pollUntilDone(deps, shard, { type: 'check', id: randomJobId(deps) }, options)).check;
+  } catch (error) {
+    if (!EraftError.is(error) || (error.code !== 'ERAFT_UNAVAILABLE' && error.code !== 'ERAFT_READ_TIMEOUT'))
+      throw error;
+    return { shard, outcome: 'incomplete', index: 0, diverged: [], replicas: [], problem: error.message };
+  }
+}
+
+export async function rebuildReplica(
+  deps: AdminDeps,
+  { shard, node, force }: { readonly shard: number; readonly node: number; readonly force: boolean },
+  options: CallOptions | undefined,
+): Promise<Rebuild> {
+  assertExists(await listGroups(deps, options), shard);
+  return await pollUntilDone(deps, shard, { type: 'rebuild', id: randomJobId(deps), node, force }, options);
+}
+
+async function pollUntilDone(
+  deps: AdminDeps,
+  group: number,
+  request: ConsistencyRequest,
+  options: CallOptions | undefined,
+): Promise<Rebuild> {
+  const send = createAdminSender(deps, options, group);
+  const description = `the ${request.type} of shard ${group}`;
+  let archive: string | undefined;
+  for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(1.5 * waitMs, POLL_MS_MAX)) {
+    const frame = encodeConsistencyRequest(request, group);
+    const reply = await send(description, FRAME.consistency, FRAME.consistencyReply, frame, decodeConsistencyReply);
+    // A new leader starts the request again. The first archive is the one that is certain to hold the old data.
+    archive ??= reply.archive;
+    if (reply.check !== undefined) return { check: reply.check, archive };
+    await new Promise<void>((resolve) => deps.keepAliveClock.after(waitMs, resolve));
+  }
+}
+
+/** Returns the meta group and all shards. The node's shard map is used, because it needs no leader. */
+async function listGroups(deps: AdminDeps, options: CallOptions | undefined): Promise<readonly number[]> {
+  const frame = encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0);
+  const send = createAdminSender(deps, options);
+  const { shards } = await send('the request to list shards', FRAME.shards, FRAME.shardMap, frame, decodeShardMap);
+  return [...new Set([META_GROUP, ...shards.map(({ group }) => group)])];
+}
+
+function assertExists(groups: readonly number[], shard: number): void {
+  if (!groups.includes(shard)) throw new EraftError('ERAFT_BAD_REQUEST', `shard ${shard} does not exist`);
+}

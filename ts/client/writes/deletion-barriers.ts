@@ -1,0 +1,85 @@
+// Holds back the writes that were called after an unfinished deleteRange, so that its later steps cannot delete them.
+//
+// SAFETY: a range deletion and the client's other writes to its keys are applied in call order.
+// Claim:   no later write to a key is sent while the deletion may still send a step that covers the key.
+// Why:     a later write waits if its shard is one that the deletion has yet to reach. It also waits if it touches the
+//          remaining range while the current shard may need another step. A waiting write is not overtaken: if it has
+//          one key, later writes to that key wait for the same reason. Otherwise all later writes to its shard wait.
+// Assumes: a barrier shrinks or ends only when the router routes all waiting writes again, in call order.
+// Tested:  test/client/large-deletions.test.ts, test/client/shards-random.test.ts
+import { COMMAND } from '../../proto/command-batch.js';
+import type { Command } from '../options.js';
+import { contains, EMPTY_RANGE, overlaps, type Range } from '../range.js';
+import type { Shard } from '../shard-map.js';
+import type { WriteCall } from './call.js';
+import type { RangeDeletion } from './range-deletion.js';
+
+/** A write's keys are compared with at most this many deletions. With more, it waits for those of its whole shard. */
+const COMPARED_DELETIONS_MAX = 64;
+
+/** A copy of a deletion's progress. The deletion itself changes on a response, while writes are still waiting. */
+type Barrier = Pick<RangeDeletion, 'afterCurrentShard' | 'mayRepeatShard' | 'remaining'>;
+
+export class DeletionBarriers {
+  /** The deletions that may need a step after their current one. */
+  readonly #deletions = new Map<WriteCall, Barrier>();
+  /** The groups in which a write with several keys waits for a deletion. */
+  readonly #waitingGroups = new Set<number>();
+
+  get isEmpty(): boolean {
+    return this.#deletions.size === 0;
+  }
+
+  /** Called whenever a step of the deletion is routed. */
+  update(call: WriteCall, { afterCurrentShard, mayRepeatShard, remaining }: RangeDeletion): void {
+    if (mayRepeatShard || afterCurrentShard !== EMPTY_RANGE)
+      this.#deletions.set(call, { afterCurrentShard, mayRepeatShard, remaining });
+    else this.#deletions.delete(call);
+  }
+
+  /** Forgets the deletions whose calls have ended. Returns true if there were any. */
+  removeSettled(): boolean {
+    const countBefore = this.#deletions.size;
+    for (const call of this.#deletions.keys()) if (call.isSettled) this.#deletions.delete(call);
+    return this.#deletions.size < countBefore;
+  }
+
+  clearWaiting(): void {
+    this.#waitingGroups.clear();
+  }
+
+  /**
+   * Returns true if a write to `shard` must wait.
+   *
+   * @param order - The write's `WriteCall.order`.
+   */
+  holdBack(shard: Shard, order: number, commands: readonly Command[]): boolean {
+    const mustWait = this.#waitingGroups.has(shard.group) || this.#conflicts(shard, order, commands);
+    if (mustWait && !hasOneKey(commands)) this.#waitingGroups.add(shard.group);
+    return mustWait;
+  }
+
+  #conflicts(shard: Shard, order: number, commands: readonly Command[]): boolean {
+    let comparedCount = 0;
+    for (const [call, { afterCurrentShard, mayRepeatShard, remaining }] of this.#deletions) {
+      if (call.order >= order) continue;
+      if (afterCurrentShard !== EMPTY_RANGE && overlaps(afterCurrentShard, shard)) return true;
+      if (!mayRepeatShard || !overlaps(remaining, shard)) continue;
+      if (++comparedCount > COMPARED_DELETIONS_MAX) return true;
+      if (commands.some((command) => mayTouch(command, remaining))) return true;
+    }
+    return false;
+  }
+}
+
+function hasOneKey(commands: readonly Command[]): boolean {
+  const kind = commands[0]?.kind;
+  return commands.length === 1 && kind !== COMMAND.redis && kind !== COMMAND.deleteRange;
+}
+
+function mayTouch({ kind, key, value }: Command, range: Range): boolean {
+  // A Redis request can access keys that it does not name.
+  if (kind === COMMAND.redis) return true;
+  if (kind === COMMAND.deleteRange) return overlaps(range, { first: Buffer.from(key), end: Buffer.from(value) });
+  return key.length > 0 && contains(range, Buffer.from(key));
+}

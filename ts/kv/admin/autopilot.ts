@@ -1,0 +1,107 @@
+import { isDeepStrictEqual } from 'node:util';
+import { EraftError } from '../../base/errors.js';
+import { mayVote } from '../../base/labels.js';
+import { type MemberStep, type PlanMember, planMembers } from '../../placement/voters.js';
+import { confStateOf, ROLE } from '../../proto/group-conf.js';
+import type { KvContext } from '../context.js';
+import type { PlacementHandler } from './placement-handler.js';
+
+const CHECK_INTERVAL_MS = 200;
+
+type AutopilotContext = Pick<KvContext, 'multiRaft' | 'network' | 'limits' | 'clock' | 'logger'>;
+type NodeStates = Pick<PlacementHandler, 'isEligible' | 'hostsShards' | 'isDrainingAnyNode'>;
+
+// SAFETY: the meta group's leader changes the membership without an operator.
+// Claim:   no step loses a committed entry, or reduces the number of voters that are up.
+// Why:     a vote moves by an ordinary joint configuration change, which needs a quorum of the old and of the new
+//          voters. So a leader in a minority cannot give votes to the learners on its side. The new voter is connected
+//          and caught up, and the old one stays a member with its data. A removed learner was never part of a quorum,
+//          and holds no shard.
+// Assumes: a step is planned again just before it is proposed (`isWanted`), because it may have waited in the queue.
+// Tested:  test/scenarios/autopilot.test.ts, and the simulator's invariant VoteMovesAreJustified
+/**
+ * Maintains the members of the meta group, like Consul's autopilot. It moves the vote of a lost voter to a learner,
+ * spreads the votes over machines and zones, and removes learners whose join was abandoned. It runs on the meta group's
+ * leader, makes one change at a time, and pauses while an operator's change is in progress. ts/placement/voters.ts
+ * chooses the changes.
+ */
+export class Autopilot {
+  readonly #context: AutopilotContext;
+  readonly #nodes: NodeStates;
+  /** For each learner, whether it is fit to vote, and since when this leader has observed that without a change. */
+  #learners = new Map<number, { readonly isFit: boolean; readonly since: number }>();
+  #checkedAt = Number.NEGATIVE_INFINITY;
+
+  constructor(context: AutopilotContext, nodes: NodeStates) {
+    this.#context = context;
+    this.#nodes = nodes;
+  }
+
+  tick(now: number): void {
+    const { multiRaft, limits } = this.#context;
+    if (limits.autopilotDelayMs < 0 || now - this.#checkedAt < CHECK_INTERVAL_MS) return;
+    this.#checkedAt = now;
+    this.#observeLearners(now);
+    const step = multiRaft.changes.isEmpty ? this.#plan() : undefined;
+    if (step !== undefined) this.#start(step);
+  }
+
+  #observeLearners(now: number): void {
+    const { metaReplica, membership } = this.#context.multiRaft;
+    const learners = metaReplica.isEstablishedLeader ? confStateOf(membership.conf).learners : [];
+    this.#learners = new Map(
+      learners.map((id) => {
+        const [previous, isFit] = [this.#learners.get(id), this.#isFit(id)];
+        return [id, previous?.isFit === isFit ? previous : { isFit, since: now }];
+      }),
+    );
+  }
+
+  #isFit(id: number): boolean {
+    const { multiRaft } = this.#context;
+    const isCaughtUp = id === multiRaft.membership.id || multiRaft.metaReplica.raft.isCaughtUp(id);
+    return isCaughtUp && this.#nodes.isEligible(id) && !multiRaft.hasBrokenLink(id);
+  }
+
+  #plan(): MemberStep | undefined {
+    const { multiRaft } = this.#context;
+    const { ids, id: leader } = multiRaft.membership;
+    // A leader with a broken link may take a running node for a lost one.
+    if (this.#learners.size === 0 || this.#nodes.isDrainingAnyNode || multiRaft.hasBrokenLink(leader)) return undefined;
+    const members = ids.map((id) => this.#describe(id));
+    return planMembers(members, leader);
+  }
+
+  #describe(id: number): PlanMember {
+    const { multiRaft, network, limits, clock } = this.#context;
+    const member = multiRaft.membership.conf.members.get(id);
+    const labels = multiRaft.labelsOf(id);
+    const { machine = '', zone = '' } = labels;
+    const isVoter = member?.role !== ROLE.learner;
+    const isUp = id === multiRaft.membership.id || network.connected(id);
+    const isLost = !isUp && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
+    const learner = this.#learners.get(id);
+    const observedMs = learner === undefined ? 0 : clock.now() - learner.since;
+    const isStable = learner?.isFit === true && observedMs >= limits.autopilotDelayMs;
+    // For a node that has never connected, `disconnectedFor` counts from the start of this process, not from the join.
+    const isAbandoned = member?.isJoining === true && isLost && observedMs >= limits.replaceAfterMs;
+    return {
+      ...{ id, machine, zone, isVoter },
+      isHealthy: this.#isFit(id) && (isVoter || isStable),
+      remainsInCluster: !isLost && mayVote(labels),
+      isAbandoned: isAbandoned && !this.#nodes.hostsShards(id),
+    };
+  }
+
+  #start(step: MemberStep): void {
+    const { multiRaft, logger } = this.#context;
+    const isWanted = (): boolean => isDeepStrictEqual(this.#plan(), step);
+    multiRaft.changes.request(step, isWanted, (outcome) => {
+      if (EraftError.is(outcome)) return; // The next check, on this leader or the next, plans again.
+      if (step.type === 'moveVote')
+        logger.warn(`node ${step.to} now votes in place of node ${step.from}`, { event: 'vote-moved' });
+      else logger.warn(`removed node ${step.id}: it is unreachable and never caught up`, { event: 'join-abandoned' });
+    });
+    multiRaft.metaReplica.schedule();
+  }
+}

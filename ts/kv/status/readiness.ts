@@ -1,0 +1,107 @@
+import type { Clock } from '../../base/clock.js';
+import type { MultiRaft } from '../../multiraft/multi-raft.js';
+import type { Replica } from '../../multiraft/replica.js';
+import { META_GROUP } from '../../proto/frame.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { NodeRole } from './status.js';
+
+/** A replica has caught up once it applies, within this time, all that was committed when that time began. */
+const ROUND_MS_MAX = 2_000;
+/** A node that reaches some leader waits this many election timeouts for its other replicas to hear from theirs. */
+const LEADER_WAIT_TIMEOUTS = 2;
+
+const ROLE_PROBLEMS: Partial<Record<NodeRole, string>> = {
+  failed: 'this node has failed',
+  removed: 'this node was removed from the cluster',
+  uninitialized: 'this node has not yet confirmed its identity with its peers',
+  identityMismatch: 'the cluster knows another data directory under the id of this node',
+};
+
+export interface ReadinessDeps {
+  readonly multiRaft: MultiRaft<PendingRequest>;
+  readonly clock: Clock;
+  readonly role: () => NodeRole;
+  /** Returns false while access control would turn users away because their accounts are not available. */
+  readonly canServeUsers: () => boolean;
+}
+
+/** The progress of one replica after the node has started. */
+interface CatchUp {
+  /** The commit index to reach in the current round (Raft thesis, §4.2.1), and the start of that round. */
+  round?: { readonly index: number; readonly startedAt: number };
+  /** The time since which the replica has had no leader, although another shard has had one. */
+  leaderlessSince?: number | undefined;
+  isDone?: boolean;
+}
+
+/**
+ * Decides whether a load balancer should send clients to this node, and whether a rolling restart may continue.
+ *
+ * The replicas must catch up only once, after the node has started. Later, a lagging replica does not keep the node
+ * from forwarding requests, and an overload that made all nodes unready at once would become an outage. For the same
+ * reason, one shard without a quorum makes no node unready.
+ */
+export class Readiness {
+  readonly #deps: ReadinessDeps;
+  readonly #catchUps = new WeakMap<Replica<PendingRequest>, CatchUp>();
+  /** A group whose replica has yet to catch up. Once undefined, it stays so. */
+  #laggingGroup: number | undefined = META_GROUP;
+
+  constructor(deps: ReadinessDeps) {
+    this.#deps = deps;
+  }
+
+  /** Returns the reason why this node cannot serve its users, or undefined if it can. */
+  check(): string | undefined {
+    const { multiRaft, role, canServeUsers } = this.#deps;
+    const roleProblem = ROLE_PROBLEMS[role()];
+    if (roleProblem !== undefined) return roleProblem;
+    if (multiRaft.isStopped) return 'this node is closed';
+    if (!this.#reachesShardLeader()) return 'this node cannot reach the leader of any shard';
+    this.tick();
+    if (this.#laggingGroup !== undefined)
+      return `this node is catching up with the leader of group ${this.#laggingGroup}`;
+    return canServeUsers() ? undefined : 'this node has no current copy of the user accounts';
+  }
+
+  tick(): void {
+    if (this.#laggingGroup === undefined) return;
+    const { multiRaft } = this.#deps;
+    const reachesShardLeader = this.#reachesShardLeader();
+    // The requests for a shard whose replica has no data yet are forwarded, so that replica need not catch up.
+    const lagging = multiRaft.replicas.filter((replica) => {
+      if (replica.applier.applied === 0) return replica === multiRaft.metaReplica;
+      const catchUp = this.#catchUps.get(replica) ?? {};
+      this.#catchUps.set(replica, catchUp);
+      catchUp.isDone ||= this.#advance(replica, catchUp, reachesShardLeader);
+      return !catchUp.isDone;
+    });
+    this.#laggingGroup = lagging[0]?.groupId;
+  }
+
+  /** Updates `catchUp`, and returns true if the node need no longer wait for the replica. */
+  #advance(replica: Replica<PendingRequest>, catchUp: CatchUp, reachesShardLeader: boolean): boolean {
+    const { multiRaft, clock } = this.#deps;
+    const { raft, applier } = replica;
+    const now = clock.now();
+    catchUp.leaderlessSince = raft.leader === 0 && reachesShardLeader ? (catchUp.leaderlessSince ?? now) : undefined;
+    // A replica without a leader cannot catch up, and must not keep the other shards from being served.
+    if (raft.leader === 0)
+      return now - (catchUp.leaderlessSince ?? now) > LEADER_WAIT_TIMEOUTS * multiRaft.electionTimeoutMs;
+    if (raft.role === 'leader') return replica.isEstablishedLeader;
+    // If a round took too long, the leader may have committed much more since.
+    if (catchUp.round === undefined || now - catchUp.round.startedAt > ROUND_MS_MAX)
+      catchUp.round = { index: raft.leaderCommit, startedAt: now };
+    return applier.applied >= catchUp.round.index;
+  }
+
+  /** Returns whether requests for any client keys can reach a leader. */
+  #reachesShardLeader(): boolean {
+    const { shardMap, metaReplica, links } = this.#deps.multiRaft;
+    // Until the first split, the meta group holds all keys.
+    const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
+    if (isUnsplit && links.canReach(nodeOf(metaReplica.raft.leader))) return true;
+    return shardMap.shards.some(({ leader }) => links.canReach(leader));
+  }
+}

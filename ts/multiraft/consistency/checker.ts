@@ -1,0 +1,197 @@
+// Consistency checks compare the replicas of a group, to find one whose state machine has *diverged* from the others
+// although its log is the same. docs/design-consistency.md describes the protocol.
+//
+// - checker.ts: decides when this node checks the groups that it leads
+// - procedure.ts: the leader's steps of a check, and of rebuilding a replica
+// - verdict.ts: what the members' digests prove
+// - local-tasks.ts: a member's digests, and their throttle
+import { EraftError } from '../../base/errors.js';
+import type { ShardMapCache } from '../../placement/shard-map-cache.js';
+import {
+  type ConsistencyReply,
+  type ConsistencyRequest,
+  NO_VERDICT,
+  type ShardCheck,
+} from '../../proto/consistency.js';
+import type { ReplicaTaskReport, ReplicaTaskRequest } from '../../proto/control-messages.js';
+import type { ConsistencyStatus } from '../../proto/status.js';
+import type { ControlMessageSender } from '../peers/control-messages.js';
+import type { NodeContext, Replica } from '../replica.js';
+import { LocalTasks } from './local-tasks.js';
+import { Procedure, type ProcedureOptions, type Steps } from './procedure.js';
+import { checkAgeMs } from './verdict.js';
+
+/** A check is due after this part of `checkIntervalMs`. The remainder is the time that it has to complete. */
+const DUE_FRACTION = 0.75;
+/**
+ * The delays before the first background check after startup, and before an incomplete one is repeated. Each is at most
+ * an eighth of `checkIntervalMs`.
+ */
+const STARTUP_DELAY_MS = 600_000;
+const RETRY_DELAY_MS = 3_600_000;
+/** A node starts at most one background check in this time, because each one ends with a log entry. */
+const START_INTERVAL_MS = 1_000;
+/** An operator's request is cancelled if its client has not polled for this long. */
+const ABANDONED_MS = 30_000;
+
+export interface ConsistencyCheckerOptions<Waiter> extends NodeContext<Waiter> {
+  readonly controlMessages: ControlMessageSender;
+  readonly shardMap: ShardMapCache;
+  readonly find: (group: number) => Replica<Waiter> | undefined;
+  readonly replicas: () => readonly Replica<Waiter>[];
+  readonly requestTurn: () => void;
+}
+
+/** A procedure on a group that this node leads. */
+interface Operation<Waiter> {
+  readonly replica: Replica<Waiter>;
+  readonly term: number;
+  readonly procedure: Procedure<Waiter>;
+  readonly steps: Steps<ShardCheck | undefined>;
+  /** The id of the operator's request, or undefined for a background check. */
+  readonly requestId: number | undefined;
+  lastPolledAt: number;
+  outcome?: ShardCheck | EraftError | undefined;
+}
+
+/** Runs at most one operation per group, and at most one background check per node. */
+export class ConsistencyChecker<Waiter> {
+  readonly #options: ConsistencyCheckerOptions<Waiter>;
+  readonly #procedureOptions: ProcedureOptions;
+  readonly #localTasks: LocalTasks<Waiter>;
+  readonly #operations = new Map<number, Operation<Waiter>>();
+  /** The earliest time of each replica's next background check. */
+  readonly #retryAt = new WeakMap<Replica<Waiter>, number>();
+  #nextStartAt: number;
+  #lastTaskId = 0;
+
+  constructor(options: ConsistencyCheckerOptions<Waiter>) {
+    this.#options = options;
+    const { nodeId, network, storage, clock } = options;
+    const send = (node: number, message: ReplicaTaskRequest | ReplicaTaskReport): void => {
+      if (node === nodeId) this.onControlMessage(node, message);
+      else options.controlMessages.send(node, message);
+      options.requestTurn();
+    };
+    this.#localTasks = new LocalTasks({ ...options, snapshots: storage.snapshots, sendReport: send });
+    this.#procedureOptions = {
+      ...options,
+      isConnected: (node) => node === nodeId || network.connected(node),
+      sendRequest: send,
+      nextTaskId: () => ++this.#lastTaskId,
+    };
+    this.#nextStartAt = clock.now() + this.#limitDelay(STARTUP_DELAY_MS);
+  }
+
+  /** Summarizes the verdicts of all groups. Their leaders broadcast them to every node, in the shard descriptors. */
+  get status(): ConsistencyStatus {
+    const { shardMap, metaGroupId, limits, unixMs } = this.#options;
+    const groups = new Set([metaGroupId, ...shardMap.shards.map(({ group }) => group)]);
+    const verdicts = [...groups].map((shard) => ({ shard, ...(shardMap.find(shard)?.verdict ?? NO_VERDICT) }));
+    const oldest = verdicts.reduce((min, { checkedAtMs }) => Math.min(min, checkedAtMs), Number.POSITIVE_INFINITY);
+    const isChecked = oldest > 0 && shardMap.isComplete;
+    return {
+      checkedAtMs: isChecked ? oldest : null,
+      ageMs: isChecked ? Math.max(0, Math.round(unixMs() - oldest)) : null,
+      intervalMs: limits.checkIntervalMs,
+      mismatches: verdicts
+        .filter(({ diverged, isDisputed }) => diverged.length > 0 || isDisputed)
+        .map(({ shard, diverged, isDisputed }) => ({ shard, diverged, isDisputed })),
+    };
+  }
+
+  /**
+   * Starts an operator's request on the group that `replica` leads, or returns its progress. A request replaces a
+   * background check, and waits for the request of another operator.
+   *
+   * @throws EraftError if the request has failed.
+   */
+  poll(replica: Replica<Waiter>, request: ConsistencyRequest): ConsistencyReply {
+    let operation = this.#operations.get(replica.groupId);
+    if (operation?.requestId === undefined) operation = this.#start(replica, request);
+    if (operation.requestId !== request.id) return {};
+    operation.lastPolledAt = this.#options.clock.now();
+    this.#advance(operation);
+    const { outcome, procedure } = operation;
+    if (outcome !== undefined) this.#drop(operation);
+    if (outcome instanceof EraftError) throw outcome;
+    return { check: outcome, archive: procedure.archive };
+  }
+
+  onControlMessage(from: number, message: ReplicaTaskRequest | ReplicaTaskReport): void {
+    if (message.type === 'replicaTask') this.#localTasks.onRequest(from, message);
+    else this.#operations.get(message.group)?.procedure.onReport(from, message);
+  }
+
+  tick(now: number): void {
+    this.#localTasks.tick(now);
+    for (const operation of this.#operations.values()) {
+      this.#advance(operation);
+      const { requestId, outcome, lastPolledAt } = operation;
+      if (requestId === undefined ? outcome !== undefined : now - lastPolledAt > ABANDONED_MS) this.#drop(operation);
+    }
+    if (now >= this.#nextStartAt) this.#startDueCheck(now);
+  }
+
+  stop(): void {
+    this.#localTasks.stop();
+    this.#operations.clear();
+  }
+
+  /**
+   * Starts a background check of the group whose last complete check is oldest, if that is due. The time of that check
+   * is in the group's configuration, so restarts and leader changes do not postpone the next one.
+   */
+  #startDueCheck(now: number): void {
+    const { limits, replicas, unixMs } = this.#options;
+    this.#nextStartAt = now + this.#limitDelay(START_INTERVAL_MS);
+    if (limits.checkIntervalMs === 0) return;
+    if ([...this.#operations.values()].some(({ requestId }) => requestId === undefined)) return;
+    const nowUnixMs = unixMs();
+    let oldest: { replica?: Replica<Waiter>; ageMs: number } = { ageMs: DUE_FRACTION * limits.checkIntervalMs };
+    for (const replica of replicas()) {
+      if (!replica.isEstablishedLeader || replica.isDiverged || this.#operations.has(replica.groupId)) continue;
+      if (replica.raft.blockingFullDisks.length > 0) continue; // the verdict could not commit
+      const ageMs = checkAgeMs(replica.conf.verdict, nowUnixMs);
+      if (ageMs > oldest.ageMs && now >= (this.#retryAt.get(replica) ?? now)) oldest = { replica, ageMs };
+    }
+    if (oldest.replica !== undefined) this.#advance(this.#start(oldest.replica, /* request */ undefined));
+  }
+
+  #start(replica: Replica<Waiter>, request: ConsistencyRequest | undefined): Operation<Waiter> {
+    const previous = this.#operations.get(replica.groupId);
+    if (previous !== undefined) this.#drop(previous);
+    const procedure = new Procedure(this.#procedureOptions, replica, /* isUrgent */ request !== undefined);
+    const steps = request?.type === 'rebuild' ? procedure.rebuild(request.node, request.force) : procedure.check();
+    const lastPolledAt = this.#options.clock.now();
+    const operation = { replica, term: replica.raft.term, procedure, steps, requestId: request?.id, lastPolledAt };
+    this.#operations.set(replica.groupId, operation);
+    return operation;
+  }
+
+  /** Runs the operation's next steps. After a leader change it is dropped, and the new leader starts it again. */
+  #advance(operation: Operation<Waiter>): void {
+    const { replica, term, steps } = operation;
+    if (replica.isStopped || replica.raft.role !== 'leader' || replica.raft.term !== term) this.#drop(operation);
+    else if (operation.outcome === undefined) {
+      try {
+        const step = steps.next();
+        if (!step.done) return;
+        operation.outcome = step.value;
+        this.#retryAt.set(replica, this.#options.clock.now() + this.#limitDelay(RETRY_DELAY_MS));
+      } catch (error) {
+        if (!(error instanceof EraftError) || error.code !== 'ERAFT_BAD_REQUEST') throw error;
+        operation.outcome = error;
+      }
+    }
+  }
+
+  #drop({ replica, steps }: Operation<Waiter>): void {
+    steps.return(undefined);
+    this.#operations.delete(replica.groupId);
+  }
+
+  #limitDelay(delayMs: number): number {
+    return Math.min(delayMs, (this.#options.limits.checkIntervalMs || Number.POSITIVE_INFINITY) / 8);
+  }
+}

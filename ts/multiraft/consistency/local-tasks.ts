@@ -1,0 +1,184 @@
+// The member's side of consistency checks: it digests or archives a local replica when the group's leader asks for it.
+import { type Clock, type Timer, withErrorHandler } from '../../base/clock.js';
+import { type ReplicaTaskReport, type ReplicaTaskRequest, TASK_TEXT_LENGTH_MAX } from '../../proto/control-messages.js';
+import type { SnapshotStore } from '../../storage/index.js';
+import type { Replica } from '../replica.js';
+import type { RequestTags } from '../request-tags.js';
+
+/**
+ * After each step of a digest, the node pauses for this multiple of the step's duration. Background digests thus use at
+ * most 2% of one core, and of the disk's time, however many shards are being checked.
+ */
+const PAUSE_FACTOR = { background: 49, urgent: 1 } as const;
+/** Limits the pause after a step that was slow for another reason, such as a paused process. */
+const PAUSE_MS_MAX = 10_000;
+/** A task is dropped if the leader has not repeated its request for this long. */
+const LEASE_MS = 10_000;
+/** A digest fails if the replica takes longer than this to reach its index, or the disk to perform one step. */
+const WAIT_MS_MAX = 30_000;
+
+export interface LocalTasksOptions<Waiter> {
+  readonly snapshots: SnapshotStore;
+  readonly tags: RequestTags;
+  readonly clock: Clock;
+  readonly find: (group: number) => Replica<Waiter> | undefined;
+  /** Requests a turn for the replica, without waking its group if that is quiescent. */
+  readonly scheduleQuietly: (replica: Replica<Waiter>) => void;
+  readonly sendReport: (node: number, report: ReplicaTaskReport) => void;
+  /** Stops the node after a fatal error. */
+  readonly fail: (error: unknown) => void;
+}
+
+interface Task<Waiter> {
+  readonly request: ReplicaTaskRequest;
+  readonly leaderNode: number;
+  readonly replica: Replica<Waiter>;
+  readonly createdAt: number;
+  lastRequestAt: number;
+  /** Only a digest is `waiting` for its index to be applied, and then `digesting`. */
+  state: 'waiting' | 'digesting' | 'archiving' | 'finished';
+  report: ReplicaTaskReport;
+}
+
+/** Runs at most one task per group. The digests of all groups take turns, one step at a time, on one throttle. */
+export class LocalTasks<Waiter> {
+  readonly #options: LocalTasksOptions<Waiter>;
+  readonly #clock: Clock;
+  /** By group, oldest first. */
+  readonly #tasks = new Map<number, Task<Waiter>>();
+  /** When the step in progress was submitted. */
+  #stepStartedAt: number | undefined;
+  #pause: { readonly timer: Timer; readonly isBackground: boolean } | undefined;
+  #isStopped = false;
+
+  constructor(options: LocalTasksOptions<Waiter>) {
+    this.#options = options;
+    this.#clock = withErrorHandler(options.clock, options.fail);
+  }
+
+  /** Starts the task if it is new, and reports its state to the leader. */
+  onRequest(leaderNode: number, request: ReplicaTaskRequest): void {
+    const { group, term, id } = request;
+    const report = { type: 'replicaTaskReport', group, term, id } as const;
+    const replica = this.#options.find(group);
+    if (replica === undefined) {
+      this.#options.sendReport(leaderNode, { ...report, problem: 'the node has not created its replica yet' });
+      return;
+    }
+    let task = this.#tasks.get(group);
+    // A delayed request must not replace a later task.
+    const order = task === undefined ? 1 : term - task.request.term || id - task.request.id;
+    if (order < 0) return;
+    const now = this.#clock.now();
+    if (task === undefined || order > 0) {
+      if (task !== undefined) this.#drop(task);
+      task = { request, leaderNode, replica, createdAt: now, lastRequestAt: now, state: 'waiting', report };
+      this.#tasks.set(group, task);
+      if (request.task === 'archive') this.#archive(task);
+      else this.#awaitIndex(task);
+    }
+    task.lastRequestAt = now;
+    this.#options.sendReport(leaderNode, task.report);
+  }
+
+  tick(now: number): void {
+    const isDiskStalled = now - (this.#stepStartedAt ?? now) > WAIT_MS_MAX;
+    for (const task of this.#tasks.values()) {
+      if (task.replica.isStopped || now - task.lastRequestAt > LEASE_MS) this.#drop(task);
+      else if (task.state === 'waiting' && now - task.createdAt > WAIT_MS_MAX)
+        this.#finish(task, { problem: 'the replica is too far behind' });
+      else if (task.state === 'digesting' && isDiskStalled)
+        this.#finish(task, { problem: 'the disk is not responding' });
+    }
+  }
+
+  /** Does not call the storage engine, which may have failed. Closing it releases the RocksDB snapshots. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#pause?.timer.cancel();
+    this.#tasks.clear();
+  }
+
+  #archive(task: Task<Waiter>): void {
+    task.state = 'archiving';
+    const tag = this.#tagFor((outcome) => this.#finish(task, outcome));
+    this.#options.snapshots.archive(task.request.group, tag);
+  }
+
+  // SAFETY: digests of different log indexes must never be compared.
+  // Claim:   a reported digest describes the state after exactly the entry at `index`.
+  // Why:     `startDigest` returns the applied index that is stored in the RocksDB snapshot which it has pinned. If the
+  //          replica has passed the index, it reports a problem instead of a digest.
+  // Tested:  test/scenarios/consistency.test.ts; the simulator's NoFalseDivergence invariant.
+  #awaitIndex(task: Task<Waiter>): void {
+    const { group, index, isUrgent } = task.request;
+    task.replica.applier.stopAt(index, () => {
+      task.state = 'digesting';
+      if (this.#options.snapshots.startDigest(group) !== index) {
+        this.#finish(task, { problem: 'the replica was catching up, and skipped the index of the check' });
+        return;
+      }
+      if (isUrgent && this.#pause?.isBackground) this.#endPause();
+      else this.#startStep();
+    });
+    this.#options.scheduleQuietly(task.replica);
+  }
+
+  /** Advances the oldest urgent digest, or else the oldest one, so that few RocksDB snapshots stay pinned for long. */
+  #startStep(): void {
+    if (this.#stepStartedAt !== undefined || this.#pause !== undefined) return;
+    const digesting = [...this.#tasks.values()].filter(({ state }) => state === 'digesting');
+    const task = digesting.find(({ request }) => request.isUrgent) ?? digesting[0];
+    if (task === undefined) return;
+    const startedAt = this.#clock.now();
+    this.#stepStartedAt = startedAt;
+    const tag = this.#tagFor((outcome) => {
+      this.#stepStartedAt = undefined;
+      if (outcome.result !== '') this.#finish(task, outcome);
+      this.#beginPause(this.#clock.now() - startedAt);
+    });
+    this.#options.snapshots.advanceDigest(task.request.group, tag);
+  }
+
+  #beginPause(stepMs: number): void {
+    const isBackground = ![...this.#tasks.values()].some(
+      ({ state, request }) => state === 'digesting' && request.isUrgent,
+    );
+    const pauseMs = Math.min(stepMs * PAUSE_FACTOR[isBackground ? 'background' : 'urgent'], PAUSE_MS_MAX);
+    this.#pause = { timer: this.#clock.after(pauseMs, () => this.#endPause()), isBackground };
+  }
+
+  #endPause(): void {
+    this.#pause?.timer.cancel();
+    this.#pause = undefined;
+    this.#startStep();
+  }
+
+  #finish(task: Task<Waiter>, outcome: Pick<ReplicaTaskReport, 'result' | 'problem'>): void {
+    if (task.state === 'finished') return;
+    this.#release(task);
+    task.report = { ...task.report, ...outcome };
+    this.#options.sendReport(task.leaderNode, task.report);
+  }
+
+  #drop(task: Task<Waiter>): void {
+    this.#release(task);
+    this.#tasks.delete(task.request.group);
+  }
+
+  #release(task: Task<Waiter>): void {
+    if (task.state === 'waiting') {
+      task.replica.applier.cancelStop();
+      if (!task.replica.isStopped) this.#options.scheduleQuietly(task.replica);
+    } else if (task.state === 'digesting') this.#options.snapshots.stopDigest(task.request.group);
+    task.state = 'finished';
+  }
+
+  /** Returns the tag for a storage request whose response, or error message, is text. */
+  #tagFor(done: (outcome: Pick<ReplicaTaskReport, 'result' | 'problem'>) => void): number {
+    return this.#options.tags.register((status, bytes, start, end) => {
+      const text = Buffer.from(bytes.subarray(start, end)).toString().slice(0, TASK_TEXT_LENGTH_MAX);
+      if (!this.#isStopped) done(status === 0 ? { result: text } : { problem: text });
+    });
+  }
+}

@@ -1,0 +1,220 @@
+// The leader's side of consistency checks: the steps of checking a group, and of rebuilding one of its replicas. The
+// steps are generators. Each `yield` waits for the next tick or report, so a procedure reads in the order of its steps,
+// and ends at once when it is dropped.
+import type { Clock } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import { NO_VERDICT, type ShardCheck, type Verdict } from '../../proto/consistency.js';
+import type { ReplicaTaskReport, ReplicaTaskRequest } from '../../proto/control-messages.js';
+import { isDiverged } from '../../proto/group-conf.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { Replica } from '../replica.js';
+import { replicaOnNode } from '../shards/shard-members.js';
+import { nextVerdict, outcomeOf } from './verdict.js';
+
+/** How often a request to a member is repeated. The member keeps working only while requests arrive. */
+const POLL_MS = 500;
+/** The leader gives up on a member that has not responded for this long. */
+const SILENCE_MS_MAX = 5_000;
+/** A rebuild is cancelled if the group commits nothing for this long without the replica that is being rebuilt. */
+const COMMIT_WAIT_MS_MAX = 2_000;
+
+export type Steps<Result> = Generator<void, Result, void>;
+
+export interface ProcedureOptions {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly unixMs: () => number;
+  /** Always true for this node. */
+  readonly isConnected: (node: number) => boolean;
+  readonly sendRequest: (node: number, request: ReplicaTaskRequest) => void;
+  /** Returns a number that is higher than all earlier ones. */
+  readonly nextTaskId: () => number;
+}
+
+/** The leader's view of the task on one member. It has finished once it has a result or a problem. */
+interface RemoteTask {
+  readonly member: ReplicaId;
+  lastReportAt: number;
+  result?: string | undefined;
+  problem?: string | undefined;
+}
+
+/** One check or rebuild. The caller must drop it when the replica is no longer the leader of the same term. */
+export class Procedure<Waiter> {
+  /** The file in which a rebuild has kept the member's old data. */
+  archive: string | undefined;
+  readonly #options: ProcedureOptions;
+  readonly #replica: Replica<Waiter>;
+  readonly #isUrgent: boolean;
+  #taskId = 0;
+  #tasks: readonly RemoteTask[] = [];
+
+  constructor(options: ProcedureOptions, replica: Replica<Waiter>, isUrgent: boolean) {
+    this.#options = options;
+    this.#replica = replica;
+    this.#isUrgent = isUrgent;
+  }
+
+  onReport(node: number, { term, id, result, problem }: ReplicaTaskReport): void {
+    const task = this.#tasks.find(({ member }) => nodeOf(member) === node);
+    if (task === undefined || !isRunning(task) || id !== this.#taskId || term !== this.#replica.raft.term) return;
+    Object.assign(task, { lastReportAt: this.#options.clock.now(), result, problem });
+  }
+
+  /** Compares all members, and records the verdict in the group's configuration. */
+  *check(): Steps<ShardCheck> {
+    for (;;) {
+      while (!this.#replica.isEstablishedLeader) yield;
+      const check = yield* this.#tryCheck();
+      if (check !== undefined) return check;
+      yield;
+    }
+  }
+
+  // SAFETY: the group may split or change its members between a comparison and its verdict.
+  // Claim:   a verdict applies to the members and the keys that were compared, so no split lets diverged data escape it.
+  // Why:     the verdict is proposed only if no split or configuration has followed the start of the comparison.
+  //          Otherwise the check starts again. A later split copies the verdict to the child (`childConf`). The child of
+  //          an earlier split has inherited the time of the previous check, so its own check is due as the parent's was.
+  // Tested:  test/scenarios/consistency.test.ts
+  /** Returns undefined if the group has changed during the check. */
+  *#tryCheck(): Steps<ShardCheck | undefined> {
+    const replica = this.#replica;
+    const { conf, confIndex, groupId: shard, splits } = replica;
+    // No member can have applied more than the leader's log, and the request arrives before any later entry. So each
+    // member can still stop at this index, and the check needs no log entry.
+    const { lastIndex: index, conf: raftConf } = replica.raft;
+    const isCurrent = (): boolean => replica.confIndex === confIndex && !splits.hasSplitAfter(index);
+    const startedAtMs = Math.max(1, Math.floor(this.#options.unixMs())); // zero means "never"
+    const members = [...new Set([...conf.members.keys()].map((id) => replicaOnNode(conf, nodeOf(id))))];
+    const tasks = yield* this.#runTasks('digest', members, index, isCurrent);
+    if (!isCurrent()) return undefined;
+    const digests = new Map(tasks.map(({ member, result }) => [member, result]));
+    const verdict = nextVerdict(conf.verdict ?? NO_VERDICT, { digests, conf: raftConf, startedAtMs });
+    const replicas = tasks.map(({ member, result, problem = '' }) => ({
+      node: nodeOf(member),
+      ...(result === undefined ? { problem } : { digest: result }),
+    }));
+    const outcome = outcomeOf(verdict, /* isComplete */ ![...digests.values()].includes(undefined));
+    const check = { shard, outcome, index, diverged: verdict.diverged.map(nodeOf), replicas };
+    const level = ({ consistent: 'debug', incomplete: 'warn', diverged: 'error', disputed: 'error' } as const)[outcome];
+    this.#options.logger[level]('compared the replicas of a shard', { ...check });
+    return (yield* this.#record(verdict, isCurrent)) ? check : undefined;
+  }
+
+  /** Commits the verdict, unless the configuration already has it. Returns false if the group has changed first. */
+  *#record(verdict: Verdict, isCurrent: () => boolean): Steps<boolean> {
+    let isRecorded: boolean | undefined;
+    let isWanted = true;
+    const done = (outcome: unknown): void => {
+      isRecorded = !EraftError.is(outcome);
+    };
+    this.#replica.changes.request({ type: 'verdict', verdict }, () => isWanted && isCurrent(), done);
+    this.#replica.schedule();
+    try {
+      while (isRecorded === undefined && isCurrent()) yield;
+    } finally {
+      isWanted = false;
+    }
+    // The verdict is broadcast once it is applied. Wait for that, so that the status agrees with the check's result.
+    for (const { applier, confIndex } = this.#replica; applier.applied < confIndex; yield) this.#replica.applyNow();
+    return isRecorded === true;
+  }
+
+  /**
+   * Keeps the data of the replica on `node` in a file, replaces it with a snapshot of the leader's, and checks the group
+   * again. Only that check returns the replica to service. A replica that has not diverged is left as it is.
+   *
+   * @param force - Allows rebuilding a replica of a disputed group, in which the leader's data may be the wrong one.
+   * @throws EraftError
+   */
+  *rebuild(node: number, force: boolean): Steps<ShardCheck> {
+    const { conf, groupId: shard, raft } = this.#replica;
+    const member = replicaOnNode(conf, node);
+    const isDisputed = conf.verdict?.isDisputed === true;
+    if (member === 0) throw new EraftError('ERAFT_BAD_REQUEST', `node ${node} has no replica of shard ${shard}`);
+    if (isDisputed && !force)
+      throw new EraftError(
+        'ERAFT_BAD_REQUEST',
+        `no quorum of shard ${shard} agrees, so the data of its leader, node ${nodeOf(raft.id)}, may be wrong. Make the node that you trust the leader, then repeat the rebuild with force`,
+      );
+    if (isDisputed && member === raft.id)
+      throw new EraftError(
+        'ERAFT_BAD_REQUEST',
+        `node ${node} leads shard ${shard}. Make another node the leader first`,
+      );
+    if (isDisputed || isDiverged(conf, member)) {
+      const [task] = yield* this.#runTasks('archive', [member], /* index */ 0, () => true);
+      if (task?.result === undefined) throw rebuildError(shard, node, `its old data cannot be kept: ${task?.problem}`);
+      this.archive = task.result;
+      this.#options.logger.warn('rebuilding a replica', { group: shard, peer: node, archive: this.archive });
+      yield* this.#replaceState(member);
+    }
+    return yield* this.check();
+  }
+
+  /** Sends the member a snapshot, and waits until it is installed. The member acknowledges no entries until then. */
+  *#replaceState(member: ReplicaId): Steps<void> {
+    const { clock, isConnected } = this.#options;
+    const { raft, groupId: shard } = this.#replica;
+    const node = nodeOf(member);
+    const noQuorum = (): EraftError =>
+      rebuildError(shard, node, 'the shard has no quorum without it. Start the other nodes of the shard, or add one');
+    if (raft.conf.voteResult((id) => id !== member && isConnected(nodeOf(id))) !== 'won') throw noQuorum();
+    while (!this.#replica.forceSnapshot(member)) yield;
+    try {
+      const index = raft.forcedSnapshotIndex(member);
+      let lastProgress = { commit: raft.commit, at: clock.now() };
+      while (!raft.hasAcknowledged(member, index)) {
+        if (raft.commit > lastProgress.commit || raft.commit === raft.lastIndex)
+          lastProgress = { commit: raft.commit, at: clock.now() };
+        if (clock.now() - lastProgress.at > COMMIT_WAIT_MS_MAX) throw noQuorum();
+        if (!isConnected(node) || raft.forcedSnapshotIndex(member) !== index)
+          throw rebuildError(shard, node, 'the node has disconnected or left the shard');
+        yield;
+      }
+    } finally {
+      raft.cancelForcedSnapshot(member);
+    }
+  }
+
+  /** Runs a task on each member, and returns when all have finished or `isWanted` returns false. */
+  *#runTasks(
+    task: ReplicaTaskRequest['task'],
+    members: readonly ReplicaId[],
+    index: number,
+    isWanted: () => boolean,
+  ): Steps<readonly RemoteTask[]> {
+    const { clock, isConnected, sendRequest, nextTaskId } = this.#options;
+    const { groupId: group, raft } = this.#replica;
+    const id = nextTaskId();
+    const request = { type: 'replicaTask', group, term: raft.term, id, task, index, isUrgent: this.#isUrgent } as const;
+    this.#taskId = id;
+    this.#tasks = members.map((member) => ({
+      member,
+      lastReportAt: clock.now(),
+      problem: isConnected(nodeOf(member)) ? undefined : 'the node is unreachable',
+    }));
+    for (let nextPollAt = clock.now(); isWanted() && this.#tasks.some(isRunning); yield) {
+      const now = clock.now();
+      if (now < nextPollAt) continue;
+      nextPollAt = now + POLL_MS;
+      for (const remote of this.#tasks.filter(isRunning)) {
+        if (now - remote.lastReportAt > SILENCE_MS_MAX) remote.problem = 'the node does not respond';
+        else sendRequest(nodeOf(remote.member), request);
+      }
+    }
+    return this.#tasks;
+  }
+}
+
+function isRunning({ result, problem }: RemoteTask): boolean {
+  return result === undefined && problem === undefined;
+}
+
+/** The code is not retryable, because a client's automatic retry would write another archive each time. */
+function rebuildError(shard: number, node: number, reason: string): EraftError {
+  return new EraftError('ERAFT_BAD_REQUEST', `cannot rebuild shard ${shard} on node ${node} now: ${reason}`);
+}

@@ -1,0 +1,49 @@
+import type { ShardCheck, Verdict } from '../../proto/consistency.js';
+import type { Configuration } from '../../raft/configuration.js';
+import type { ReplicaId } from '../../raft/messages.js';
+
+export interface Comparison {
+  /** The digest of each member, or undefined for a member that could not be compared. */
+  readonly digests: ReadonlyMap<ReplicaId, string | undefined>;
+  /** Decides which sets of members are a quorum. Learners are compared, but never count towards one. */
+  readonly conf: Pick<Configuration, 'voteResult'>;
+  /** The wall-clock time at which the comparison started. */
+  readonly startedAtMs: number;
+}
+
+// SAFETY: a verdict takes replicas out of service.
+// Claim:   a verdict leaves a quorum of voters in service, and never marks a replica that could not be compared.
+// Why:     the marks change only if a quorum reports the same digest, and the members of that quorum are unmarked. A
+//          missing digest is not a value: that member keeps the state that it had.
+// Tested:  test/multiraft/verdict.test.ts
+/** Returns a group's verdict after a comparison of its members. */
+export function nextVerdict(previous: Verdict, { digests, conf, startedAtMs }: Comparison): Verdict {
+  const reported = [...digests].filter(([, digest]) => digest !== undefined);
+  const checkedAtMs = reported.length === digests.size ? startedAtMs : previous.checkedAtMs;
+  const [, agreed] = reported.find(([, digest]) => conf.voteResult((id) => digests.get(id) === digest) === 'won') ?? [];
+  const wasDiverged = (id: ReplicaId): boolean => previous.diverged.includes(id);
+  if (agreed === undefined) {
+    // A member that is known to have diverged is expected to differ, and disputes nothing.
+    const trustedDigests = new Set(reported.filter(([id]) => !wasDiverged(id)).map(([, digest]) => digest));
+    return { ...previous, checkedAtMs, isDisputed: previous.isDisputed || trustedDigests.size > 1 };
+  }
+  const diverged = [...digests]
+    .filter(([id, digest]) => (digest === undefined ? wasDiverged(id) : digest !== agreed))
+    .map(([id]) => id);
+  // A dispute ends only once every member has been compared, because an absent one may be a party to it.
+  return { checkedAtMs, diverged, isDisputed: previous.isDisputed && reported.length < digests.size };
+}
+
+export function outcomeOf({ diverged, isDisputed }: Verdict, isComplete: boolean): ShardCheck['outcome'] {
+  if (isDisputed) return 'disputed';
+  if (diverged.length > 0) return 'diverged';
+  return isComplete ? 'consistent' : 'incomplete';
+}
+
+/**
+ * Returns the time since the last complete check, or infinity if there was none. A check that lies in the future counts
+ * by its distance too, so that a wall clock that was far ahead cannot postpone the next one.
+ */
+export function checkAgeMs(verdict: Verdict | undefined, nowUnixMs: number): number {
+  return verdict?.checkedAtMs ? Math.abs(nowUnixMs - verdict.checkedAtMs) : Number.POSITIVE_INFINITY;
+}

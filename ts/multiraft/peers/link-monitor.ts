@@ -1,0 +1,180 @@
+// Measures the links between nodes. Every node pings its peers once per second, and each ping lists the sender's own
+// working links. So a node knows the links of all its peers, and can tell:
+//
+// - which peer can relay requests to a node that is not reachable directly (ts/kv/routing/forwarder.ts);
+// - whether another voter would reach a quorum much sooner (slow-leader.ts).
+//
+// These measurements affect only routing and the choice of leaders, never the safety of Raft.
+import { fasterLeaders, SLOW_LINK_MS } from '../../placement/leader-latency.js';
+import type { ControlMessage, LinkReport } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
+import type { ControlMessageSender } from './control-messages.js';
+
+const PING_INTERVAL_MS = 1_000;
+/** A link does not count as working after this time without a pong, even if its connection is still open. */
+const SILENCE_MS = 3 * PING_INTERVAL_MS;
+/**
+ * How long a node must be disconnected before requests to it are relayed. If it has stopped, the peers have reported
+ * that by then, and requests wait for a new leader instead.
+ */
+const RELAY_AFTER_MS = 3 * PING_INTERVAL_MS;
+/** The round-trip time of a link is the lowest of this many samples, so that a short delay has no effect. */
+const SAMPLE_COUNT = 10;
+/**
+ * How long a slow link is still reported as slow after it has recovered. A link may be slow only because it carries a
+ * leader's traffic, and leadership would then move back and forth.
+ */
+const HOLD_DOWN_MS = 300_000;
+
+export type LinkMessage = ControlMessage & { type: 'ping' | 'pong' };
+
+export interface LinkMonitorOptions {
+  readonly nodeId: number;
+  readonly controlMessages: Pick<ControlMessageSender, 'send'>;
+  /** Returns the ids of all nodes in the cluster. */
+  readonly nodes: () => readonly number[];
+  readonly isConnected: (node: number) => boolean;
+  /** Called once per interval for each disconnected node that has a relay, and once more when it loses the relay. */
+  readonly onRelayChange: (node: number, hasRelay: boolean) => void;
+}
+
+/** The measurements of the link from this node to one peer. */
+class Link {
+  /** The last time at which the peer was found connected, or at which monitoring began. */
+  connectedAt: number;
+  /** The links that the peer listed in its last ping. */
+  peerLinks: readonly LinkReport[] = [];
+  #lastPongAt: number;
+  #samplesMs: number[] = [];
+  #slowest = { ms: 0, until: 0 };
+
+  constructor(now: number) {
+    this.connectedAt = now;
+    this.#lastPongAt = now;
+  }
+
+  /** Undefined until there are enough samples. */
+  get roundTripMs(): number | undefined {
+    return this.#samplesMs.length < SAMPLE_COUNT ? undefined : Math.min(...this.#samplesMs);
+  }
+
+  /** Like `roundTripMs`, but a slow value is kept for `HOLD_DOWN_MS`. */
+  heldRoundTripMs(now: number): number | undefined {
+    return now < this.#slowest.until ? this.#slowest.ms : this.roundTripMs;
+  }
+
+  isSilent(now: number): boolean {
+    return now - this.#lastPongAt > SILENCE_MS;
+  }
+
+  onPong(sentAt: number, now: number): void {
+    // A peer that was paused answers all pings at once. That is one delay, so it yields only one sample.
+    const isBurst = now - this.#lastPongAt < PING_INTERVAL_MS / 2;
+    this.#lastPongAt = now;
+    if (isBurst || sentAt > now) return;
+    this.#samplesMs = [...this.#samplesMs.slice(1 - SAMPLE_COUNT), Math.floor(now - sentAt)];
+    const { roundTripMs = 0 } = this;
+    if (roundTripMs >= SLOW_LINK_MS) this.#slowest = { ms: roundTripMs, until: now + HOLD_DOWN_MS };
+  }
+
+  onDisconnected(now: number): void {
+    this.peerLinks = [];
+    this.#samplesMs = [];
+    this.#lastPongAt = now; // A new connection gets the full time for its first pong.
+  }
+}
+
+export class LinkMonitor {
+  /** True if any link in the cluster is slow, or was so recently. */
+  hasSlowLink = false;
+  readonly #options: LinkMonitorOptions;
+  #links = new Map<number, Link>();
+  /** This node's working links, as listed in its last ping. */
+  #ownLinks: readonly LinkReport[] = [];
+  /** For each disconnected node that a peer can reach, that peer. */
+  #relays = new Map<number, number>();
+  #lastPingAt = Number.NEGATIVE_INFINITY;
+
+  constructor(options: LinkMonitorOptions) {
+    this.#options = options;
+  }
+
+  /** Returns a connected peer that can reach `node`. Undefined if there is none, or if `node` itself is connected. */
+  relayTo(node: number): number | undefined {
+    const relay = this.#relays.get(node);
+    const { isConnected } = this.#options;
+    return relay !== undefined && isConnected(relay) && !isConnected(node) ? relay : undefined;
+  }
+
+  /** Returns whether `node` is this node, a connected peer that answers pings, or reachable through a relay. */
+  canReach(node: number): boolean {
+    const { nodeId, isConnected } = this.#options;
+    if (!isConnected(node)) return node === nodeId || this.relayTo(node) !== undefined;
+    return this.#links.get(node)?.isSilent(this.#lastPingAt) !== true;
+  }
+
+  /** Returns the current round-trip time to a peer if that link is slow, and otherwise undefined. */
+  slowRoundTripMs(peer: number): number | undefined {
+    const ms = this.#links.get(peer)?.roundTripMs;
+    return ms !== undefined && ms >= SLOW_LINK_MS ? ms : undefined;
+  }
+
+  /** Returns the round-trip time between any two nodes: the higher of the values that they have reported. */
+  roundTripMs(a: number, b: number): number | undefined {
+    const [forward, back] = [this.#reportedMs(a, b), this.#reportedMs(b, a)];
+    return forward === undefined ? back : Math.max(forward, back ?? 0);
+  }
+
+  /** Returns the voters that would commit much sooner than `leader`, fastest first. */
+  fasterLeaders(leader: number, voters: readonly number[]): number[] {
+    return fasterLeaders(leader, voters, (a, b) => this.roundTripMs(a, b));
+  }
+
+  onControlMessage(from: number, message: LinkMessage, now: number): void {
+    const link = this.#links.get(from);
+    if (message.type === 'pong') link?.onPong(message.sentAt, now);
+    else {
+      if (link !== undefined) link.peerLinks = message.links;
+      this.#options.controlMessages.send(from, { type: 'pong', group: META_GROUP, sentAt: message.sentAt });
+    }
+  }
+
+  /** Evaluates the links and pings the peers, once per interval. */
+  tick(now: number): void {
+    if (now - this.#lastPingAt < PING_INTERVAL_MS) return;
+    this.#lastPingAt = now;
+    const { nodeId, nodes, isConnected, controlMessages } = this.#options;
+    const peers = nodes().filter((node) => node !== nodeId);
+    this.#links = new Map(peers.map((peer) => [peer, this.#links.get(peer) ?? new Link(now)]));
+    for (const [peer, link] of this.#links) {
+      if (isConnected(peer)) link.connectedAt = now;
+      else link.onDisconnected(now);
+    }
+    const working = [...this.#links].filter(([peer, link]) => isConnected(peer) && !link.isSilent(now));
+    this.#ownLinks = working.map(([node, link]) => ({ node, roundTripMs: link.heldRoundTripMs(now) }));
+    this.hasSlowLink = [this.#ownLinks, ...working.map(([, { peerLinks }]) => peerLinks)].some((links) =>
+      links.some(({ roundTripMs = 0 }) => roundTripMs >= SLOW_LINK_MS),
+    );
+    this.#chooseRelays(working, now);
+    for (const peer of peers.filter(isConnected))
+      controlMessages.send(peer, { type: 'ping', group: META_GROUP, sentAt: Math.floor(now), links: this.#ownLinks });
+  }
+
+  /** Always takes the first suitable peer, so that consecutive requests to a node take the same path. */
+  #chooseRelays(working: readonly (readonly [number, Link])[], now: number): void {
+    const previous = this.#relays;
+    this.#relays = new Map();
+    for (const [target, { connectedAt }] of this.#links) {
+      if (now - connectedAt < RELAY_AFTER_MS) continue;
+      const relay = working.find(([, { peerLinks }]) => peerLinks.some(({ node }) => node === target));
+      if (relay !== undefined) this.#relays.set(target, relay[0]);
+    }
+    for (const node of new Set([...previous.keys(), ...this.#relays.keys()]))
+      if (!this.#options.isConnected(node)) this.#options.onRelayChange(node, this.#relays.has(node));
+  }
+
+  #reportedMs(from: number, to: number): number | undefined {
+    const links = from === this.#options.nodeId ? this.#ownLinks : this.#links.get(from)?.peerLinks;
+    return links?.find(({ node }) => node === to)?.roundTripMs;
+  }
+}

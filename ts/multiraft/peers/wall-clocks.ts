@@ -1,0 +1,180 @@
+import type { Clock } from '../../base/clock.js';
+import type { ControlMessage } from '../../proto/control-messages.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { Configuration } from '../../raft/configuration.js';
+import type { Network } from '../../transport/network.js';
+
+/** Clocks that differ by at most this much count as equal. It bounds how early a key can expire. */
+export const CLOCK_TOLERANCE_MS = 100;
+const READ_INTERVAL_MS = 1_000;
+/** An older reading is discarded, because the clock may have been corrected since. */
+const READING_AGE_MS_MAX = 30_000;
+/** The smallest advance of the wall clocks, beyond that of the monotonic clock, that counts as a jump. */
+const JUMP_MS_MIN = 1_000;
+
+export interface WallClocksOptions {
+  readonly nodeId: number;
+  /** Every control message names a group. These name the meta group, of which every node is a member. */
+  readonly metaGroupId: number;
+  readonly clock: Clock;
+  /** The local wall clock. */
+  readonly unixMs: () => number;
+  readonly network: Pick<Network, 'connected'>;
+  /** Sends a control message, which may be lost. */
+  readonly send: (node: number, message: ControlMessage) => void;
+}
+
+/** A range of Unix times, in whole milliseconds. */
+export interface TimeBounds {
+  readonly earliest: number;
+  readonly latest: number;
+}
+
+/** A moment on this node, by both of its clocks. */
+interface Instant {
+  readonly monotonicMs: number;
+  readonly unixMs: number;
+}
+
+/** A peer's wall clock showed `unixMs` at some moment between `sent` and `received`. */
+interface Reading {
+  readonly unixMs: number;
+  readonly sent: Instant;
+  readonly received: Instant;
+}
+
+const UNKNOWN: TimeBounds = { earliest: 0, latest: Number.POSITIVE_INFINITY };
+
+// SAFETY: a minority of wrong clocks cannot make time seem to have passed.
+// Claim:   if the wall clocks of a quorum are right, real time lies between `earliest` and `latest`.
+// Why:     the clocks of one quorum show at least `earliest`, and those of another at most `latest`. Each of these
+//          quorums contains a right clock. A reading is widened by its round trip, and advanced by the slower local
+//          clock for the lower bound and by the faster one for the upper bound.
+// Assumes: the monotonic or the wall clock of this node has run correctly since the reading was requested.
+// Tested:  test/scenarios/downtime.test.ts; NoEarlyExpiry in the simulator
+/**
+ * Reads the wall clocks of the other nodes once per second (Cristian's algorithm), and derives the Unix time from them.
+ * Every decision that depends on the time of day gets it from here.
+ */
+export class WallClocks {
+  /** True if the time has jumped forward between the last two ticks, as it does when the machine was suspended. */
+  hasJumped = false;
+  readonly #options: WallClocksOptions;
+  readonly #readings = new Map<number, Reading>();
+  /** Not derived from the membership, which may lag behind the configuration that needs a peer's vote. */
+  readonly #connected = new Set<number>();
+  #lastRequest: Instant;
+  /** The Unix time minus the monotonic time, at the last tick. */
+  #offsetMs = Number.POSITIVE_INFINITY;
+  /** The last result of `now`, which is called for each Redis request. */
+  #cached: { readonly localMs: number; readonly bounds: TimeBounds } | undefined;
+
+  constructor(options: WallClocksOptions) {
+    this.#options = options;
+    this.#lastRequest = this.#instant();
+  }
+
+  /** Returns the latest Unix time that the clocks of a quorum have reached, or zero if too few of them are known. */
+  earliest(conf: Configuration): number {
+    const now = this.#instant();
+    return conf.quorumValue((replicaId) => this.#boundsOf(nodeOf(replicaId), now).earliest);
+  }
+
+  /** Returns the earliest Unix time that the clocks of a quorum have not passed, or infinity if too few are known. */
+  latest(conf: Configuration): number {
+    const now = this.#instant();
+    return -conf.quorumValue((replicaId) => -this.#boundsOf(nodeOf(replicaId), now).latest);
+  }
+
+  /**
+   * Returns the Unix time by a majority of the known clocks, for decisions that must be possible without a quorum. A
+   * bound that is within the tolerance of the local clock is replaced by that clock, which is steadier.
+   */
+  now(): TimeBounds {
+    const localMs = this.#options.unixMs();
+    if (this.#cached?.localMs !== localMs) this.#cached = { localMs, bounds: this.#majorityBounds() };
+    return this.#cached.bounds;
+  }
+
+  #majorityBounds(): TimeBounds {
+    const now = this.#instant();
+    const clocks = [this.#options.nodeId, ...this.#readings.keys()].map((node) => this.#boundsOf(node, now));
+    const majority = clocks.length >>> 1;
+    const preferLocal = (time = now.unixMs): number =>
+      Math.abs(time - now.unixMs) <= CLOCK_TOLERANCE_MS ? now.unixMs : time;
+    return {
+      earliest: preferLocal(clocks.map(({ earliest }) => earliest).sort((a, b) => b - a)[majority]),
+      latest: preferLocal(clocks.map(({ latest }) => latest).sort((a, b) => a - b)[majority]),
+    };
+  }
+
+  knows(node: number): boolean {
+    return this.#readings.has(node);
+  }
+
+  get knowsAnyPeer(): boolean {
+    return this.#readings.size > 0;
+  }
+
+  tick(): void {
+    const now = this.#instant();
+    for (const [node, { received }] of this.#readings)
+      if (now.monotonicMs - received.monotonicMs > READING_AGE_MS_MAX) this.#readings.delete(node);
+    const isDue = longestBetween(this.#lastRequest, now) >= READ_INTERVAL_MS;
+    if (isDue) this.#lastRequest = now;
+    for (const node of this.#connected) {
+      if (!this.#options.network.connected(node)) this.#connected.delete(node);
+      else if (isDue || !this.knows(node)) this.#requestReading(node);
+    }
+    const offsetMs = this.now().earliest - now.monotonicMs;
+    this.hasJumped = offsetMs - this.#offsetMs >= JUMP_MS_MIN;
+    this.#offsetMs = offsetMs;
+  }
+
+  onConnected(node: number): void {
+    this.#connected.add(node);
+    this.#requestReading(node);
+  }
+
+  #requestReading(node: number): void {
+    const { monotonicMs: sentAtMonotonicMs, unixMs: sentAtUnixMs } = this.#instant();
+    this.#options.send(node, { type: 'readClock', group: this.#options.metaGroupId, sentAtMonotonicMs, sentAtUnixMs });
+  }
+
+  onMessage(from: number, message: ControlMessage & { type: 'readClock' | 'clock' }): void {
+    const received = this.#instant();
+    const { group, sentAtMonotonicMs, sentAtUnixMs } = message;
+    if (message.type === 'readClock') {
+      this.#options.send(from, { type: 'clock', group, sentAtMonotonicMs, sentAtUnixMs, unixMs: received.unixMs });
+      return;
+    }
+    const sent = { monotonicMs: sentAtMonotonicMs, unixMs: sentAtUnixMs };
+    this.#cached = undefined;
+    // A reply that a later one has overtaken is ignored.
+    const previousSentAt = this.#readings.get(from)?.sent.monotonicMs ?? 0;
+    if (previousSentAt <= sent.monotonicMs && sent.monotonicMs <= received.monotonicMs)
+      this.#readings.set(from, { unixMs: message.unixMs, sent, received });
+  }
+
+  /** Returns what the wall clock of `node` may show at `now`. */
+  #boundsOf(node: number, now: Instant): TimeBounds {
+    if (node === this.#options.nodeId) return { earliest: now.unixMs, latest: now.unixMs };
+    const reading = this.#readings.get(node);
+    if (reading === undefined) return UNKNOWN;
+    const { unixMs, sent, received } = reading;
+    return { earliest: unixMs + shortestBetween(received, now), latest: unixMs + longestBetween(sent, now) };
+  }
+
+  #instant(): Instant {
+    const { clock, unixMs } = this.#options;
+    return { monotonicMs: Math.floor(clock.now()), unixMs: Math.max(0, Math.floor(unixMs())) };
+  }
+}
+
+function shortestBetween(from: Instant, to: Instant): number {
+  return Math.max(0, Math.min(to.monotonicMs - from.monotonicMs, to.unixMs - from.unixMs));
+}
+
+function longestBetween(from: Instant, to: Instant): number {
+  return Math.max(to.monotonicMs - from.monotonicMs, to.unixMs - from.unixMs);
+}

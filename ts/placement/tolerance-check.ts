@@ -1,0 +1,61 @@
+// Rejects an operator's change that would leave a shard with less fault tolerance. The planner (plan.ts) predicts the
+// shard's nodes with and without the change, so the check needs no rules of its own for each kind of change.
+import { EraftError } from '../base/errors.js';
+import { describeToleranceLoss, faultToleranceOf } from '../base/fault-tolerance.js';
+import { formatCount } from '../base/format.js';
+import { planPlacement } from './plan.js';
+import type { PlanNode, PlanShard } from './plan-input.js';
+
+export interface PlanInput {
+  readonly nodes: readonly PlanNode[];
+  readonly shards: readonly PlanShard[];
+  readonly replicationFactor: number;
+}
+
+/**
+ * Compares the placement for `before` with that for `before` with `changes`. A shard loses fault tolerance if it would
+ * be worse off than it is now, and also worse off than an earlier change is about to leave it.
+ *
+ * @throws {@link EraftError} `ERAFT_NEEDS_FORCE`
+ */
+export function assertToleranceKept(before: PlanInput, changes: Partial<PlanInput>): void {
+  const plan = ({ nodes, shards, replicationFactor }: PlanInput) =>
+    planPlacement(nodes, shards, replicationFactor).placements;
+  const [withoutChange, withChange] = [plan(before), plan({ ...before, ...changes })];
+  const nodeById = new Map(before.nodes.map((node) => [node.id, node]));
+  const losses = before.shards.flatMap(({ group, nodes: current }) => {
+    // A new replica becomes a voter only after its node has received the data, so that node will be up.
+    const isUp = (id: number): boolean => !current.includes(id) || nodeById.get(id)?.isUnreachable !== true;
+    const toleranceOf = (ids = current) => faultToleranceOf(ids.map((id) => ({ ...nodeById.get(id), isUp: isUp(id) })));
+    const after = toleranceOf(withChange.get(group));
+    const loss =
+      describeToleranceLoss(toleranceOf(), after) &&
+      describeToleranceLoss(toleranceOf(withoutChange.get(group)), after);
+    return loss === undefined ? [] : [`shard ${group} ${loss}`];
+  });
+  if (losses.length === 0) return;
+  const others =
+    losses.length > 1 ? `, and ${formatCount(losses.length - 1, 'other shard')} would lose fault tolerance too` : '';
+  throw new EraftError('ERAFT_NEEDS_FORCE', `${losses[0]}${others}`);
+}
+
+/** Checks a move of the only shard of `before` to `targets`. It assumes that they are usable, as they will be later. */
+export function assertMoveKeepsTolerance(before: PlanInput, targets: readonly number[]): void {
+  assertToleranceKept(before, {
+    nodes: before.nodes.map((node) => ({ ...node, isHealthy: true, remainsInCluster: true })),
+    shards: before.shards.map((shard) => ({ ...shard, pinned: targets })),
+  });
+}
+
+/** Checks the return of the shards of `before` to automatic placement. */
+export function assertUnpinningKeepsTolerance(before: PlanInput): void {
+  assertToleranceKept(before, { shards: before.shards.map((shard) => ({ ...shard, pinned: null })) });
+}
+
+/** Checks the removal of a node, which also ends the pins that name it. */
+export function assertRemovalKeepsTolerance(before: PlanInput, id: number): void {
+  assertToleranceKept(before, {
+    nodes: before.nodes.map((node) => (node.id === id ? { ...node, remainsInCluster: false } : node)),
+    shards: before.shards.map((shard) => (shard.pinned?.includes(id) ? { ...shard, pinned: null } : shard)),
+  });
+}

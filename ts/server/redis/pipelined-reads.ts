@@ -1,0 +1,124 @@
+// Serves the read commands (GET, MGET, EXISTS and the like) of one Redis connection. Separate reads of the store are
+// unordered: they may go to different shards, be retried, or take several rounds. The commands that start together are
+// therefore combined into one `getMany`.
+//
+// SAFETY: the reads of one connection never go back in time.
+// Claim:   a read command sees a state that is at least as new as the one that the previous read command saw.
+// Why:     `getMany` reads all of its keys at one point in time, on any number of shards. If the keys have to be
+//          divided, each part is read after the previous one has completed, in the order of the commands.
+// Assumes: no read command starts while earlier ones are in flight (connection.ts).
+// Tested:  test/redis/pipelined-reads.test.ts
+import { EraftError } from '../../base/errors.js';
+import type { Args } from './request-reader.js';
+import type { RedisStore } from './store.js';
+
+/** After a combined read has timed out, each of its commands gets this long to show that its keys are available. */
+const AVAILABILITY_CHECK_MS = 500;
+
+/** Receives a key that exists, with its value. If it throws, its command fails. */
+type OnValue = (key: Buffer, value: Uint8Array) => void;
+
+interface Read {
+  readonly keys: Args;
+  readonly onValue: OnValue;
+  readonly resolve: () => void;
+  readonly reject: (error: unknown) => void;
+}
+
+export class PipelinedReads {
+  readonly #store: Pick<RedisStore, 'getMany'>;
+  readonly #connection: { readonly isClosed: boolean };
+  #queue: Read[] = [];
+
+  constructor(store: Pick<RedisStore, 'getMany'>, connection: { readonly isClosed: boolean }) {
+    this.#store = store;
+    this.#connection = connection;
+  }
+
+  /** Reads the keys of one command. They are read atomically if they fit into one request and response. */
+  read(keys: Args, onValue: OnValue): Promise<void> {
+    // The connection starts its commands synchronously, so the microtask runs after the last of them.
+    if (this.#queue.length === 0) void Promise.resolve().then(this.#flush);
+    return new Promise((resolve, reject) => this.#queue.push({ keys, onValue, resolve, reject }));
+  }
+
+  readonly #flush = (): void => {
+    const reads = this.#queue;
+    this.#queue = [];
+    void this.#readTogether(reads);
+  };
+
+  /** Settles all of `reads`, and never rejects. */
+  async #readTogether(reads: readonly Read[]): Promise<void> {
+    const allKeys: Buffer[] = [];
+    for (const { keys } of reads) for (const key of keys) allKeys.push(key);
+    try {
+      const entries = await this.#store.getMany(allKeys);
+      let offset = 0;
+      for (const read of reads) {
+        deliver(read, entries, offset);
+        offset += read.keys.length;
+      }
+    } catch (error) {
+      const mayRetry = allKeys.length > 1 && !this.#connection.isClosed;
+      if (mayRetry && hasCode(error, 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE')) await this.#readHalves(reads);
+      else if (mayRetry && reads.length > 1 && hasCode(error, 'ERAFT_READ_TIMEOUT', 'ERAFT_UNAVAILABLE'))
+        await this.#readAvailable(reads, error);
+      else for (const { reject } of reads) reject(error);
+    }
+  }
+
+  /** Divides the commands, or the keys of a single command. */
+  async #readHalves(reads: readonly Read[]): Promise<void> {
+    const [read] = reads;
+    if (read === undefined || reads.length > 1) {
+      for (const half of halvesOf(reads)) await this.#readTogether(half);
+      return;
+    }
+    try {
+      for (const keys of halvesOf(read.keys))
+        await new Promise<void>((resolve, reject) => this.#readTogether([{ ...read, keys, resolve, reject }]));
+      read.resolve();
+    } catch (error) {
+      read.reject(error);
+    }
+  }
+
+  /** Fails only the commands that need an unavailable shard or a key that stays locked, and repeats the others. */
+  async #readAvailable(reads: readonly Read[], error: unknown): Promise<void> {
+    const isAvailable = await Promise.all(
+      reads.map(({ keys }) =>
+        this.#store.getMany(keys, { timeoutMs: AVAILABILITY_CHECK_MS }).then(
+          () => true,
+          () => false,
+        ),
+      ),
+    );
+    // Repeating all commands could go on forever.
+    const repeated = isAvailable.includes(false) ? reads.filter((_, i) => isAvailable[i]) : [];
+    for (const read of reads) if (!repeated.includes(read)) read.reject(error);
+    if (repeated.length > 0) await this.#readTogether(repeated);
+  }
+}
+
+/** Settles `read`, whose entries begin at `offset`. */
+function deliver(read: Read, entries: readonly ({ value: Uint8Array } | undefined)[], offset: number): void {
+  let index = offset;
+  try {
+    for (const key of read.keys) {
+      const entry = entries[index++];
+      if (entry !== undefined) read.onValue(key, entry.value);
+    }
+    read.resolve();
+  } catch (error) {
+    read.reject(error);
+  }
+}
+
+function halvesOf<T>(items: readonly T[]): T[][] {
+  return [items.slice(0, items.length >> 1), items.slice(items.length >> 1)];
+}
+
+function hasCode(error: unknown, ...codes: EraftError['code'][]): boolean {
+  return EraftError.is(error) && codes.includes(error.code);
+}

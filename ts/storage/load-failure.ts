@@ -1,0 +1,54 @@
+// Explains why the native addon failed to load.
+import { summarizeLoadError } from '../base/load-errors.js';
+
+/** The platforms that have a prebuilt addon (`napi.targets` in package.json). Those for Linux need glibc. */
+const PLATFORMS = ['linux-x64', 'linux-arm64', 'darwin-x64', 'darwin-arm64'];
+const BUILD_FROM_SOURCE = 'build eraft from source on this system (npm run build)';
+
+/**
+ * Returns the message for an error from loading the addon.
+ *
+ * @param platform - The operating system and the architecture, as in `linux-x64`.
+ */
+export function describeLoadFailure(error: unknown, platform: string): string {
+  const [reason, advice] = diagnose(error, platform);
+  return `eraft: the native addon cannot be loaded on ${platform}\n  why:  ${reason}\n  do:   ${advice}\n  code: ERAFT_CONFIG; nothing was changed`;
+}
+
+function diagnose(error: unknown, platform: string): [reason: string, advice: string] {
+  const attempts = attemptsOf(error);
+  if (attempts.some((message) => message.includes("'eraft/native'")))
+    return [
+      'eraft was bundled, and a bundle cannot contain native code',
+      'leave eraft out of the bundle, and install it where the bundle runs: see "Bundlers and test runners" in docs/embedding.md',
+    ];
+  if (!PLATFORMS.includes(platform))
+    return ['eraft does not support this platform', `use one of ${PLATFORMS.join(', ')}; eraft/client runs anywhere`];
+  if (attempts.some((message) => message.includes(`${platform}-musl`)))
+    return [
+      'this system uses the musl C library, as Alpine Linux does, and the addon needs glibc',
+      'use a system or image with glibc, such as node:22-slim; eraft/client runs anywhere',
+    ];
+  const failure = attempts.find((message) => !/^Cannot find (module|package)/.test(message));
+  if (failure === undefined) {
+    const name = `eraft-${platform}${platform.startsWith('linux') ? '-gnu' : ''}`;
+    return [
+      `the package ${name}, which contains the addon, is not installed`,
+      `npm install ${name} (npm skips it with --omit=optional, and sometimes because of an npm bug), or ${BUILD_FROM_SOURCE}`,
+    ];
+  }
+  if (/\b(GLIBC|GLIBCXX|CXXABI)_\d/.test(failure))
+    return [failure, `use a system or image with newer C and C++ libraries, or ${BUILD_FROM_SOURCE}`];
+  return [failure, `fix that problem. If the file is damaged or for another platform, install eraft again`];
+}
+
+/**
+ * Returns why each attempt to load the addon failed. The generated loader tries several files and packages, and chains
+ * their errors as the causes of an error whose own message is only a guess.
+ */
+function attemptsOf(error: unknown): string[] {
+  const messages: string[] = [];
+  for (let next = error; next !== undefined && next !== null; next = (next as Error).cause)
+    messages.push(summarizeLoadError(next));
+  return messages.length > 1 ? messages.slice(1).reverse() : messages;
+}
