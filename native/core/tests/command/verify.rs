@@ -1,318 +1,472 @@
 //! Tests each validation rule for client requests, and that input which passes validation is safe
 //! to apply.
 //!
-//! A client sends its commands in *batches*. It may register a *session* and number its batches
-//! within it, so that a retried batch is applied only once.
+//! A client sends its commands in *batches*. It may open a *session*, which it protects with a
+//! secret number. In a session, each batch has a sequence number, so that a retry is applied only
+//! once, and acknowledges the replies that the client has received so far.
 
 use eraft_core::command::{
-    BatchError, BatchSummary, flag, kind, limits, parse_batch, parse_read, parse_scan, verify_batch,
+    BatchError, BatchSummary, COMMAND_HEADER_BYTES, LOCK_REQUEST_ID_BYTES, flag, kind, limits,
+    parse_batch, parse_read, parse_scan, verify_batch,
 };
+use proptest::collection::vec;
 use proptest::prelude::*;
+use proptest::sample::Index;
 
-use crate::support::batches::{Batch, ScanRequest, encode_read_batch};
+use crate::support::batches::{Batch, Command, ScanRequest, UNBOUNDED, encode_read_batch};
 use crate::support::seeds;
 
-const VALID: u16 = 0;
+// Error codes of the wire protocol.
 const EMPTY_KEY: u16 = 20;
 const KEY_TOO_LARGE: u16 = 21;
 const VALUE_TOO_LARGE: u16 = 22;
 const BATCH_TOO_LARGE: u16 = 23;
 const BAD_REQUEST: u16 = 25;
 
-// Arguments of `delete_range`: how many keys to delete at most, and from which end of the range.
-const NO_LIMIT: i64 = -1;
-const FROM_START: bool = false;
-const FROM_END: bool = true;
+const TOO_LARGE_FOR_JAVASCRIPT: u64 = 1 << 53;
+const SESSION_ID: u64 = 7;
+const OPEN_SESSION: u8 = kind::REGISTER;
+const NO_SECRET: u64 = 0;
+/// How far the sequence number of a batch may be ahead of the one that it acknowledges.
+const UNACKNOWLEDGED_BATCHES_MAX: u64 = 256;
+/// A range that ends just after the longest key needs one more byte.
+const RANGE_BOUND_BYTES_MAX: usize = limits::KEY_BYTES_MAX + 1;
+/// What the encoding may add to the commands' headers, keys and values.
+const ENCODING_OVERHEAD_BYTES_MAX: usize = 128;
 
-/// Returns the error code of `batch`, or `VALID`.
-fn error_code(batch: &Batch) -> u16 {
-    verify_batch(&batch.encode()).map_or_else(BatchError::error_code, |_| VALID)
+fn bytes(length: usize) -> Vec<u8> {
+    vec![b'k'; length]
+}
+
+fn error_of<T>(outcome: Result<T, BatchError>) -> Option<u16> {
+    outcome.err().map(BatchError::error_code)
+}
+
+#[track_caller]
+fn assert_valid_with_command_count(command_count: usize, batch: Batch) {
+    let command_count = command_count as u32;
+    assert_eq!(
+        verify_batch(&batch.encode()),
+        Ok(BatchSummary {
+            command_count,
+            register: false, // The batch does not open a session.
+        })
+    );
+    assert_eq!(batch.command_count(), command_count);
+}
+
+#[track_caller]
+fn assert_rejected(error_code: u16, batch: Batch) {
+    assert_eq!(error_of(verify_batch(&batch.encode())), Some(error_code));
+}
+
+#[track_caller]
+fn assert_bad_request(batch: Batch) {
+    assert_rejected(BAD_REQUEST, batch);
+}
+
+#[track_caller]
+fn assert_bad_command(command: Command) {
+    assert_bad_request(Batch::new().command(command));
+}
+
+#[track_caller]
+fn assert_bad_transaction(build: impl FnOnce(Batch) -> Batch) {
+    assert_bad_request(Batch::new().transaction(build));
+}
+
+fn command_on_key(kind: u8) -> Command<'static> {
+    Command::new(kind).key(b"k")
 }
 
 #[test]
 fn valid_batches_pass_and_report_their_command_count() {
-    let long = vec![b'k'; limits::KEY_BYTES_MAX];
-    // Pairs of a batch and its command count.
-    let valid = [
-        (Batch::new().put(b"k", b""), 1),
-        (
-            Batch::new()
-                .put(&long, &vec![0; limits::VALUE_BYTES_MAX])
-                .delete(&long),
-            2,
-        ),
-        (
-            Batch::in_session(
-                /* session id */ 7, /* batch number */ 1,
-                /* last reply received */ 0,
-            )
-            .increment(b"k", -5)
-            .append(b"k", b"x"),
-            2,
-        ),
-        // A batch's number may be at most 256 above that of the last reply received.
-        // `delete_previous` is a delete with the `PREVIOUS` flag, which returns the old value.
-        (Batch::in_session(7, 256, 0).delete_previous(b"k"), 1),
-        (
-            Batch::new()
-                .delete_range(b"", b"", NO_LIMIT, FROM_START)
-                .delete_range(b"a", b"b", /* limit */ 3, FROM_END),
-            2,
-        ),
-        // A range bound may be one byte longer than a key.
-        (
-            Batch::new().delete_range(
-                &[b'k'; limits::KEY_BYTES_MAX + 1],
-                b"",
-                /* limit */ 0,
-                FROM_START,
-            ),
-            1,
-        ),
-        // A transaction counts as one command. `transact(3)` makes the next three commands its
-        // *parts*, so only the last put is a second command.
-        (
-            Batch::new()
-                .transact(3)
-                .revision_is(b"k", 0)
-                .exists(b"k")
-                .put(b"k", b"v")
-                .put(b"l", b"w"),
-            2,
-        ),
-        (Batch::new().transact(1).absent(b"k"), 1),
-    ];
-    for (batch, command_count) in valid {
-        assert_eq!(
-            verify_batch(&batch.encode()),
-            Ok(BatchSummary {
-                command_count,
-                register: false
-            })
-        );
-        assert_eq!(command_count, batch.command_count());
-    }
-    assert_eq!(
-        verify_batch(&Batch::register().encode()),
-        Ok(BatchSummary {
-            command_count: 1,
-            register: true
-        })
-    );
-    let many = (0..limits::BATCH_COMMANDS_MAX).fold(Batch::new(), |batch, _| batch.put(b"k", b"v"));
-    assert_eq!(error_code(&many), VALID);
-    assert_eq!(error_code(&many.put(b"k", b"v")), BATCH_TOO_LARGE);
-    let ranges = (0..limits::BATCH_RANGES_MAX).fold(Batch::new(), |batch, _| {
-        batch.delete_range(b"a", b"b", NO_LIMIT, FROM_START)
-    });
-    assert_eq!(error_code(&ranges), VALID);
-    assert_eq!(
-        error_code(&ranges.delete_range(b"a", b"b", NO_LIMIT, FROM_START)),
-        BATCH_TOO_LARGE
+    assert_valid_with_command_count(1, Batch::new().put(b"k", b""));
+    assert_valid_with_command_count(1, Batch::new().delete_returning_previous(b"k"));
+    let first_in_session = Batch::in_session(SESSION_ID).sequence(1);
+    assert_valid_with_command_count(2, first_in_session.increment(b"k", -5).append(b"k", b"x"));
+    assert_valid_with_command_count(
+        2,
+        Batch::new()
+            .delete_all()
+            .delete_range(b"a", b"b")
+            .limit(3)
+            .highest_first(),
     );
 }
 
 #[test]
-fn each_invalid_batch_is_rejected_with_its_error_code() {
-    let long = vec![b'k'; limits::KEY_BYTES_MAX + 1];
-    let longer = vec![b'k'; limits::KEY_BYTES_MAX + 2];
-    let put = |batch: Batch| batch.put(b"k", b"v");
-    // The arguments of `command` are kind, flags, number of parts (the commands nested in a
-    // transaction), key, value and a numeric operand, such as the TTL of a put.
-    #[rustfmt::skip]
-    let cases = [
-        ("empty key", Batch::new().put(b"", b"v"), EMPTY_KEY),
-        ("empty key in a condition", Batch::new().transact(1).exists(b""), EMPTY_KEY),
-        ("key too long", Batch::new().put(&long, b"v"), KEY_TOO_LARGE),
-        ("range start too long", Batch::new().delete_range(&longer, b"", NO_LIMIT, FROM_START), KEY_TOO_LARGE),
-        ("range end too long", Batch::new().delete_range(b"", &longer, NO_LIMIT, FROM_START), KEY_TOO_LARGE),
-        ("value too long", Batch::new().put(b"k", &vec![0; limits::VALUE_BYTES_MAX + 1]), VALUE_TOO_LARGE),
-        ("no commands", Batch::new(), BAD_REQUEST),
-        ("unknown kind", Batch::new().command(99, 0, 0, b"k", b"", 0), BAD_REQUEST),
-        ("kind 0", Batch::new().command(0, 0, 0, b"k", b"", 0), BAD_REQUEST),
-        ("condition outside a transaction", Batch::new().exists(b"k"), BAD_REQUEST),
-        // `USERS` replaces the user accounts, so its batch must have the `system` flag set.
-        ("USERS command without the system flag", Batch::new().command(kind::USERS, 0, 0, b"", b"{}", 0), BAD_REQUEST),
-        ("unknown flag", Batch::new().command(kind::PUT, 4, 0, b"k", b"", 0), BAD_REQUEST),
-        ("PREVIOUS flag on an append", Batch::new().command(kind::APPEND, flag::PREVIOUS, 0, b"k", b"", 0), BAD_REQUEST),
-        ("FROM_END flag without a limit", Batch::new().delete_range(b"", b"", NO_LIMIT, FROM_END), BAD_REQUEST),
-        ("negative limit", Batch::new().delete_range(b"", b"", -2, FROM_START), BAD_REQUEST),
-        ("limit too large", Batch::new().delete_range(b"", b"", 100_001, FROM_START), BAD_REQUEST),
-        ("put with parts", Batch::new().command(kind::PUT, 0, 1, b"k", b"", 0), BAD_REQUEST),
-        ("empty transaction", Batch::new().transact(0), BAD_REQUEST),
-        ("transaction with a key", put(Batch::new().command(kind::TRANSACT, 0, 1, b"k", b"", 0)), BAD_REQUEST),
-        ("too few parts", put(Batch::new().transact(2)), BAD_REQUEST),
-        ("condition after an operation", put(Batch::new().transact(2)).exists(b"k"), BAD_REQUEST),
-        ("range deletion in a transaction", Batch::new().transact(1).delete_range(b"", b"", NO_LIMIT, FROM_START), BAD_REQUEST),
-        ("nested transaction", put(Batch::new().transact(2).transact(1)), BAD_REQUEST),
-        ("PREVIOUS flag in a transaction", Batch::new().transact(1).put_previous(b"k", b"v"), BAD_REQUEST),
-        ("register in a transaction", Batch::new().transact(1).command(kind::REGISTER, 0, 0, b"k", b"", 0), BAD_REQUEST),
-        ("negative TTL", Batch::new().command(kind::PUT, 0, 0, b"k", b"v", -1), BAD_REQUEST),
-        // The operand of an increment is its amount, so its TTL is in the value, as 8 bytes.
-        ("truncated TTL in an increment", Batch::new().command(kind::INCREMENT, 0, 0, b"k", &[1; 4], 1), BAD_REQUEST),
-        // The value of a lock command is a 16-byte request id.
-        ("truncated lock request id", Batch::new().command(kind::LOCK, 0, 0, b"k", &[1; 8], 1), BAD_REQUEST),
-        ("lock without a TTL", Batch::new().command(kind::LOCK, 0, 0, b"k", &[1; 16], 0), BAD_REQUEST),
-        ("delete with a value", Batch::new().command(kind::DELETE, 0, 0, b"k", b"v", 0), BAD_REQUEST),
-        // Numbers must be below 2^53, to be exact in JavaScript.
-        ("increment too large", Batch::new().increment(b"k", 1 << 53), BAD_REQUEST),
-        ("increment too small", Batch::new().increment(b"k", i64::MIN), BAD_REQUEST),
-        ("negative revision", Batch::new().transact(1).command(kind::REVISION_IS, 0, 0, b"k", b"", -1), BAD_REQUEST),
-        ("revision too large", Batch::new().transact(1).revision_is(b"k", 1 << 53), BAD_REQUEST),
-        ("register with other commands", put(Batch::register()), BAD_REQUEST),
-        ("register with a session", Batch { session: 1, sequence: 1, ..Batch::register() }, BAD_REQUEST),
-        ("register with a key", Batch::register().command(kind::REGISTER, 0, 0, b"k", b"", 0), BAD_REQUEST),
-        // A client picks a secret when it registers, so that other clients cannot use its session.
-        ("register without a secret", Batch::register().with_secret(0), BAD_REQUEST),
-        ("session without a secret", put(Batch::in_session(1, 1, 0).with_secret(0)), BAD_REQUEST),
-        ("secret without a session", put(Batch::new().with_secret(1)), BAD_REQUEST),
-        ("sequence without a session", put(Batch::in_session(0, 1, 0)), BAD_REQUEST),
-        ("acknowledged without a session", put(Batch::in_session(0, 0, 1)), BAD_REQUEST),
-        ("session without a sequence", put(Batch::in_session(1, 0, 0)), BAD_REQUEST),
-        ("batch acknowledges its own sequence number", put(Batch::in_session(1, 5, 5)), BAD_REQUEST),
-        ("sequence beyond the session window", put(Batch::in_session(1, 257, 0)), BAD_REQUEST),
-        ("session too large", put(Batch::in_session(1 << 53, 1, 0)), BAD_REQUEST),
-        ("sequence too large", put(Batch::in_session(1, 1 << 53, (1 << 53) - 1)), BAD_REQUEST),
-        ("more data than the headers describe", Batch { data: b"kvx".to_vec(), ..put(Batch::new()) }, BAD_REQUEST),
-        ("less data than the headers describe", Batch { data: b"k".to_vec(), ..put(Batch::new()) }, BAD_REQUEST),
-    ];
-    for (name, batch, error) in cases {
-        assert_eq!(error_code(&batch), error, "{name}");
-    }
+fn a_transaction_counts_as_one_command() {
+    assert_valid_with_command_count(1, Batch::new().transaction(|t| t.if_absent(b"k")));
+    let transaction =
+        Batch::new().transaction(|t| t.if_revision_is(b"k", 0).if_exists(b"k").put(b"k", b"v"));
+    assert_valid_with_command_count(2, transaction.put(b"other", b"v"));
 }
 
 #[test]
-fn reserved_fields_trailing_bytes_and_bad_sizes_are_rejected() {
-    let mut batch = Batch::new().put(b"k", b"v");
-    // Each command has a fixed-size header, whose reserved field must be zero.
-    batch.headers[0].set_reserved(1);
-    assert_eq!(error_code(&batch), BAD_REQUEST);
-    let mut bytes = Batch::new().put(b"k", b"v").encode();
-    assert!(verify_batch(&bytes).is_ok());
-    bytes.extend_from_slice(&[0; 128]);
-    assert_eq!(
-        verify_batch(&bytes).map_err(BatchError::error_code),
-        Err(BAD_REQUEST)
+fn keys_values_and_range_bounds_are_limited_in_length() {
+    let (longest_key, longest_value) =
+        (bytes(limits::KEY_BYTES_MAX), bytes(limits::VALUE_BYTES_MAX));
+    assert_valid_with_command_count(
+        2,
+        Batch::new()
+            .put(&longest_key, &longest_value)
+            .delete(&longest_key),
     );
-    assert_eq!(
-        verify_batch(&vec![0; limits::BATCH_BYTES_MAX + 1]).map_err(BatchError::error_code),
-        Err(BATCH_TOO_LARGE)
+    assert_rejected(
+        KEY_TOO_LARGE,
+        Batch::new().put(&bytes(limits::KEY_BYTES_MAX + 1), b"v"),
     );
-    for length in 0..8 {
-        assert_eq!(
-            verify_batch(&vec![0; length]).map_err(BatchError::error_code),
-            Err(BAD_REQUEST)
-        );
-    }
+    assert_rejected(
+        VALUE_TOO_LARGE,
+        Batch::new().put(b"k", &bytes(limits::VALUE_BYTES_MAX + 1)),
+    );
+    assert_rejected(EMPTY_KEY, Batch::new().put(b"", b"v"));
+    assert_rejected(EMPTY_KEY, Batch::new().transaction(|t| t.if_exists(b"")));
+
+    let (longest_bound, too_long) = (
+        bytes(RANGE_BOUND_BYTES_MAX),
+        bytes(RANGE_BOUND_BYTES_MAX + 1),
+    );
+    assert_valid_with_command_count(
+        1,
+        Batch::new()
+            .delete_range(&longest_bound, UNBOUNDED)
+            .limit(0),
+    );
+    assert_rejected(
+        KEY_TOO_LARGE,
+        Batch::new().delete_range(&too_long, UNBOUNDED),
+    );
+    assert_rejected(
+        KEY_TOO_LARGE,
+        Batch::new().delete_range(UNBOUNDED, &too_long),
+    );
 }
 
 #[test]
-fn invalid_reads_and_scans_are_rejected() {
-    let error_code = |keys: &[&[u8]]| {
-        parse_read(&encode_read_batch(keys, /* keys only */ false))
-            .map_or_else(BatchError::error_code, |_| VALID)
+fn the_numbers_of_commands_and_of_range_deletions_are_limited() {
+    let puts = |count| (0..count).fold(Batch::new(), |batch, _| batch.put(b"k", b"v"));
+    assert_bad_request(puts(0));
+    assert_valid_with_command_count(limits::BATCH_COMMANDS_MAX, puts(limits::BATCH_COMMANDS_MAX));
+    assert_rejected(BATCH_TOO_LARGE, puts(limits::BATCH_COMMANDS_MAX + 1));
+
+    let ranges = |count| (0..count).fold(Batch::new(), |batch, _| batch.delete_range(b"a", b"b"));
+    assert_valid_with_command_count(limits::BATCH_RANGES_MAX, ranges(limits::BATCH_RANGES_MAX));
+    assert_rejected(BATCH_TOO_LARGE, ranges(limits::BATCH_RANGES_MAX + 1));
+}
+
+#[test]
+fn unknown_kinds_and_inapplicable_fields_are_rejected() {
+    for unknown_kind in [0, 99] {
+        assert_bad_command(command_on_key(unknown_kind));
+    }
+    let flag_unknown_to_put = 4;
+    assert_bad_command(command_on_key(kind::PUT).flags(flag_unknown_to_put));
+    let return_previous_value = flag::PREVIOUS;
+    assert_bad_command(command_on_key(kind::APPEND).flags(return_previous_value));
+    assert_bad_command(command_on_key(kind::PUT).sub_commands(1));
+    assert_bad_command(command_on_key(kind::DELETE).value(b"v"));
+}
+
+#[test]
+fn a_batch_for_client_keys_cannot_replace_the_user_accounts() {
+    // Only a batch for the cluster's metadata may hold this command.
+    let replace_user_accounts = Command::new(kind::USERS).value(b"{}");
+    assert_bad_command(replace_user_accounts);
+}
+
+#[test]
+fn a_range_deletion_with_an_invalid_limit_is_rejected() {
+    // A limit of -1 is valid, and means no limit.
+    assert_bad_request(Batch::new().delete_all().limit(-2));
+    assert_bad_request(
+        Batch::new()
+            .delete_all()
+            .limit(limits::DELETE_RANGE_KEYS_MAX as i64 + 1),
+    );
+    // A direction makes sense only together with a limit.
+    assert_bad_request(Batch::new().delete_all().highest_first());
+}
+
+#[test]
+fn invalid_ttls_and_lock_requests_are_rejected() {
+    // `operand` is a command's numeric argument. An increment needs it for its amount, and so
+    // carries its TTL in the value.
+    let put_with_ttl = |ttl_ms| command_on_key(kind::PUT).value(b"v").operand(ttl_ms);
+    assert_bad_command(put_with_ttl(-1));
+
+    let increment_with_ttl = |encoded_ttl| {
+        command_on_key(kind::INCREMENT)
+            .operand(1)
+            .value(encoded_ttl)
     };
-    assert_eq!(error_code(&[b"a", b"bc"]), VALID);
-    assert_eq!(error_code(&[]), VALID);
-    assert_eq!(error_code(&[b"a", b""]), EMPTY_KEY);
-    assert_eq!(
-        error_code(&[&vec![b'k'; limits::KEY_BYTES_MAX + 1]]),
-        KEY_TOO_LARGE
-    );
-    assert_eq!(
-        error_code(&vec![&b"k"[..]; limits::READ_KEYS_MAX + 1]),
-        BATCH_TOO_LARGE
-    );
-    assert!(parse_read(b"garbage").is_err());
+    let half_of_a_u64 = &[1; 4];
+    assert_bad_command(increment_with_ttl(half_of_a_u64));
 
-    let scan_error_code = |change: fn(&mut ScanRequest)| {
+    let lock = |request_id, ttl_ms| command_on_key(kind::LOCK).value(request_id).operand(ttl_ms);
+    let request_id = [1; LOCK_REQUEST_ID_BYTES];
+    assert_bad_command(lock(
+        &request_id[..LOCK_REQUEST_ID_BYTES / 2],
+        /* ttl_ms */ 1,
+    ));
+    assert_bad_command(lock(&request_id, /* ttl_ms */ 0));
+}
+
+#[test]
+fn increments_and_revisions_out_of_range_are_rejected() {
+    assert_bad_request(Batch::new().increment(b"k", TOO_LARGE_FOR_JAVASCRIPT as i64));
+    assert_bad_request(Batch::new().increment(b"k", i64::MIN));
+    assert_bad_transaction(|t| t.if_revision_is(b"k", TOO_LARGE_FOR_JAVASCRIPT));
+    assert_bad_transaction(|t| t.command(command_on_key(kind::REVISION_IS).operand(-1)));
+}
+
+#[test]
+fn a_transaction_holds_only_conditions_followed_by_simple_writes() {
+    assert_bad_transaction(|empty| empty);
+    assert_bad_transaction(|t| t.put(b"k", b"v").if_exists(b"k"));
+    assert_bad_transaction(|t| t.delete_all());
+    assert_bad_transaction(|t| t.transaction(|nested| nested.put(b"k", b"v")));
+    assert_bad_transaction(|t| t.put_returning_previous(b"k", b"v"));
+    assert_bad_transaction(|t| t.command(command_on_key(OPEN_SESSION)));
+}
+
+#[test]
+fn a_condition_outside_a_transaction_is_rejected() {
+    assert_bad_request(Batch::new().if_exists(b"k"));
+}
+
+#[test]
+fn a_transaction_with_a_key_or_a_missing_sub_command_is_rejected() {
+    // A transaction is encoded as one command, which declares how many of the next ones it holds.
+    let followed_by_one_put = |command| Batch::new().command(command).put(b"k", b"v");
+    assert_bad_request(followed_by_one_put(
+        command_on_key(kind::TRANSACT).sub_commands(1),
+    ));
+    assert_bad_request(followed_by_one_put(
+        Command::new(kind::TRANSACT).sub_commands(2),
+    ));
+}
+
+#[test]
+fn a_batch_that_opens_a_session_has_a_secret_and_nothing_else() {
+    let summary = verify_batch(&Batch::open_session().encode()).unwrap();
+    let opens_session = summary.register;
+    assert!(opens_session);
+    assert_eq!(summary.command_count, 1);
+
+    assert_bad_request(Batch::open_session().with_secret(NO_SECRET));
+    assert_bad_request(Batch::open_session().put(b"k", b"v"));
+    assert_bad_request(Batch::open_session().command(command_on_key(OPEN_SESSION)));
+    assert_bad_request(Batch {
+        session: SESSION_ID,
+        ..Batch::open_session().sequence(1)
+    });
+}
+
+#[test]
+fn the_session_fields_are_set_all_together_or_not_at_all() {
+    let without_session = || Batch::new().put(b"k", b"v");
+    assert_bad_request(without_session().with_secret(1));
+    assert_bad_request(without_session().sequence(1));
+    assert_bad_request(without_session().acknowledging(1));
+
+    let without_sequence = || Batch::in_session(SESSION_ID).put(b"k", b"v");
+    assert_bad_request(without_sequence());
+    assert_bad_request(without_sequence().sequence(1).with_secret(NO_SECRET));
+}
+
+#[test]
+fn session_ids_and_sequence_numbers_out_of_range_are_rejected() {
+    let batch = |sequence| {
+        Batch::in_session(SESSION_ID)
+            .sequence(sequence)
+            .put(b"k", b"v")
+    };
+    assert_valid_with_command_count(1, batch(UNACKNOWLEDGED_BATCHES_MAX));
+    assert_bad_request(batch(UNACKNOWLEDGED_BATCHES_MAX + 1));
+    assert_bad_request(batch(5).acknowledging(5));
+    assert_bad_request(batch(TOO_LARGE_FOR_JAVASCRIPT).acknowledging(TOO_LARGE_FOR_JAVASCRIPT - 1));
+    assert_bad_request(Batch {
+        session: TOO_LARGE_FOR_JAVASCRIPT,
+        ..batch(1)
+    });
+}
+
+#[test]
+fn malformed_encodings_are_rejected() {
+    let valid = || Batch::new().put(b"k", b"v");
+    // `data` holds the concatenated keys and values, here "kv".
+    assert_bad_request(Batch {
+        data: b"kvx".to_vec(),
+        ..valid()
+    });
+    assert_bad_request(Batch {
+        data: b"k".to_vec(),
+        ..valid()
+    });
+
+    let mut with_reserved_field = valid();
+    with_reserved_field.headers[0].set_reserved(1);
+    assert_bad_request(with_reserved_field);
+
+    assert_valid_with_command_count(1, valid());
+    let with_trailing_bytes = [valid().encode(), vec![0; ENCODING_OVERHEAD_BYTES_MAX]].concat();
+    assert_eq!(
+        error_of(verify_batch(&with_trailing_bytes)),
+        Some(BAD_REQUEST)
+    );
+
+    let error_of_zeros = |length| error_of(verify_batch(&vec![0; length]));
+    assert_eq!(
+        error_of_zeros(limits::BATCH_BYTES_MAX + 1),
+        Some(BATCH_TOO_LARGE)
+    );
+    for too_short in 0..8 {
+        assert_eq!(error_of_zeros(too_short), Some(BAD_REQUEST));
+    }
+}
+
+#[test]
+fn invalid_reads_are_rejected() {
+    let read_error = |keys: &[&[u8]]| error_of(parse_read(&encode_read_batch(keys)));
+    assert_eq!(read_error(&[b"a", b"bc"]), None);
+    assert_eq!(read_error(&[]), None);
+    assert_eq!(read_error(&[b"a", b""]), Some(EMPTY_KEY));
+    assert_eq!(
+        read_error(&[&bytes(limits::KEY_BYTES_MAX + 1)]),
+        Some(KEY_TOO_LARGE)
+    );
+    let too_many_keys = vec![&b"k"[..]; limits::READ_KEYS_MAX + 1];
+    assert_eq!(read_error(&too_many_keys), Some(BATCH_TOO_LARGE));
+    assert!(parse_read(b"garbage").is_err());
+}
+
+#[test]
+fn invalid_scans_are_rejected() {
+    let scan_error = |change: fn(&mut ScanRequest)| {
         let mut scan = ScanRequest::default();
         change(&mut scan);
-        parse_scan(&scan.encode()).map_or_else(BatchError::error_code, |_| VALID)
+        error_of(parse_scan(&scan.encode()))
     };
-    assert_eq!(scan_error_code(|_| {}), VALID);
+    assert_eq!(scan_error(|_| {}), None);
     assert_eq!(
-        scan_error_code(|scan| scan.first = vec![b'k'; limits::KEY_BYTES_MAX + 1]),
-        VALID
+        scan_error(|scan| scan.first = bytes(RANGE_BOUND_BYTES_MAX)),
+        None
     );
     assert_eq!(
-        scan_error_code(|scan| scan.end = vec![b'k'; limits::KEY_BYTES_MAX + 2]),
-        KEY_TOO_LARGE
+        scan_error(|scan| scan.end = bytes(RANGE_BOUND_BYTES_MAX + 1)),
+        Some(KEY_TOO_LARGE)
     );
-    assert_eq!(scan_error_code(|scan| scan.limit = 0), BAD_REQUEST);
-    // A page holds at most 16,384 entries.
-    assert_eq!(scan_error_code(|scan| scan.limit = 16_385), BAD_REQUEST);
-    // A truncated request of another type is not a valid scan.
-    assert!(parse_scan(&encode_read_batch(&[b"x"], /* keys only */ false)[..16]).is_err());
+    assert_eq!(scan_error(|scan| scan.limit = 0), Some(BAD_REQUEST));
+    assert_eq!(
+        scan_error(|scan| scan.limit = limits::SCAN_PAGE_ENTRIES_MAX as u32 + 1),
+        Some(BAD_REQUEST)
+    );
+    let truncated_read = &encode_read_batch(&[b"x"])[..16];
+    assert!(parse_scan(truncated_read).is_err());
 }
 
-fn any_batch() -> impl Strategy<Value = Batch> {
-    let key = prop::collection::vec(any::<u8>(), 0..4);
-    let value = prop::collection::vec(any::<u8>(), 0..9);
-    // Kind, flags, number of parts, key, value and operand. The ranges include invalid values.
-    let command = (0u8..20, 0u8..3, 0u16..3, key, value, -2i64..3);
-    (
-        prop::collection::vec(command, 0..6),
-        0u64..3,
-        0u64..3,
-        0u64..3,
-    )
-        .prop_map(|(commands, session, sequence, acknowledged)| {
-            commands.into_iter().fold(
-                Batch::in_session(session, sequence, acknowledged),
-                |batch, (kind, flags, parts, key, value, number)| {
-                    batch.command(kind, flags, parts, &key, &value, number)
-                },
-            )
-        })
+prop_compose! {
+    /// Some of the generated kinds, flags, counts and operands are invalid.
+    fn any_one_command_batch()(
+        kind in 0u8..20,
+        flags in 0u8..3,
+        sub_commands in 0u16..3,
+        key in vec(any::<u8>(), 0..4),
+        value in vec(any::<u8>(), 0..9),
+        operand in -2i64..3,
+    ) -> Batch {
+        let command = Command::new(kind).flags(flags).sub_commands(sub_commands);
+        Batch::new().command(command.key(&key).value(&value).operand(operand))
+    }
 }
 
-/// Returns false for unknown kinds, and for kinds that occur only as a part of another command.
-/// The remaining kinds are numbered in two ranges.
-fn can_be_top_level(command_kind: u8) -> bool {
-    matches!(command_kind, kind::PUT..=kind::USERS | kind::JOURNAL..=kind::FORGET)
+prop_compose! {
+    fn any_batch()(
+        commands in vec(any_one_command_batch(), 0..6),
+        session_id in 0u64..3,
+        sequence in 0u64..3,
+        acknowledged in 0u64..3,
+    ) -> Batch {
+        let empty = Batch::in_session(session_id);
+        let mut batch = empty.sequence(sequence).acknowledging(acknowledged);
+        for command in commands {
+            batch.headers.extend(command.headers);
+            batch.data.extend(command.data);
+        }
+        batch
+    }
 }
 
-/// If `bytes` passes validation, iterates over its commands as apply does and checks the invariants
-/// that apply relies on.
+fn is_known_top_level_kind(command_kind: u8) -> bool {
+    // Kinds are numbers, and each of these two families is a contiguous range.
+    let single_shard_kinds = kind::PUT..=kind::USERS;
+    let cross_shard_transaction_kinds = kind::JOURNAL..=kind::FORGET;
+    single_shard_kinds.contains(&command_kind)
+        || cross_shard_transaction_kinds.contains(&command_kind)
+}
+
+/// If `bytes` passes validation, checks the invariants that the state machine relies on.
 fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
+    const SIMPLE_WRITES: [u8; 4] = [kind::PUT, kind::APPEND, kind::DELETE, kind::INCREMENT];
     let Ok(batch) = parse_batch(bytes) else {
         return Ok(());
     };
     let mut commands = batch.commands();
-    let mut count = 0;
+    let mut top_level_count = 0;
     while let Some(command) = commands.next() {
-        count += 1;
-        let mut seen_operation = false;
+        top_level_count += 1;
+        prop_assert!(is_known_top_level_kind(command.kind));
+        prop_assert!(command.key.len() <= RANGE_BOUND_BYTES_MAX);
+        prop_assert!(command.value.len() <= limits::VALUE_BYTES_MAX);
+        let mut has_seen_write = false;
         for _ in 0..command.sub_command_count {
-            // Conditions come before operations.
-            let part = commands.next().expect("a part");
-            prop_assert!(!(seen_operation && part.is_condition()));
-            let operations = [kind::PUT, kind::APPEND, kind::DELETE, kind::INCREMENT];
-            prop_assert!(
-                !part.key.is_empty() && (part.is_condition() || operations.contains(&part.kind))
-            );
-            seen_operation |= !part.is_condition();
+            let sub_command = commands.next().expect("a sub-command");
+            prop_assert!(!sub_command.key.is_empty());
+            if sub_command.is_condition() {
+                prop_assert!(!has_seen_write);
+            } else {
+                prop_assert!(SIMPLE_WRITES.contains(&sub_command.kind));
+                has_seen_write = true;
+            }
         }
-        prop_assert!(can_be_top_level(command.kind));
-        prop_assert!(
-            command.key.len() <= limits::KEY_BYTES_MAX + 1
-                && command.value.len() <= limits::VALUE_BYTES_MAX
-        );
     }
-    prop_assert_eq!(count, batch.count);
-    let data_bytes: usize = batch
+    prop_assert_eq!(top_level_count, batch.count);
+    let command_bytes: usize = batch
         .commands()
-        .map(|command| command.key.len() + command.value.len())
+        .map(|command| COMMAND_HEADER_BYTES + command.key.len() + command.value.len())
         .sum();
-    // Each command header has 24 bytes, and the encoding adds at most 128 bytes.
-    prop_assert!(data_bytes + batch.header_count() * 24 <= bytes.len());
-    prop_assert!(data_bytes + batch.header_count() * 24 + 128 >= bytes.len());
+    prop_assert!(command_bytes <= bytes.len());
+    prop_assert!(bytes.len() <= command_bytes + ENCODING_OVERHEAD_BYTES_MAX);
     Ok(())
 }
 
+fn batch_with_many_kinds() -> Batch {
+    Batch::in_session(9)
+        .sequence(4)
+        .acknowledging(2)
+        .put(b"key", b"value")
+        .transaction(|t| {
+            t.if_revision_is(b"k", 3)
+                .if_value_is(b"v", b"w")
+                .append(b"x", b"yz")
+        })
+        .delete_range(b"a", b"b")
+        .limit(5)
+        .highest_first()
+        .increment(b"n", 7)
+}
+
+fn overwrite_bytes(mut bytes: Vec<u8>, changes: Vec<(Index, u8)>) -> Vec<u8> {
+    for (position, byte) in changes {
+        *position.get_mut(&mut bytes) = byte;
+    }
+    bytes
+}
+
 proptest! {
-    #![proptest_config(seeds::config(3000))]
+    #![proptest_config(seeds::config(/* cases */ 3000))]
 
     #[test]
     fn random_batches_that_pass_satisfy_the_invariants(batch in any_batch()) {
@@ -321,20 +475,12 @@ proptest! {
 
     #[test]
     fn mutated_batches_that_pass_satisfy_the_invariants(
-        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..5),
-        truncate_at in any::<prop::sample::Index>(),
-        truncate in any::<bool>(),
+        changes in vec(any::<(Index, u8)>(), 1..5),
+        truncate_at in any::<Option<Index>>(),
     ) {
-        let mut bytes = Batch::in_session(9, 4, 2)
-            .put(b"key", b"value").transact(3).revision_is(b"k", 3).value_is(b"v", b"w").append(b"x", b"yz")
-            .delete_range(b"a", b"b", 5, FROM_END).increment(b"n", 7)
-            .encode();
-        for (position, byte) in changes {
-            let position = position.index(bytes.len());
-            bytes[position] = byte;
-        }
-        if truncate {
-            bytes.truncate(truncate_at.index(bytes.len()));
+        let mut bytes = overwrite_bytes(batch_with_many_kinds().encode(), changes);
+        if let Some(position) = truncate_at {
+            bytes.truncate(position.index(bytes.len()));
         }
         check_invariants(&bytes)?;
         // The other parsers may reject these bytes, but must not panic.
@@ -343,12 +489,8 @@ proptest! {
     }
 
     #[test]
-    fn mutated_reads_that_pass_satisfy_the_invariants(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4)) {
-        let mut bytes = encode_read_batch(&[b"a", b"bcd", b"ef"], /* keys only */ false);
-        for (position, byte) in changes {
-            let position = position.index(bytes.len());
-            bytes[position] = byte;
-        }
+    fn mutated_reads_that_pass_satisfy_the_invariants(changes in vec(any::<(Index, u8)>(), 0..4)) {
+        let bytes = overwrite_bytes(encode_read_batch(&[b"a", b"bcd", b"ef"]), changes);
         if let Ok(read) = parse_read(&bytes) {
             prop_assert_eq!(read.keys().count(), read.count());
             prop_assert!(read.keys().all(|key| !key.is_empty()));

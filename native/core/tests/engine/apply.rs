@@ -1,272 +1,239 @@
-//! Log entries are applied once and in log order, inline (on the calling thread) or on the apply
-//! thread, and their results keep that order.
+//! The storage engine applies log entries once and in log order, on the calling thread or on the
+//! apply thread. On request it queues each entry's *result*: the replies to the entry's commands.
 //!
-//! `apply` returns true if it has applied the entries inline, and false if it has queued them. With
-//! `memory_options`, the engine has no threads and works only in `step` or `run_until_idle`.
+//! Unless a test uses `with_threads`, the background work runs only in calls such as
+//! `run_until_idle`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use eraft_core::engine::{Engine, EngineHandle, ErrorCode, Options};
+use eraft_core::engine::ErrorCode;
 
-use crate::support::batches::{Batch, GROUP, LogBuilder};
-use crate::support::engines::*;
-use crate::support::waiting::{HANG_TIMEOUT, wait_until};
+use crate::support::batches::GROUP;
+use crate::support::data_dirs::DataDir;
+use crate::support::engine_requests::decode_entry_results;
+use crate::support::engines::error_code;
+use crate::support::test_engine::Work::{DoneOnCallingThread, QueuedForApplyThread};
+use crate::support::test_engine::{TestEngine, key, put, value};
+use crate::support::waiting::wait_until;
 
-#[test]
-fn an_entry_is_not_applied_before_it_is_locally_durable() {
-    let handle = open(memory_options(&disk_name("apply"))).unwrap();
-    // `LogBuilder` assigns the log indexes. `put(k, v)` writes "value-v" to key number k.
-    let mut log = LogBuilder::default();
-    // `seq` numbers the submissions to the WAL, which reports the last durable one.
-    let (seq, index) = submit(&handle, &mut log, &[put(1, 1)]).unwrap();
-    assert!(handle.poll().durable_seq < seq);
-    assert_eq!(
-        error_code(handle.apply(GROUP, index, /* want_results */ true)),
-        ErrorCode::BadRequest
-    );
-    run_until_idle(&handle);
-    assert!(handle.poll().durable_seq >= seq);
-    assert_eq!(
-        error_code(handle.apply(GROUP, index + 1, /* want_results */ true)),
-        ErrorCode::BadRequest
-    );
-    assert!(handle.apply(GROUP, index, /* want_results */ true).unwrap());
-    assert!(
-        handle.apply(GROUP, index, /* want_results */ true).unwrap(),
-        "applying again does nothing"
-    );
-    // An entry's *result* holds the replies to its commands. With `want_results`, it is queued
-    // until it is taken.
-    assert_eq!(take_results(&handle).len(), 1);
-    assert_eq!(handle.applied(GROUP).unwrap(), 1);
-    // The revision counts the applied commands.
-    assert_eq!(handle.revision(GROUP).unwrap(), 1);
+fn engine_with_unapplied_entries(dir: DataDir, count: u64) -> TestEngine {
+    let mut engine = dir.open();
+    for n in 1..=count {
+        engine.submit_entry(put(key(n), value(n)));
+    }
+    engine.run_until_idle();
+    engine
 }
 
 #[test]
-fn small_apply_batches_run_inline_and_large_ones_on_the_apply_thread() {
-    let handle = open(memory_options(&disk_name("inline"))).unwrap();
-    let mut log = LogBuilder::default();
-    submit(
-        &handle,
-        &mut log,
-        &[put(/* key */ 1, /* value */ 1), put(2, 2)],
-    )
-    .unwrap();
-    // The test options allow at most 4,096 bytes inline.
-    let (_, large) = submit(&handle, &mut log, &[Batch::new().put(b"large", &[1; 8000])]).unwrap();
-    let (_, last) = submit(&handle, &mut log, &[put(1, 3)]).unwrap();
-    run_until_idle(&handle);
-    assert!(handle.apply(GROUP, 1, /* want_results */ true).unwrap());
-    assert!(!handle.apply(GROUP, large, /* want_results */ true).unwrap());
-    assert!(
-        !handle.apply(GROUP, last, /* want_results */ true).unwrap(),
-        "a small entry queued after a large one is not applied inline"
+fn an_entry_is_not_applied_before_it_is_locally_durable() {
+    let mut engine = TestEngine::in_memory();
+    let wal_write = engine.submit_entry(put("a", "1"));
+    assert!(!engine.is_durable(wal_write));
+    assert_eq!(
+        error_code(engine.start_apply_with_results_up_to(1)),
+        ErrorCode::BadRequest
     );
-    assert_eq!(handle.applied(GROUP).unwrap(), 1);
-    run_until_idle(&handle);
-    assert_eq!(handle.applied(GROUP).unwrap(), last);
-    let results = take_results(&handle);
-    let order: Vec<_> = results
-        .iter()
-        .map(|(index, group, replies)| (*index, *group, replies.len()))
-        .collect();
-    assert_eq!(order, [(1, GROUP, 2), (2, GROUP, 1), (3, GROUP, 1)]);
-    // The first two entries have three commands, so the last entry starts at revision 4.
-    let (_, _, last_replies) = &results[2];
-    assert_eq!(last_replies[0].first_revision, 4);
-    assert_eq!(value(&handle, 1), Some(b"value-3".to_vec()));
+
+    engine.run_until_idle();
+    assert!(engine.is_durable(wal_write));
+    assert_eq!(
+        error_code(engine.start_apply_with_results_up_to(2)),
+        ErrorCode::BadRequest
+    );
+    assert_eq!(
+        engine.start_apply_with_results_up_to(1),
+        Ok(DoneOnCallingThread)
+    );
+}
+
+#[test]
+fn applying_an_entry_again_does_nothing() {
+    let engine = engine_with_unapplied_entries(DataDir::in_memory(), 1);
+    assert_eq!(
+        engine.start_apply_with_results_up_to(1),
+        Ok(DoneOnCallingThread)
+    );
+    assert_eq!(
+        engine.start_apply_with_results_up_to(1),
+        Ok(DoneOnCallingThread)
+    );
+
+    assert_eq!(engine.take_indexes_of_results(), [1]);
+    assert_eq!(engine.applied_index(), 1);
+    // The revision counts the applied commands.
+    assert_eq!(engine.revision(GROUP), Ok(1));
+}
+
+#[test]
+fn small_entries_are_applied_on_the_calling_thread_unless_a_large_one_is_queued() {
+    let mut engine = TestEngine::in_memory();
+    let small = engine.append_durably([put("a", "first"), put("b", "first")]);
+    let large = engine.append_durably(put("large", [1; 8000]));
+    let small_after_large = engine.append_durably(put("a", "last"));
+
+    assert_eq!(
+        engine.start_apply_with_results_up_to(small),
+        Ok(DoneOnCallingThread)
+    );
+    assert_eq!(
+        engine.start_apply_with_results_up_to(large),
+        Ok(QueuedForApplyThread)
+    );
+    assert_eq!(
+        engine.start_apply_with_results_up_to(small_after_large),
+        Ok(QueuedForApplyThread)
+    );
+    assert_eq!(engine.applied_index(), small);
+
+    engine.run_until_idle();
+    assert_eq!(engine.applied_index(), small_after_large);
+    assert_eq!(engine.get("a").unwrap(), "last");
+    let results = engine.take_entry_results();
+    assert!(results.iter().all(|result| result.group == GROUP));
+    assert!(results.iter().map(|result| result.index).eq(1..=3));
+    assert!(
+        results
+            .iter()
+            .map(|result| result.replies.len())
+            .eq([2, 1, 1])
+    );
+    let reply_to_fourth_put = &results[2].replies[0];
+    assert_eq!(reply_to_fourth_put.first_revision, 4);
 }
 
 #[test]
 fn results_are_queued_only_when_requested() {
-    let handle = open(memory_options(&disk_name("wants"))).unwrap();
-    let mut log = LogBuilder::default();
-    for n in 0..3 {
-        submit(&handle, &mut log, &[put(n, n)]).unwrap();
-    }
-    run_until_idle(&handle);
-    handle.apply(GROUP, 2, /* want_results */ false).unwrap();
-    handle.apply(GROUP, 3, /* want_results */ true).unwrap();
-    assert_eq!(
-        take_results(&handle)
-            .iter()
-            .map(|(index, ..)| *index)
-            .collect::<Vec<_>>(),
-        [3]
-    );
+    let engine = engine_with_unapplied_entries(DataDir::in_memory(), 3);
+    engine.start_apply_up_to(2);
+    engine.start_apply_with_results_up_to(3).unwrap();
+    assert_eq!(engine.take_indexes_of_results(), [3]);
 }
 
 #[test]
-fn results_are_returned_in_whole_records() {
-    let handle = open(memory_options(&disk_name("whole-results"))).unwrap();
-    let mut log = LogBuilder::default();
-    for n in 0..4 {
-        submit(&handle, &mut log, &[put(n, n)]).unwrap();
-    }
-    run_until_idle(&handle);
-    handle.apply(GROUP, 4, /* want_results */ true).unwrap();
-    // Taking a result adds an 8-byte field with the group id, which `results_bytes` does not count.
-    let total_bytes = handle.poll().results_bytes as usize + 4 * 8;
-    // If the buffer is too small, the return value is minus the size of the first result.
-    let needed = handle.take_results(&mut []);
-    assert!(needed < 0 && -needed as usize <= total_bytes / 4);
-    // Room for one result and a fraction of the next.
-    let mut buffer = vec![0; (-needed) as usize + 3];
-    let mut total = 0;
-    for remaining in (0..4).rev() {
-        let written = handle.take_results(&mut buffer);
-        // Each call returns the result of one log entry, which starts with the log index.
-        assert!(written > 0, "{remaining} left: {written}");
+fn a_small_buffer_receives_only_whole_results() {
+    const GROUP_ID_BYTES: usize = 8;
+    let engine = engine_with_unapplied_entries(DataDir::in_memory(), 4);
+    engine.start_apply_with_results_up_to(4).unwrap();
+    let queued_bytes_per_result = engine.poll().results_bytes as usize / 4;
+    // The group id is added to a result when it leaves the queue.
+    let result_bytes = queued_bytes_per_result + GROUP_ID_BYTES;
+
+    // A return value of -n asks for a buffer of n bytes.
+    assert_eq!(engine.take_results(&mut []), -(result_bytes as i64));
+
+    let mut buffer = vec![0; result_bytes + 3];
+    for index in 1..=4 {
+        assert_eq!(engine.take_results(&mut buffer), result_bytes as i64);
         assert_eq!(
-            u64::from_le_bytes(buffer[..8].try_into().unwrap()),
-            4 - remaining
+            decode_entry_results(&buffer[..result_bytes])[0].index,
+            index
         );
-        total += written as usize;
     }
-    assert_eq!((handle.take_results(&mut buffer), total), (0, total_bytes));
-    assert_eq!(handle.poll().results_bytes, 0);
+    assert_eq!(engine.take_results(&mut buffer), 0);
+    assert_eq!(engine.poll().results_bytes, 0);
+}
+
+fn dir_with_tiny_result_queue() -> DataDir {
+    DataDir::in_memory().with_options(|options| options.results_bytes_max = 100)
 }
 
 #[test]
 fn apply_pauses_while_the_result_queue_is_full() {
-    let options = Options {
-        results_bytes_max: 100,
-        ..memory_options(&disk_name("full"))
-    };
-    let handle = open(options).unwrap();
-    let mut log = LogBuilder::default();
-    for n in 0..200 {
-        submit(&handle, &mut log, &[put(n, n)]).unwrap();
-    }
-    run_until_idle(&handle);
-    handle.apply(GROUP, 2, /* want_results */ true).unwrap(); // Exceeds the limit, but is still accepted.
-    assert!(
-        !handle.apply(GROUP, 3, /* want_results */ true).unwrap(),
-        "the result queue is full"
-    );
-    run_until_idle(&handle);
-    assert_eq!(handle.applied(GROUP).unwrap(), 2);
-    assert_eq!(take_results(&handle).len(), 2);
-    // Entry 4 is small and the queue has space, but it is not applied inline: it must wait for
-    // entry 3.
-    assert!(!handle.apply(GROUP, 4, /* want_results */ false).unwrap());
-    run_until_idle(&handle);
-    assert_eq!(handle.applied(GROUP).unwrap(), 4);
-    let results = take_results(&handle);
+    let engine = engine_with_unapplied_entries(dir_with_tiny_result_queue(), 200);
+    // The results of entries 1 and 2 fill the queue.
+    engine.start_apply_with_results_up_to(2).unwrap();
+
     assert_eq!(
-        results.iter().map(|(index, ..)| *index).collect::<Vec<_>>(),
-        [3]
+        engine.start_apply_with_results_up_to(3),
+        Ok(QueuedForApplyThread)
     );
+    engine.run_until_idle();
+    assert_eq!(engine.applied_index(), 2);
+
+    assert_eq!(engine.take_indexes_of_results(), [1, 2]);
+    assert_eq!(
+        engine.start_apply_up_to(4),
+        QueuedForApplyThread,
+        "entry 4 waits for entry 3"
+    );
+    engine.run_until_idle();
+    assert_eq!(engine.applied_index(), 4);
+    assert_eq!(engine.take_indexes_of_results(), [3]);
 }
 
 #[test]
 fn the_apply_thread_resumes_when_results_are_taken() {
-    // The engine's threads call `notify` when they make progress. `wait_notified` checks its
-    // condition again after each call.
-    let (notify, notifications) = notify_channel();
-    let options = Options {
-        results_bytes_max: 100,
-        inline_bytes_max: 0,
-        ..threaded_options(&disk_name("thread"))
-    };
-    let handle = EngineHandle::new(Engine::open(options).unwrap(), Some(notify)).unwrap();
-    let mut log = LogBuilder::default();
-    let (mut seq, mut applied) = (0, 0);
-    for n in 0..50 {
-        (seq, _) = submit(&handle, &mut log, &[put(n, n)]).unwrap();
-        wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-        handle
-            .apply(GROUP, log.index, /* want_results */ true)
-            .unwrap();
+    let mut engine = dir_with_tiny_result_queue()
+        .with_threads()
+        .applying_only_on_the_apply_thread()
+        .open();
+    for n in 1..=50 {
+        let index = engine.append_durably(put(key(n), value(n)));
+        engine.start_apply_with_results_up_to(index).unwrap();
     }
-    assert!(seq > 0);
-    while applied < 50 {
-        wait_notified(&handle, &notifications, || handle.poll().results_bytes > 0);
-        for (index, ..) in take_results(&handle) {
-            applied += 1;
-            assert_eq!(index, applied);
-        }
+
+    let mut indexes = Vec::new();
+    while indexes.len() < 50 {
+        engine.wait_until(|| engine.poll().results_bytes > 0);
+        indexes.extend(engine.take_indexes_of_results());
     }
-    close(handle);
+    assert_eq!(indexes, Vec::from_iter(1..=50));
 }
 
 #[test]
-fn mixed_inline_and_threaded_applies_keep_log_order() {
-    let (notify, notifications) = notify_channel();
-    let handle = EngineHandle::new(
-        Engine::open(threaded_options(&disk_name("order"))).unwrap(),
-        Some(notify),
-    )
-    .unwrap();
-    let mut log = LogBuilder::default();
-    let (mut inline_count, mut next_index) = (0, 1);
-    for n in 0..300u64 {
-        let value = vec![n as u8; if n % 3 == 0 { 6000 } else { 10 }];
-        let batch = Batch::new().append(b"all", &[n as u8]).put(b"last", &value);
-        let (seq, index) = submit(&handle, &mut log, &[batch]).unwrap();
-        if n % 7 == 0 {
-            wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-            inline_count +=
-                usize::from(handle.apply(GROUP, index, /* want_results */ true).unwrap());
+fn applies_on_the_calling_thread_and_on_the_apply_thread_keep_log_order() {
+    const ENTRIES: u64 = 300;
+    const COMMANDS_PER_ENTRY: u64 = 2;
+    let mut engine = DataDir::in_memory().with_threads().open();
+    let mut expected_history = String::new();
+    for index in 1..=ENTRIES {
+        let is_large = index % 3 == 1;
+        let padding = vec![0; if is_large { 6000 } else { 10 }];
+        let suffix = format!("{index},");
+        expected_history += &suffix;
+        let wal_write =
+            engine.submit_entry(put("padding", padding).append(b"history", suffix.as_bytes()));
+        // Applies several entries at a time, so that small and large ones are mixed.
+        if index % 7 == 1 || index == ENTRIES {
+            engine.wait_until_durable(wal_write);
+            engine.start_apply_with_results_up_to(index).unwrap();
         }
     }
-    let seq = handle
-        .submit(
-            &[],
-            hard_state(/* term */ 1, /* vote */ 1, /* commit */ 300),
-        )
-        .unwrap();
-    wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-    handle.apply(GROUP, 300, /* want_results */ true).unwrap();
-    wait_notified(&handle, &notifications, || {
-        handle.applied(GROUP).unwrap() == 300
-    });
-    for (index, ..) in take_results(&handle) {
-        assert_eq!(index, next_index);
-        next_index += 1;
-    }
-    assert_eq!(next_index, 301);
-    // Every entry appended one byte to this key, so its value shows the order of application.
-    let (revision, entries) = read(&handle, &[b"all"]);
-    // Each of the 300 entries has two commands, and each command takes one revision.
-    assert_eq!(revision, 600);
-    let all = entries[0].as_ref().unwrap().value.clone().unwrap();
-    assert_eq!(all, (0..300u64).map(|n| n as u8).collect::<Vec<_>>());
-    eprintln!("{inline_count} of 43 applies were inline");
-    close(handle);
+    engine.wait_until(|| engine.applied_index() == ENTRIES);
+
+    assert_eq!(
+        engine.take_indexes_of_results(),
+        Vec::from_iter(1..=ENTRIES)
+    );
+    let history = engine.read_from_memory(GROUP, &["history"]);
+    assert_eq!(history.revision, ENTRIES * COMMANDS_PER_ENTRY);
+    assert_eq!(history.first_value(), Some(expected_history));
 }
 
+/// A background thread notifies the caller when it has made progress, such as a WAL write.
 #[test]
-fn notifications_are_coalesced_until_the_next_poll() {
-    let notifications = Arc::new(AtomicUsize::new(0));
-    let counter = notifications.clone();
-    let (send_notification, receiver) = notify_channel();
-    let notify = Box::new(move || {
-        counter.fetch_add(1, Ordering::SeqCst);
-        send_notification();
-    });
-    let handle = EngineHandle::new(
-        Engine::open(threaded_options(&disk_name("calls"))).unwrap(),
-        Some(notify),
-    )
-    .unwrap();
-    let mut log = LogBuilder::default();
-    let mut seq = 0;
+fn progress_notifications_are_coalesced_until_the_next_poll() {
+    let notification_count = Arc::new(AtomicUsize::new(0));
+    let counter = notification_count.clone();
+    let mut engine = DataDir::in_memory()
+        .with_threads()
+        .open_with_notification_callback(move || {
+            counter.fetch_add(1, Ordering::SeqCst);
+        });
+    let mut last_write = 0;
     for n in 0..100 {
-        (seq, _) = submit(&handle, &mut log, &[put(n, n)]).unwrap();
+        last_write = engine.submit_entry(put(key(n), value(n)));
     }
-    receiver.recv_timeout(HANG_TIMEOUT).unwrap();
-    // Until `handle.poll` re-arms the notification, further durable writes do not trigger it. A
-    // second handle observes the progress without re-arming the first.
-    let second = EngineHandle::new(handle.engine().clone(), Some(notify_channel().0)).unwrap();
-    wait_until(|| second.poll().durable_seq >= seq);
-    assert_eq!(notifications.load(Ordering::SeqCst), 1);
-    handle.poll();
-    let (seq, _) = submit(&handle, &mut log, &[put(1, 1)]).unwrap();
-    wait_notified(&handle, &receiver, || handle.poll().durable_seq >= seq);
-    assert!(notifications.load(Ordering::SeqCst) >= 2);
-    drop(second);
-    close(handle);
+    engine.wait_for_notification();
+    // `is_durable` calls `poll`, which would allow another notification. Each handle to the engine
+    // has its own notifications, so polling a second handle does not affect the count.
+    let observer = engine.second_handle();
+    wait_until(|| observer.is_durable(last_write) && notification_count.load(Ordering::SeqCst) > 0);
+    assert_eq!(notification_count.load(Ordering::SeqCst), 1);
+
+    engine.poll();
+    engine.append_durably(put("a", "1"));
+    wait_until(|| notification_count.load(Ordering::SeqCst) >= 2);
 }

@@ -1,155 +1,133 @@
-//! A backup stream yields a complete snapshot of the state at the time it was opened, independently
-//! of any snapshot file being created.
+//! A backup stream yields the state at the time it was opened, in the format of a Raft snapshot
+//! file. It is independent of any snapshot file that the engine is creating.
 //!
-//! The engine has no threads here: `step` runs one unit of its work, and `expect_ok` and
-//! `expect_error` run it until it is idle.
+//! The engine has no threads here: `step` runs one unit of its work.
 
-use std::io::IoSlice;
-use std::path::Path;
+use eraft_core::engine::{EngineError, ErrorCode};
 
-use eraft_core::engine::{EngineHandle, ErrorCode, Options, memory_files};
-use eraft_core::snapshot::verify;
-use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
+use crate::support::batches::GROUP;
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::error_code;
+use crate::support::snapshot_files::{parse_snapshot, snapshot_file_name};
+use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put};
 
-use crate::support::batches::{GROUP, LogBuilder};
-use crate::support::engines::*;
-use crate::support::snapshots::*;
+const OPEN_STREAMS_MAX: usize = 8;
 
-// An asynchronous request carries an arbitrary tag, which identifies its response.
-const SNAPSHOT_TAG: u32 = 5;
-const OPEN_TAG: u32 = 50;
-const READ_TAG: u32 = 51;
-
-/// The second argument of `open_stream` lets a backup of several groups read all of them at the
-/// same point in time. These tests back up one group, and pass 0 to read its current state.
-const CURRENT_STATE: u64 = 0;
-
-fn large_segment_options(name: &str) -> Options {
-    Options {
-        segment_bytes: MIB as u64,
-        frame_bytes_max: MIB,
-        ..memory_options(name)
+fn apply_large_entries(engine: &mut TestEngine, count: u64) {
+    for _ in 0..count {
+        let index = engine.last_log_index() + 1;
+        engine.append_durably(put(key(index), incompressible_bytes(50_000, index)));
     }
+    engine.apply_whole_log();
 }
 
-/// Opens a stream of the group's current state, and returns its id.
-fn open_stream(handle: &EngineHandle) -> u32 {
-    handle.open_stream(GROUP, CURRENT_STATE, OPEN_TAG).unwrap();
-    decode_u32(&expect_ok(handle, OPEN_TAG))
+fn engine_with_large_entries(count: u64) -> TestEngine {
+    let mut engine = DataDir::in_memory().with_large_wal_segments().open();
+    apply_large_entries(&mut engine, count);
+    engine
 }
 
-/// Returns the stream's next bytes, or an empty vector at its end.
-fn read_stream(handle: &EngineHandle, stream: u32) -> Vec<u8> {
-    handle.read_stream(stream, READ_TAG).unwrap();
-    expect_ok(handle, READ_TAG)
+/// Returns the stream's id.
+fn open_stream(engine: &TestEngine) -> Result<u32, EngineError> {
+    const AT_CURRENT_STATE: u64 = 0;
+    let response = engine
+        .request_and_wait(|request_id| engine.open_stream(GROUP, AT_CURRENT_STATE, request_id))?;
+    Ok(u32::from_le_bytes(response.try_into().unwrap()))
 }
 
-fn read_to_end(handle: &EngineHandle, stream: u32) -> Vec<u8> {
-    let mut all = Vec::new();
-    loop {
-        let bytes = read_stream(handle, stream);
-        if bytes.is_empty() {
-            return all;
-        }
-        all.extend(bytes);
-    }
+fn open_streams(engine: &TestEngine, count: usize) -> Vec<u32> {
+    (0..count).map(|_| open_stream(engine).unwrap()).collect()
 }
 
-/// Verifies the snapshot in `bytes`, and returns its log index.
-fn verified_snapshot_index(bytes: &[u8]) -> u64 {
-    let fs = MemoryFileSystem::new();
-    fs.create_dir(Path::new("/s")).unwrap();
-    let path = Path::new("/s/backup.snap");
-    let file = fs.open(path, OpenMode::Create).unwrap();
-    sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
-    // `verify` passes each key-value row to the callback, which returns true if the row is valid.
-    // This one accepts all rows, because only the file format and the checksums matter here.
-    let (header, _) = verify(&fs, path, /* is_valid_row */ &mut |_| true).unwrap();
-    header.index
+fn read_chunk(engine: &TestEngine, stream: u32) -> Result<Vec<u8>, EngineError> {
+    engine.request_and_wait(|request_id| engine.read_stream(stream, request_id))
+}
+
+fn read_to_end(engine: &TestEngine, stream: u32) -> Vec<u8> {
+    let chunks = std::iter::repeat_with(|| read_chunk(engine, stream).unwrap());
+    Vec::from_iter(chunks.take_while(|chunk| !chunk.is_empty())).concat()
 }
 
 #[test]
 fn a_stream_contains_the_state_at_the_time_it_was_opened() {
-    let name = disk_name("stream");
-    let handle = open(large_segment_options(&name)).unwrap();
-    let mut log = LogBuilder::default();
-    // `fill` submits and applies log entries, each of which writes a value of the given size.
-    fill(
-        &handle, &mut log, /* first key */ 1, /* entries */ 20,
-        /* bytes each */ 50_000,
+    let mut engine = engine_with_large_entries(20);
+    engine.start_snapshot_creation();
+    assert!(engine.step().unwrap());
+    // The engine responds to the request when the snapshot file is complete.
+    assert!(!engine.has_response(), "the snapshot file is incomplete");
+
+    apply_large_entries(&mut engine, 1);
+    let stream_at_21 = open_stream(&engine).unwrap();
+    let mut backup_at_21 = read_chunk(&engine, stream_at_21).unwrap();
+    apply_large_entries(&mut engine, 20);
+    let stream_at_41 = open_stream(&engine).unwrap();
+    backup_at_21.extend(read_to_end(&engine, stream_at_21));
+    let backup_at_41 = read_to_end(&engine, stream_at_41);
+
+    assert_eq!(parse_snapshot(&backup_at_21).header.index, 21);
+    assert_eq!(parse_snapshot(&backup_at_41).header.index, 41);
+    // The engine has finished the snapshot file while it served the streams.
+    let snapshot = engine.latest_snapshot(GROUP).unwrap().unwrap();
+    assert_eq!(snapshot.index, 20);
+    assert_eq!(
+        engine.dir.snapshot_files(),
+        [snapshot_file_name(&snapshot)],
+        "streams write no files"
     );
-    handle.create_snapshot(GROUP, SNAPSHOT_TAG).unwrap();
-    // One unit of background work starts a snapshot at index 20, but does not complete it.
-    assert!(handle.step().unwrap() && handle.poll().responses_bytes == 0);
-    fill(
-        &handle, &mut log, /* first key */ 21, /* entries */ 1, /* bytes each */ 10,
+}
+
+#[test]
+fn a_stream_cannot_be_opened_before_an_entry_is_applied() {
+    assert_eq!(
+        error_code(open_stream(&TestEngine::in_memory())),
+        ErrorCode::BadRequest
     );
-    let early = open_stream(&handle);
-    let mut bytes = read_stream(&handle, early);
-    fill(
-        &handle, &mut log, /* first key */ 22, /* entries */ 20,
-        /* bytes each */ 50_000,
-    );
-    let late = open_stream(&handle);
-    bytes.extend(read_to_end(&handle, early));
-    assert_eq!(verified_snapshot_index(&bytes), 21);
-    assert_eq!(verified_snapshot_index(&read_to_end(&handle, late)), 41);
-    // Streams write no files. The only file is the snapshot at index 20, which is named
-    // `<group>-<index>-<term>` in hex.
-    let files = memory_files(&name).unwrap();
-    let names = files.list(Path::new("/data/snapshots")).unwrap();
-    assert_eq!(names, ["00000001-0000000000000014-0000000000000001.snap"]);
 }
 
 #[test]
 fn streams_are_limited_in_number_and_released_when_closed() {
-    let handle = open(large_segment_options(&disk_name("streams"))).unwrap();
-    handle.open_stream(GROUP, CURRENT_STATE, OPEN_TAG).unwrap();
-    assert_eq!(expect_error(&handle, OPEN_TAG), ErrorCode::BadRequest); // Nothing has been applied.
-    fill(
-        &handle,
-        &mut LogBuilder::default(),
-        /* first key */ 1,
-        /* entries */ 3,
-        /* bytes each */ 10,
+    let engine = engine_with_large_entries(1);
+    let streams = open_streams(&engine, OPEN_STREAMS_MAX);
+    assert_eq!(error_code(open_stream(&engine)), ErrorCode::Overloaded);
+
+    let closed_stream = streams[3];
+    engine.close_stream(closed_stream).unwrap();
+    assert!(open_stream(&engine).is_ok());
+    assert_eq!(
+        error_code(read_chunk(&engine, closed_stream)),
+        ErrorCode::SnapshotLost
     );
-    // Eight streams are the limit.
-    let streams: Vec<u32> = (0..8).map(|_| open_stream(&handle)).collect();
-    handle.open_stream(GROUP, CURRENT_STATE, OPEN_TAG).unwrap();
-    assert_eq!(expect_error(&handle, OPEN_TAG), ErrorCode::Overloaded);
-    handle.close_stream(streams[3]).unwrap();
-    open_stream(&handle);
-    // Reads the stream that was closed above. Its RocksDB snapshot is gone, hence `SnapshotLost`.
-    handle.read_stream(streams[3], READ_TAG).unwrap();
-    assert_eq!(expect_error(&handle, READ_TAG), ErrorCode::SnapshotLost);
-    // Dropping a handle closes its streams.
-    let other = EngineHandle::new(handle.engine().clone(), /* no notification */ None).unwrap();
-    handle.close_stream(streams[0]).unwrap();
-    let abandoned = open_stream(&other);
-    handle.open_stream(GROUP, CURRENT_STATE, OPEN_TAG).unwrap();
-    assert_eq!(expect_error(&handle, OPEN_TAG), ErrorCode::Overloaded);
-    drop(other);
-    assert_ne!(open_stream(&handle), abandoned);
-    handle.engine().close(/* flush */ false); // Open streams do not block the shutdown.
+}
+
+/// Several callers can share one engine, each through its own handle.
+#[test]
+fn dropping_a_handle_closes_its_streams() {
+    let engine = engine_with_large_entries(1);
+    open_streams(&engine, OPEN_STREAMS_MAX - 1);
+    let second_handle = engine.second_handle();
+    let abandoned_stream_id = open_stream(&second_handle).unwrap();
+    assert_eq!(error_code(open_stream(&engine)), ErrorCode::Overloaded);
+
+    drop(second_handle);
+    assert_ne!(open_stream(&engine).unwrap(), abandoned_stream_id);
+}
+
+#[test]
+fn open_streams_do_not_block_a_shutdown() {
+    let engine = engine_with_large_entries(1);
+    open_streams(&engine, OPEN_STREAMS_MAX);
+    engine.close_without_flush();
 }
 
 /// A follower may be waiting for the snapshot, and a backup can take hours.
 #[test]
 fn a_busy_backup_stream_does_not_starve_snapshot_creation() {
-    let name = disk_name("fair");
-    let handle = open(large_segment_options(&name)).unwrap();
-    fill(
-        &handle,
-        &mut LogBuilder::default(),
-        /* first key */ 1,
-        /* entries */ 20,
-        /* bytes each */ 50_000,
-    );
-    let stream = open_stream(&handle);
-    handle.create_snapshot(GROUP, SNAPSHOT_TAG).unwrap();
-    for tag in 100..130 {
-        handle.read_stream(stream, tag).unwrap(); // Keeps a stream request pending at every step.
-        handle.step().unwrap();
+    let engine = engine_with_large_entries(20);
+    let stream = open_stream(&engine).unwrap();
+    engine.start_snapshot_creation();
+    for _ in 0..30 {
+        engine.start_request(|request_id| engine.read_stream(stream, request_id));
+        engine.step().unwrap();
     }
-    assert!(handle.latest_snapshot(GROUP).unwrap().is_some());
+    assert!(engine.latest_snapshot(GROUP).unwrap().is_some());
 }

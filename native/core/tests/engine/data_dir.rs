@@ -1,218 +1,183 @@
 //! The data directory as a whole: missing, foreign or removed directories, opening on a full disk,
 //! and detecting that the directory was replaced by an older copy.
+//!
+//! An *incarnation* is a random id for one start of a node. The directory lists all of its
+//! incarnations in a file, and the node's peers remember the latest one. A peer thus notices a
+//! *rollback* to an older copy of the directory, because that copy lacks the latest incarnation.
 
-use std::path::Path;
+use std::fs;
 
-use eraft_core::engine::{Cause, ErrorCode, INCARNATIONS_FILE, Options, memory_files};
-use eraft_core::sys::Fault;
+use eraft_core::engine::{Cause, ErrorCode, INCARNATIONS_FILE, Progress};
+use eraft_core::sys::{self, Fault};
+use eraft_core::wal::HardState;
 
-use crate::support::batches::{self, GROUP, LogBuilder};
-use crate::support::engines::*;
+use crate::support::batches::GROUP;
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::{MIB, assert_error};
+use crate::support::test_engine::put;
 
 #[test]
 fn must_exist_does_not_create_a_missing_directory() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("not/there");
-    let options_with_must_exist = |exists| Options {
-        must_exist: exists,
-        ..options(&path, /* no memory disk */ None)
-    };
-    assert_eq!(
-        error_code(open(options_with_must_exist(true))),
-        ErrorCode::DataMissing
-    );
-    assert!(!dir.path().join("not").exists());
-    close(open(options_with_must_exist(false)).unwrap());
-    close(open(options_with_must_exist(true)).unwrap());
+    let parent = DataDir::on_real_disk();
+    let dir = parent.with_options(|options| options.dir.push("nested"));
+    let must_exist = dir.with_options(|options| options.must_exist = true);
+
+    assert_eq!(must_exist.open_error().code, ErrorCode::DataMissing);
+    assert!(!parent.path().exists());
+
+    dir.open().close();
+    must_exist.open().close();
 }
 
 #[test]
 fn a_directory_with_unrelated_files_is_rejected_and_left_unchanged() {
-    let dir = tempfile::tempdir().unwrap();
-    // These files belong to someone else, but have names that the engine uses: `log` for its WAL,
-    // and `reserve` for a file that sets disk space aside.
-    for (name, text) in [("reserve", "unrelated data"), ("log/today", "")] {
-        std::fs::create_dir_all(dir.path().join("log")).unwrap();
-        std::fs::write(dir.path().join(name), text).unwrap();
-    }
-    let code = error_code(open(options(dir.path(), /* no memory disk */ None)));
-    assert_eq!(code, ErrorCode::DataDamaged);
-    let kept = std::fs::read_to_string(dir.path().join("reserve")).unwrap();
-    assert_eq!(kept, "unrelated data");
+    let dir = DataDir::on_real_disk();
+    // The engine uses the names `log` and `reserve` for its own files too.
+    fs::create_dir_all(dir.join("log")).unwrap();
+    fs::write(dir.join("log/today"), "").unwrap();
+    fs::write(dir.join("reserve"), "unrelated data").unwrap();
+
+    assert_eq!(dir.open_error().code, ErrorCode::DataDamaged);
+    assert_eq!(
+        fs::read_to_string(dir.join("reserve")).unwrap(),
+        "unrelated data"
+    );
 }
 
 #[test]
 fn a_removed_or_replaced_directory_fails_the_engine() {
-    for replaced in [false, true] {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("data");
-        let handle = open(options(&path, /* no memory disk */ None)).unwrap();
-        // Appends one log entry. The engine has no threads here, so `run_until_idle` does its work.
-        submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
-        handle.flush().unwrap();
-        run_until_idle(&handle);
-        assert_eq!(handle.poll().failure_code, 0);
-        std::fs::rename(&path, dir.path().join("elsewhere")).unwrap();
-        if replaced {
-            std::fs::create_dir(&path).unwrap();
-            // As if another node had created and locked a directory at the same path.
-            std::fs::write(path.join("LOCK"), "another").unwrap();
+    for is_replaced in [false, true] {
+        let dir = DataDir::on_real_disk();
+        let mut engine = dir.open();
+        engine.submit_entry(put("a", "1"));
+        engine.flush_store_and_wait();
+        assert!(!engine.has_failed());
+
+        fs::rename(dir.path(), dir.path().with_file_name("elsewhere")).unwrap();
+        if is_replaced {
+            fs::create_dir(dir.path()).unwrap();
+            fs::write(dir.join("LOCK"), "another node").unwrap();
         }
-        // The engine notices the change when it next flushes.
-        handle.flush().unwrap();
-        run_until_idle(&handle);
-        let error = handle.failure().expect("the engine detects the removal");
-        assert_error(&error, ErrorCode::Failed, Cause::FilesRemoved);
+        // The engine notices the change during a flush.
+        engine.flush_store_and_wait();
+        assert_error(
+            &engine.failure().unwrap(),
+            ErrorCode::Failed,
+            Cause::FilesRemoved,
+        );
     }
 }
 
-/// After each restart the node must be able to persist a vote and one entry. A new leader needs
-/// both before it can serve reads. The engine keeps disk space in reserve for this.
+/// A new leader must persist a vote and one entry before it can serve reads. The engine keeps disk
+/// space in reserve for this.
 #[test]
 fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
-    let name = disk_name("reserve");
-    let large_segments = || Options {
-        segment_bytes: 4 * MIB as u64,
-        ..memory_options(&name)
-    };
-    let handle = open(large_segments()).unwrap();
-    let mut log = LogBuilder::default();
-    run_until_idle(&handle);
-    let files = memory_files(&name).unwrap();
-    files.set_capacity(Some(files.used_bytes()));
-    let big = vec![7; 20_000];
-    // Writes until the disk is full and some records can no longer be made durable.
-    while !handle.poll().disk_full || handle.poll().queued_bytes == 0 {
-        submit(
-            &handle,
-            &mut log,
-            &[batches::Batch::new().put(b"key", &big)],
-        )
-        .unwrap();
-        run_until_idle(&handle);
+    let dir = DataDir::in_memory().with_options(|options| options.segment_bytes = 4 * MIB as u64);
+    let mut engine = dir.open();
+    engine.run_until_idle();
+    dir.file_system()
+        .set_capacity(Some(dir.file_system().used_bytes()));
+    // `queued_bytes` counts the WAL writes that are submitted but not yet durable.
+    let is_wal_blocked = |progress: Progress| progress.disk_full && progress.queued_bytes > 0;
+    while !is_wal_blocked(engine.poll()) {
+        engine.append_durably(put("key", [7; 20_000]));
     }
-    let durable_index = handle.durable_log(GROUP).unwrap().last_index;
-    close(handle);
+
+    let durable_index = engine.durable_log(GROUP).unwrap().last_index;
     for (term, last_index) in (1..20).zip(durable_index..) {
-        let handle = open(large_segments()).unwrap();
-        // `recovered` lists the Raft groups that were found on disk at startup.
-        assert_eq!(handle.recovered()[0].log.last_index, last_index);
-        let mut log = LogBuilder {
-            index: last_index,
-            ..LogBuilder::default()
+        engine = engine.restart();
+        assert_eq!(engine.state_at_open().log.last_index, last_index);
+        let vote = HardState {
+            term,
+            vote: 1,
+            commit: 0,
         };
-        let record = log.record(&[put(1, term)]);
-        let seq = handle
-            .submit(&record, hard_state(term, /* vote */ 1, /* commit */ 0))
-            .unwrap();
-        run_until_idle(&handle);
-        assert!(handle.poll().durable_seq >= seq, "term {term}");
-        close(handle);
+        let wal_write = engine.submit_entry_with_hard_state(put("a", "1"), vote);
+        engine.run_until_idle();
+        assert!(engine.is_durable(wal_write), "term {term}");
     }
 }
 
-/// An *incarnation* is a random id for one start of the node. The directory lists its past ones and
-/// peers remember them, so a restored older copy is recognized by lacking the later ones.
+/// Repair mode is the configuration of a node with peers, which also records its incarnations.
+fn dir_that_tracks_incarnations() -> DataDir {
+    DataDir::in_memory().in_repair_mode()
+}
+
 #[test]
 fn an_older_copy_of_the_directory_lacks_later_incarnations() {
-    let name = disk_name("incarnations");
-    // `entropy` seeds the incarnation id. `repair` allows opening a log that is marked as damaged.
-    let start_with_entropy = |entropy| {
-        open(Options {
-            track_incarnations: true,
-            repair: true,
-            entropy: [entropy; 32],
-            ..memory_options(&name)
-        })
-        .unwrap()
-    };
-    let handle = start_with_entropy(1);
-    let first = handle.incarnation().unwrap();
-    // The membership record is what this node knows about its peers, as opaque bytes. It is stored
-    // in the incarnations file.
-    handle.set_membership_record(b"peer list").unwrap();
-    run_until_idle(&handle);
-    close(handle);
-    // Copies the disk as it is now, with only the first incarnation.
-    let old_disk = memory_files(&name).unwrap().clean_copy();
-    let handle = start_with_entropy(2);
-    let second = handle.incarnation().unwrap();
-    assert!(first != second && handle.has_incarnation(first).unwrap());
-    assert_eq!(handle.membership_record().unwrap(), b"peer list");
-    close(handle);
-    // Restores an older copy of the incarnations file, as from a backup.
-    let files = memory_files(&name).unwrap();
-    let path = Path::new("/data").join(INCARNATIONS_FILE);
-    let bytes = eraft_core::sys::read_file(&old_disk, &path).unwrap();
-    eraft_core::sys::write_file_durably(&*files, &path, &bytes).unwrap();
-    let handle = start_with_entropy(3);
-    assert!(handle.has_incarnation(first).unwrap() && !handle.has_incarnation(second).unwrap());
-    submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
-    // Records that the directory may have been replaced by an older copy. Every start then reports
-    // all logs as damaged, until `set_repaired` is called.
-    handle.set_rollback_suspected("it is an old copy").unwrap();
-    run_until_idle(&handle);
-    // Simulates a power loss. The seed decides which unsynced writes are lost.
-    handle.engine().crash(/* seed */ 1).unwrap();
-    let handle = start_with_entropy(4);
-    // `is_exact` is false because the engine cannot tell how many entries an older copy lacks.
-    let damage = handle.recovered()[0]
-        .log
-        .damage
-        .clone()
-        .expect("the log is still marked for repair");
-    assert_eq!(
-        (&damage.description[..], damage.is_exact),
-        ("it is an old copy", false)
-    );
-    // Declares that peers have sent the missing entries again, which clears the damage mark.
-    handle.set_repaired(GROUP).unwrap();
-    close(handle);
-    assert_eq!(start_with_entropy(5).recovered()[0].log.damage, None);
+    let dir = dir_that_tracks_incarnations();
+    let incarnations_file = dir.join(INCARNATIONS_FILE);
+    let engine = dir.with_random_seed(1).open();
+    let first = engine.incarnation().unwrap();
+    engine.close();
+    let older_copy = sys::read_file(&*dir.file_system(), &incarnations_file).unwrap();
+
+    let engine = dir.with_random_seed(2).open();
+    let second = engine.incarnation().unwrap();
+    assert_ne!(first, second);
+    assert!(engine.has_incarnation(first).unwrap());
+    engine.close();
+
+    sys::write_file_durably(&*dir.file_system(), &incarnations_file, &older_copy).unwrap();
+    let engine = dir.with_random_seed(3).open();
+    assert!(engine.has_incarnation(first).unwrap());
+    assert!(!engine.has_incarnation(second).unwrap());
 }
 
-/// A peer's handshake calls `set_membership_record`, possibly while a log repair calls
-/// `set_repaired`. Two threads then write the incarnations file, which stores the data of both
-/// calls.
+/// The membership record holds what the node knows about its peers. The engine stores it in the
+/// incarnations file, without interpreting it.
 #[test]
-fn concurrent_updates_of_peer_data_and_repair_state_succeed() {
-    let dir = tempfile::tempdir().unwrap();
-    let handle = open(Options {
-        // Use background threads, instead of running the engine step by step from the test.
-        stepped: false,
-        track_incarnations: true,
-        repair: true,
-        ..options(dir.path(), /* no memory disk */ None)
-    })
-    .unwrap();
+fn the_membership_record_survives_a_restart() {
+    let engine = dir_that_tracks_incarnations().open();
+    engine.set_membership_record(b"peer list").unwrap();
+    engine.run_until_idle();
+    assert_eq!(engine.restart().membership_record().unwrap(), b"peer list");
+}
+
+/// After a rollback, the log may lack entries that the node acknowledged. The node calls
+/// `set_repaired` once its peers have sent them again.
+#[test]
+fn a_suspected_rollback_marks_the_log_as_damaged_until_it_is_repaired() {
+    let mut engine = dir_that_tracks_incarnations().open();
+    engine.submit_entry(put("a", "1"));
+    engine.set_rollback_suspected("it is an old copy").unwrap();
+    engine.run_until_idle();
+
+    let engine = engine.restart_after_power_loss(/* seed */ 1);
+    let damage = engine.state_at_open().log.damage.clone().unwrap();
+    assert_eq!(damage.description, "it is an old copy");
+    assert!(!damage.is_exact, "the number of lost entries is unknown");
+
+    engine.set_repaired(GROUP).unwrap();
+    assert_eq!(engine.restart().state_at_open().log.damage, None);
+}
+
+/// All three calls update the incarnations file, some of them on a background thread.
+#[test]
+fn concurrent_updates_of_the_incarnations_file_succeed() {
+    let engine = DataDir::on_real_disk()
+        .in_repair_mode()
+        .with_threads()
+        .open();
     for round in 0..50 {
-        handle.set_membership_record(&[round; 100]).unwrap();
-        handle.set_rollback_suspected("for this test").unwrap();
-        handle.set_repaired(GROUP).unwrap();
+        engine.set_membership_record(&[round; 100]).unwrap();
+        engine.set_rollback_suspected("for this test").unwrap();
+        engine.set_repaired(GROUP).unwrap();
     }
 }
 
 #[test]
-fn a_rollback_suspicion_is_written_again_after_a_failed_write() {
+fn a_suspected_rollback_is_written_again_after_a_failed_write() {
+    const AFTER_THE_RETRY_DELAY_MS: u64 = 10_000;
     for fault in [Fault::Full, Fault::Error] {
-        let name = disk_name("suspicion");
-        let start = || {
-            let options = Options {
-                track_incarnations: true,
-                repair: true,
-                ..memory_options(&name)
-            };
-            open(options).unwrap()
-        };
-        let handle = start();
-        submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
-        run_until_idle(&handle);
-        handle.engine().fail_operation(1, fault).unwrap();
-        handle.set_rollback_suspected("it is an old copy").unwrap();
-        run_until_idle(&handle);
-        handle.set_now(10_000).unwrap();
-        run_until_idle(&handle);
-        handle.engine().crash(/* seed */ 1).unwrap();
-        assert!(start().recovered()[0].log.damage.is_some(), "{fault:?}");
+        let mut engine = dir_that_tracks_incarnations().open();
+        engine.append_durably(put("a", "1"));
+        engine.dir.fail_nth_file_operation_from_now(1, fault);
+        engine.set_rollback_suspected("it is an old copy").unwrap();
+        engine.run_until_idle();
+        engine.set_clock_ms_and_run(AFTER_THE_RETRY_DELAY_MS);
+
+        let engine = engine.restart_after_power_loss(/* seed */ 1);
+        assert!(engine.state_at_open().log.damage.is_some(), "{fault:?}");
     }
 }

@@ -1,12 +1,12 @@
-//! Expensive log entries, here endless Lua scripts, do not delay other groups, and are not replayed
-//! without a bound after a crash.
+//! Log entries that take long to apply, here endless Lua scripts, must not delay other Raft groups.
+//! They must also cause a RocksDB flush, so that a restart does not have to replay many of them.
 
 use eraft_core::command::kind;
-use eraft_core::engine::{EngineHandle, Options};
-use eraft_core::wal::HardState;
 
-use crate::support::batches::{Batch, GROUP, LogBuilder};
-use crate::support::engines::*;
+use crate::support::batches::{Batch, Command, GROUP};
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::MIB;
+use crate::support::test_engine::{TestEngine, empty_log_of, put};
 use crate::support::waiting::wait_until;
 
 const OTHER_GROUP: u32 = GROUP + 1;
@@ -17,67 +17,54 @@ fn encode_list(items: &[&[u8]]) -> Vec<u8> {
     items.iter().flat_map(encode).collect()
 }
 
-/// Returns a script that uses up its whole cost budget, but does so quickly.
+/// Returns a Redis EVAL command that runs until the engine aborts it for its cost.
 fn expensive_script() -> Batch {
     let source = b"local s = ('x'):rep(1e4) while true do s = s .. s end";
-    let request = encode_list(&[&encode_list(&[b"eval", source, b"0"])]);
-    let (flags, parts, number) = (0, 0, 0);
-    Batch::new().command(kind::REDIS, flags, parts, b"key", &request, number)
-}
-
-/// Submits `count` expensive entries to `GROUP`, and one put to `OTHER_GROUP`. Returns the number
-/// of the last submission.
-fn submit_entries(handle: &EngineHandle, count: u64) -> u64 {
-    let mut log = LogBuilder::default();
-    for _ in 0..count {
-        submit(handle, &mut log, &[expensive_script()]).unwrap();
-    }
-    let mut other_log = LogBuilder {
-        group: OTHER_GROUP,
-        ..LogBuilder::default()
-    };
-    let hard_state = HardState {
-        term: 1,
-        vote: 1,
-        commit: 0,
-    };
-    let record = other_log.record(&[put(1, 1)]);
-    handle
-        .submit(&record, vec![(OTHER_GROUP, hard_state)])
-        .unwrap()
+    let key_count = b"0";
+    let eval = encode_list(&[b"eval", source, key_count]);
+    let redis_commands = encode_list(&[&eval]);
+    // A `REDIS` command carries a list of Redis commands as its value.
+    Batch::new().command(Command::new(kind::REDIS).key(b"key").value(&redis_commands))
 }
 
 #[test]
 fn a_cheap_entry_overtakes_the_expensive_entries_of_another_group() {
-    let handle = open(memory_options(&disk_name("overtake"))).unwrap();
-    submit_entries(&handle, 2);
-    run_until_idle(&handle);
-    handle.apply(GROUP, 2, /* want_results */ true).unwrap();
-    // A deferred apply is never inline.
-    handle
-        .apply_deferred(OTHER_GROUP, 1, /* want_results */ false)
+    let mut engine = TestEngine::in_memory();
+    engine.append_durably(expensive_script());
+    engine.append_durably(expensive_script());
+    let mut other_log = empty_log_of(OTHER_GROUP);
+    engine.append_durably_to(&mut other_log, put("cheap", "1"));
+
+    engine
+        .start_apply_with_results_up_to(engine.last_log_index())
         .unwrap();
-    while handle.applied(OTHER_GROUP).unwrap() == 0 {
-        assert!(handle.step().unwrap());
+    engine.queue_apply_up_to(OTHER_GROUP, other_log.index);
+    // This engine has no threads. Each `step` does one unit of its background work.
+    while engine.applied_index_of(OTHER_GROUP) == Ok(0) {
+        assert!(engine.step().unwrap());
     }
-    assert!(take_results(&handle).is_empty());
-    run_until_idle(&handle);
-    let indexes: Vec<u64> = take_results(&handle).iter().map(|entry| entry.0).collect();
-    assert_eq!((indexes, handle.applied(GROUP).unwrap()), (vec![1, 2], 2));
+    // The engine queues a result for each entry of `GROUP` that it has finished.
+    assert!(
+        engine.take_indexes_of_results().is_empty(),
+        "no script has finished yet"
+    );
+
+    engine.run_until_idle();
+    assert_eq!(engine.take_indexes_of_results(), [1, 2]);
+    assert_eq!(engine.applied_index(), 2);
 }
 
 #[test]
 fn small_but_expensive_entries_cause_a_flush() {
-    let handle = open(Options {
-        flush_log_bytes: 8 * MIB as u64,
-        ..threaded_options(&disk_name("replay"))
-    })
-    .unwrap();
-    let seq = submit_entries(&handle, 3);
-    wait_until(|| handle.poll().durable_seq >= seq);
-    let flush_count = handle.poll().flush_count;
-    handle.apply(GROUP, 3, /* want_results */ true).unwrap();
-    wait_until(|| handle.applied(GROUP).unwrap() == 3);
-    wait_until(|| handle.poll().flush_count > flush_count);
-    close(handle);
+    // The engine flushes RocksDB after applying this many bytes. The entries are far smaller.
+    let dir = DataDir::in_memory().with_options(|options| options.flush_log_bytes = 8 * MIB as u64);
+    let mut engine = dir.with_threads().open();
+    for _ in 0..3 {
+        engine.append_durably(expensive_script());
+    }
+    let flushes_before = engine.poll().flush_count;
+
+    engine.start_apply_with_results_up_to(3).unwrap();
+    wait_until(|| engine.applied_index() == 3);
+    wait_until(|| engine.poll().flush_count > flushes_before);
 }

@@ -1,336 +1,181 @@
-//! Several Raft groups in one engine: a group that is blocked must not block the others.
+//! Several Raft groups share one storage engine. A group that is blocked must not block the others.
 //!
-//! The engine has no threads here: `step` runs one unit of its work. `execute` computes entries'
-//! results in memory, and `apply` also writes them to RocksDB. Both return true if they finished,
-//! and false if they queued the work.
-//!
-//! An asynchronous call takes an arbitrary *tag*, which identifies its response.
+//! The engine *executes* an entry by computing its changes in memory, and *applies* it by also
+//! writing them to RocksDB. It has no threads here: `step` runs one unit of its work, and returns
+//! whether that made progress.
 
-use eraft_core::engine::{EngineHandle, Options, ReadOutcome, SnapshotInfo, memory_store};
-use eraft_core::record::{self, Header};
-use eraft_core::snapshot::Announcement;
+use crate::support::batches::{GROUP, LogBuilder};
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::MIB;
+use crate::support::install_fixtures::{Snapshot, empty_follower};
+use crate::support::test_engine::Work::QueuedForApplyThread;
+use crate::support::test_engine::{TestEngine, empty_log_of, key, put};
 
-use crate::support::batches::{Batch, LogBuilder, decode_read_result, encode_read_batch};
-use crate::support::engines::*;
-
-const MAIN_GROUP: u32 = 1;
 const OTHER_GROUP: u32 = 7;
 
-/// Builds the next encoded entry of `log`, for `group`. It writes a value that differs between
-/// groups to key number `key`.
-fn record_of(group: u32, log: &mut LogBuilder, key: u64) -> Vec<u8> {
-    let original = log.record(&[put(key, u64::from(group) * 100 + key)]);
-    let parsed = record::parse(&original).unwrap();
-    let header = Header {
-        group,
-        ..parsed.header()
-    };
-    record::build(parsed.payload(), &header)
+fn value_for(group: u32, index: u64) -> String {
+    format!("entry {index} of group {group}")
 }
 
-fn write(handle: &EngineHandle, group: u32, log: &mut LogBuilder, keys: std::ops::Range<u64>) {
-    for key in keys {
-        handle
-            .submit(&record_of(group, log, key), Vec::new())
-            .unwrap();
-        run_until_idle(handle);
-        handle
-            .apply(group, log.index, /* want_results */ false)
-            .unwrap();
-        run_until_idle(handle);
+/// A `LogBuilder` encodes the entries of one group, and remembers the last index that it used.
+fn append_next_entry(engine: &TestEngine, log: &mut LogBuilder) {
+    let text = value_for(log.group, log.index + 1);
+    engine.append_durably_to(log, put(key(log.index + 1), text));
+}
+
+#[track_caller]
+fn assert_has_value_of_entry(engine: &TestEngine, group: u32, index: u64) {
+    let found = engine.read_from_memory(group, &[key(index)]).first_value();
+    assert_eq!(found, Some(value_for(group, index)));
+}
+
+fn snapshot_at_index(leader: &TestEngine, group: u32, index: u64) -> Snapshot {
+    let mut log = empty_log_of(group);
+    while log.index < index {
+        append_next_entry(leader, &mut log);
     }
-}
-
-fn value_in(handle: &EngineHandle, group: u32, key: u64) -> Option<Vec<u8>> {
-    let mut buffer = vec![0; MIB];
-    let key_name = format!("key-{key:04}");
-    // `frame` prefixes the request with its length and its id.
-    let request = frame(
-        /* request id */ 9,
-        &encode_read_batch(&[key_name.as_bytes()], /* keys only */ false),
-    );
-    let outcome = handle.read(group, &request, &mut buffer);
-    assert!(matches!(outcome, Ok(ReadOutcome::Written(_))));
-    // The response has an 8-byte header that starts with the length.
-    let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
-    let (_, mut entries) = decode_read_result(&buffer[8..8 + length]);
-    entries.remove(0).and_then(|entry| entry.value)
-}
-
-/// Runs the engine until it is idle, and returns the bytes of the response with `tag`, the
-/// arbitrary id that the request was given. Panics if that response is an error.
-fn expect_ok(handle: &EngineHandle, tag: u32) -> Vec<u8> {
-    run_until_idle(handle);
-    let responses = take_responses(handle);
-    let response = responses
-        .into_iter()
-        .find(|(response_tag, ..)| *response_tag == tag);
-    let (_, status, bytes) = response.expect("a response");
-    assert_eq!(status, 0, "{}", String::from_utf8_lossy(&bytes));
-    bytes
-}
-
-fn create_and_read_snapshot(handle: &EngineHandle, group: u32) -> (SnapshotInfo, Vec<Vec<u8>>) {
-    handle.create_snapshot(group, /* tag */ 1).unwrap();
-    expect_ok(handle, 1);
-    let info = handle
-        .latest_snapshot(group)
-        .unwrap()
-        .expect("a snapshot was created");
-    let part = |number| {
-        handle
-            .read_snapshot_part(&info.id, number, /* tag */ 2)
-            .unwrap();
-        expect_ok(handle, 2)
-    };
-    let parts = (0..info.part_count).map(part).collect();
-    (info, parts)
-}
-
-/// Returns the description that a sender gives the receiver before the parts (chunks) of a
-/// snapshot.
-fn announcement(info: &SnapshotInfo) -> Announcement {
-    Announcement {
-        index: info.index,
-        term: info.term,
-        id: info.id,
-        part_count: info.part_count,
-        bytes: info.bytes,
-    }
-}
-
-fn follower_options(name: &str) -> Options {
-    Options {
-        node_id: 2,
-        ..memory_options(name)
-    }
+    leader.apply_whole_log_of(&log);
+    leader.export_snapshot_of(group)
 }
 
 #[test]
 fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
-    let (from, to) = (disk_name("groups-from"), disk_name("groups-to"));
-    let leader = open(memory_options(&from)).unwrap();
-    for group in [MAIN_GROUP, OTHER_GROUP] {
-        write(&leader, group, &mut LogBuilder::default(), 0..5);
+    let leader = TestEngine::in_memory();
+    let snapshots = [GROUP, OTHER_GROUP].map(|group| snapshot_at_index(&leader, group, 5));
+    assert_eq!(snapshots[0].info.index, snapshots[1].info.index);
+    assert_eq!(snapshots[0].info.term, snapshots[1].info.term);
+
+    // A snapshot is sent in parts. The follower answers with the number of the next missing part.
+    let follower = empty_follower();
+    for snapshot in &snapshots {
+        assert_eq!(follower.receive_announcement(snapshot), Ok(0));
+        assert_eq!(follower.receive_one_part(snapshot, 0), Ok(1));
     }
-    let sent = [MAIN_GROUP, OTHER_GROUP].map(|group| create_and_read_snapshot(&leader, group));
-    let [(first, _), (second, _)] = &sent;
-    assert_eq!((first.index, first.term), (second.index, second.term));
-    let handle = open(follower_options(&to)).unwrap();
-    // Both transfers run at once. The receiver restarts after the first part of each, and both
-    // resume from there.
-    // The receiver responds with the number of the part that it wants next.
-    let next_part =
-        |handle: &EngineHandle, tag| u32::from_le_bytes(expect_ok(handle, tag).try_into().unwrap());
-    for (info, parts) in &sent {
-        handle
-            .receive_snapshot(info.group, announcement(info), /* tag */ 3)
-            .unwrap();
-        assert_eq!(next_part(&handle, 3), 0);
-        handle
-            .receive_part(info.group, 0, &parts[0], /* tag */ 4)
-            .unwrap();
-        assert_eq!(next_part(&handle, 4), 1);
+    let follower = follower.restart();
+    for snapshot in &snapshots {
+        let resumed_at_part = follower.receive_whole_snapshot(snapshot);
+        assert_eq!(resumed_at_part, 1);
     }
-    close(handle);
-    let handle = open(follower_options(&to)).unwrap();
-    for (info, parts) in &sent {
-        handle
-            .receive_snapshot(info.group, announcement(info), /* tag */ 5)
-            .unwrap();
-        let mut requested = next_part(&handle, 5);
-        assert_eq!(requested, 1);
-        while requested < info.part_count {
-            let part = &parts[requested as usize];
-            handle
-                .receive_part(info.group, requested, part, /* tag */ 6)
-                .unwrap();
-            requested = next_part(&handle, 6);
-        }
+    for snapshot in &snapshots {
+        follower.start_install(snapshot);
     }
-    // A `conf override` would replace the Raft configuration that the snapshot contains.
-    for (info, _) in &sent {
-        handle
-            .install_snapshot(
-                info.group, info.index, info.term, /* conf override */ None, /* tag */ 7,
-            )
-            .unwrap();
-    }
-    run_until_idle(&handle);
-    assert_eq!(take_responses(&handle).len(), 2);
-    for group in [MAIN_GROUP, OTHER_GROUP] {
-        // A digest is the applied index and a hash of the group's state.
-        assert_eq!(handle.digest(group).unwrap(), leader.digest(group).unwrap());
-        let value = format!("value-{}", u64::from(group) * 100 + 4);
-        assert_eq!(value_in(&handle, group, 4), Some(value.into_bytes()));
+    follower.run_until_idle();
+
+    // Each finished installation queues one response.
+    assert_eq!(follower.take_all_responses().len(), 2);
+    for group in [GROUP, OTHER_GROUP] {
+        assert_eq!(follower.state_hash_of(group), leader.state_hash_of(group));
+        assert_has_value_of_entry(&follower, group, 5);
     }
 }
 
-/// `MAIN_GROUP` writes and executes an entry between any two steps of the installation in
-/// `OTHER_GROUP`.
 #[test]
 fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
-    let (from, to) = (disk_name("groups-from"), disk_name("groups-to"));
-    let leader = open(memory_options(&from)).unwrap();
-    write(&leader, OTHER_GROUP, &mut LogBuilder::default(), 0..5);
-    let (info, parts) = create_and_read_snapshot(&leader, OTHER_GROUP);
-    let handle = open(follower_options(&to)).unwrap();
-    handle
-        .receive_snapshot(OTHER_GROUP, announcement(&info), /* tag */ 3)
-        .unwrap();
-    expect_ok(&handle, 3);
-    for (number, part) in parts.iter().enumerate() {
-        handle
-            .receive_part(OTHER_GROUP, number as u32, part, /* tag */ 4)
-            .unwrap();
-        expect_ok(&handle, 4);
+    let (leader, mut follower) = (TestEngine::in_memory(), empty_follower());
+    let snapshot = snapshot_at_index(&leader, OTHER_GROUP, 5);
+    follower.receive_whole_snapshot(&snapshot);
+
+    follower.start_install(&snapshot);
+    // Between the steps of the installation in `OTHER_GROUP`, `GROUP` executes new entries.
+    while follower.step().unwrap() && follower.last_log_index() < 30 {
+        let wal_write = follower.submit_entry(put("a", "1"));
+        while !follower.is_durable(wal_write) && follower.step().unwrap() {}
+        let was_executed_at_once = follower.execute(GROUP, follower.last_log_index()).unwrap();
+        assert!(was_executed_at_once, "entry {}", follower.last_log_index());
     }
-    handle
-        .install_snapshot(
-            OTHER_GROUP,
-            info.index,
-            info.term,
-            /* conf override */ None,
-            /* tag */ 5,
-        )
-        .unwrap();
-    let mut log = LogBuilder::default();
-    let mut steps = 0;
-    while handle.step().unwrap() {
-        steps += 1;
-        let record = record_of(MAIN_GROUP, &mut log, steps);
-        let seq = handle.submit(&record, Vec::new()).unwrap();
-        while handle.poll().durable_seq < seq && handle.step().unwrap() {}
-        // `MAIN_GROUP` is still executed at once.
-        assert!(
-            handle.execute(MAIN_GROUP, log.index).unwrap(),
-            "at step {steps}"
-        );
-        if steps == 30 {
-            break;
-        }
-    }
-    run_until_idle(&handle);
-    handle
-        .apply(MAIN_GROUP, log.index, /* want_results */ false)
-        .unwrap();
-    run_until_idle(&handle);
-    assert!(steps > 3);
-    assert_eq!(handle.applied(MAIN_GROUP).unwrap(), steps);
+    follower.run_until_idle();
+    follower.apply_whole_log();
+
+    assert!(
+        follower.last_log_index() > 3,
+        "the installation takes several steps"
+    );
     assert_eq!(
-        handle.digest(OTHER_GROUP).unwrap(),
-        leader.digest(OTHER_GROUP).unwrap()
+        follower.applied_index_of(GROUP),
+        Ok(follower.last_log_index())
+    );
+    assert_eq!(
+        follower.state_hash_of(OTHER_GROUP),
+        leader.state_hash_of(OTHER_GROUP)
     );
 }
 
-/// A group that is suspended for a snapshot installation cannot write its executed entries to
-/// RocksDB, so the memory that they use must not block other groups.
+/// The engine limits the memory of entries that are executed but not applied. A group cannot apply
+/// while it installs a snapshot, so its entries must not count against the other groups.
 #[test]
-fn a_suspended_group_with_many_unwritten_bytes_does_not_block_others() {
-    let (from, to) = (disk_name("groups-from"), disk_name("groups-to"));
-    let leader = open(memory_options(&from)).unwrap();
-    write(&leader, OTHER_GROUP, &mut LogBuilder::default(), 0..40);
-    let (info, parts) = create_and_read_snapshot(&leader, OTHER_GROUP);
-    let options = Options {
-        segment_bytes: 4 * MIB as u64,
-        queue_bytes_max: 4 * MIB as u64,
-        ..follower_options(&to)
-    };
-    let handle = open(options).unwrap();
-    let mut log = LogBuilder::default();
-    handle
-        .submit(&record_of(MAIN_GROUP, &mut log, 1), Vec::new())
-        .unwrap();
-    let mut large_log = LogBuilder::default();
-    // Exceeds the engine's limit of 16 MiB of executed but unwritten entries.
-    for _ in 0..17 {
-        let record = large_log.record(&[Batch::default().put(b"large", &vec![7; MIB - 4096])]);
-        let parsed = record::parse(&record).unwrap();
-        let header = Header {
-            group: OTHER_GROUP,
-            ..parsed.header()
-        };
-        handle
-            .submit(&record::build(parsed.payload(), &header), Vec::new())
-            .unwrap();
-        run_until_idle(&handle);
-        handle.execute(OTHER_GROUP, large_log.index).unwrap();
-        run_until_idle(&handle);
-        // Discards the results, so that their queue does not fill up.
-        take_results(&handle);
+fn an_installing_group_with_many_unapplied_bytes_does_not_block_others() {
+    const UNAPPLIED_MIB_MAX: u32 = 16;
+    let leader = TestEngine::in_memory();
+    let snapshot = snapshot_at_index(&leader, OTHER_GROUP, 40);
+    // The WAL needs room for entries of 1 MiB.
+    let follower_dir = DataDir::in_memory()
+        .with_node_id(2)
+        .with_options(|options| {
+            options.segment_bytes = 4 * MIB as u64;
+            options.queue_bytes_max = 4 * MIB as u64;
+        });
+    let mut follower = follower_dir.open();
+    let small_entry = follower.append_durably(put("a", "1"));
+    let mut other_log = empty_log_of(OTHER_GROUP);
+    for _ in 0..UNAPPLIED_MIB_MAX + 1 {
+        follower.append_durably_to(&mut other_log, put("almost 1 MiB", vec![7; MIB - 4096]));
+        follower.execute(OTHER_GROUP, other_log.index).unwrap();
+        follower.run_until_idle();
+        // Discards the replies to the entry's commands, so that their queue does not fill up.
+        follower.take_entry_results();
     }
-    handle
-        .receive_snapshot(OTHER_GROUP, announcement(&info), /* tag */ 3)
-        .unwrap();
-    expect_ok(&handle, 3);
-    for (number, part) in parts.iter().enumerate() {
-        handle
-            .receive_part(OTHER_GROUP, number as u32, part, /* tag */ 4)
-            .unwrap();
-        expect_ok(&handle, 4);
-    }
-    handle
-        .install_snapshot(
-            OTHER_GROUP,
-            info.index,
-            info.term,
-            /* conf override */ None,
-            /* tag */ 5,
-        )
-        .unwrap();
-    // Runs the first few steps of the installation.
+    follower.receive_whole_snapshot(&snapshot);
+    follower.start_install(&snapshot);
     for _ in 0..5 {
-        assert!(handle.step().unwrap());
+        assert!(follower.step().unwrap(), "the installation is under way");
     }
-    // Entry 1 of `MAIN_GROUP` must be executed, and the engine must then become idle.
-    handle.execute(MAIN_GROUP, 1).unwrap();
-    let steps = (0..1000).take_while(|_| handle.step().unwrap()).count();
-    assert!(steps < 1000, "the engine never becomes idle");
-    assert_eq!(take_results(&handle).len(), 1);
+
+    follower.execute(GROUP, small_entry).unwrap();
+    let becomes_idle = (0..1000).any(|_| !follower.step().unwrap());
+
+    assert!(becomes_idle);
+    assert_eq!(follower.take_indexes_of_results(), [small_entry]);
     assert_eq!(
-        handle.digest(OTHER_GROUP).unwrap(),
-        leader.digest(OTHER_GROUP).unwrap()
+        follower.state_hash_of(OTHER_GROUP),
+        leader.state_hash_of(OTHER_GROUP)
     );
 }
 
 #[test]
 fn executed_entries_of_several_groups_are_written_and_retried_together() {
-    let name = disk_name("groups-at-once");
-    let handle = open(memory_options(&name)).unwrap();
-    // The in-memory disk under RocksDB, which can be told to fail.
-    let store = memory_store(&name).unwrap();
-    let groups = [MAIN_GROUP, OTHER_GROUP, 8];
-    let all_applied = |index| groups.map(|group| handle.applied(group).unwrap()) == [index; 3];
-    let mut logs = groups.map(|_| LogBuilder::default());
-    for index in 1..=2 {
-        for (group, log) in groups.into_iter().zip(&mut logs) {
-            handle
-                .submit(&record_of(group, log, index), Vec::new())
-                .unwrap();
+    let engine = TestEngine::in_memory();
+    let groups = [GROUP, OTHER_GROUP, OTHER_GROUP + 1];
+    let applied_indexes = || groups.map(|group| engine.applied_index_of(group).unwrap());
+    let mut logs = groups.map(empty_log_of);
+    let mut execute_and_queue_one_entry_per_group = || {
+        for log in &mut logs {
+            append_next_entry(&engine, log);
         }
-        run_until_idle(&handle);
-        for group in groups {
-            assert!(handle.execute(group, index).unwrap());
+        for log in &logs {
+            let was_executed_at_once = engine.execute(log.group, log.index).unwrap();
+            assert!(was_executed_at_once);
         }
-        // No write fails for index 1. For index 2, one write fails and is retried.
-        store.fail_next_writes(index as u32 - 1);
-        // `apply_deferred` is like `apply`, but does not wake the apply thread. The groups' queued
-        // entries therefore accumulate, and go to RocksDB in one write.
-        for group in groups {
-            assert!(
-                !handle
-                    .apply_deferred(group, index, /* want_results */ false)
-                    .unwrap()
+        for log in &logs {
+            assert_eq!(
+                engine.queue_apply_up_to(log.group, log.index),
+                QueuedForApplyThread
             );
         }
-        // For index 2 only: the step whose write fails reports no progress and applies nothing.
-        for _ in 1..index {
-            assert!(!handle.step().unwrap() && all_applied(index - 1));
-        }
-        assert!(handle.step().unwrap() && all_applied(index));
-        for group in groups {
-            let value = format!("value-{}", u64::from(group) * 100 + index);
-            assert_eq!(value_in(&handle, group, index), Some(value.into_bytes()));
-        }
+    };
+
+    execute_and_queue_one_entry_per_group();
+    assert!(engine.step().unwrap());
+    assert_eq!(applied_indexes(), [1, 1, 1]);
+
+    execute_and_queue_one_entry_per_group();
+    engine.dir.fail_next_store_writes(1);
+    assert!(!engine.step().unwrap());
+    assert_eq!(applied_indexes(), [1, 1, 1]);
+    assert!(engine.step().unwrap());
+    assert_eq!(applied_indexes(), [2, 2, 2]);
+
+    for group in groups {
+        assert_has_value_of_entry(&engine, group, 1);
+        assert_has_value_of_entry(&engine, group, 2);
     }
 }

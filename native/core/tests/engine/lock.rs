@@ -1,61 +1,79 @@
-//! The data directory lock excludes other processes.
-//!
-//! The test spawns a child process, which briefly inherits the open lock files of other tests that
-//! run in this process. That does not keep their locks held, because an engine unlocks its file
-//! explicitly instead of only closing it.
+//! A data directory cannot be opened while another process has locked it, or if another user owns
+//! it.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Stdio};
 
 use eraft_core::engine::{Cause, ErrorCode};
 
-use crate::support::engines::*;
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::assert_error;
 
-#[test]
-fn a_directory_locked_by_another_process_cannot_be_opened() {
-    let dir = tempfile::tempdir().unwrap();
-    let engine_options = options(dir.path(), /* no memory disk */ None);
-    close(open(engine_options.clone()).unwrap());
-    // flock(1) takes the lock as another eraft process would. Its child prints a line once the lock
-    // is held, and exits when its input closes.
-    let mut child = Command::new("flock")
-        .arg(dir.path().join("LOCK"))
+/// Starts flock(1), which holds the lock until its standard input is closed.
+fn lock_in_another_process(lock_file: &Path) -> Child {
+    let mut child = std::process::Command::new("flock")
+        .arg(lock_file)
         .args(["sh", "-c", "echo locked; read line"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .expect("flock from util-linux is installed");
-    let mut line = String::new();
-    let output = child.stdout.as_mut().unwrap();
-    BufReader::new(output).read_line(&mut line).unwrap();
-    // The lock's owner writes its process id into the file, for the error message.
-    let own_text = fs::read_to_string(dir.path().join("LOCK")).unwrap();
-    let (own_pid, own_scope) = own_text.split_once(' ').unwrap();
-    for (text, pid) in [
-        (format!("4121 {own_scope}"), Some(4121)),
-        // In another container, the same number is another process.
-        (format!("{own_pid} web-2 5f1c pid:[7]\n"), None),
-    ] {
-        fs::write(dir.path().join("LOCK"), text).unwrap();
-        let error = open(engine_options.clone()).err().expect("refused");
-        assert_error(&error, ErrorCode::DataLocked, Cause::Locked { pid });
-        assert_eq!(error.message.contains("web-2"), pid.is_none(), "{error}");
-    }
-    drop(child.stdin.take());
-    child.wait().unwrap();
-    drop(open(engine_options).unwrap());
+    let mut output = BufReader::new(child.stdout.as_mut().unwrap());
+    let _locked = output.read_line(&mut String::new()).unwrap();
+    child
+}
+
+#[test]
+fn a_directory_locked_by_another_process_cannot_be_opened() {
+    let dir = DataDir::on_real_disk();
+    dir.open().close();
+    let lock_file = dir.join("LOCK");
+    // For error messages, the lock file names its owner: a process id, followed by the host name,
+    // the Linux boot id and the PID namespace.
+    let own_text = fs::read_to_string(&lock_file).unwrap();
+    let (own_pid, own_host_details) = own_text.split_once(' ').unwrap();
+    let mut owner = lock_in_another_process(&lock_file);
+
+    let other_pid = 4121;
+    fs::write(&lock_file, format!("{other_pid} {own_host_details}")).unwrap();
+    assert_error(
+        &dir.open_error(),
+        ErrorCode::DataLocked,
+        Cause::Locked {
+            pid: Some(other_pid),
+        },
+    );
+
+    // The process id of another host or container is meaningless here, even if it equals ours.
+    let (host_name, boot_id, pid_namespace) = ("web-2", "5f1c", "pid:[7]");
+    fs::write(
+        &lock_file,
+        format!("{own_pid} {host_name} {boot_id} {pid_namespace}\n"),
+    )
+    .unwrap();
+    let error = dir.open_error();
+    assert_error(&error, ErrorCode::DataLocked, Cause::Locked { pid: None });
+    assert!(error.message.contains(host_name), "{error}");
+
+    drop(owner.stdin.take());
+    owner.wait().unwrap();
+    dir.open();
 }
 
 #[test]
 fn root_cannot_open_the_directory_of_another_user() {
-    let dir = tempfile::tempdir().unwrap();
-    if std::os::unix::fs::chown(dir.path(), Some(65534), None).is_err() {
-        return; // only root can set this test up
+    const USER_NOBODY: u32 = 65534;
+    let dir = DataDir::on_real_disk();
+    fs::create_dir(dir.path()).unwrap();
+    if std::os::unix::fs::chown(dir.path(), Some(USER_NOBODY), None).is_err() {
+        return; // Only root can set this test up.
     }
-    let engine_options = options(dir.path(), /* memory_disk */ None);
-    let error = open(engine_options).err().expect("refused");
-    let cause = Cause::Io(std::io::ErrorKind::PermissionDenied);
-    assert_error(&error, ErrorCode::Io, cause);
+    assert_error(
+        &dir.open_error(),
+        ErrorCode::Io,
+        Cause::Io(io::ErrorKind::PermissionDenied),
+    );
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }

@@ -1,253 +1,234 @@
-//! Fault injection on in-memory disks: capacity limits, bit rot, copies and crashes. A disk is
-//! identified by its name, and outlives the engines that open it. The store is the key-value state
-//! machine on RocksDB. The engine has no threads here: `step` and `run_until_idle` do its work.
+//! Fault injection on in-memory disks: bit rot, copies, capacity limits and power losses. A disk
+//! holds the WAL and the store (the state machine on RocksDB) of one storage engine.
+//!
+//! The engine has no threads here: `step` and `run_until_idle` do its work.
 
-use eraft_core::engine::{
-    ErrorCode, copy_memory_disk, delete_memory_disk, inject_bit_rot, limit_memory_disk,
-    memory_files,
-};
+use std::collections::BTreeSet;
 
-use crate::support::batches::{self, GROUP, LogBuilder};
-use crate::support::engines::*;
+use eraft_core::engine::{ErrorCode, limit_memory_disk};
+use eraft_core::wal::HardState;
 
-/// Writes 20 entries, each in its own WAL frame (one checksummed write), and shuts down cleanly.
-fn write_20_entries(name: &str) {
-    let handle = open(memory_options(name)).unwrap();
-    let mut log = LogBuilder::default();
-    handle
-        .submit(&[], hard_state(/* term */ 3, /* vote */ 2, /* commit */ 0))
-        .unwrap();
+use crate::support::batches::GROUP;
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::error_code;
+use crate::support::test_engine::{TestEngine, key, put, value};
+
+fn write_entries_and_close(dir: &DataDir) {
+    let mut engine = dir.open();
+    engine.submit_vote_in_term(3).unwrap();
     for n in 0..20 {
-        submit(&handle, &mut log, &[put(n, n)]).unwrap();
-        handle.step().unwrap();
+        engine.append_durably(put(key(n), value(n)));
     }
-    run_until_idle(&handle);
-    close(handle);
+    engine.close();
+}
+
+fn dir_with_entries() -> DataDir {
+    let dir = DataDir::in_memory();
+    write_entries_and_close(&dir);
+    dir
 }
 
 #[test]
 fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
-    let name = disk_name("rot");
-    let mut distinct = std::collections::BTreeSet::new();
+    let mut distinct_descriptions = BTreeSet::new();
     for seed in 0..60 {
-        write_20_entries(&name);
-        let before = memory_files(&name).unwrap().operation_count();
-        // Corrupts the WAL, and returns a description of the damage.
-        let description = inject_bit_rot(&name, seed).unwrap();
-        let files = memory_files(&name).unwrap();
+        let dir = dir_with_entries();
+        let operations_before = dir.file_system().operation_count();
+        let description = dir.corrupt_wal(seed).unwrap();
+
         assert_eq!(
-            files.operation_count(),
-            before,
-            "injecting bit rot does not count as a disk operation"
+            dir.file_system().operation_count(),
+            operations_before,
+            "injecting bit rot does not count as a file operation of the engine"
         );
         assert!(
             description.contains("/data/log/0000000000000001.log"),
             "{description}"
         );
         assert_eq!(
-            error_code(open(memory_options(&name))),
+            dir.open_error().code,
             ErrorCode::DataDamaged,
             "seed {seed}: {description}"
         );
-        delete_memory_disk(&name);
-        write_20_entries(&name);
-        assert_eq!(
-            inject_bit_rot(&name, seed).unwrap(),
-            description,
-            "seed {seed}"
-        );
-        delete_memory_disk(&name);
-        distinct.insert(description);
+        assert_eq!(dir_with_entries().corrupt_wal(seed).unwrap(), description);
+        distinct_descriptions.insert(description);
     }
-    assert!(distinct.len() > 50, "{distinct:?}");
+    assert!(
+        distinct_descriptions.len() > 50,
+        "{distinct_descriptions:?}"
+    );
 }
 
 #[test]
 fn bit_rot_is_rejected_on_an_open_disk_and_does_nothing_on_an_empty_one() {
-    let name = disk_name("rot-open");
-    // The result describes the damage, and is empty if there was nothing to damage.
-    assert_eq!(inject_bit_rot(&name, /* seed */ 1).unwrap(), "");
-    let handle = open(memory_options(&name)).unwrap();
-    assert_eq!(
-        error_code(inject_bit_rot(&name, /* seed */ 1)),
-        ErrorCode::DataLocked
-    );
-    drop(handle);
-    write_20_entries(&name);
-    assert_ne!(inject_bit_rot(&name, /* seed */ 1).unwrap(), "");
+    const SEED: u64 = 1;
+    // `corrupt_wal` returns a description of the damage that it did.
+    const NO_DAMAGE: &str = "";
+    let dir = DataDir::in_memory();
+    assert_eq!(dir.corrupt_wal(SEED).unwrap(), NO_DAMAGE);
+
+    let engine = dir.open();
+    assert_eq!(error_code(dir.corrupt_wal(SEED)), ErrorCode::DataLocked);
+    drop(engine);
+
+    write_entries_and_close(&dir);
+    assert_ne!(dir.corrupt_wal(SEED).unwrap(), NO_DAMAGE);
+}
+
+#[test]
+fn a_missing_or_open_disk_cannot_be_copied() {
+    let (original, copy) = (DataDir::in_memory(), DataDir::in_memory());
+    assert_eq!(error_code(original.copy_to(&copy)), ErrorCode::DataMissing);
+    let _engine = original.open();
+    assert_eq!(error_code(original.copy_to(&copy)), ErrorCode::DataLocked);
 }
 
 #[test]
 fn a_copied_disk_has_the_same_contents_and_is_independent() {
-    let (name, copy) = (disk_name("copied"), disk_name("copy"));
-    assert_eq!(
-        error_code(copy_memory_disk(&name, &copy)),
-        ErrorCode::DataMissing
-    );
-    let mut log = LogBuilder::default();
-    let write_key = |disk: &str, log: &mut LogBuilder, n: u64| {
-        let handle = open(memory_options(disk)).unwrap();
-        // A disk cannot be copied while it is open.
-        assert_eq!(
-            error_code(copy_memory_disk(disk, &copy)),
-            ErrorCode::DataLocked
-        );
-        let (_, index) = submit(&handle, log, &[put(n, n)]).unwrap();
-        run_until_idle(&handle);
-        handle
-            .apply(GROUP, index, /* want_results */ false)
-            .unwrap();
-        handle.flush().unwrap();
-        run_until_idle(&handle);
-        assert_eq!(handle.flushed(GROUP).unwrap(), index);
-        close(handle);
+    let write_key = |dir: &DataDir, key: &str| {
+        let mut engine = dir.open();
+        engine.append_and_apply(put(key, "1"));
+        engine.flush_store_and_wait();
+        assert_eq!(engine.flushed_index(), engine.last_log_index());
+        engine.close();
     };
-    write_key(&name, &mut log, 1);
-    copy_memory_disk(&name, &copy).unwrap();
-    // `LogBuilder` is `Copy`, so both disks continue from the same log position.
-    let mut diverged_log = log;
-    write_key(&name, &mut diverged_log, 2);
-    write_key(&copy, &mut log, 3);
-    // Overwrites the original, which loses key 2.
-    copy_memory_disk(/* from */ &copy, /* to */ &name).unwrap();
-    write_key(&name, &mut log, 4);
-    let keys_present = |disk: &str| {
-        let handle = open(memory_options(disk)).unwrap();
-        [1, 2, 3, 4].map(|key| value(&handle, key).is_some())
+    let keys_in = |dir: &DataDir| {
+        let engine = dir.open();
+        Vec::from_iter(
+            ["a", "b", "c", "d"]
+                .into_iter()
+                .filter(|key| engine.get(key).is_some()),
+        )
     };
-    assert_eq!(keys_present(&copy), [true, false, true, false]);
-    assert_eq!(keys_present(&name), [true, false, true, true]);
+    let (original, copy) = (DataDir::in_memory(), DataDir::in_memory());
+
+    write_key(&original, "a");
+    original.copy_to(&copy).unwrap();
+    write_key(&original, "b");
+    write_key(&copy, "c");
+    copy.copy_to(&original).unwrap();
+    write_key(&original, "d");
+
+    assert_eq!(keys_in(&copy), ["a", "c"]);
+    assert_eq!(keys_in(&original), ["a", "c", "d"]);
+}
+
+/// Leaves no free space for either the WAL or the store.
+fn fill_disk(engine: &TestEngine) {
+    engine.engine().set_capacity(Some(0)).unwrap();
+}
+
+fn free_disk(engine: &TestEngine) {
+    engine.engine().set_capacity(None).unwrap();
 }
 
 #[test]
-fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
-    let name = disk_name("full");
-    let handle = open(memory_options(&name)).unwrap();
-    let mut log = LogBuilder::default();
-    run_until_idle(&handle);
-    let engine = handle.engine();
-    // A capacity of 0 bytes makes the disk full, and `None` removes the limit.
-    engine.set_capacity(Some(0)).unwrap();
-    let mut wal_sequence = 0;
-    let big = vec![7; 20_000];
+fn a_full_disk_is_reported_and_wal_writes_resume_when_space_is_free() {
+    let mut engine = TestEngine::in_memory();
+    engine.run_until_idle();
+    fill_disk(&engine);
+    let mut last_write = 0;
     for _ in 0..10 {
-        let batch = batches::Batch::new().put(b"key", &big);
-        (wal_sequence, _) = submit(&handle, &mut log, &[batch]).unwrap();
-        run_until_idle(&handle);
+        last_write = engine.submit_entry(put("key", [7; 20_000]));
+        engine.run_until_idle();
     }
-    // `durable_seq` is the number of the last submission that the WAL has synced.
-    let full = handle.poll();
-    assert!(
-        full.disk_full && full.durable_seq < wal_sequence && full.failure_code == 0,
-        "{full:?}"
-    );
-    engine.set_capacity(None).unwrap();
-    run_until_idle(&handle);
-    assert!(!handle.poll().disk_full && handle.poll().durable_seq >= wal_sequence);
+    assert!(engine.poll().disk_full && !engine.has_failed());
+    assert!(!engine.is_durable(last_write));
 
-    // The store hits the full disk during a flush, and then rejects writes, as RocksDB does.
-    handle.apply(GROUP, 5, /* want_results */ false).unwrap();
-    run_until_idle(&handle);
-    engine.set_capacity(Some(0)).unwrap();
-    handle.flush().unwrap();
-    run_until_idle(&handle);
-    assert!(handle.poll().disk_full && handle.flushed(GROUP).unwrap() == 0);
-    handle.apply(GROUP, 10, /* want_results */ false).unwrap();
-    run_until_idle(&handle);
-    assert_eq!(handle.applied(GROUP).unwrap(), 5);
-    engine.set_capacity(None).unwrap();
-    run_until_idle(&handle);
-    assert_eq!(handle.applied(GROUP).unwrap(), 10);
-    handle.flush().unwrap();
-    run_until_idle(&handle);
-    assert_eq!(handle.flushed(GROUP).unwrap(), 10);
-    assert!(!handle.poll().disk_full && handle.poll().failure_code == 0);
-    close(handle);
-    // Like `set_capacity`, but needs no open engine.
-    limit_memory_disk(&name, Some(0)).unwrap();
-    assert_eq!(error_code(open(memory_options(&name))), ErrorCode::Io);
+    free_disk(&engine);
+    engine.run_until_idle();
+    assert!(!engine.poll().disk_full);
+    assert!(engine.is_durable(last_write));
+}
+
+#[test]
+fn after_a_flush_hits_a_full_disk_the_store_rejects_writes_until_space_is_free() {
+    let mut engine = TestEngine::in_memory();
+    engine.append_and_apply(put("a", "1"));
+    engine.append_durably(put("a", "2"));
+    fill_disk(&engine);
+    engine.flush_store_and_wait();
+    assert!(engine.poll().disk_full);
+    assert_eq!(engine.flushed_index(), 0);
+    engine.apply_up_to(2);
+    assert_eq!(engine.applied_index(), 1);
+
+    free_disk(&engine);
+    engine.run_until_idle();
+    assert_eq!(engine.applied_index(), 2);
+    engine.flush_store_and_wait();
+    assert_eq!(engine.flushed_index(), 2);
+    assert!(!engine.poll().disk_full && !engine.has_failed());
+}
+
+#[test]
+fn a_disk_without_any_capacity_cannot_be_opened() {
+    let dir = dir_with_entries();
+    limit_memory_disk(dir.disk_name(), Some(0)).unwrap();
+    assert_eq!(dir.open_error().code, ErrorCode::Io);
 }
 
 /// Callers stop writing while the disk is full, so the engine must check for free space on a timer.
 #[test]
 fn a_full_store_detects_free_space_without_a_new_write() {
-    let name = disk_name("full-store");
-    let handle = open(memory_options(&name)).unwrap();
-    let mut log = LogBuilder::default();
-    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
-    run_until_idle(&handle);
-    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
-    run_until_idle(&handle);
-    let engine = handle.engine();
-    engine.set_capacity(Some(0)).unwrap();
-    handle.flush().unwrap();
-    run_until_idle(&handle);
-    assert!(handle.poll().disk_full);
-    // Advances the engine's simulated clock, in ms.
-    handle.set_now(1_000).unwrap();
-    run_until_idle(&handle);
-    assert!(handle.poll().disk_full, "the disk is still full");
-    engine.set_capacity(None).unwrap();
-    handle.set_now(1_500).unwrap();
-    run_until_idle(&handle);
+    let mut engine = TestEngine::in_memory();
+    engine.append_and_apply(put("a", "1"));
+    fill_disk(&engine);
+    engine.flush_store_and_wait();
+    assert!(engine.poll().disk_full);
+    engine.set_clock_ms_and_run(1_000);
+    assert!(engine.poll().disk_full);
+
+    free_disk(&engine);
+    engine.set_clock_ms_and_run(1_500);
     assert!(
-        handle.poll().disk_full,
-        "free space is checked only periodically"
+        engine.poll().disk_full,
+        "free space is checked only once per second"
     );
-    handle.set_now(2_000).unwrap();
-    run_until_idle(&handle);
-    assert!(!handle.poll().disk_full && handle.poll().failure_code == 0);
-    assert_eq!(handle.flushed(GROUP).unwrap(), 1);
-    close(handle);
+    engine.set_clock_ms_and_run(2_000);
+    assert!(!engine.poll().disk_full && !engine.has_failed());
+    assert_eq!(engine.flushed_index(), 1);
 }
 
 #[test]
-fn a_crash_preserves_everything_reported_as_durable() {
-    for seed in 0..40 {
-        let name = disk_name("durable");
-        let handle = open(memory_options(&name)).unwrap();
-        let mut log = LogBuilder::default();
-        // `durable_log` describes the part of the log, and the hard state, that the WAL has synced.
-        let initial = handle.durable_log(GROUP).unwrap();
-        assert_eq!((initial.first_index, initial.last_index), (1, 0));
-        let entry_count = seed;
+fn a_power_loss_preserves_everything_reported_as_durable() {
+    for entry_count in 0..40 {
+        println!("{entry_count} entries");
+        let mut engine = TestEngine::in_memory();
+        let empty_log = engine.durable_log(GROUP).unwrap();
+        assert_eq!((empty_log.first_index, empty_log.last_index), (1, 0));
         for n in 0..entry_count {
-            // Every fourth entry starts a new term, with a vote for another node.
-            let (term, vote, commit) = (1 + n / 4, 1 + n / 4 % 3, n);
-            let record = log.record(&[put(n, n)]);
-            handle
-                .submit(&record, hard_state(term, vote, commit))
-                .unwrap();
+            // Every fourth entry starts a new term, with a vote for the next of three nodes.
+            let elections = n / 4;
+            let hard_state = HardState {
+                term: 1 + elections,
+                vote: 1 + elections % 3,
+                commit: n,
+            };
+            engine.submit_entry_with_hard_state(put(key(n), value(n)), hard_state);
             if n % 3 == 0 {
-                handle.step().unwrap();
+                engine.step().unwrap();
             }
         }
-        let durable = handle.durable_log(GROUP).unwrap();
-        assert!(entry_count < 4 || durable.last_index > 0);
-        // Simulates a power loss. The seed decides which unsynced writes are lost.
-        handle.engine().crash(seed).unwrap();
-        let reopened = open(memory_options(&name)).unwrap();
-        // `recovered` lists the Raft groups that were found on disk at startup.
-        let Some(recovered) = reopened.recovered().first() else {
-            assert_eq!(durable.last_index, 0);
+        let reported = engine.durable_log(GROUP).unwrap();
+        // With this many entries, enough steps have run to complete a WAL write.
+        if entry_count >= 4 {
+            assert!(reported.last_index > 0);
+        }
+
+        let engine = engine.restart_after_power_loss(/* seed */ entry_count);
+        let was_nothing_recovered = engine.groups_at_open().is_empty();
+        if was_nothing_recovered {
+            assert_eq!(reported.last_index, 0);
             continue;
-        };
-        assert!(
-            recovered.log.last_index >= durable.last_index,
-            "seed {seed}"
-        );
-        assert!(
-            recovered.log.hard_state.term >= durable.hard_state.term,
-            "seed {seed}"
-        );
-        assert!(
-            recovered.log.hard_state.commit >= durable.hard_state.commit,
-            "seed {seed}"
-        );
+        }
+        let recovered = &engine.state_at_open().log;
+        assert!(recovered.last_index >= reported.last_index);
+        assert!(recovered.hard_state.term >= reported.hard_state.term);
+        assert!(recovered.hard_state.commit >= reported.hard_state.commit);
         assert_eq!(
-            reopened.durable_log(GROUP).unwrap().last_index,
-            recovered.log.last_index
+            engine.durable_log(GROUP).unwrap().last_index,
+            recovered.last_index
         );
-        delete_memory_disk(&name);
     }
 }

@@ -1,170 +1,113 @@
 //! Merging several shards into one, when a backup is restored and in *unsafe recovery*, which makes
-//! a new cluster from one node's data after a quorum was lost. A shard is a key range that one Raft
-//! group serves.
+//! a new cluster from one node's data after a quorum was lost.
+//!
+//! A shard is a key range that one Raft group serves. A split moves the upper keys of a *parent*
+//! shard to a new *child* shard, whose log continues from the index of the split entry.
 
-use std::collections::BTreeMap;
-use std::io::IoSlice;
-use std::path::{Path, PathBuf};
+use eraft_core::command::kind;
+use eraft_core::engine::{BackupDefect, Cause, ErrorCode};
 
-use eraft_core::command::{Split, kind};
-use eraft_core::engine::{
-    BackupDefect, Cause, EngineError, EngineHandle, ErrorCode, Options, memory_files,
-    recover_data_dir, restore_data_dir,
-};
-use eraft_core::record::KIND_SPLIT;
-use eraft_core::snapshot::{Reader, snapshot_name};
-use eraft_core::store::Deadlines;
-use eraft_core::sys::{self, FileSystem, OpenMode, RealFileSystem};
+use crate::support::batches::{Batch, Command, GROUP, LogBuilder, START_TIME};
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::{assert_error, error_code};
+use crate::support::snapshot_files::parse_snapshot;
+use crate::support::test_engine::{TestEngine, empty_log_of, put, split_entry};
 
-use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME};
-use crate::support::engines::*;
-use crate::support::snapshots::*;
-
-fn put_text(key: &str, value: &str) -> Batch {
-    Batch::new().put(key.as_bytes(), value.as_bytes())
-}
-
-fn write(handle: &EngineHandle, log: &mut LogBuilder, batches: &[Batch]) {
-    submit(handle, log, batches).unwrap();
-    run_until_idle(handle);
-}
-
-/// Submits a split that moves the keys from `key` upwards to the new shard `group`, the child.
-/// Returns the child's log, which continues at the parent's index.
-fn split(handle: &EngineHandle, log: &mut LogBuilder, group: u32, key: &str) -> LogBuilder {
-    let payload = Split {
-        group,
-        key: key.into(),
-        // The child's Raft configuration, which the engine treats as opaque.
-        conf: b"members".to_vec(),
-    };
-    let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* command count */ 0);
-    handle.submit(&record, Vec::new()).unwrap();
-    run_until_idle(handle);
-    LogBuilder { group, ..*log }
-}
-
-fn apply(handle: &EngineHandle, log: &LogBuilder) {
-    handle
-        .apply(log.group, log.index, /* want_results */ false)
+/// Appends a split to the parent's log, without applying it. Returns the builder that encodes the
+/// child's entries.
+fn append_split(engine: &TestEngine, parent: &mut LogBuilder, first_child_key: &str) -> LogBuilder {
+    let group = parent.group + 1;
+    engine
+        .submit_encoded(&split_entry(parent, first_child_key, group))
         .unwrap();
-    run_until_idle(handle);
+    engine.run_until_idle();
+    LogBuilder { group, ..*parent }
 }
 
-/// Returns the client keys and values of an engine with one group, and the number of its other
-/// RocksDB rows, such as client sessions. Reads them from a new snapshot.
-fn read_contents(
-    handle: &EngineHandle,
-    fs: &dyn FileSystem,
-    dir: &Path,
-) -> (BTreeMap<String, String>, u32) {
-    assert_eq!(handle.recovered().len(), 1);
-    let info = create_snapshot(handle);
-    let name = snapshot_name((GROUP, info.index, info.term));
-    // A backup file can hold several snapshots, but this file holds one.
-    let mut reader = Reader::open_single(fs, &dir.join("snapshots").join(name)).unwrap();
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-    let (mut values, mut others) = (BTreeMap::new(), 0);
-    let mut collect_row = |(key, value): (&[u8], &[u8])| {
-        match key {
-            // A client key has the prefix 3. Its stored value starts with a version byte and an
-            // 8-byte revision.
-            [3, name @ ..] => drop(values.insert(text(name), text(&value[9..]))),
-            _ => others += 1,
-        }
-        true // Tells `verify_all` that the row is valid, so that it continues.
+fn split(engine: &TestEngine, parent: &mut LogBuilder, first_child_key: &str) -> LogBuilder {
+    let child = append_split(engine, parent, first_child_key);
+    engine.apply_whole_log_of(parent);
+    child
+}
+
+fn append_and_apply(engine: &TestEngine, log: &mut LogBuilder, batches: impl AsRef<[Batch]>) {
+    engine.append_durably_to(log, batches);
+    engine.apply_whole_log_of(log);
+}
+
+/// Returns each key and its stored value. Asserts that the engine has a single shard, and that its
+/// state has nothing but client keys. In particular, a merge must drop client sessions.
+fn merged_keys(engine: &TestEngine) -> Vec<String> {
+    assert_eq!(engine.groups_at_open().len(), 1);
+    let rows = parse_snapshot(&engine.export_snapshot().file_bytes()).rows;
+    let format_row = |row| {
+        let (key, value) = as_client_key(row).expect("only client keys");
+        format!("{}={}", key.escape_ascii(), value.escape_ascii())
     };
-    reader.verify_all(&mut collect_row).unwrap();
-    (values, others)
+    rows.iter().map(format_row).collect()
 }
 
-fn to_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-    let owned = pairs
-        .iter()
-        .map(|(key, value)| (key.to_string(), value.to_string()));
-    owned.collect()
+/// Returns `None` for RocksDB rows of other kinds.
+fn as_client_key((key, value): &(Vec<u8>, Vec<u8>)) -> Option<(&[u8], &[u8])> {
+    const CLIENT_KEY_PREFIX: &[u8] = &[3];
+    const VALUE_HEADER_BYTES: usize = 9;
+    Some((
+        key.strip_prefix(CLIENT_KEY_PREFIX)?,
+        &value[VALUE_HEADER_BYTES..],
+    ))
 }
 
-/// Returns the snapshots of three shards, which were split at "h" and "p". A backup is their
-/// concatenation. The first and the third shard each have a client session.
-fn backup() -> Vec<Vec<u8>> {
-    let handle = open(memory_options(&disk_name("shards"))).unwrap();
-    let mut first = LogBuilder::default();
-    write(
-        &handle,
-        &mut first,
-        &[put_text("a", "1"), put_text("h", "2"), put_text("p", "3")],
-    );
-    let mut second = split(&handle, &mut first, /* new group */ 2, "h");
-    apply(&handle, &first);
-    let mut third = split(&handle, &mut second, /* new group */ 3, "p");
-    apply(&handle, &second);
-    for (log, key) in [(&mut first, "b"), (&mut third, "q")] {
-        // `register` opens a client session.
-        write(&handle, log, &[Batch::register(), put_text(key, "4")]);
-        apply(&handle, log);
+/// A backup file is the concatenation of one snapshot per shard.
+struct Backup {
+    shards: [Vec<u8>; 3],
+    longest_log: LogBuilder,
+}
+
+fn backup_of_shards_split_at_h_and_p() -> Backup {
+    let engine = TestEngine::in_memory();
+    let mut first = empty_log_of(GROUP);
+    engine.append_durably_to(&mut first, [put("a", "1"), put("h", "2"), put("p", "3")]);
+    let mut second = split(&engine, &mut first, "h");
+    let mut third = split(&engine, &mut second, "p");
+    append_and_apply(&engine, &mut first, [Batch::open_session(), put("b", "4")]);
+    append_and_apply(&engine, &mut third, [Batch::open_session(), put("q", "4")]);
+    append_and_apply(&engine, &mut third, [put("r", "5"), put("q", "6")]);
+    Backup {
+        shards: [first, second, third].map(|log| engine.export_snapshot_of(log.group).file_bytes()),
+        longest_log: third,
     }
-    write(
-        &handle,
-        &mut third,
-        &[put_text("r", "5"), put_text("q", "6")],
-    );
-    apply(&handle, &third);
-    // A snapshot file is read in parts, which are joined again here.
-    let snapshot = |group| read_parts(&handle, &create_snapshot_of(&handle, group)).concat();
-    [1, 2, 3].map(snapshot).to_vec()
-}
-
-/// Restores the backup `bytes` into `/data` on the in-memory disk `name`.
-fn restore(name: &str, bytes: &[u8]) -> Result<(), EngineError> {
-    let fs = memory_files(name).unwrap();
-    fs.create_dir(Path::new("/backup")).unwrap();
-    let path = PathBuf::from("/backup/file");
-    let file = fs.open(&path, OpenMode::Create).unwrap();
-    sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
-    // "alone" stands for the new cluster's Raft configuration, which the engine treats as opaque.
-    restore_data_dir(
-        &path,
-        b"alone".to_vec(),
-        Deadlines::Absolute,
-        memory_options(name),
-    )
 }
 
 #[test]
 fn a_backup_of_several_shards_is_restored_as_one_shard() {
-    let name = disk_name("restored");
-    restore(&name, &backup().concat()).unwrap();
-    let handle = open(memory_options(&name)).unwrap();
-    let (found, sessions) =
-        read_contents(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
-    let all = [
-        ("a", "1"),
-        ("b", "4"),
-        ("h", "2"),
-        ("p", "3"),
-        ("q", "6"),
-        ("r", "5"),
-    ];
-    assert_eq!((found, sessions), (to_map(&all), 0), "no session is kept");
-    // `recovered` lists the groups found at startup. The third shard has the longest log, of 5
-    // entries.
-    let group = &handle.recovered()[0];
-    assert_eq!((group.log.group, group.log.last_index), (GROUP, 5));
-    // Each command takes one revision, and the third shard has reached 7. A restore skips 2^32
-    // more, because the old cluster may have used further revisions after the backup.
+    let Backup {
+        shards,
+        longest_log,
+    } = backup_of_shards_split_at_h_and_p();
+    let dir = DataDir::in_memory();
+    dir.restore(&shards.concat()).unwrap();
+
+    let engine = dir.open();
     assert_eq!(
-        group.log.next_revision,
-        (1 << 32) + 8,
-        "revisions continue after the highest one of any shard"
+        merged_keys(&engine),
+        ["a=1", "b=4", "h=2", "p=3", "q=6", "r=5"]
+    );
+    let log = &engine.state_at_open().log;
+    assert_eq!(log.group, GROUP);
+    // The merged shard continues from the highest index of any shard.
+    assert_eq!(log.last_index, longest_log.index);
+    // Revisions number the commands. The old cluster may have used more of them after the backup.
+    const SKIPPED_REVISIONS: u64 = 1 << 32;
+    assert_eq!(
+        log.next_revision,
+        longest_log.next_revision + SKIPPED_REVISIONS
     );
 }
 
 #[test]
 fn an_incomplete_backup_is_rejected_with_the_affected_key_range() {
-    let [first, second, third] = &backup()[..] else {
-        panic!("three shards")
-    };
+    let backup = backup_of_shards_split_at_h_and_p();
+    let [first, second, third] = backup.shards.each_ref().map(Vec::as_slice);
     let missing = |start: &str, end: Option<&str>| BackupDefect::MissingKeys {
         start: start.into(),
         end: end.map(Vec::from),
@@ -180,166 +123,130 @@ fn an_incomplete_backup_is_rejected_with_the_affected_key_range() {
         (vec![first, second, second], duplicate("h")),
         (vec![first, second, third, third], duplicate("p")),
     ] {
-        let bytes: Vec<u8> = shards.into_iter().flatten().copied().collect();
-        let error = restore(&disk_name("incomplete"), &bytes).unwrap_err();
+        let error = DataDir::in_memory().restore(&shards.concat()).unwrap_err();
         assert_error(&error, ErrorCode::DataDamaged, Cause::InvalidBackup(defect));
     }
-    let mut all = [&first[..], second, third].concat();
-    let corrupted_offset = first.len() + second.len() - 50;
-    all[corrupted_offset] ^= 1;
-    let error = restore(&disk_name("damaged"), &all).unwrap_err();
+}
+
+#[test]
+fn a_backup_that_is_corrupted_or_truncated_in_a_later_shard_is_rejected() {
+    let shards = backup_of_shards_split_at_h_and_p().shards;
+    let second_shard = shards[0].len()..shards[0].len() + shards[1].len();
+    let mut file = shards.concat();
+
+    let inside_second_shard = [second_shard.start + 7, second_shard.start + 200];
+    let inside_third_shard = file.len() - 8;
+    for length in inside_second_shard.into_iter().chain([inside_third_shard]) {
+        assert_eq!(
+            error_code(DataDir::in_memory().restore(&file[..length])),
+            ErrorCode::DataDamaged,
+            "{length}"
+        );
+    }
+
+    let corrupted_offset = second_shard.end - 50;
+    file[corrupted_offset] ^= 1;
+    let error = DataDir::in_memory().restore(&file).unwrap_err();
     let Some(Cause::SnapshotDamaged { offset, .. }) = error.cause else {
         panic!("{error:?}")
     };
     assert!(
-        (first.len()..=corrupted_offset).contains(&(offset as usize)),
+        (second_shard.start..=corrupted_offset).contains(&(offset as usize)),
         "{error}"
     );
-    // A backup that is truncated inside the second or the third snapshot is rejected too.
-    for length in [first.len() + 7, first.len() + 200, all.len() - 8] {
-        let error = restore(&disk_name("cut"), &all[..length]).unwrap_err();
-        assert_eq!(error.code, ErrorCode::DataDamaged, "{length}");
-    }
 }
 
-/// Runs unsafe recovery on the directory, and returns the resulting keys and values.
-fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String> {
-    // Different random bytes, so that the new cluster gets new ids.
-    let new_options = Options {
-        entropy: [9; 32],
-        ..options(dir, /* no memory disk */ None)
-    };
-    // The list argument names snapshots that are ahead of their group's log. This node has none.
-    // "alone" stands for the new cluster's Raft configuration.
-    recover_data_dir(handle.engine(), &[], b"alone".to_vec(), new_options).unwrap();
-    close(handle);
-    let handle = open(options(dir, /* memory_disk */ None)).unwrap();
-    let (found, sessions) = read_contents(&handle, &RealFileSystem, dir);
-    assert_eq!(sessions, 0, "no session is kept");
-    close(handle);
-    found
+fn keys_after_unsafe_recovery(engine: TestEngine) -> Vec<String> {
+    engine.recover_unsafely().unwrap();
+    merged_keys(&engine.restart())
 }
 
 #[test]
 fn recovery_merges_all_shards_including_unapplied_entries() {
-    for apply_split in [false, true] {
-        let temp_dir = tempfile::tempdir().unwrap();
-        let dir = temp_dir.path().join("data");
-        let handle = open(options(&dir, /* no memory disk */ None)).unwrap();
-        // Marks the node as having taken part in a cluster, as it does before its first vote.
-        handle.mark_initialized().unwrap();
-        let mut first = LogBuilder::default();
-        write(
-            &handle,
-            &mut first,
-            &[put_text("a", "1"), put_text("m", "2"), Batch::register()],
+    for is_split_applied in [false, true] {
+        let engine = DataDir::on_real_disk().open_as_cluster_member();
+        let mut parent = empty_log_of(GROUP);
+        append_and_apply(
+            &engine,
+            &mut parent,
+            [put("a", "1"), put("m", "2"), Batch::open_session()],
         );
-        apply(&handle, &first);
-        let mut second = split(&handle, &mut first, /* new group */ 2, "m");
-        // The write of "n" will be rejected, because that key has moved to the child.
-        write(
-            &handle,
-            &mut first,
-            &[put_text("b", "3"), put_text("n", "not here any more")],
+        let mut child = append_split(&engine, &mut parent, "m");
+        engine.append_durably_to(
+            &mut parent,
+            [
+                put("b", "3"),
+                put("n", "rejected: the key belongs to the child"),
+            ],
         );
-        write(&handle, &mut first, &[put_text("c", "4")]);
-        let mut all = vec![("a", "1"), ("b", "3"), ("c", "4"), ("m", "2")];
-        if apply_split {
-            apply(&handle, &first);
-            write(
-                &handle,
-                &mut second,
-                &[Batch::new().delete(b"m"), put_text("o", "5")],
+        engine.append_durably_to(&mut parent, put("c", "4"));
+
+        if is_split_applied {
+            engine.apply_whole_log_of(&parent);
+            engine.append_durably_to(&mut child, [Batch::new().delete(b"m"), put("o", "5")]);
+            assert_eq!(
+                keys_after_unsafe_recovery(engine),
+                ["a=1", "b=3", "c=4", "o=5"]
             );
-            // "m" is gone, and "o" is new.
-            all[3] = ("o", "5");
+        } else {
+            assert_eq!(
+                keys_after_unsafe_recovery(engine),
+                ["a=1", "b=3", "c=4", "m=2"]
+            );
         }
-        assert_eq!(
-            recover_and_read(handle, &dir),
-            to_map(&all),
-            "{apply_split}"
-        );
     }
 }
 
 #[test]
 fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
-    let temp_dir = tempfile::tempdir().unwrap();
-    let dir = temp_dir.path().join("data");
-    let ahead = open(memory_options(&disk_name("ahead"))).unwrap();
-    let behind = open(options(&dir, /* no memory disk */ None)).unwrap();
-    behind.mark_initialized().unwrap();
-    let mut log = LogBuilder::default();
-    let initial_log = log;
-    write(
-        &ahead,
-        &mut log,
-        &[put_text("a", "1"), put_text("m", "2"), put_text("n", "3")],
+    let first_entry = [put("a", "1"), put("m", "old"), put("n", "old")];
+    let mut lagging = DataDir::on_real_disk().open_as_cluster_member();
+    lagging.append_and_apply(&first_entry);
+
+    let leader = TestEngine::in_memory();
+    let mut parent = empty_log_of(GROUP);
+    leader.append_durably_to(&mut parent, &first_entry);
+    let mut child = split(&leader, &mut parent, "m");
+    append_and_apply(
+        &leader,
+        &mut child,
+        [Batch::new().delete(b"m"), put("n", "new")],
     );
-    write(
-        &behind,
-        &mut initial_log.clone(),
-        &[put_text("a", "1"), put_text("m", "2"), put_text("n", "3")],
-    );
-    apply(&behind, &log);
-    let mut second = split(&ahead, &mut log, /* new group */ 2, "m");
-    apply(&ahead, &log);
-    write(
-        &ahead,
-        &mut second,
-        &[Batch::new().delete(b"m"), put_text("n", "4")],
-    );
-    apply(&ahead, &second);
-    // `behind` gets the child from a snapshot, while its parent shard still has "m" and "n".
-    let info = create_snapshot_of(&ahead, 2);
-    send_snapshot(&read_parts(&ahead, &info), &info, &behind);
-    install_snapshot(&behind, &info);
-    assert_eq!(
-        recover_and_read(behind, &dir),
-        to_map(&[("a", "1"), ("n", "4")])
-    );
+
+    // The lagging node gets the child shard, while its parent shard still has the old "m" and "n".
+    lagging.receive_and_install(&leader.export_snapshot_of(child.group));
+    assert_eq!(keys_after_unsafe_recovery(lagging), ["a=1", "n=new"]);
 }
 
+/// A shard's clock is the timestamp of its last entry. In this test, each entry adds 1 ms.
 #[test]
-fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
-    let handle = open(memory_options(&disk_name("timed"))).unwrap();
-    let mut first = LogBuilder::default();
-    let expiring = Batch::new().command(
-        kind::PUT,
-        /* flags */ 0,
-        /* nested commands */ 0,
-        b"a",
-        b"",
-        /* TTL in ms */ 10,
-    );
-    write(&handle, &mut first, &[expiring]);
-    let mut second = split(&handle, &mut first, /* new group */ 2, "h");
-    apply(&handle, &first);
-    // `LogBuilder` advances the log time, the shard's clock for expiry, by 1 ms per entry.
+fn keys_keep_their_remaining_ttl_when_shards_have_different_clocks() {
+    const TTL_MS: u64 = 10;
+    let clock_ms = |log: &LogBuilder| START_TIME + log.index;
+    let engine = TestEngine::in_memory();
+    let mut parent = empty_log_of(GROUP);
+    let put_with_ttl = Command::new(kind::PUT)
+        .key(b"a")
+        .operand(/* TTL */ TTL_MS as i64);
+    engine.append_durably_to(&mut parent, Batch::new().command(put_with_ttl));
+    let original_expiry_ms = clock_ms(&parent) + TTL_MS;
+    let mut child = split(&engine, &mut parent, "h");
     for _ in 0..50 {
-        write(
-            &handle,
-            &mut second,
-            &[put_text("p", "a millisecond later")],
-        );
+        engine.append_durably_to(&mut child, put("p", "advances the child's clock"));
     }
-    apply(&handle, &second);
-    let name = disk_name("timed-restored");
-    restore(
-        &name,
-        &[1, 2]
-            .map(|group| read_parts(&handle, &create_snapshot_of(&handle, group)).concat())
-            .concat(),
-    )
-    .unwrap();
-    let handle = open(memory_options(&name)).unwrap();
-    let (found, _) = read_contents(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
-    // The split entry took 1 ms of the TTL. The rest now counts from the later of the two clocks.
-    let remaining_ttl_ms = 9;
-    let merged_log_time = START_TIME + second.index;
-    // The value is empty, so `read_contents` returns only the expiry time that is stored with it.
+    engine.apply_whole_log_of(&child);
+
+    let shards = [parent, child].map(|log| engine.export_snapshot_of(log.group).file_bytes());
+    let dir = DataDir::in_memory();
+    dir.restore(&shards.concat()).unwrap();
+
+    let rows = parse_snapshot(&dir.open().export_snapshot().file_bytes()).rows;
+    // A key with a TTL is stored with its expiry time before its value. This value is empty.
+    let (key, stored_expiry) = rows.iter().find_map(as_client_key).unwrap();
+    let remaining_ttl_ms = original_expiry_ms - clock_ms(&parent);
+    assert_eq!(key, b"a");
     assert_eq!(
-        found["a"].as_bytes(),
-        (merged_log_time + remaining_ttl_ms).to_le_bytes()
+        stored_expiry,
+        (clock_ms(&child) + remaining_ttl_ms).to_le_bytes()
     );
 }

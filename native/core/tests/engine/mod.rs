@@ -9,6 +9,7 @@ mod expensive;
 mod failures;
 mod flushes;
 mod groups;
+mod inspect;
 mod install;
 mod install_failures;
 mod lock;

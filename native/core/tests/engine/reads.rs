@@ -1,505 +1,342 @@
-//! Reads, scans, log fetches and their limits. A key in memory is read synchronously. Other keys
-//! are read later from the same RocksDB snapshot, and returned through the response queue.
+//! Reads, scans, log fetches and their limits. The storage engine answers a read at once if its
+//! keys are in memory. Other requests run in the background and are answered through a response
+//! queue, with the id that the caller gave them.
 //!
-//! Each request has a *tag*, an id that the caller chooses and that the response repeats. A *frame*
-//! is one read request with its tag. With `memory_options`, the engine has no threads and works
-//! only in `step` or `run_until_idle`.
+//! The engine has no threads here: `step` and `run_until_idle` do its background work.
 
-use eraft_core::engine::{Engine, EngineHandle, ErrorCode, Options, ReadOutcome};
-use eraft_core::record;
+use eraft_core::engine::ReadOutcome::{NeedsBytes, Written};
+use eraft_core::engine::{EngineError, ErrorCode, ReadOutcome};
 
-use crate::support::batches::{
-    Batch, GROUP, LogBuilder, ScanRequest, decode_read_result, decode_scan_page, encode_read_batch,
+use crate::support::batches::{Batch, GROUP, parse_records};
+use crate::support::data_dirs::DataDir;
+use crate::support::engine_requests::{
+    CacheLookup, READ_HEADER_BYTES, ReadResult, ScanAt, read_request, send_reads, with_read_header,
 };
-use crate::support::engines::*;
+use crate::support::engines::{MIB, error_code};
+use crate::support::test_engine::{TestEngine, key, put, value};
 
-/// The status of a successful response.
-const SUCCESS: u32 = 0;
-
-// Special values of a scan's `snapshot`. Any other value is the id of a pinned snapshot.
-const CURRENT_STATE: u64 = 0;
-const NEW_SNAPSHOT: u64 = 1;
-
-struct Response {
-    tag: u32,
-    status: u32,
-    bytes: Vec<u8>,
-}
-
-fn drain_responses(handle: &EngineHandle) -> Vec<Response> {
-    take_responses(handle)
-        .into_iter()
-        .map(|(tag, status, bytes)| Response { tag, status, bytes })
-        .collect()
-}
-
-/// Applies and flushes records 1 to `count`, and reopens the engine so that its cache is empty.
-/// Record n sets `key-000n` to `value-n`. Each record has two commands, and each command takes one
-/// revision, so the next revision is `2 * count + 1`.
-fn open_with_cold_cache(name: &str, count: u64) -> EngineHandle {
-    let handle = open(memory_options(name)).unwrap();
-    let mut log = LogBuilder::default();
+/// Returns a restarted engine, in which entry n has set `key(n)` to `value(n)`.
+fn engine_with_keys_only_on_disk(count: u64) -> TestEngine {
+    let mut engine = TestEngine::in_memory();
     for n in 1..=count {
-        // The filler values keep the test keys out of the blocks that are read at startup.
-        let filler = Batch::new().put(format!("filler-{n}").as_bytes(), &[n as u8; 8_192]);
-        submit(&handle, &mut log, &[put(n, n), filler]).unwrap();
+        // The filler keeps the other keys out of the RocksDB blocks that are read at startup.
+        let filler = put(format!("filler-{n}"), [n as u8; 8_192]);
+        engine.submit_entry([put(key(n), value(n)), filler]);
     }
-    run_until_idle(&handle);
-    handle
-        .apply(GROUP, count, /* want_results */ false)
-        .unwrap();
-    run_until_idle(&handle);
-    close(handle);
-    open(memory_options(name)).unwrap()
+    engine.run_until_idle();
+    engine.apply_whole_log();
+    engine.restart()
+}
+
+/// Appends and applies an entry while background reads stay queued. This works because `step` does
+/// WAL writes before reads.
+fn write_before_queued_reads_run(engine: &mut TestEngine, batch: Batch) {
+    let wal_write = engine.submit_entry(batch);
+    while !engine.is_durable(wal_write) {
+        assert!(engine.step().unwrap());
+    }
+    engine.start_apply_up_to(engine.last_log_index());
 }
 
 #[test]
-fn an_uncached_read_completes_later_from_the_same_read_snapshot() {
-    let handle = open_with_cold_cache(&disk_name("cold"), 20);
-    // Continues the log after the 20 records, which took revisions 1 to 40.
-    let mut log = LogBuilder {
-        index: 20,
-        next_revision: 41,
-        ..LogBuilder::default()
-    };
-    submit(&handle, &mut log, &[put(100, 1)]).unwrap();
-    run_until_idle(&handle);
-    handle.apply(GROUP, 21, /* want_results */ false).unwrap();
-    let frames = [
-        frame(1, &encode_read_batch(&[b"key-0003"], /* keys only */ false)),
-        frame(2, &encode_read_batch(&[b"key-0100"], /* keys only */ false)),
-    ]
-    .concat();
-    let mut buffer = vec![0; MIB];
-    let outcome = handle.read(GROUP, &frames, &mut buffer).unwrap();
-    assert!(
-        matches!(outcome, ReadOutcome::Written(bytes) if bytes > 0),
-        "{outcome:?}"
-    );
-    // `Written` counts the bytes in `buffer`. Each result there starts with its length and its tag.
-    // Length 0 means that the result comes later, through the response queue.
-    let u32_at = |at: usize| u32::from_le_bytes(buffer[at..at + 4].try_into().unwrap());
-    assert_eq!(
-        (u32_at(0), u32_at(4)),
-        (0, 1),
-        "the read of the key on disk is deferred"
-    );
-    assert!(
-        u32_at(8) > 0,
-        "the key in the memtable is read synchronously"
-    );
-    assert_eq!(u32_at(12), 2);
-    // A write that is applied after the read began is not in its read snapshot.
-    submit(&handle, &mut log, &[put(3, 999)]).unwrap();
-    step_wal_only(&handle);
-    handle.apply(GROUP, 22, /* want_results */ false).unwrap();
-    run_until_idle(&handle);
-    let responses = drain_responses(&handle);
+fn a_read_from_disk_completes_later_but_sees_the_state_at_its_start() {
+    const DISK_READ_ID: u32 = 1;
+    const MEMORY_READ_ID: u32 = 2;
+    let mut engine = engine_with_keys_only_on_disk(20);
+    engine.append_and_apply(put("in the memtable", "1"));
+    // The revision counts the applied commands, as in etcd.
+    let revision_at_start = engine.revision(GROUP).unwrap();
+
+    let requests = [
+        read_request(DISK_READ_ID, &[key(3)]),
+        read_request(MEMORY_READ_ID, &["in the memtable"]),
+    ];
+    // Every read gets an immediate answer. It has no result if the read needs the disk.
+    let answers = send_reads(&engine, GROUP, &requests.concat());
+    assert_eq!(answers[0].request_id, DISK_READ_ID);
+    assert!(answers[0].result.is_none());
+    assert_eq!(answers[1].request_id, MEMORY_READ_ID);
+    assert!(answers[1].result.is_some());
+
+    write_before_queued_reads_run(&mut engine, put(key(3), "overwritten"));
+    engine.run_until_idle();
+    let responses = engine.take_all_responses();
     assert_eq!(responses.len(), 1);
-    assert_eq!((responses[0].tag, responses[0].status), (1, SUCCESS));
-    let (revision, entries) = decode_read_result(&responses[0].bytes);
-    assert_eq!(revision, 41);
-    assert_eq!(
-        entries[0].as_ref().unwrap().value,
-        Some(b"value-3".to_vec())
-    );
-    assert_eq!(value(&handle, 3), Some(b"value-999".to_vec()));
+    assert_eq!(responses[0].request_id, DISK_READ_ID);
+    let disk_read = ReadResult::decode(responses[0].outcome.as_ref().unwrap());
+    assert_eq!(disk_read.revision, revision_at_start);
+    assert_eq!(disk_read.first_value(), Some(value(3)));
+    assert_eq!(engine.get(key(3)).unwrap(), "overwritten");
 }
 
-/// Steps only until the WAL queue is empty. WAL writes have priority, so queued reads stay queued.
-fn step_wal_only(handle: &EngineHandle) {
-    while handle.poll().queued_bytes > 0 {
-        assert!(handle.step().unwrap());
-    }
+/// Returns the number of bytes that the engine wrote to the buffer, or the size that it needs.
+fn read_into_buffer_of(
+    bytes: usize,
+    engine: &TestEngine,
+    requests: &[u8],
+) -> Result<ReadOutcome, EngineError> {
+    engine.read(GROUP, requests, &mut vec![0; bytes])
 }
 
 #[test]
-fn a_read_serves_only_the_frames_that_fit_the_buffer() {
-    let handle = open(memory_options(&disk_name("little"))).unwrap();
-    let mut log = LogBuilder::default();
-    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
-    run_until_idle(&handle);
-    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
-    let frames = [
-        frame(1, &encode_read_batch(&[b"key-0001"], /* keys only */ false)),
-        frame(2, b"garbage."),
+fn a_read_serves_only_the_requests_whose_answers_fit_the_buffer() {
+    const VALID_ID: u32 = 1;
+    const INVALID_ID: u32 = 2;
+    let mut engine = TestEngine::in_memory();
+    engine.append_and_apply(put("a", "1"));
+    let requests = [
+        read_request(VALID_ID, &["a"]),
+        with_read_header(INVALID_ID, b"garbage."),
     ]
     .concat();
-    let ReadOutcome::NeedsBytes(bytes) = handle.read(GROUP, &frames, &mut [0; 10]).unwrap() else {
-        panic!("the response should not fit into 10 bytes")
+
+    let Ok(NeedsBytes(first_answer_bytes)) = read_into_buffer_of(10, &engine, &requests) else {
+        panic!("the first answer must not fit")
     };
-    let mut buffer = vec![0; bytes];
     assert_eq!(
-        handle.read(GROUP, &frames, &mut buffer).unwrap(),
-        ReadOutcome::Written(bytes),
-        "only the first frame fits"
+        read_into_buffer_of(first_answer_bytes, &engine, &requests),
+        Ok(Written(first_answer_bytes))
     );
-    assert!(drain_responses(&handle).is_empty());
-    // The invalid second frame adds only an 8-byte header. Its error goes to the response queue.
-    buffer.resize(MIB, 0);
+    assert!(!engine.has_response());
+
+    // The answer to an invalid request is only a header. Its error goes to the response queue.
     assert_eq!(
-        handle.read(GROUP, &frames, &mut buffer).unwrap(),
-        ReadOutcome::Written(bytes + 8)
+        read_into_buffer_of(MIB, &engine, &requests),
+        Ok(Written(first_answer_bytes + READ_HEADER_BYTES))
     );
-    let responses = drain_responses(&handle);
+    let responses = engine.take_all_responses();
     assert_eq!(responses.len(), 1);
-    assert_eq!(
-        (responses[0].tag, responses[0].status),
-        (2, u32::from(ErrorCode::BadRequest.wire_code()))
-    );
-    assert!(
-        !responses[0].bytes.is_empty(),
-        "an error response has a message"
-    );
-    // Cuts the input inside the header of the second frame, and then of the first.
-    for length in [frames.len() - 9, 5] {
+    assert_eq!(responses[0].request_id, INVALID_ID);
+    let error = responses[0].outcome.as_ref().unwrap_err();
+    assert_eq!(error.code, ErrorCode::BadRequest);
+    assert!(!error.message.is_empty());
+}
+
+#[test]
+fn a_read_request_with_a_truncated_header_is_rejected() {
+    let mut engine = TestEngine::in_memory();
+    engine.append_and_apply(put("a", "1"));
+    let complete = read_request(/* request id */ 1, &["a"]);
+    let truncated = &complete[..READ_HEADER_BYTES - 1];
+    for requests in [truncated, &[&complete, truncated].concat()] {
         assert_eq!(
-            error_code(handle.read(GROUP, &frames[..length], &mut buffer)),
-            ErrorCode::BadRequest,
-            "truncated to {length} bytes"
+            error_code(read_into_buffer_of(MIB, &engine, requests)),
+            ErrorCode::BadRequest
         );
     }
 }
 
 #[test]
-fn synchronous_reads_are_bounded_by_the_buffer_size() {
-    let handle = open(memory_options(&disk_name("pieces"))).unwrap();
-    let mut log = LogBuilder::default();
-    submit(
-        &handle,
-        &mut log,
-        &[Batch::new().put(b"large", &[1; 10_000])],
-    )
-    .unwrap();
-    run_until_idle(&handle);
-    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
-    run_until_idle(&handle);
-    let request = frame(1, &encode_read_batch(&[b"large"], /* keys only */ false));
-    let mut buffer = vec![0; 35_000];
-    let outcome = handle
-        .read(GROUP, &request.repeat(1_000), &mut buffer)
-        .unwrap();
+fn immediate_answers_are_bounded_by_the_buffer_size() {
+    let mut engine = TestEngine::in_memory();
+    engine.append_and_apply(put("large", [1; 10_000]));
+    let requests = read_request(/* request id */ 1, &["large"]).repeat(1_000);
+
+    let outcome = read_into_buffer_of(35_000, &engine, &requests);
+    // Three of the values fit.
     assert!(
-        matches!(outcome, ReadOutcome::Written(bytes) if (30_000..35_000).contains(&bytes)),
+        matches!(outcome, Ok(Written(30_000..35_000))),
         "{outcome:?}"
     );
 }
 
 #[test]
-fn a_scan_reads_from_its_pinned_snapshot_until_it_is_closed() {
-    let handle = open_with_cold_cache(&disk_name("scan"), 10);
-    // Reads one page. `NEW_SNAPSHOT` pins a RocksDB snapshot, and the page carries its id.
-    let scan = |tag, snapshot| {
-        handle
-            .scan(
-                GROUP,
-                tag,
-                &ScanRequest {
-                    limit: 4,
-                    snapshot,
-                    ..ScanRequest::default()
-                }
-                .encode(),
-            )
-            .unwrap();
-        run_until_idle(&handle);
-        drain_responses(&handle).pop().expect("a response")
-    };
-    let Response { tag, status, bytes } = scan(/* tag */ 1, NEW_SNAPSHOT);
-    assert_eq!((tag, status), (1, SUCCESS));
-    let page = decode_scan_page(&bytes);
-    assert!(page.more && page.snapshot > NEW_SNAPSHOT && page.keys().len() == 4);
-    let mut log = LogBuilder {
-        index: 10,
-        next_revision: 21,
-        ..LogBuilder::default()
-    };
-    submit(&handle, &mut log, &[Batch::new().delete(b"filler-1")]).unwrap();
-    run_until_idle(&handle);
-    handle.apply(GROUP, 11, /* want_results */ false).unwrap();
-    run_until_idle(&handle);
+fn a_scan_reads_from_its_rocksdb_snapshot_until_that_is_closed() {
+    let mut engine = engine_with_keys_only_on_disk(10);
+    let page = engine
+        .scan_first_two_keys(ScanAt::NewRocksDbSnapshot)
+        .unwrap();
+    assert_eq!(page.keys(), [&b"filler-1"[..], b"filler-10"]);
+    assert!(page.has_more);
+    let at_snapshot = ScanAt::RocksDbSnapshot(page.snapshot_id);
+
+    engine.append_and_apply(Batch::new().delete(b"filler-1"));
     assert_eq!(
-        decode_scan_page(&scan(2, page.snapshot).bytes).keys()[0],
+        engine.scan_first_two_keys(at_snapshot).unwrap().keys()[0],
         b"filler-1"
     );
     assert_eq!(
-        decode_scan_page(&scan(3, CURRENT_STATE).bytes).keys()[0],
+        engine
+            .scan_first_two_keys(ScanAt::CurrentState)
+            .unwrap()
+            .keys()[0],
         b"filler-10"
     );
-    handle.close_scan_snapshot(page.snapshot).unwrap();
+
+    engine.close_scan_snapshot(page.snapshot_id).unwrap();
     assert_eq!(
-        scan(4, page.snapshot).status,
-        u32::from(ErrorCode::SnapshotLost.wire_code())
+        error_code(engine.scan_first_two_keys(at_snapshot)),
+        ErrorCode::SnapshotLost
     );
-    handle.scan(GROUP, /* tag */ 5, b"garbage").unwrap();
-    run_until_idle(&handle);
-    assert_eq!(
-        drain_responses(&handle)[0].status,
-        u32::from(ErrorCode::BadRequest.wire_code())
-    );
+}
+
+#[test]
+fn an_invalid_scan_is_rejected() {
+    let engine = engine_with_keys_only_on_disk(1);
+    let outcome = engine.request_and_wait(|id| engine.scan(GROUP, id, b"garbage"));
+    assert_eq!(error_code(outcome), ErrorCode::BadRequest);
 }
 
 #[test]
 fn an_idle_scan_snapshot_expires() {
-    let handle = open_with_cold_cache(&disk_name("idle"), 3);
-    // Sets the engine's simulated clock, in ms.
-    handle.set_now(10_000).unwrap();
-    handle
-        .scan(
-            GROUP,
-            /* tag */ 1,
-            &ScanRequest {
-                limit: 1,
-                snapshot: NEW_SNAPSHOT,
-                ..ScanRequest::default()
-            }
-            .encode(),
-        )
+    const START_MS: u64 = 10_000;
+    let engine = engine_with_keys_only_on_disk(3);
+    engine.set_clock_ms_and_run(START_MS);
+    let page = engine
+        .scan_first_two_keys(ScanAt::NewRocksDbSnapshot)
         .unwrap();
-    run_until_idle(&handle);
-    let snapshot_id = decode_scan_page(&drain_responses(&handle)[0].bytes).snapshot;
-    // The idle timeout in these tests is 1,000 ms.
-    handle.set_now(11_500).unwrap();
-    handle
-        .scan(
-            GROUP,
-            /* tag */ 2,
-            &ScanRequest {
-                snapshot: snapshot_id,
-                ..ScanRequest::default()
-            }
-            .encode(),
-        )
-        .unwrap();
-    run_until_idle(&handle);
+
+    engine.set_clock_ms_and_run(START_MS + engine.dir.options.read_snapshot_idle_ms + 500);
     assert_eq!(
-        drain_responses(&handle)[0].status,
-        u32::from(ErrorCode::SnapshotLost.wire_code())
+        error_code(engine.scan_first_two_keys(ScanAt::RocksDbSnapshot(page.snapshot_id))),
+        ErrorCode::SnapshotLost
     );
 }
 
+fn indexes_of(encoded_entries: &[u8]) -> Vec<u64> {
+    parse_records(encoded_entries)
+        .map(|entry| entry.header().index)
+        .collect()
+}
+
 #[test]
-fn log_records_are_read_from_memory_or_fetched_from_disk() {
-    // `read_tail` reads only the records that are in memory. `fetch_records` reads from disk.
-    let name = disk_name("records");
-    let handle = open_with_cold_cache(&name, 30);
-    let mut buffer = vec![0; MIB];
-    assert_eq!(
-        handle
-            .read_tail(
-                GROUP,
-                /* from */ 1,
-                /* to */ 30,
-                /* bytes_max */ MIB,
-                &mut buffer
-            )
-            .unwrap(),
-        0,
-        "no records are in memory after a restart"
-    );
-    handle
-        .fetch_records(
-            GROUP, /* from */ 5, /* to */ 9, /* bytes_max */ 100_000,
-            /* tag */ 7,
-        )
-        .unwrap();
-    // A fetch returns at least one record, even if it exceeds the byte limit.
-    handle
-        .fetch_records(GROUP, 5, 30, /* bytes_max */ 1, /* tag */ 8)
-        .unwrap();
-    // This range is beyond the end of the log.
-    handle
-        .fetch_records(GROUP, 31, 40, 100_000, /* tag */ 9)
-        .unwrap();
-    run_until_idle(&handle);
-    let responses = drain_responses(&handle);
-    let indexes = |bytes: &[u8]| -> Vec<u64> {
-        record::records(bytes)
-            .map(|r| r.unwrap().header().index)
-            .collect()
+fn log_entries_that_are_not_cached_are_fetched_from_disk() {
+    let engine = engine_with_keys_only_on_disk(30);
+    let fetch = |range, bytes_max| {
+        let entries = engine.await_response(engine.start_log_fetch(range, bytes_max));
+        entries.map(|entries| indexes_of(&entries))
     };
+    assert!(engine.cached_log_entries(1..=30).is_empty());
+
+    assert_eq!(fetch(5..=9, 100_000).unwrap(), [5, 6, 7, 8, 9]);
     assert_eq!(
-        (responses[0].tag, indexes(&responses[0].bytes)),
-        (7, vec![5, 6, 7, 8, 9])
+        fetch(5..=30, 1).unwrap(),
+        [5],
+        "one entry may exceed the byte limit"
     );
+    assert_eq!(error_code(fetch(31..=40, 100_000)), ErrorCode::BadRequest);
+}
+
+#[test]
+fn recent_log_entries_are_read_from_the_cache() {
+    let mut engine = engine_with_keys_only_on_disk(1);
+    engine.submit_entry(put("a", "1"));
+    engine.submit_entry(put("a", "2"));
+    let (first, last) = (2, 3);
+
+    let entries = engine.cached_log_entries(first..=last);
+    assert_eq!(indexes_of(&entries), [first, last]);
+    // `cached_log_entries` wraps `read_tail`, which returns -n if it needs a buffer of n bytes.
+    let (bytes_max, mut small_buffer) = (MIB, [0; 8]);
     assert_eq!(
-        (responses[1].tag, indexes(&responses[1].bytes)),
-        (8, vec![5])
+        engine.read_tail(GROUP, first, last, bytes_max, &mut small_buffer),
+        Ok(-(entries.len() as i64))
     );
-    assert_eq!(
-        (responses[2].tag, responses[2].status),
-        (9, u32::from(ErrorCode::BadRequest.wire_code()))
-    );
-    let mut log = LogBuilder {
-        index: 30,
-        next_revision: 61,
-        ..LogBuilder::default()
-    };
-    submit(&handle, &mut log, &[put(1, 2)]).unwrap();
-    submit(&handle, &mut log, &[put(1, 3)]).unwrap();
-    let needed = handle
-        .read_tail(GROUP, 31, 32, MIB, &mut buffer[..8])
-        .unwrap();
-    // A result of -n means that the buffer needs n bytes.
-    assert!(needed < 0);
-    assert_eq!(
-        handle.read_tail(GROUP, 31, 32, MIB, &mut buffer).unwrap(),
-        -needed
-    );
-    assert_eq!(indexes(&buffer[..-needed as usize]), [31, 32]);
+}
+
+fn engine_with_response_queue_of(bytes: usize) -> TestEngine {
+    DataDir::in_memory()
+        .with_options(|options| options.responses_bytes_max = bytes)
+        .open()
 }
 
 #[test]
 fn a_full_response_queue_rejects_new_requests() {
-    let options = Options {
-        responses_bytes_max: 1000,
-        ..memory_options(&disk_name("bounded"))
-    };
-    let handle = open(options).unwrap();
-    let mut log = LogBuilder::default();
-    submit(&handle, &mut log, &[Batch::new().put(b"k", &[1; 2000])]).unwrap();
-    run_until_idle(&handle);
-    // Fetches the log range 1..=1, up to 1 MiB. This one response overfills the queue.
-    handle.fetch_records(GROUP, 1, 1, MIB, /* tag */ 1).unwrap();
-    run_until_idle(&handle);
-    handle.fetch_records(GROUP, 1, 1, MIB, /* tag */ 2).unwrap();
-    // The buffer is too small, so the method returns -n, where n is the size that it needs.
-    let needed = handle.take_responses(&mut [0; 20]);
-    assert!(needed < -2000, "{needed}");
-    let responses = drain_responses(&handle);
+    let mut engine = engine_with_response_queue_of(1000);
+    engine.append_durably(put("a", [1; 2000]));
+    let fetch_the_entry = || engine.start_log_fetch(1..=1, /* bytes_max */ MIB);
+    let fills_the_queue = fetch_the_entry();
+    engine.run_until_idle();
+
+    let rejected = fetch_the_entry();
+    // Given too small a buffer, the engine returns -n to ask for n bytes.
+    let needed_bytes = -engine.take_responses(&mut [0; 20]);
+    assert!(needed_bytes > 2000);
     assert_eq!(
-        responses
-            .iter()
-            .map(|response| (response.tag, response.status))
-            .collect::<Vec<_>>(),
+        engine.take_request_outcomes(),
         [
-            (1, SUCCESS),
-            (2, u32::from(ErrorCode::Overloaded.wire_code()))
+            (fills_the_queue, Ok(())),
+            (rejected, Err(ErrorCode::Overloaded))
         ]
     );
-    handle.fetch_records(GROUP, 1, 1, MIB, /* tag */ 3).unwrap();
-    run_until_idle(&handle);
-    assert_eq!(
-        drain_responses(&handle)[0].status,
-        SUCCESS,
-        "the queue has space again"
-    );
+
+    assert!(engine.await_response(fetch_the_entry()).is_ok());
 }
 
 #[test]
 fn pending_requests_count_towards_the_response_limit() {
-    let options = Options {
-        responses_bytes_max: 1000,
-        ..memory_options(&disk_name("requests"))
-    };
-    let handle = open(options).unwrap();
-    let mut log = LogBuilder::default();
-    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
-    run_until_idle(&handle);
-    handle.apply(GROUP, 1, /* want_results */ false).unwrap();
-    run_until_idle(&handle);
-    // The pending fetch reserves its byte limit of 2,000, which exceeds `responses_bytes_max`.
-    handle
-        .fetch_records(GROUP, 1, 1, 2000, /* tag */ 1)
-        .unwrap();
-    handle
-        .scan(GROUP, /* tag */ 2, &ScanRequest::default().encode())
-        .unwrap();
-    let responses = drain_responses(&handle);
-    assert_eq!(responses.len(), 1);
+    let mut engine = engine_with_response_queue_of(1000);
+    engine.append_and_apply(put("a", "1"));
+    // Until it completes, the fetch counts with its `bytes_max`.
+    let pending_fetch = engine.start_log_fetch(1..=1, /* bytes_max */ 2000);
+
+    let scan = engine.start_scan(ScanAt::CurrentState);
     assert_eq!(
-        (responses[0].tag, responses[0].status),
-        (2, u32::from(ErrorCode::Overloaded.wire_code()))
+        engine.take_request_outcomes(),
+        [(scan, Err(ErrorCode::Overloaded))]
     );
-    run_until_idle(&handle);
-    assert_eq!(drain_responses(&handle)[0].tag, 1);
-    handle
-        .scan(GROUP, /* tag */ 3, &ScanRequest::default().encode())
-        .unwrap();
-    run_until_idle(&handle);
-    assert_eq!(drain_responses(&handle)[0].status, SUCCESS);
+
+    assert!(engine.await_response(pending_fetch).is_ok());
+    assert!(engine.scan_first_two_keys(ScanAt::CurrentState).is_ok());
 }
 
+/// A cache lookup reads one key, and is never continued in the background.
 #[test]
-fn a_cached_read_never_reads_the_disk() {
-    let handle = open_with_cold_cache(&disk_name("peek"), 3);
-    // `get_cached` returns the value's length or one of these negative statuses.
-    const NOT_FOUND: i64 = -1;
-    const NEEDS_DISK: i64 = -2;
-    let needs_buffer_of = |bytes: i64| -3 - bytes;
-    let mut buffer = [0; 64];
+fn a_cache_lookup_never_reads_the_disk() {
+    let mut engine = engine_with_keys_only_on_disk(3);
     assert_eq!(
-        handle.get_cached(GROUP, b"key-0001", &mut buffer).unwrap(),
-        NEEDS_DISK
+        engine.look_up_in_cache(key(1)),
+        CacheLookup::CannotAnswerFromMemory
     );
-    let mut log = LogBuilder {
-        index: 3,
-        next_revision: 7,
-        ..LogBuilder::default()
-    };
-    submit(
-        &handle,
-        &mut log,
-        &[put(1, 5), Batch::new().delete(b"key-0002")],
-    )
-    .unwrap();
-    run_until_idle(&handle);
-    handle.apply(GROUP, 4, /* want_results */ false).unwrap();
+
+    engine.append_and_apply(put(key(1), "12345").delete(key(2).as_bytes()));
     assert_eq!(
-        handle.get_cached(GROUP, b"key-0001", &mut buffer).unwrap(),
-        7
-    );
-    assert_eq!(&buffer[..7], b"value-5");
-    assert_eq!(
-        handle
-            .get_cached(GROUP, b"key-0001", &mut buffer[..3])
-            .unwrap(),
-        needs_buffer_of(7)
+        engine.look_up_in_cache(key(1)),
+        CacheLookup::Found(b"12345".to_vec())
     );
     assert_eq!(
-        handle.get_cached(GROUP, b"key-0002", &mut buffer).unwrap(),
-        NOT_FOUND
+        engine.look_up_in_cache_with_buffer(key(1), &mut [0; 3]),
+        CacheLookup::NeedsBufferOf(5)
     );
+    assert_eq!(engine.look_up_in_cache(key(2)), CacheLookup::Absent);
 }
 
+/// Several callers can share one engine, each through its own handle. Applying an entry *with
+/// results* queues the replies to its commands for the handle that asked.
 #[test]
-fn each_handle_gets_only_its_own_responses_and_results() {
-    let one = open(memory_options(&disk_name("two"))).unwrap();
-    // A second handle to the same engine, which is looked up by its token.
-    let two = EngineHandle::new(
-        Engine::find(one.engine().token()).unwrap(),
-        /* no notification */ None,
-    )
-    .unwrap();
-    let mut log = LogBuilder::default();
-    submit(&one, &mut log, &[put(1, 1)]).unwrap();
-    submit(&one, &mut log, &[put(2, 2)]).unwrap();
-    run_until_idle(&one);
-    // With `want_results`, an entry's replies are queued for the handle that called `apply`.
-    one.apply(GROUP, 1, /* want_results */ true).unwrap();
-    two.apply(GROUP, 2, /* want_results */ true).unwrap();
-    one.fetch_records(GROUP, 1, 1, MIB, /* tag */ 1).unwrap();
-    two.fetch_records(GROUP, 2, 2, MIB, /* tag */ 1).unwrap();
-    run_until_idle(&one);
-    for (handle, index) in [(&one, 1), (&two, 2)] {
-        assert_eq!(
-            take_results(handle)
-                .iter()
-                .map(|(index, ..)| *index)
-                .collect::<Vec<_>>(),
-            [index]
-        );
-        let responses = drain_responses(handle);
-        assert_eq!(responses.len(), 1);
-        assert_eq!(
-            record::parse(&responses[0].bytes).unwrap().header().index,
-            index
-        );
+fn each_handle_gets_only_its_own_responses_and_replies() {
+    let mut first_handle = TestEngine::in_memory();
+    let second_handle = first_handle.second_handle();
+    first_handle.append_durably(put("a", "1"));
+    first_handle.append_durably(put("b", "2"));
+    let handles_and_their_indexes = [(&first_handle, 1), (&second_handle, 2)];
+
+    for (handle, index) in handles_and_their_indexes {
+        handle.start_apply_with_results_up_to(index).unwrap();
+        handle.start_log_fetch(index..=index, /* bytes_max */ MIB);
     }
-    one.engine().close(/* flush */ true);
+    first_handle.run_until_idle();
+
+    for (handle, index) in handles_and_their_indexes {
+        assert_eq!(handle.take_indexes_of_results(), [index]);
+        let responses = handle.take_all_responses();
+        assert_eq!(responses.len(), 1);
+        assert_eq!(indexes_of(responses[0].outcome.as_ref().unwrap()), [index]);
+    }
+}
+
+#[test]
+fn closing_the_engine_through_one_handle_closes_it_for_all() {
+    let first_handle = TestEngine::in_memory();
+    let mut second_handle = first_handle.second_handle();
+    first_handle.close();
+
     assert_eq!(
-        error_code(two.submit(&[], hard_state(/* term */ 1, /* vote */ 1, /* commit */ 0))),
+        error_code(second_handle.submit_vote_in_term(1)),
         ErrorCode::Closed
     );
-    assert_eq!(two.poll().failure_code, ErrorCode::Closed.wire_code());
+    assert_eq!(
+        second_handle.poll().failure_code,
+        ErrorCode::Closed.wire_code()
+    );
 }

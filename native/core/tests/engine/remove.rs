@@ -1,301 +1,267 @@
-//! Removing a replica from a node. After any failure, either the whole replica or only its
-//! *tombstone* (a durable mark of the removal) remains. Other groups in the same keyspace (RocksDB
-//! key prefix) keep their data.
+//! Removing the replica of one Raft group from a node. After any failure, either the whole replica
+//! or only its *tombstone* (a durable mark of the removal) remains. The other groups keep their
+//! data.
 //!
-//! In `SplitScenario`, group 2 splits off from group 1, and group 3 from group 2. `LAST_INDEXES`
-//! has the index at which each of their logs ends.
+//! The tests use `SplitScenario`, a fixed workload in which group 1 splits off group 2, and group 2
+//! splits off group 3. They remove group 2. The engine has no threads: `step` runs one unit of
+//! its work.
 
 use std::collections::BTreeMap;
 
-use eraft_core::engine::{EngineError, EngineHandle, ErrorCode, delete_memory_disk, memory_files};
+use eraft_core::engine::{EngineError, ErrorCode};
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
 
-use crate::support::batches::GROUP;
-use crate::support::engines::*;
-use crate::support::snapshots::*;
-use crate::support::split_scenario::{LAST_INDEXES, SplitScenario, small_options};
+use crate::support::data_dirs::DataDir;
+use crate::support::snapshots::try_await_response;
+use crate::support::split_scenario::{LAST_INDEXES, SplitScenario};
+use crate::support::test_engine::TestEngine;
 
-/// Identifies the removed replica. The low 32 bits are the node id, here 1. The high bits are
-/// arbitrary in these tests.
+const REMOVED_GROUP: u32 = 2;
+const OTHER_GROUPS: [u32; 2] = [1, 3];
+/// A tombstone records the id of the removed replica: the node id (1) in the low 32 bits, and an
+/// arbitrary number in the high ones.
 const REPLICA_ID: u64 = 7 << 32 | 1;
-/// An arbitrary request id, which the response repeats.
-const REMOVE_TAG: u32 = 9;
-/// The status of a successful response.
-const SUCCESS: u32 = 0;
 
-/// Submits and applies the entries of `scenario` that the engine has not applied yet.
-fn run_to_end(scenario: &mut SplitScenario, handle: &EngineHandle) -> Result<(), EngineError> {
-    // `run` reports each group's last durable index in this map. These tests ignore it.
-    let mut durable_indexes = BTreeMap::new();
-    scenario.run(handle, &mut durable_indexes)
+/// Runs the part of the workload that the engine has not applied yet.
+fn finish_scenario(scenario: &mut SplitScenario, engine: &TestEngine) {
+    let mut unused_progress = BTreeMap::new();
+    scenario.run(engine, &mut unused_progress).unwrap();
 }
 
-/// Returns an engine with three groups in one keyspace. Group 2 also has a snapshot.
-fn open_with_three_groups(name: &str, scenario: &mut SplitScenario) -> EngineHandle {
-    let handle = open(small_options(name)).unwrap();
-    run_to_end(scenario, &handle).unwrap();
-    create_snapshot_of(&handle, 2);
-    handle
+fn engine_with_three_groups(scenario: &mut SplitScenario) -> TestEngine {
+    let engine = DataDir::in_memory_with_small_buffers().open();
+    finish_scenario(scenario, &engine);
+    // A snapshot file gives the removal more to delete.
+    engine.export_snapshot_of(REMOVED_GROUP);
+    engine
 }
 
-fn remove(handle: &EngineHandle, group: u32) -> Result<(), EngineError> {
-    handle.remove_group(group, REPLICA_ID, REMOVE_TAG)?;
-    try_await_response(handle, REMOVE_TAG).map(drop)
+fn start_removal(engine: &TestEngine) -> u32 {
+    engine.start_request(|request_id| engine.remove_group(REMOVED_GROUP, REPLICA_ID, request_id))
 }
 
-/// Returns true if only the group's tombstone remains.
-fn is_removed(handle: &EngineHandle, group: u32) -> bool {
-    handle.tombstones().unwrap() == [(group, REPLICA_ID)]
-        && handle.key_range_and_size(group).unwrap().is_none()
-        && handle.durable_log(group).unwrap().last_index == 0
-        && handle.latest_snapshot(group).unwrap().is_none()
+fn remove(engine: &TestEngine) -> Result<(), EngineError> {
+    try_await_response(engine, start_removal(engine)).map(drop)
+}
+
+fn is_in_rocksdb(engine: &TestEngine) -> bool {
+    engine.key_range_and_size(REMOVED_GROUP).unwrap().is_some()
+}
+
+fn only_tombstone_remains(engine: &TestEngine) -> bool {
+    engine.tombstones().unwrap() == [(REMOVED_GROUP, REPLICA_ID)]
+        && !is_in_rocksdb(engine)
+        && engine.durable_log(REMOVED_GROUP).unwrap().last_index == 0
+        && engine.latest_snapshot(REMOVED_GROUP).unwrap().is_none()
+}
+
+/// `scenario` records a hash of each group's state when it first applies an entry. Each group must
+/// be at its last entry, and still have the hash recorded there.
+#[track_caller]
+fn assert_at_end_of_scenario(scenario: &mut SplitScenario, engine: &TestEngine, groups: &[u32]) {
+    for &group in groups {
+        assert_eq!(
+            engine.applied_index_of(group),
+            Ok(LAST_INDEXES[group as usize - 1])
+        );
+        scenario.check_digest(engine, group).unwrap();
+    }
 }
 
 #[test]
 fn a_removed_replica_can_be_recreated_from_a_snapshot() {
-    let name = disk_name("remove");
-    // With `true`, the scenario would also flush the store and compact the log as it runs.
-    let mut scenario = SplitScenario::new(/* with flushes */ false);
-    let handle = open_with_three_groups(&name, &mut scenario);
-    let info = create_snapshot_of(&handle, 2);
-    let parts = read_parts(&handle, &info);
-    // A digest is the applied index and a hash of the group's state.
-    let digest = handle.digest(2).unwrap();
-    let vote = |term, vote| HardState {
+    let vote_for = |candidate_id, term| HardState {
         term,
-        vote,
+        vote: candidate_id,
         commit: 0,
     };
-    handle
-        .submit(&[], vec![(2, vote(/* term */ 9, /* for node */ 4))])
+    let mut scenario = SplitScenario::without_flushes();
+    let engine = engine_with_three_groups(&mut scenario);
+    let snapshot = engine.export_snapshot_of(REMOVED_GROUP);
+    let original_state = engine.state_hash_of(REMOVED_GROUP);
+    engine
+        .submit_hard_state(REMOVED_GROUP, vote_for(/* candidate */ 10, /* term */ 9))
         .unwrap();
-    remove(&handle, 2).unwrap();
-    assert!(is_removed(&handle, 2));
+
+    remove(&engine).unwrap();
+    assert!(only_tombstone_remains(&engine));
     assert!(
-        is_removed(&handle, 2),
-        "reading the state does not change it"
+        only_tombstone_remains(&engine),
+        "the queries of the first check did not recreate the group"
     );
-    // The other groups are unaffected: `check_digest` compares a group's digest with the expected
-    // one.
-    for group in [GROUP, 3] {
-        scenario.check_digest(&handle, group).unwrap();
-    }
-    // The new replica starts with a fresh hard state, so a lower term is accepted.
-    handle.submit(&[], vec![(2, vote(3, 8))]).unwrap();
-    run_until_idle(&handle);
-    assert_eq!(handle.durable_log(2).unwrap().hard_state, vote(3, 8));
-    // Simulates a power loss. The seed decides which unsynced writes are lost.
-    handle.engine().crash(/* seed */ 1).unwrap();
-    let handle = open(small_options(&name)).unwrap();
+    assert_at_end_of_scenario(&mut scenario, &engine, &OTHER_GROUPS);
+
+    // The new replica knows nothing of term 9, so it can vote in a lower term.
+    let new_vote = vote_for(/* candidate */ 4, /* term */ 3);
+    engine.submit_hard_state(REMOVED_GROUP, new_vote).unwrap();
+    engine.run_until_idle();
     assert_eq!(
-        handle.durable_log(2).unwrap().hard_state,
-        vote(3, 8),
-        "the new replica's vote survives a crash"
+        engine.durable_log(REMOVED_GROUP).unwrap().hard_state,
+        new_vote
     );
-    send_snapshot(&parts, &info, &handle);
-    install_snapshot(&handle, &info);
-    assert_eq!(handle.digest(2).unwrap(), digest);
+    let engine = engine.restart_after_power_loss(/* seed */ 1);
     assert_eq!(
-        handle.tombstones().unwrap(),
-        [(2, REPLICA_ID)],
-        "the old replica's tombstone remains"
+        engine.durable_log(REMOVED_GROUP).unwrap().hard_state,
+        new_vote
     );
-    close(handle);
-    let handle = open(small_options(&name)).unwrap();
-    assert_eq!(handle.digest(2).unwrap(), digest);
-    let applied = [1, 2, 3].map(|group| handle.applied(group).unwrap());
-    assert_eq!(applied, LAST_INDEXES);
+
+    engine.receive_and_install(&snapshot);
+    assert_eq!(engine.state_hash_of(REMOVED_GROUP), original_state);
+    assert_eq!(engine.tombstones().unwrap(), [(REMOVED_GROUP, REPLICA_ID)]);
+    let engine = engine.restart();
+    assert_eq!(engine.state_hash_of(REMOVED_GROUP), original_state);
+    assert_at_end_of_scenario(&mut scenario, &engine, &[1, 2, 3]);
 }
 
 #[test]
 fn a_tombstone_prevents_a_later_split_from_creating_the_group() {
-    let name = disk_name("early");
-    let handle = open(small_options(&name)).unwrap();
-    remove(&handle, 2).unwrap();
-    let mut scenario = SplitScenario::new(/* with flushes */ false);
-    run_to_end(&mut scenario, &handle).unwrap();
-    assert_eq!(handle.applied(GROUP).unwrap(), LAST_INDEXES[0]);
-    // `take_split_children` lists the groups that applied splits have created.
-    assert!(is_removed(&handle, 2) && handle.take_split_children().unwrap().is_empty());
+    let engine = DataDir::in_memory_with_small_buffers().open();
+    remove(&engine).unwrap();
+
+    let mut scenario = SplitScenario::without_flushes();
+    finish_scenario(&mut scenario, &engine);
+
+    assert_at_end_of_scenario(&mut scenario, &engine, &[1]);
+    assert!(only_tombstone_remains(&engine));
+    let groups_created_by_splits = engine.take_split_children().unwrap();
+    assert!(groups_created_by_splits.is_empty());
 }
 
-/// The child of a split must survive the removal of the parent's log, which holds the split entry.
+/// The removed log holds the split entry that created group 3.
 #[test]
-fn removing_a_parent_keeps_its_split_children() {
-    let name = disk_name("parent");
-    let mut scenario = SplitScenario::new(/* with flushes */ false);
-    let handle = open_with_three_groups(&name, &mut scenario);
-    remove(&handle, 2).unwrap();
-    handle.engine().crash(/* seed */ 3).unwrap();
-    let handle = open(small_options(&name)).unwrap();
-    assert!(is_removed(&handle, 2));
-    run_to_end(&mut scenario, &handle).unwrap();
-    for (group, last) in [(1, LAST_INDEXES[0]), (3, LAST_INDEXES[2])] {
-        assert_eq!(handle.applied(group).unwrap(), last);
-    }
+fn removing_a_group_keeps_the_group_that_was_split_off_from_it() {
+    let mut scenario = SplitScenario::without_flushes();
+    let engine = engine_with_three_groups(&mut scenario);
+    remove(&engine).unwrap();
+
+    let engine = engine.restart_after_power_loss(/* seed */ 3);
+    assert!(only_tombstone_remains(&engine));
+    finish_scenario(&mut scenario, &engine);
+    assert_at_end_of_scenario(&mut scenario, &engine, &OTHER_GROUPS);
 }
 
-/// Reopens the engine and checks that group 2 is either intact or fully removed. If the removal was
-/// `acknowledged`, the group must be removed.
-fn check_recovery(name: &str, scenario: &mut SplitScenario, acknowledged: bool, context: &str) {
-    let handle = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
-    let removed = is_removed(&handle, 2);
-    assert!(
-        removed || !acknowledged,
-        "{context}: an acknowledged removal was undone"
-    );
-    assert!(
-        removed || handle.tombstones().unwrap().is_empty(),
-        "{context}: the replica is only partly removed"
-    );
-    // `recovered` lists the Raft groups that were found on disk at startup.
-    let recovered_groups = handle.recovered().iter().map(|group| group.log.group);
-    let remaining_groups = if removed { vec![1, 3] } else { vec![1, 2, 3] };
-    assert_eq!(
-        recovered_groups.collect::<Vec<_>>(),
-        remaining_groups,
-        "{context}"
-    );
-    run_to_end(scenario, &handle).unwrap_or_else(|e| panic!("{context}: {e}"));
-    for group in remaining_groups {
-        let last = LAST_INDEXES[group as usize - 1];
+fn assert_intact_or_fully_removed(
+    dir: &DataDir,
+    scenario: &mut SplitScenario,
+    was_acknowledged: bool,
+) {
+    let engine = dir.open();
+    let expected_groups: &[u32] = if only_tombstone_remains(&engine) {
+        &OTHER_GROUPS
+    } else {
+        assert!(!was_acknowledged, "an acknowledged removal was undone");
         assert_eq!(
-            handle.applied(group).unwrap(),
-            last,
-            "{context}: group {group}"
+            engine.tombstones().unwrap(),
+            [],
+            "the replica is only partly removed"
         );
-        scenario.check_digest(&handle, group).unwrap();
-    }
-    remove(&handle, 2).unwrap_or_else(|e| panic!("{context}: {e}"));
-    assert!(is_removed(&handle, 2), "{context}");
+        &[1, 2, 3]
+    };
+    let groups = engine.groups_at_open().iter().map(|state| state.log.group);
+    assert_eq!(Vec::from_iter(groups), expected_groups);
+    finish_scenario(scenario, &engine);
+    assert_at_end_of_scenario(scenario, &engine, expected_groups);
+
+    remove(&engine).unwrap();
+    assert!(only_tombstone_remains(&engine));
 }
 
-/// The first pass injects no fault and counts the removal's file operations. With `flushes`, the
-/// scenario flushes the store and compacts the log as it runs.
-fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
-    let mut scenario = SplitScenario::new(flushes);
-    let mut operations = 1;
-    let mut operation = 0;
-    while operation < operations {
-        let name = disk_name("gone");
-        let handle = open_with_three_groups(&name, &mut scenario);
-        let files = memory_files(&name).unwrap();
-        let before = files.operation_count();
-        if operation > 0 {
-            files.fail_at(before + operation, fault);
-        }
-        let outcome = remove(&handle, 2);
-        if operation == 0 {
-            outcome.clone().unwrap();
-            operations = files.operation_count() - before + 1;
-            assert!(operations > 5, "{operations}");
-        }
-        handle.engine().crash(/* seed */ operation).unwrap();
-        let context = format!("{fault:?} at operation {operation} ({outcome:?})");
-        check_recovery(&name, &mut scenario, outcome.is_ok(), &context);
-        delete_memory_disk(&name);
-        operation += 1;
+fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
+    let engine = engine_with_three_groups(&mut scenario);
+    let operation_count = engine
+        .dir
+        .count_file_operations(|| remove(&engine).unwrap());
+    assert!(operation_count > 5, "{operation_count}");
+    engine.cut_power(/* seed */ 0);
+    assert_intact_or_fully_removed(&engine.dir, &mut scenario, /* was_acknowledged */ true);
+
+    for operation in 1..=operation_count {
+        println!("{fault:?} at file operation {operation}");
+        let engine = engine_with_three_groups(&mut scenario);
+        engine
+            .dir
+            .fail_nth_file_operation_from_now(operation, fault);
+        let was_acknowledged = remove(&engine).is_ok();
+        engine.cut_power(/* seed */ operation);
+        assert_intact_or_fully_removed(&engine.dir, &mut scenario, was_acknowledged);
     }
 }
 
 #[test]
 fn removal_is_atomic_under_a_power_loss_at_any_operation() {
-    inject_fault_at_every_operation(/* with flushes */ false, Fault::PowerLoss);
-    inject_fault_at_every_operation(/* with flushes */ true, Fault::PowerLoss);
+    inject_fault_at_every_operation(SplitScenario::without_flushes(), Fault::PowerLoss);
+    inject_fault_at_every_operation(SplitScenario::with_flushes(), Fault::PowerLoss);
 }
 
 #[test]
 fn removal_is_atomic_under_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(/* with flushes */ true, Fault::Error);
+    inject_fault_at_every_operation(SplitScenario::with_flushes(), Fault::Error);
 }
 
 #[test]
-fn removal_is_atomic_under_a_crash_between_any_two_steps() {
-    let mut scenario = SplitScenario::new(/* with flushes */ false);
-    let mut steps = 0;
-    loop {
-        let name = disk_name("steps");
-        let handle = open_with_three_groups(&name, &mut scenario);
-        handle.remove_group(2, REPLICA_ID, REMOVE_TAG).unwrap();
-        let has_more_steps = (0..steps).all(|_| handle.step().unwrap());
-        let acknowledged = take_responses(&handle)
-            .iter()
-            .any(|(tag, ..)| *tag == REMOVE_TAG);
-        match steps % 2 {
-            0 => handle.engine().crash(/* seed */ steps).unwrap(),
-            _ => handle.engine().close(/* flush */ true),
+fn removal_is_atomic_under_a_power_loss_or_shutdown_between_any_two_steps() {
+    let mut scenario = SplitScenario::without_flushes();
+    for step_count in 0.. {
+        println!("stop after {step_count} steps");
+        let engine = engine_with_three_groups(&mut scenario);
+        start_removal(&engine);
+        let became_idle = (0..step_count).any(|_| !engine.step().unwrap());
+        let was_acknowledged = engine.has_response();
+        if step_count % 2 == 0 {
+            engine.cut_power(/* seed */ step_count);
+        } else {
+            engine.close();
         }
-        check_recovery(
-            &name,
-            &mut scenario,
-            acknowledged,
-            &format!("after {steps} steps"),
-        );
-        delete_memory_disk(&name);
-        if !has_more_steps {
+        assert_intact_or_fully_removed(&engine.dir, &mut scenario, was_acknowledged);
+        if became_idle {
+            assert!(step_count > 5);
             break;
         }
-        steps += 1;
     }
-    assert!(steps > 5, "{steps}");
+}
+
+fn dir_with_interrupted_removal(scenario: &mut SplitScenario) -> DataDir {
+    let engine = engine_with_three_groups(scenario);
+    start_removal(&engine);
+    while is_in_rocksdb(&engine) {
+        engine.step().unwrap();
+    }
+    engine.cut_power(/* seed */ 1);
+    engine.dir.clone()
 }
 
 #[test]
 fn a_removal_resumed_at_startup_survives_another_power_loss() {
-    let mut scenario = SplitScenario::new(/* with flushes */ false);
-    let mut crash_during_removal = || {
-        let name = disk_name("again");
-        let handle = open_with_three_groups(&name, &mut scenario);
-        handle.remove_group(2, REPLICA_ID, REMOVE_TAG).unwrap();
-        // Runs until the group is gone from the store, which is before the removal has finished.
-        while handle.key_range_and_size(2).unwrap().is_some() {
-            handle.step().unwrap();
+    let mut scenario = SplitScenario::without_flushes();
+    let dir = dir_with_interrupted_removal(&mut scenario);
+    let startup_operations = dir.count_file_operations(|| drop(dir.open()));
+
+    for operation in 1..=startup_operations {
+        println!("power loss at file operation {operation}");
+        let dir = dir_with_interrupted_removal(&mut scenario);
+        dir.fail_nth_file_operation_from_now(operation, Fault::PowerLoss);
+        match dir.try_open() {
+            Ok(engine) => engine.cut_power(/* seed */ operation),
+            Err(_) => dir.lose_unsynced_writes(/* seed */ operation),
         }
-        handle.engine().crash(/* seed */ 1).unwrap();
-        name
-    };
-    let name = crash_during_removal();
-    let files = memory_files(&name).unwrap();
-    let before = files.operation_count();
-    drop(open(small_options(&name)).unwrap());
-    let operations = files.operation_count() - before;
-    for operation in 1..=operations {
-        let name = crash_during_removal();
-        let files = memory_files(&name).unwrap();
-        files.fail_at(files.operation_count() + operation, Fault::PowerLoss);
-        if let Ok(handle) = open(small_options(&name)) {
-            let _ = handle.engine().crash(/* seed */ operation);
-        } else {
-            eraft_core::engine::crash_memory_disk(&name, operation).unwrap();
-        }
-        let handle =
-            open(small_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
-        assert!(is_removed(&handle, 2), "operation {operation}");
-        drop(handle);
-        delete_memory_disk(&name);
+        assert!(only_tombstone_remains(&dir.open()));
     }
 }
 
 #[test]
 fn requests_for_a_group_that_is_being_removed_are_rejected() {
-    let name = disk_name("busy");
-    let mut scenario = SplitScenario::new(/* with flushes */ false);
-    let handle = open_with_three_groups(&name, &mut scenario);
-    handle.remove_group(2, REPLICA_ID, REMOVE_TAG).unwrap();
-    handle.remove_group(2, REPLICA_ID, /* tag */ 10).unwrap();
-    handle.create_snapshot(2, /* tag */ 11).unwrap();
-    run_until_idle(&handle);
-    let responses = take_responses(&handle);
-    let status = |tag: u32| {
-        let (_, status, _) = responses
-            .iter()
-            .find(|(response_tag, ..)| *response_tag == tag)
-            .unwrap();
-        *status
-    };
-    let busy = u32::from(ErrorCode::Overloaded.wire_code());
-    assert_eq!([REMOVE_TAG, 10, 11].map(status), [SUCCESS, busy, busy]);
-    assert_eq!(handle.failure(), None);
-    assert!(is_removed(&handle, 2));
+    let engine = engine_with_three_groups(&mut SplitScenario::without_flushes());
+    let removal = start_removal(&engine);
+    let second_removal = start_removal(&engine);
+    let snapshot =
+        engine.start_request(|request_id| engine.create_snapshot(REMOVED_GROUP, request_id));
+    engine.run_until_idle();
+
+    let outcomes = BTreeMap::from_iter(engine.take_request_outcomes());
+    assert_eq!(outcomes[&removal], Ok(()));
+    assert_eq!(outcomes[&second_removal], Err(ErrorCode::Overloaded));
+    assert_eq!(outcomes[&snapshot], Err(ErrorCode::Overloaded));
+    assert!(!engine.has_failed());
+    assert!(only_tombstone_remains(&engine));
 }

@@ -1,354 +1,257 @@
-//! Opening a directory with a corrupted WAL in repair mode. The log must agree with the store (the
-//! state machine on RocksDB), and stays marked as corrupted, in `log.damage`, until `set_repaired`
-//! is called.
+//! Opening a directory with a corrupted WAL in repair mode. The engine truncates the log at the
+//! damage, and keeps it consistent with the store (the state machine on RocksDB). It reports the
+//! corruption in `log.damage` at every start, until `set_repaired` is called.
 //!
-//! The tests use named in-memory disks, on which `crash` simulates a power loss. Each `put` is one
-//! log entry and takes the next revision, as in etcd.
+//! Entry n sets `key(n)` to `value(n)`, and has revision n (as in etcd) and time `START_TIME + n`.
 
-use eraft_core::engine::{
-    EngineHandle, ErrorCode, Options, ReadOutcome, delete_memory_disk, inject_bit_rot,
-};
+use std::ops::RangeInclusive;
 
-use crate::support::batches::{
-    GROUP, LogBuilder, START_TIME, decode_read_result, encode_read_batch,
-};
-use crate::support::engines::{
-    close, disk_name, error_code, frame, hard_state, memory_options, open, put, run_until_idle,
-    submit, take_responses,
-};
-use crate::support::snapshots::create_snapshot;
+use eraft_core::engine::{ErrorCode, GroupRecovery};
+use eraft_core::wal::{GroupState, HardState};
+
+use crate::support::batches::{GROUP, START_TIME};
+use crate::support::data_dirs::DataDir;
+use crate::support::test_engine::{TestEngine, key, put, value};
 
 const ENTRIES: u64 = 40;
+const ENTRIES_PER_TERM: u64 = 9;
+const LAST_TERM: u64 = 1 + ENTRIES / ENTRIES_PER_TERM;
+const VOTED_FOR: u64 = 2;
 
-/// Writes `ENTRIES` entries, and applies and flushes the first `flushed` of them. Then shuts down
-/// cleanly or crashes.
-fn write_entries(name: &str, flushed: u64, shut_down_cleanly: bool) {
-    let handle = open(memory_options(name)).unwrap();
-    // A real node calls this before it first votes or acknowledges an entry.
-    handle.mark_initialized().unwrap();
-    let mut log = LogBuilder::default();
-    for n in 1..=ENTRIES {
-        // Start a new term every nine entries.
-        log.term = 1 + n / 9;
-        let record = log.record(&[put(n, n)]);
-        handle
-            .submit(
-                &record,
-                hard_state(log.term, /* voted for */ 2, /* commit */ n - 1),
-            )
-            .unwrap();
-        run_until_idle(&handle);
-        if n == flushed {
-            handle.apply(GROUP, n, /* want_results */ false).unwrap();
-            run_until_idle(&handle);
-            handle.flush().unwrap();
-            run_until_idle(&handle);
-        }
-    }
-    // The seed of a crash selects which unsynced writes are lost.
-    match shut_down_cleanly {
-        true => close(handle),
-        false => handle.engine().crash(/* seed */ 1).unwrap(),
-    }
-}
-
-fn repair_options(name: &str) -> Options {
-    Options {
-        // Gives each start of the node an id, by which peers detect a rolled-back directory. It is
-        // set because only a node with peers can be repaired, and such a node always sets it.
-        track_incarnations: true,
-        repair: true,
-        ..memory_options(name)
-    }
-}
-
-/// Reads a value from memory or from disk.
-fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
-    let key = format!("key-{key:04}");
-    let mut buffer = vec![0; 4096];
-    // `frame` prefixes the request with its length and its id.
-    let request = frame(
-        /* request id */ 9,
-        &encode_read_batch(&[key.as_bytes()], /* omit_values */ false),
-    );
-    let bytes = match handle.read(GROUP, &request, &mut buffer).unwrap() {
-        // No bytes were written to `buffer`: the key must be read from disk, so the response
-        // arrives later.
-        ReadOutcome::Written(0) => {
-            run_until_idle(handle);
-            let (_request_id, _status, bytes) = take_responses(handle).remove(0);
-            bytes
-        }
-        outcome => {
-            assert!(matches!(outcome, ReadOutcome::Written(_)));
-            // The response follows an 8-byte header that starts with its length.
-            let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
-            buffer[8..8 + length].to_vec()
-        }
+fn append_next_entry(engine: &mut TestEngine, term: u64, commit: u64) {
+    let index = engine.last_log_index() + 1;
+    engine.set_term_of_new_entries(term);
+    let hard_state = HardState {
+        term,
+        vote: VOTED_FOR,
+        commit,
     };
-    let (_revision, mut entries) = decode_read_result(&bytes);
-    entries.remove(0).and_then(|entry| entry.value)
+    engine.submit_entry_with_hard_state(put(key(index), value(index)), hard_state);
+    engine.run_until_idle();
 }
 
-/// Returns the only group's state as `open` found it, after checking the invariants between its log
-/// and its store.
-fn verified_group_state(handle: &EngineHandle) -> eraft_core::engine::GroupRecovery {
-    let [group] = handle.recovered() else {
-        panic!("{:?}", handle.recovered())
-    };
-    let log = &group.log;
-    assert!(log.compacted_index <= group.applied.index, "{group:?}");
-    assert!(group.applied.index <= log.last_index, "{group:?}");
-    assert!(log.hard_state.commit <= log.last_index, "{group:?}");
-    assert!(log.hard_state.term >= group.applied.term, "{group:?}");
-    // `term_runs` has the first index and the term of each run of entries with the same term.
+/// Returns an engine with `ENTRIES` entries, of which only the first `flushed_index` are applied.
+fn engine_flushed_up_to(flushed_index: u64) -> TestEngine {
+    let mut engine = DataDir::in_memory().open_as_cluster_member();
+    for index in 1..=ENTRIES {
+        let (term, commit) = (1 + index / ENTRIES_PER_TERM, index - 1);
+        append_next_entry(&mut engine, term, commit);
+        if index == flushed_index {
+            engine.apply_whole_log();
+            engine.flush_store_and_wait();
+        }
+    }
+    engine
+}
+
+/// Stops the engine, by a power loss for every third seed, and corrupts its WAL.
+fn stop_and_corrupt(engine: TestEngine, seed: u64) -> DataDir {
+    if seed.is_multiple_of(3) {
+        engine.cut_power(/* seed */ 1)
+    } else {
+        engine.close()
+    }
+    println!("seed {seed}: {}", engine.dir.corrupt_wal(seed).unwrap());
+    engine.dir.clone()
+}
+
+fn term_at(log: &GroupState, index: u64) -> u64 {
+    // `term_runs` has the first index of each term in the log.
     let run = log
         .term_runs
         .iter()
-        .rfind(|(first, _)| *first <= group.applied.index);
-    let term = run.map_or(log.compacted_term, |(_, term)| *term);
-    assert_eq!(
-        term, group.applied.term,
-        "the log agrees with the last applied entry: {group:?}"
+        .rfind(|(first_index, _term)| *first_index <= index);
+    run.map_or(log.compacted_term, |(_first_index, term)| *term)
+}
+
+fn has_no_entries(log: &GroupState) -> bool {
+    let entry_sizes = &log.sizes;
+    entry_sizes.is_empty()
+}
+
+/// Returns the state that the engine found on disk, after checking that log and store agree.
+fn consistent_state(engine: &TestEngine) -> GroupRecovery {
+    let state = engine.state_at_open();
+    let GroupRecovery { log, applied, .. } = state;
+    assert!(
+        (log.compacted_index..=log.last_index).contains(&applied.index),
+        "{state:?}"
     );
-    if log.last_index == group.applied.index && log.last_index > 0 {
-        // Entry n has the time `START_TIME + n` and uses revision n.
-        let position = (log.last_time, log.next_revision);
+    assert!(log.hard_state.commit <= log.last_index, "{state:?}");
+    assert!(log.hard_state.term >= applied.term, "{state:?}");
+    assert_eq!(term_at(log, applied.index), applied.term, "{state:?}");
+    if log.last_index == applied.index && log.last_index > 0 {
+        assert_eq!(log.last_time, START_TIME + log.last_index, "{state:?}");
+        assert_eq!(log.next_revision, log.last_index + 1, "{state:?}");
+    }
+    state.clone()
+}
+
+/// True if the damaged log ended before the applied index, so that the engine discarded all of it.
+fn was_log_discarded(state: &GroupRecovery) -> bool {
+    state.store_ahead
+}
+
+fn assert_has_keys_up_to(engine: &TestEngine, last_index: u64) {
+    for index in 1..=last_index {
         assert_eq!(
-            position,
-            (START_TIME + log.last_index, log.last_index + 1),
-            "{group:?}"
+            engine.get_from_memory_or_disk(key(index)),
+            Some(value(index))
         );
     }
-    group.clone()
+}
+
+/// The engine reports how far the log reached before the damage. That is a lower bound, unless the
+/// engine declares it exact.
+fn assert_reports_original_extent(log: &GroupState) {
+    let damage = log.damage.as_ref().expect("damaged");
+    assert!(damage.highest_index <= ENTRIES);
+    if damage.is_exact {
+        assert_eq!(damage.highest_index, ENTRIES);
+        assert_eq!(damage.highest_term, LAST_TERM);
+        assert_eq!(damage.highest_term_vote, VOTED_FOR);
+    }
+}
+
+fn receive_entries_from_new_leader(engine: &mut TestEngine, last_index: u64) {
+    let commit = engine.state_at_open().log.hard_state.commit;
+    let new_leader_term = LAST_TERM + 4;
+    engine.set_term_of_new_entries(new_leader_term);
+    let hard_state = HardState {
+        term: new_leader_term,
+        commit,
+        ..HardState::default()
+    };
+    engine.submit_hard_state(GROUP, hard_state).unwrap();
+    for index in engine.last_log_index() + 1..=last_index {
+        engine.submit_entry(put(key(index), value(index)));
+    }
+    engine.run_until_idle();
+    engine.apply_whole_log();
 }
 
 #[test]
 fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
-    let mut store_ahead_cases = 0;
-    for seed in 0..120 {
-        let name = disk_name("repair");
-        let flushed = [0, 12, 25, ENTRIES][seed as usize % 4];
-        write_entries(&name, flushed, /* shut_down_cleanly */ seed % 3 > 0);
-        // Flips bits in a part of the WAL that the seed selects, and describes the place.
-        let corrupted_at = inject_bit_rot(&name, seed).unwrap();
-        let context = format!("seed {seed}: {corrupted_at}");
-        assert_eq!(
-            error_code(open(memory_options(&name))),
-            ErrorCode::DataDamaged,
-            "{context}"
-        );
-        let handle =
-            open(repair_options(&name)).unwrap_or_else(|error| panic!("{context}: {error}"));
-        let first = verified_group_state(&handle);
-        let corruption = first.log.damage.clone().expect("damaged");
-        assert_eq!(first.applied.index, flushed, "{context}");
-        assert!(corruption.highest_index <= ENTRIES, "{context}");
-        // `highest_index` and `highest_term` are the highest that could still be read. In general
-        // they are lower bounds, because the damage may have hidden later entries. `is_exact` says
-        // that intact WAL data after the damage confirms them.
-        if corruption.is_exact {
-            assert_eq!(corruption.highest_index, ENTRIES, "{context}");
-            assert_eq!(
-                (corruption.highest_term, corruption.highest_term_vote),
-                (1 + ENTRIES / 9, 2),
-                "{context}"
-            );
-        }
-        // `store_ahead` means that the damaged log ended before the flushed index, and so was
-        // emptied. `log.sizes` lists the size of each entry that is still in the log.
-        assert_eq!(
-            first.store_ahead,
-            first.log.sizes.is_empty() && flushed > 0,
-            "{context}"
-        );
-        store_ahead_cases += u32::from(first.store_ahead);
-        for key in 1..=flushed {
-            assert_eq!(
-                read_value(&handle, key),
-                Some(format!("value-{key}").into_bytes()),
-                "{context}"
-            );
-        }
-        // After a power loss, the corruption is still reported and the log is unchanged.
-        handle.engine().crash(seed).unwrap();
-        let handle = open(memory_options(&name)).unwrap();
-        let second = verified_group_state(&handle);
-        assert_eq!(second.log.damage, Some(corruption), "{context}");
-        assert_eq!(second.log.last_index, first.log.last_index, "{context}");
-        assert_eq!(second.log.hard_state, first.log.hard_state, "{context}");
+    let mut discarded_logs = 0;
+    for (seed, flushed_index) in (0..120).zip([0, 12, 25, ENTRIES].into_iter().cycle()) {
+        let dir = stop_and_corrupt(engine_flushed_up_to(flushed_index), seed);
+        assert_eq!(dir.open_error().code, ErrorCode::DataDamaged);
 
-        // A leader sends the entries again, starting at the end of the local log.
-        let mut log = LogBuilder {
-            index: second.log.last_index,
-            next_revision: second.log.next_revision.max(1),
-            term: 9,
-            ..LogBuilder::default()
-        };
-        handle
-            .submit(
-                /* no entries */ &[],
-                hard_state(
-                    /* term */ 9,
-                    /* no vote */ 0,
-                    second.log.hard_state.commit,
-                ),
-            )
-            .unwrap();
-        while log.index < ENTRIES + 2 {
-            let key = log.index + 1;
-            submit(&handle, &mut log, &[put(key, key)]).unwrap();
-        }
-        run_until_idle(&handle);
-        handle
-            .apply(GROUP, log.index, /* want_results */ false)
-            .unwrap();
-        run_until_idle(&handle);
-        handle.set_repaired(GROUP).unwrap();
-        for key in 1..=ENTRIES + 2 {
-            assert_eq!(
-                read_value(&handle, key),
-                Some(format!("value-{key}").into_bytes()),
-                "{context}"
-            );
-        }
-        close(handle);
-        let handle = open(memory_options(&name)).unwrap();
-        assert_eq!(verified_group_state(&handle).log.damage, None, "{context}");
-        drop(handle);
-        delete_memory_disk(&name);
+        let engine = dir.in_repair_mode().open();
+        let state = consistent_state(&engine);
+        assert_eq!(state.applied.index, flushed_index);
+        assert_has_keys_up_to(&engine, flushed_index);
+        assert_reports_original_extent(&state.log);
+        assert_eq!(
+            was_log_discarded(&state),
+            has_no_entries(&state.log) && flushed_index > 0
+        );
+        discarded_logs += u32::from(was_log_discarded(&state));
+
+        // Once the log is truncated, the directory also opens without repair mode.
+        engine.cut_power(seed);
+        let mut engine = dir.open();
+        let log_after_restart = consistent_state(&engine).log;
+        assert_eq!(log_after_restart.damage, state.log.damage);
+        assert_eq!(log_after_restart.last_index, state.log.last_index);
+        assert_eq!(log_after_restart.hard_state, state.log.hard_state);
+
+        receive_entries_from_new_leader(&mut engine, ENTRIES + 2);
+        engine.set_repaired(GROUP).unwrap();
+        assert_has_keys_up_to(&engine, ENTRIES + 2);
+        assert_eq!(consistent_state(&engine.restart()).log.damage, None);
     }
-    assert!(store_ahead_cases > 20, "{store_ahead_cases}");
+    assert!(discarded_logs > 20, "{discarded_logs}");
 }
 
-/// With an empty log, a leader can catch up a follower only by sending a snapshot, and it may need
-/// that follower to commit. So the replica must be able to create a snapshot without applying a new
-/// entry first.
+/// A leader with an empty log can catch up a follower only by sending it a snapshot.
 #[test]
-fn a_completely_lost_log_restarts_at_the_last_applied_entry() {
-    let mut empty_log_cases = 0;
+fn a_replica_that_lost_its_whole_log_can_create_a_snapshot_of_its_applied_state() {
+    let mut empty_logs = 0;
     for seed in 0..60 {
-        let name = disk_name("repair-empty");
-        write_entries(&name, ENTRIES, /* shut_down_cleanly */ seed % 3 > 0);
-        let corrupted_at = inject_bit_rot(&name, seed).unwrap();
-        let handle =
-            open(repair_options(&name)).unwrap_or_else(|error| panic!("{corrupted_at}: {error}"));
-        let group = verified_group_state(&handle);
-        if !group.log.sizes.is_empty() {
-            drop(handle);
-            delete_memory_disk(&name);
+        let dir = stop_and_corrupt(engine_flushed_up_to(ENTRIES), seed);
+        let engine = dir.in_repair_mode().open();
+        if !has_no_entries(&consistent_state(&engine).log) {
             continue;
         }
-        empty_log_cases += 1;
-        handle.set_repaired(GROUP).unwrap();
-        run_until_idle(&handle);
-        close(handle);
-        let handle = open(memory_options(&name)).unwrap();
-        let second = verified_group_state(&handle);
-        assert_eq!(
-            (second.log.damage, second.log.sizes),
-            (None, vec![]),
-            "{corrupted_at}"
-        );
-        let snapshot = create_snapshot(&handle);
-        assert_eq!(
-            (snapshot.index, snapshot.time),
-            (ENTRIES, START_TIME + ENTRIES),
-            "{corrupted_at}"
-        );
-        drop(handle);
-        delete_memory_disk(&name);
+        empty_logs += 1;
+        engine.set_repaired(GROUP).unwrap();
+        engine.run_until_idle();
+        engine.close();
+
+        let engine = dir.open();
+        let log = consistent_state(&engine).log;
+        assert_eq!(log.damage, None);
+        assert!(has_no_entries(&log));
+        let snapshot = engine.create_snapshot_and_wait();
+        assert_eq!(snapshot.index, ENTRIES);
+        assert_eq!(snapshot.time, START_TIME + ENTRIES);
     }
-    assert!(empty_log_cases > 20, "{empty_log_cases}");
+    assert!(empty_logs > 20, "{empty_logs}");
 }
 
-/// Entries 8 to 10 of term 1 are replaced before they commit. Their replacements are applied and
-/// flushed up to index 9.
+/// Entries that are already in the log at these indexes are replaced.
+fn write_uncommitted_entries(engine: &mut TestEngine, term: u64, indexes: RangeInclusive<u64>) {
+    engine.set_next_entry(
+        /* index */ *indexes.start(),
+        /* revision */ *indexes.start(),
+    );
+    for _ in indexes {
+        append_next_entry(engine, term, /* commit */ 0);
+    }
+}
+
 #[test]
 fn replaced_entries_do_not_reappear_below_the_applied_index() {
-    let mut log_reset_cases = 0;
+    let (old_term, new_term) = (1, 2);
+    let mut discarded_logs = 0;
     for seed in 0..60 {
-        let name = disk_name("repair-replaced");
-        let handle = open(memory_options(&name)).unwrap();
-        handle.mark_initialized().unwrap();
-        for (from, to, term) in [(1, 10, 1), (8, 14, 2)] {
-            let mut log = LogBuilder {
-                index: from - 1,
-                next_revision: from,
-                term,
-                ..LogBuilder::default()
-            };
-            while log.index < to {
-                let record = log.record(&[put(log.index, term)]);
-                handle
-                    .submit(&record, hard_state(term, /* voted for */ 2, /* commit */ 0))
-                    .unwrap();
-                run_until_idle(&handle);
-            }
-        }
-        handle.apply(GROUP, 9, /* want_results */ false).unwrap();
-        run_until_idle(&handle);
-        handle.flush().unwrap();
-        run_until_idle(&handle);
-        handle.engine().crash(/* seed */ 1).unwrap();
-        let corrupted_at = inject_bit_rot(&name, seed).unwrap();
-        let handle =
-            open(repair_options(&name)).unwrap_or_else(|error| panic!("{corrupted_at}: {error}"));
-        let group = verified_group_state(&handle);
+        let dir = DataDir::in_memory();
+        let mut engine = dir.open_as_cluster_member();
+        write_uncommitted_entries(&mut engine, old_term, 1..=10);
+        write_uncommitted_entries(&mut engine, new_term, 8..=14);
+        engine.apply_up_to(9);
+        engine.flush_store_and_wait();
+        engine.cut_power(/* seed */ 1);
+        println!("seed {seed}: {}", dir.corrupt_wal(seed).unwrap());
+
+        let engine = dir.in_repair_mode().open();
+        let state = consistent_state(&engine);
+        assert_eq!((state.applied.index, state.applied.term), (9, new_term));
+        discarded_logs += u32::from(was_log_discarded(&state) && state.log.last_index == 9);
+
+        engine.cut_power(seed);
         assert_eq!(
-            (group.applied.index, group.applied.term),
-            (9, 2),
-            "{corrupted_at}"
+            consistent_state(&dir.open()).log.hard_state,
+            state.log.hard_state
         );
-        log_reset_cases += u32::from(group.store_ahead && group.log.last_index == 9);
-        handle.engine().crash(seed).unwrap();
-        let handle = open(memory_options(&name)).unwrap();
-        assert_eq!(
-            verified_group_state(&handle).log.hard_state,
-            group.log.hard_state,
-            "{corrupted_at}"
-        );
-        drop(handle);
-        delete_memory_disk(&name);
     }
-    assert!(log_reset_cases > 5, "{log_reset_cases}");
+    assert!(discarded_logs > 5, "{discarded_logs}");
 }
 
 #[test]
 fn a_repair_works_with_background_threads() {
-    let name = disk_name("repair-threads");
-    write_entries(&name, ENTRIES, /* shut_down_cleanly */ true);
-    inject_bit_rot(&name, /* seed */ 3).unwrap();
-    let options = Options {
-        // Runs background threads. In the other tests, `run_until_idle` does their work.
-        stepped: false,
-        ..repair_options(&name)
-    };
-    let handle = open(options).unwrap();
-    let group = verified_group_state(&handle);
-    assert!(group.log.damage.is_some());
-    assert_eq!(group.log.last_index, ENTRIES);
-    handle.set_repaired(GROUP).unwrap();
-    close(handle);
-    assert_eq!(
-        verified_group_state(&open(memory_options(&name)).unwrap())
-            .log
-            .damage,
-        None
-    );
+    let dir = engine_flushed_up_to(ENTRIES).close_and_get_dir();
+    dir.corrupt_wal(/* seed */ 3).unwrap();
+
+    let engine = dir.in_repair_mode().with_threads().open();
+    let log = consistent_state(&engine).log;
+    assert!(log.damage.is_some());
+    assert_eq!(log.last_index, ENTRIES);
+
+    engine.set_repaired(GROUP).unwrap();
+    engine.close();
+    assert_eq!(consistent_state(&dir.open()).log.damage, None);
 }
 
 #[test]
 fn repair_mode_does_not_change_an_intact_directory() {
-    let name = disk_name("repair-sound");
-    write_entries(
-        &name, /* flushed */ 12, /* shut_down_cleanly */ true,
-    );
-    let handle = open(repair_options(&name)).unwrap();
-    let group = verified_group_state(&handle);
-    assert_eq!((group.log.last_index, &group.log.damage), (ENTRIES, &None));
-    assert!(!group.store_ahead);
-    handle
-        .set_repaired(GROUP)
-        .expect("set_repaired does nothing on an intact log");
+    let dir = engine_flushed_up_to(12).close_and_get_dir();
+
+    let engine = dir.in_repair_mode().open();
+    let state = consistent_state(&engine);
+    assert_eq!(state.log.last_index, ENTRIES);
+    assert_eq!(state.log.damage, None);
+    assert!(!was_log_discarded(&state));
+    assert_eq!(engine.set_repaired(GROUP), Ok(()));
 }

@@ -1,488 +1,331 @@
-//! Snapshots are created in the background. Each holds the complete state at one log index, and the
-//! engine offers the newest one.
+//! The storage engine creates Raft snapshots in the background. Each is a file with the complete
+//! state at one log index, and is read in numbered *parts*. The engine keeps only the newest
+//! snapshot, except that it does not delete one that a caller *holds*.
 //!
-//! `name` selects an in-memory disk. Except in the last test, the engine has no threads and works
-//! only in `step` and `run_until_idle`. A background request carries a *tag*, an arbitrary number
-//! that identifies its response.
+//! An engine without threads works only in calls such as `step` and `run_until_idle`.
 
-use std::path::Path;
+use eraft_core::engine::{EngineError, ErrorCode, SnapshotInfo};
+use eraft_core::sys::{self, Fault, FileSystem, OpenMode};
 
-use eraft_core::engine::{EngineHandle, ErrorCode, Options, memory_files};
-use eraft_core::snapshot::{Header, snapshot_name, verify};
-use eraft_core::sys::{self, Fault, FileSystem, MemoryFileSystem, OpenMode};
+use crate::support::batches::GROUP;
+use crate::support::data_dirs::DataDir;
+use crate::support::engine_requests::EMPTY_BODY;
+use crate::support::engines::{MIB, error_code};
+use crate::support::snapshot_files::{SnapshotContents, parse_snapshot, snapshot_file_name};
+use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put, value};
 
-use crate::support::batches::{Batch, GROUP, LogBuilder};
-use crate::support::engines::*;
-use crate::support::snapshots::*;
+fn new_engine() -> TestEngine {
+    DataDir::in_memory().with_large_wal_segments().open()
+}
 
-/// The multiplier of a linear congruential generator, whose output does not compress.
-const LCG_MULTIPLIER: u64 = 6_364_136_223_846_793_005;
+fn apply_small_entry(engine: &mut TestEngine) {
+    let index = engine.last_log_index() + 1;
+    engine.append_and_apply(put(key(index), value(index)));
+}
 
-const SNAPSHOT_DIR: &str = "/data/snapshots";
-const STATUS_OK: u32 = 0;
-/// The id that `memory_options` gives the cluster.
-const BOOTSTRAP_ID: [u8; 16] = [7; 16];
-
-/// Returns options with WAL segments and frames that are big enough for large values.
-fn large_segment_options(name: &str) -> Options {
-    Options {
-        segment_bytes: MIB as u64,
-        frame_bytes_max: MIB,
-        ..memory_options(name)
+/// Writes 100 KB per entry, so that creating a snapshot takes many steps.
+fn apply_large_entries(engine: &mut TestEngine, count: u64) {
+    for n in 0..count {
+        engine.append_and_apply(put(key(n % 40), incompressible_bytes(100_000, n)));
     }
 }
 
-/// Submits and applies the next entry. It has two puts, and so uses two revisions: a small value,
-/// and an incompressible one of `bytes` bytes.
-fn write_entry(handle: &EngineHandle, log: &mut LogBuilder, bytes: usize) {
-    let n = log.index + 1;
-    let mut state = n;
-    let noise: Vec<u8> = (0..bytes)
-        .map(|_| {
-            state = state.wrapping_mul(LCG_MULTIPLIER).wrapping_add(1);
-            (state >> 56) as u8
-        })
-        .collect();
-    let batch = put(n, n).put(format!("large-{:03}", n % 40).as_bytes(), &noise);
-    submit(handle, log, &[batch]).unwrap();
-    run_until_idle(handle);
-    handle.apply(GROUP, n, /* want_results */ false).unwrap();
-    run_until_idle(handle);
+fn read_first_data_part(
+    engine: &TestEngine,
+    snapshot: &SnapshotInfo,
+) -> Result<Vec<u8>, EngineError> {
+    // Parts are numbered from 0. Part 0 is the file header, so part 1 is the first with data.
+    let part_number = 1;
+    engine.request_and_wait(|request_id| {
+        engine.read_snapshot_part(&snapshot.id, part_number, request_id)
+    })
 }
 
-fn snapshot_files(name: &str) -> Vec<String> {
-    memory_files(name)
-        .unwrap()
-        .list(Path::new(SNAPSHOT_DIR))
-        .unwrap_or_default()
+#[track_caller]
+fn assert_only_file_is(engine: &TestEngine, snapshot: &SnapshotInfo) {
+    assert_eq!(engine.dir.snapshot_files(), [snapshot_file_name(snapshot)]);
 }
 
-/// Verifies the single snapshot on the disk, and returns its header and its concatenated rows.
-fn verify_single_snapshot(fs: &MemoryFileSystem) -> (Header, Vec<u8>) {
-    let names = fs.list(Path::new(SNAPSHOT_DIR)).unwrap();
-    assert_eq!(names.len(), 1, "{names:?}");
-    let mut rows = Vec::new();
-    let found = verify(fs, &Path::new(SNAPSHOT_DIR).join(&names[0]), &mut |(
-        key,
-        value,
-    )| {
-        // Collects each RocksDB row, and accepts it as valid.
-        rows.extend_from_slice(key);
-        rows.extend_from_slice(value);
-        true
-    });
-    let (header, _summary) = found.unwrap();
-    (header, rows)
+/// Verifies and parses the file of the latest snapshot, which must be the only file.
+fn only_snapshot(engine: &TestEngine) -> SnapshotContents {
+    let info = engine.latest_snapshot(GROUP).unwrap().unwrap();
+    assert_only_file_is(engine, &info);
+    parse_snapshot(
+        &sys::read_file(&*engine.dir.file_system(), &engine.dir.snapshot_path(&info)).unwrap(),
+    )
 }
 
 #[test]
 fn a_snapshot_records_its_position_and_configuration() {
-    let name = disk_name("facts");
-    let handle = open(large_segment_options(&name)).unwrap();
-    let mut log = LogBuilder::default();
+    let mut engine = new_engine();
     for _ in 0..3 {
-        write_entry(&handle, &mut log, 10);
+        engine.append_and_apply([put("a", "1"), put("b", "2")]);
     }
-    // Persists Raft configurations for log indexes 2 and 9. The snapshot at index 3 must contain
-    // the first.
-    handle.save_conf(GROUP, 2, b"two members").unwrap();
-    handle.save_conf(GROUP, 9, b"not yet").unwrap();
-    let info = create_snapshot(&handle);
-    assert_eq!((info.index, info.term, info.next_revision), (3, 1, 7));
-    assert_eq!((info.conf_index, &info.conf[..]), (2, &b"two members"[..]));
+    engine
+        .save_conf(GROUP, /* index */ 2, b"current members")
+        .unwrap();
+    engine
+        .save_conf(GROUP, /* index */ 9, b"future members")
+        .unwrap();
+
+    let snapshot = engine.export_snapshot();
+
+    let info = &snapshot.info;
+    assert_eq!((info.index, info.term), (3, 1));
+    assert_eq!(info.conf_index, 2);
+    assert_eq!(info.conf, b"current members");
+    assert_eq!(info.bytes, snapshot.file_bytes().len() as u64);
+    let header = only_snapshot(&engine).header;
+    assert_eq!(Some(header.bootstrap_id), engine.dir.options.bootstrap_id);
+    assert_eq!(header.group, GROUP);
+    // Revisions number the commands, as in etcd, and there were six puts.
+    assert_eq!((header.revision, info.next_revision), (6, 7));
     assert_eq!(
-        snapshot_files(&name),
-        [snapshot_name((
-            GROUP, /* index */ 3, /* term */ 1
-        ))]
+        engine.create_snapshot_and_wait(),
+        *info,
+        "an up-to-date snapshot is reused"
     );
-    let (header, _) = verify_single_snapshot(&memory_files(&name).unwrap());
-    assert_eq!(
-        (header.bootstrap_id, header.group, header.revision),
-        (BOOTSTRAP_ID, GROUP, 6)
-    );
-    // A snapshot file is read in *parts*: its header, its chunks of rows, and its trailer.
-    assert_eq!(read_parts(&handle, &info).concat().len() as u64, info.bytes);
-    // The snapshot is up to date, so no new one is created.
-    assert_eq!(create_snapshot(&handle), info);
 }
 
 #[test]
 fn writes_applied_during_creation_are_not_in_the_snapshot() {
-    let (name, idle_name) = (disk_name("busy"), disk_name("still"));
-    let handle = open(large_segment_options(&name)).unwrap();
-    let other = open(large_segment_options(&idle_name)).unwrap();
-    let (mut log, mut other_log) = (LogBuilder::default(), LogBuilder::default());
-    for _ in 0..60 {
-        write_entry(&handle, &mut log, 100_000);
-        write_entry(&other, &mut other_log, 100_000);
-    }
-    handle.create_snapshot(GROUP, /* tag */ 5).unwrap();
+    let (mut busy, mut idle) = (new_engine(), new_engine());
+    apply_large_entries(&mut busy, 60);
+    apply_large_entries(&mut idle, 60);
+
+    let creation = busy.start_snapshot_creation();
     let mut concurrent_writes = 0;
-    // Runs until the response to `create_snapshot` is queued.
-    while handle.poll().responses_bytes == 0 {
+    // The engine responds to the request when the snapshot is complete.
+    while !busy.has_response() {
         concurrent_writes += 1;
         assert!(concurrent_writes < 500, "the snapshot never completed");
-        // Changes keys of the snapshot while it is being created.
-        let change = Batch::new().put(b"large-007", b"new").delete(b"large-039");
-        submit(&handle, &mut log, &[change]).unwrap();
-        for _ in 0..3 {
-            handle.step().unwrap();
-        }
-        handle
-            .apply(
-                GROUP,
-                // Each submission is one entry, so this WAL sequence number is also a log index.
-                handle.poll().durable_seq,
-                /* want_results */ false,
-            )
-            .unwrap();
+        // The snapshot has both of these keys.
+        busy.submit_entry(put(key(7), "new").delete(key(39).as_bytes()));
+        busy.run_steps(3);
+        busy.start_apply_up_to(busy.durable_log(GROUP).unwrap().last_index);
     }
-    assert!(
-        concurrent_writes >= 3,
-        "only {concurrent_writes} writes overlapped the creation"
-    );
-    run_until_idle(&handle);
-    assert!(handle.applied(GROUP).unwrap() > 60);
-    // `expect_ok` returns the response's payload, which is empty for a snapshot creation.
-    assert!(expect_ok(&handle, /* tag */ 5).is_empty());
-    create_snapshot(&other);
-    let (header, rows) = verify_single_snapshot(&memory_files(&name).unwrap());
-    let (other_header, other_rows) = verify_single_snapshot(&memory_files(&idle_name).unwrap());
-    assert_eq!(header.index, 60);
-    assert_eq!(
-        Header {
-            id: header.id,
-            ..other_header
-        },
-        header
-    );
-    assert!(rows == other_rows, "the same records produce the same rows");
+    assert!(concurrent_writes >= 3, "{concurrent_writes}");
+    assert_eq!(busy.await_response(creation), Ok(EMPTY_BODY));
+    assert!(busy.applied_index() > 60);
+
+    idle.create_snapshot_and_wait();
+    let (actual, mut expected) = (only_snapshot(&busy), only_snapshot(&idle));
+    assert_eq!(actual.header.index, 60);
+    // Every snapshot has a random id.
+    expected.header.id = actual.header.id;
+    assert_eq!(actual.header, expected.header);
+    assert!(actual.rows == expected.rows);
 }
 
 #[test]
-fn time_and_term_are_those_of_the_last_applied_record() {
-    let name = disk_name("time");
-    let handle = open(large_segment_options(&name)).unwrap();
-    let mut log = LogBuilder::default();
-    write_entry(&handle, &mut log, 10);
-    log.term = 5;
-    write_entry(&handle, &mut log, 10);
-    // This entry is in the log, but is not applied.
-    log.term = 6;
-    submit(&handle, &mut log, &[put(8, 8)]).unwrap();
-    run_until_idle(&handle);
-    let info = create_snapshot(&handle);
-    assert_eq!((info.index, info.term), (2, 5));
-    close(handle);
-    // Deletes the snapshot, so that it is created again after the restart. No entry is applied in
-    // between, so its term and time (the replicated clock that decides expiry) must come from
-    // persisted state.
-    memory_files(&name)
-        .unwrap()
-        .remove(&Path::new(SNAPSHOT_DIR).join(snapshot_name((
-            GROUP, /* index */ 2, /* term */ 5,
-        ))))
+fn term_and_timestamp_are_those_of_the_last_applied_entry_also_after_a_restart() {
+    let mut engine = new_engine();
+    apply_small_entry(&mut engine);
+    engine.set_term_of_new_entries(5);
+    apply_small_entry(&mut engine);
+    engine.set_term_of_new_entries(6);
+    engine.append_durably(put("not applied", "1"));
+    let original = engine.create_snapshot_and_wait();
+    assert_eq!((original.index, original.term), (2, 5));
+
+    let dir = engine.close_and_get_dir();
+    dir.file_system()
+        .remove(&dir.snapshot_path(&original))
         .unwrap();
-    let reopened = open(Options {
-        // New random bytes, so that the next snapshot gets a different id.
-        entropy: [4; 32],
-        ..large_segment_options(&name)
-    })
-    .unwrap();
-    assert_eq!(reopened.latest_snapshot(GROUP).unwrap(), None);
-    let other = create_snapshot(&reopened);
-    assert_eq!((other.index, other.term, other.time), (2, 5, info.time));
-    assert_ne!(other.id, info.id);
+    let engine = dir.with_random_seed(4).open();
+    assert_eq!(engine.latest_snapshot(GROUP), Ok(None));
+
+    let recreated = engine.create_snapshot_and_wait();
+    assert_eq!((recreated.index, recreated.term), (2, 5));
+    assert_eq!(recreated.time, original.time);
+    assert_ne!(recreated.id, original.id);
+}
+
+fn apply_entry_and_create_snapshot(engine: &mut TestEngine) -> SnapshotInfo {
+    apply_small_entry(engine);
+    engine.create_snapshot_and_wait()
+}
+
+#[track_caller]
+fn assert_replaced(engine: &TestEngine, old: &SnapshotInfo, new: &SnapshotInfo) {
+    assert_only_file_is(engine, new);
+    assert_eq!(
+        error_code(read_first_data_part(engine, old)),
+        ErrorCode::SnapshotLost
+    );
+    assert!(
+        !engine.hold_snapshot(&old.id).unwrap(),
+        "a deleted snapshot cannot be held"
+    );
 }
 
 #[test]
 fn a_new_snapshot_replaces_the_old_one_unless_that_is_held() {
-    let name = disk_name("held");
-    let handle = open(large_segment_options(&name)).unwrap();
-    let mut log = LogBuilder::default();
-    write_entry(&handle, &mut log, 10);
-    let first = create_snapshot(&handle);
-    // A hold protects the snapshot from deletion until it is released.
-    assert!(handle.hold_snapshot(&first.id).unwrap());
-    write_entry(&handle, &mut log, 10);
-    let second = create_snapshot(&handle);
-    assert_eq!(snapshot_files(&name).len(), 2);
-    // The replaced snapshot is still readable: this call panics otherwise.
-    read_part(&handle, &first, /* part */ 1);
-    handle.release_snapshot(&first.id).unwrap();
-    run_until_idle(&handle);
-    assert_eq!(
-        snapshot_files(&name),
-        [snapshot_name((
-            GROUP, /* index */ 2, /* term */ 1
-        ))]
-    );
-    handle
-        .read_snapshot_part(&first.id, /* part */ 1, /* tag */ 9)
-        .unwrap();
-    assert_eq!(expect_error(&handle, /* tag */ 9), ErrorCode::SnapshotLost);
-    // `hold_snapshot` returns false for a snapshot that no longer exists.
-    assert!(!handle.hold_snapshot(&first.id).unwrap());
-    write_entry(&handle, &mut log, 10);
-    create_snapshot(&handle);
-    assert_eq!(
-        snapshot_files(&name),
-        [snapshot_name((
-            GROUP, /* index */ 3, /* term */ 1
-        ))]
-    );
-    handle
-        .read_snapshot_part(&second.id, /* part */ 1, /* tag */ 9)
-        .unwrap();
-    assert_eq!(expect_error(&handle, /* tag */ 9), ErrorCode::SnapshotLost);
+    let mut engine = new_engine();
+    let first = apply_entry_and_create_snapshot(&mut engine);
+    assert!(engine.hold_snapshot(&first.id).unwrap());
+    let second = apply_entry_and_create_snapshot(&mut engine);
+    assert_eq!(engine.dir.snapshot_files().len(), 2);
+    assert!(read_first_data_part(&engine, &first).is_ok());
+
+    engine.release_snapshot(&first.id).unwrap();
+    engine.run_until_idle();
+    assert_replaced(&engine, &first, &second);
+
+    let third = apply_entry_and_create_snapshot(&mut engine);
+    assert_replaced(&engine, &second, &third);
 }
 
 #[test]
-fn a_rejected_or_failed_creation_leaves_no_file() {
-    let name = disk_name("refused");
-    let handle = open(large_segment_options(&name)).unwrap();
-    handle.create_snapshot(GROUP, /* tag */ 1).unwrap();
+fn a_creation_is_rejected_before_the_first_entry_and_while_another_is_running() {
+    let mut engine = new_engine();
     assert_eq!(
-        expect_error(&handle, /* tag */ 1),
-        ErrorCode::BadRequest,
-        "nothing has been applied"
+        error_code(engine.await_response(engine.start_snapshot_creation())),
+        ErrorCode::BadRequest
     );
-    let mut log = LogBuilder::default();
-    for _ in 0..20 {
-        write_entry(&handle, &mut log, 100_000);
-    }
-    handle.create_snapshot(GROUP, /* tag */ 2).unwrap();
-    handle.step().unwrap();
-    handle.create_snapshot(GROUP, /* tag */ 3).unwrap();
-    handle.step().unwrap();
-    // The second request is rejected, because the first is still running.
-    let (tag, status, _) = take_responses(&handle)
-        .pop()
-        .expect("an immediate rejection");
-    assert_eq!(
-        (tag, status),
-        (3, u32::from(ErrorCode::Overloaded.wire_code()))
-    );
-    run_until_idle(&handle);
-    assert!(expect_ok(&handle, /* tag */ 2).is_empty());
 
-    write_entry(&handle, &mut log, 10);
-    let fs = memory_files(&name).unwrap();
-    fs.set_capacity(Some(fs.used_bytes() + 100_000));
-    handle.create_snapshot(GROUP, /* tag */ 4).unwrap();
-    assert_eq!(expect_error(&handle, /* tag */ 4), ErrorCode::DiskFull);
-    fs.set_capacity(None);
+    apply_large_entries(&mut engine, 20);
+    let running = engine.start_snapshot_creation();
+    engine.step().unwrap();
+    let rejected = engine.start_snapshot_creation();
+    engine.step().unwrap();
     assert_eq!(
-        snapshot_files(&name),
-        [snapshot_name((
-            GROUP, /* index */ 20, /* term */ 1
-        ))],
-        "only the older snapshot remains"
+        engine.take_request_outcomes(),
+        [(rejected, Err(ErrorCode::Overloaded))]
     );
-    // Fail each disk operation of the creation in turn, until it succeeds.
+    assert_eq!(engine.await_response(running), Ok(EMPTY_BODY));
+}
+
+#[test]
+fn a_failed_creation_leaves_only_the_older_snapshot() {
+    let mut engine = new_engine();
+    apply_large_entries(&mut engine, 20);
+    let older = engine.create_snapshot_and_wait();
+    apply_small_entry(&mut engine);
+
+    let files = engine.dir.file_system();
+    files.set_capacity(Some(files.used_bytes() + 100_000));
+    assert_eq!(
+        error_code(engine.await_response(engine.start_snapshot_creation())),
+        ErrorCode::DiskFull
+    );
+    files.set_capacity(None);
+    assert_only_file_is(&engine, &older);
+
     for operation in 1..12 {
-        handle.create_snapshot(GROUP, /* tag */ 5).unwrap();
-        fs.fail_at(fs.operation_count() + operation, Fault::Error);
-        run_until_idle(&handle);
-        let (_, status, _) = take_responses(&handle).pop().unwrap();
-        assert!(
-            handle.failure().is_none(),
-            "a failed snapshot creation must not fail the engine"
-        );
-        if status == STATUS_OK {
-            assert!(operation > 5, "{operation}");
+        let creation = engine.start_snapshot_creation();
+        engine
+            .dir
+            .fail_nth_file_operation_from_now(operation, Fault::Error);
+        let outcome = engine.await_response(creation);
+        assert!(!engine.has_failed());
+        if outcome.is_ok() {
+            assert!(
+                operation > 5,
+                "a creation needs more than {operation} file operations"
+            );
             break;
         }
-        assert_eq!(
-            snapshot_files(&name),
-            [snapshot_name((
-                GROUP, /* index */ 20, /* term */ 1
-            ))],
-            "{operation}"
-        );
+        assert_only_file_is(&engine, &older);
     }
 }
 
 #[test]
 fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
-    let name = disk_name("tidy");
-    let handle = open(large_segment_options(&name)).unwrap();
-    let mut log = LogBuilder::default();
-    write_entry(&handle, &mut log, 10);
-    let first = create_snapshot(&handle);
-    handle.hold_snapshot(&first.id).unwrap();
-    write_entry(&handle, &mut log, 10);
-    let second = create_snapshot(&handle);
-    close(handle);
-    let fs = memory_files(&name).unwrap();
-    // A `.tmp` file was being created, and is deleted. A `.part` file was being received, and is
-    // kept so that the transfer can resume.
-    for leftover in [
-        format!(
-            "{}.tmp",
-            snapshot_name((GROUP, /* index */ 9, /* term */ 1))
-        ),
-        format!(
-            "{}.part",
-            snapshot_name((GROUP, /* index */ 8, /* term */ 1))
-        ),
-        "mine.txt".to_owned(), // Not a file of the engine, so it is left alone.
-    ] {
-        fs.open(&Path::new(SNAPSHOT_DIR).join(leftover), OpenMode::Create)
+    let mut engine = new_engine();
+    let older = apply_entry_and_create_snapshot(&mut engine);
+    engine.hold_snapshot(&older.id).unwrap();
+    let newest = apply_entry_and_create_snapshot(&mut engine);
+    let dir = engine.close_and_get_dir();
+
+    let name_at_index = |index| {
+        snapshot_file_name(&SnapshotInfo {
+            index,
+            ..newest.clone()
+        })
+    };
+    let empty_file = name_at_index(7);
+    let partly_received = name_at_index(8) + ".part";
+    let partly_created = name_at_index(9) + ".tmp";
+    let unrelated = "notes.txt".to_owned();
+    for name in [&empty_file, &partly_received, &partly_created, &unrelated] {
+        dir.file_system()
+            .open(&dir.join("snapshots").join(name), OpenMode::Create)
             .unwrap();
     }
-    // An empty file with the name of a complete snapshot is deleted too.
-    fs.open(
-        &Path::new(SNAPSHOT_DIR).join(snapshot_name((
-            GROUP, /* index */ 7, /* term */ 1,
-        ))),
-        OpenMode::Create,
-    )
-    .unwrap();
-    let reopened = open(large_segment_options(&name)).unwrap();
+
+    let engine = dir.open();
+    assert_eq!(engine.latest_snapshot(GROUP), Ok(Some(newest.clone())));
+    // A partly received file is kept, so that its transfer can resume.
     assert_eq!(
-        reopened.latest_snapshot(GROUP).unwrap(),
-        Some(second.clone())
+        dir.snapshot_files(),
+        [snapshot_file_name(&newest), partly_received, unrelated]
     );
-    assert_eq!(
-        snapshot_files(&name),
-        [
-            snapshot_name((GROUP, /* index */ 2, /* term */ 1)),
-            format!(
-                "{}.part",
-                snapshot_name((GROUP, /* index */ 8, /* term */ 1))
-            ),
-            "mine.txt".to_owned()
-        ]
-    );
-    assert_eq!(
-        read_parts(&reopened, &second).len() as u32,
-        second.part_count
-    );
+    assert_eq!(engine.export_snapshot().info, newest);
 }
 
+fn write_and_compact_several_wal_segments(engine: &mut TestEngine) {
+    apply_large_entries(engine, 40);
+    engine.flush_store_and_wait();
+    engine.run_log_compaction_up_to(engine.last_log_index());
+}
+
+/// A snapshot is useless to a follower once the log entries that follow it are gone.
 #[test]
 fn a_snapshot_older_than_the_compacted_log_is_deleted_once_released() {
-    let name = disk_name("outrun");
-    let handle = open(large_segment_options(&name)).unwrap();
-    let mut log = LogBuilder::default();
-    write_entry(&handle, &mut log, 10);
-    let info = create_snapshot(&handle);
-    handle.hold_snapshot(&info.id).unwrap();
-    let compact_log = |log: &mut LogBuilder| {
-        for _ in 0..40 {
-            write_entry(&handle, log, 100_000); // Fills several 1 MiB segments.
-        }
-        handle.flush().unwrap();
-        run_until_idle(&handle);
-        // Lets the engine discard the flushed log entries up to this index.
-        handle.allow_compaction(GROUP, log.index).unwrap();
-        run_until_idle(&handle);
-    };
-    compact_log(&mut log);
-    assert!(handle.compacted_index(GROUP).unwrap() > info.index);
-    assert_eq!(handle.latest_snapshot(GROUP).unwrap(), Some(info.clone()));
-    handle.release_snapshot(&info.id).unwrap();
-    compact_log(&mut log);
-    assert_eq!(handle.latest_snapshot(GROUP).unwrap(), None);
-    assert_eq!(snapshot_files(&name), [""; 0]);
-    // The log still has every entry after this snapshot, so the snapshot is kept.
-    let next = create_snapshot(&handle);
-    handle.allow_compaction(GROUP, log.index).unwrap();
-    run_until_idle(&handle);
-    assert_eq!(
-        handle.latest_snapshot(GROUP).unwrap(),
-        Some(next),
-        "a snapshot that the log continues is kept"
-    );
+    let mut engine = new_engine();
+    let old = apply_entry_and_create_snapshot(&mut engine);
+    engine.hold_snapshot(&old.id).unwrap();
+    write_and_compact_several_wal_segments(&mut engine);
+    assert!(engine.compacted_index(GROUP).unwrap() > old.index);
+    assert_eq!(engine.latest_snapshot(GROUP), Ok(Some(old.clone())));
+
+    engine.release_snapshot(&old.id).unwrap();
+    write_and_compact_several_wal_segments(&mut engine);
+    assert_eq!(engine.latest_snapshot(GROUP), Ok(None));
+    assert!(engine.dir.snapshot_files().is_empty());
+
+    let up_to_date = engine.create_snapshot_and_wait();
+    engine.run_log_compaction_up_to(up_to_date.index);
+    assert_eq!(engine.latest_snapshot(GROUP), Ok(Some(up_to_date)));
 }
 
 #[test]
 fn a_corrupted_snapshot_is_detected_on_read_and_discarded() {
-    let name = disk_name("rotten");
-    let handle = open(large_segment_options(&name)).unwrap();
-    let mut log = LogBuilder::default();
-    write_entry(&handle, &mut log, 1000);
-    let info = create_snapshot(&handle);
-    let fs = memory_files(&name).unwrap();
-    let path = Path::new(SNAPSHOT_DIR).join(&snapshot_files(&name)[0]);
-    let mut bytes = sys::read_file(&*fs, &path).unwrap();
-    bytes[500] ^= 1;
-    let file = fs.open(&path, OpenMode::Write).unwrap();
-    sys::write_all_at(&*file, 0, &mut [std::io::IoSlice::new(&bytes)]).unwrap();
-    handle
-        .read_snapshot_part(&info.id, /* part */ 1, /* tag */ 7)
-        .unwrap();
-    let (status, message) = await_response(&handle, /* tag */ 7);
-    assert_eq!(status, u32::from(ErrorCode::DataDamaged.wire_code()));
-    let message = String::from_utf8(message).unwrap();
-    assert!(message.contains(path.to_str().unwrap()), "{message}");
-    assert_eq!(handle.latest_snapshot(GROUP).unwrap(), None);
-    assert_ne!(
-        create_snapshot(&handle).id,
-        info.id,
-        "a new snapshot can be created"
-    );
+    const OFFSET_IN_FIRST_DATA_PART: usize = 500;
+    let mut engine = new_engine();
+    engine.append_and_apply(put("a", incompressible_bytes(1000, /* seed */ 1)));
+    let corrupted = engine.create_snapshot_and_wait();
+    let path = engine.dir.snapshot_path(&corrupted);
+    engine.dir.flip_bit(&path, OFFSET_IN_FIRST_DATA_PART);
+
+    let error = read_first_data_part(&engine, &corrupted).unwrap_err();
+    assert_eq!(error.code, ErrorCode::DataDamaged);
+    assert!(error.message.contains(path.to_str().unwrap()), "{error}");
+    assert_eq!(engine.latest_snapshot(GROUP), Ok(None));
+    assert_ne!(engine.create_snapshot_and_wait().id, corrupted.id);
 }
 
 #[test]
 fn apply_continues_while_a_background_thread_creates_a_snapshot() {
-    let name = disk_name("threads");
-    // The engine calls `notify` when it makes progress, which wakes `wait_notified`.
-    let (notify, notifications) = notify_channel();
-    let engine = eraft_core::engine::Engine::open(Options {
-        memtable_bytes: 1 << 20,
-        ..Options {
-            stepped: false,
-            ..large_segment_options(&name)
-        }
-    })
-    .unwrap();
-    let handle = EngineHandle::new(engine, Some(notify)).unwrap();
-    let mut log = LogBuilder::default();
-    let mut wal_seq = 0;
-    let persist_and_apply = |handle: &EngineHandle, wal_seq: u64, index: u64| {
-        // Wakes the WAL thread, and waits until the submission numbered `wal_seq` is durable.
-        handle.start_wal_write().unwrap();
-        wait_notified(handle, &notifications, || {
-            handle.poll().durable_seq >= wal_seq
-        });
-        handle
-            .apply(GROUP, index, /* want_results */ false)
-            .unwrap();
-        wait_notified(handle, &notifications, || {
-            handle.applied(GROUP).unwrap() >= index
-        });
-    };
-    for n in 0..300u64 {
-        (wal_seq, _) = submit(
-            &handle,
-            &mut log,
-            &[put(n, n).put(format!("large-{n}").as_bytes(), &[n as u8; 20_000])],
-        )
-        .unwrap();
-        if n % 10 == 9 {
-            persist_and_apply(&handle, wal_seq, log.index);
+    let dir = DataDir::in_memory()
+        .with_large_wal_segments()
+        .with_options(|options| options.memtable_bytes = MIB);
+    let mut engine = dir.with_threads().open();
+    for n in 1..=300 {
+        let wal_write = engine.submit_entry(put(key(n), [n as u8; 20_000]));
+        if n % 10 == 0 {
+            engine.wait_until_durable(wal_write);
+            engine.apply_whole_log();
         }
     }
-    persist_and_apply(&handle, wal_seq, log.index);
-    handle.create_snapshot(GROUP, /* tag */ 3).unwrap();
-    while handle.poll().responses_bytes == 0 {
-        let n = log.index;
-        (wal_seq, _) = submit(&handle, &mut log, &[put(1, n)]).unwrap();
-        persist_and_apply(&handle, wal_seq, log.index);
+
+    let creation = engine.start_snapshot_creation();
+    while !engine.has_response() {
+        engine.append_and_apply(put(key(1), value(engine.last_log_index())));
     }
-    let (tag, status, _) = take_responses(&handle).pop().unwrap();
-    assert_eq!((tag, status), (3, STATUS_OK));
-    let info = handle.latest_snapshot(GROUP).unwrap().unwrap();
-    assert!(info.index >= 300 && info.part_count > 5);
-    // Checks the file's structure and checksums. The callback accepts every row.
-    verify(
-        &*memory_files(&name).unwrap(),
-        &Path::new(SNAPSHOT_DIR).join(&snapshot_files(&name)[0]),
-        /* is_valid_row */ &mut |_| true,
-    )
-    .unwrap();
-    handle.engine().close(/* flush */ true);
+
+    engine.await_response(creation).unwrap();
+    assert!(only_snapshot(&engine).header.index >= 300);
+    assert!(engine.latest_snapshot(GROUP).unwrap().unwrap().part_count > 5);
 }

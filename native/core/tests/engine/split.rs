@@ -1,382 +1,285 @@
 //! Shard splits in the storage engine. A split moves a Raft group's upper keys to a new group, the
-//! *child*, whose log continues from the index of the split entry. Children must be reported, their
-//! logs initialized, and no group lost in a power failure.
+//! *child*, whose log continues from the index of the split entry. The engine must initialize each
+//! child's log, and report the child to its caller through `take_split_children`. No group may be
+//! lost in a power failure.
 //!
-//! `SplitScenario` is a fixed series of entries. Group 1 (`GROUP`) splits off group 2 at key `h`
-//! and index 7. Group 2 then splits off group 3 at key `p` and index 11.
+//! `SplitScenario` is a fixed workload of puts in term 1. Group 1 splits off group 2 at key "h",
+//! and group 2 later splits off group 3. `LAST_INDEXES` has the three groups' final log indexes.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::Arc;
 
-use eraft_core::command::Split;
-use eraft_core::engine::{
-    Engine, EngineHandle, ErrorCode, Options, delete_memory_disk, memory_files,
-};
-use eraft_core::record::KIND_SPLIT;
+use eraft_core::engine::{ErrorCode, GroupRecovery};
 use eraft_core::sys::Fault;
-use eraft_core::wal::{HardState, Wal, WalOptions};
+use eraft_core::wal::HardState;
 
-use crate::support::batches::{GROUP, LogBuilder};
-use crate::support::engines::*;
-use crate::support::snapshots::*;
-use crate::support::split_scenario::{LAST_INDEXES, SplitScenario, small_options};
+use crate::support::batches::{GROUP as GROUP_1, UNBOUNDED};
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::MIB;
+use crate::support::split_scenario::{LAST_INDEXES, SplitScenario};
+use crate::support::test_engine::{TestEngine, key, put};
 
-/// A vote in group 2, cast before this node has applied the split that creates the group. That
-/// happens when other nodes apply the split first and hold an election. `vote` is the candidate's
-/// replica id; its value is arbitrary.
-const VOTE: HardState = HardState {
+const FIRST_SPLIT_INDEX: u64 = 7;
+const SECOND_SPLIT_INDEX: u64 = 11;
+/// The Raft configuration that the scenario's split entries give to each child.
+const CHILD_RAFT_CONF: &[u8] = b"members";
+
+/// A node can be asked to vote in group 2 before it has applied the split that creates the group.
+const EARLY_VOTE: HardState = HardState {
     term: 9,
-    vote: 5 << 32 | 1,
+    vote: CANDIDATE_ID,
     commit: 0,
 };
+/// An arbitrary id that does not fit in 32 bits.
+const CANDIDATE_ID: u64 = 0x5_0000_0001;
+
+/// For each group, the last log index that the WAL has reported as durable.
+type DurableIndexes = BTreeMap<u32, u64>;
+
+fn new_dir() -> DataDir {
+    DataDir::in_memory_with_small_buffers()
+}
+
+fn engine_with_early_vote() -> TestEngine {
+    let engine = new_dir().open();
+    engine.submit_hard_state(/* group */ 2, EARLY_VOTE).unwrap();
+    engine.run_until_idle();
+    engine
+}
+
+fn run_group_1_up_to(index: u64, scenario: &mut SplitScenario, engine: &TestEngine) {
+    while engine.applied_index() < index {
+        let has_applied_an_entry = scenario
+            .advance(engine, GROUP_1, &mut DurableIndexes::new())
+            .unwrap();
+        assert!(has_applied_an_entry);
+    }
+}
 
 #[test]
 fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
-    let name = disk_name("birth");
-    let handle = open(small_options(&name)).unwrap();
-    handle
-        .submit(/* records */ &[], vec![(/* group */ 2, VOTE)])
-        .unwrap();
-    // Nothing is applied yet, so group 1 has no key range. `take_split_children` returns the
-    // children created since its last call.
-    assert!(
-        handle.key_range_and_size(GROUP).unwrap().is_none()
-            && handle.take_split_children().unwrap().is_empty()
+    let engine = engine_with_early_vote();
+    assert_eq!(engine.key_range_of(GROUP_1), None, "nothing is applied yet");
+    let mut scenario = SplitScenario::without_flushes();
+    run_group_1_up_to(FIRST_SPLIT_INDEX - 1, &mut scenario, &engine);
+    assert_eq!(engine.poll().split_count, 0);
+    assert!(engine.take_split_children().unwrap().is_empty());
+    let revision_before_split = engine.revision(GROUP_1).unwrap();
+
+    run_group_1_up_to(FIRST_SPLIT_INDEX, &mut scenario, &engine);
+
+    assert_eq!(engine.poll().split_count, 1);
+    let [child] = &engine.take_split_children().unwrap()[..] else {
+        panic!("expected one child")
+    };
+    assert!(engine.take_split_children().unwrap().is_empty());
+    assert_eq!((child.parent, child.group), (1, 2));
+    assert_eq!(child.conf, CHILD_RAFT_CONF);
+    assert_eq!(child.applied.index, FIRST_SPLIT_INDEX);
+    assert_eq!(child.applied.term, 1);
+    assert_eq!(child.applied.revision, revision_before_split);
+    assert_eq!(engine.applied_index_of(child.group), Ok(FIRST_SPLIT_INDEX));
+    assert_eq!(engine.compacted_index(child.group), Ok(FIRST_SPLIT_INDEX));
+    let hard_state = engine.durable_log(child.group).unwrap().hard_state;
+    assert_eq!(
+        (hard_state.term, hard_state.vote),
+        (EARLY_VOTE.term, EARLY_VOTE.vote)
     );
-    let mut scenario = SplitScenario::new(/* flushes */ false);
-    // The last index of each group that the WAL has reported as durable.
-    let mut acknowledged_indexes = BTreeMap::new();
-    // Each `advance` submits and applies one entry. The seventh is the split.
-    for _ in 0..7 {
-        assert_eq!(handle.poll().split_count, 0);
-        assert!(
-            scenario
-                .advance(&handle, GROUP, &mut acknowledged_indexes)
-                .unwrap()
+    let range = engine.key_range_of(child.group).unwrap();
+    assert_eq!(range.start, b"h");
+    assert_eq!(range.end, UNBOUNDED);
+}
+
+#[test]
+fn split_children_survive_a_restart_and_are_not_reported_again() {
+    let engine = engine_with_early_vote();
+    let mut durable_indexes = DurableIndexes::new();
+    SplitScenario::without_flushes()
+        .run(&engine, &mut durable_indexes)
+        .unwrap();
+    assert!(durable_indexes.into_values().eq(LAST_INDEXES));
+    let children = engine.take_split_children().unwrap();
+    assert!(children.iter().map(|child| child.group).eq([2, 3]));
+    assert_eq!(
+        engine.durable_log(3).unwrap().hard_state.term,
+        1,
+        "group 3 has the term of its split entry"
+    );
+
+    let engine = engine.restart();
+    assert_eq!(engine.poll().split_count, 0);
+    assert!(engine.take_split_children().unwrap().is_empty());
+    let states = engine.groups_at_open();
+    assert!(states.iter().map(|state| state.log.group).eq([1, 2, 3]));
+    assert!(
+        states
+            .iter()
+            .map(|state| state.applied.index)
+            .eq(LAST_INDEXES)
+    );
+    assert_eq!(states[0].log.compacted_index, 0);
+    assert_eq!(states[0].log.conf, None);
+    for (child, split_index) in states[1..]
+        .iter()
+        .zip([FIRST_SPLIT_INDEX, SECOND_SPLIT_INDEX])
+    {
+        assert_eq!(child.log.compacted_index, split_index);
+        assert_eq!(
+            child.log.conf,
+            Some((split_index, CHILD_RAFT_CONF.to_vec()))
         );
     }
-    // `split_count` counts the children created since the engine was opened.
-    assert_eq!(handle.poll().split_count, 1);
-    let children = handle.take_split_children().unwrap();
-    assert_eq!(
-        (children.len(), handle.take_split_children().unwrap().len()),
-        (1, 0)
-    );
-    let child = &children[0];
-    assert_eq!(
-        (child.group, child.parent, &child.conf[..]),
-        (2, GROUP, &b"members"[..])
-    );
-    assert_eq!(
-        (
-            child.applied.index,
-            child.applied.term,
-            child.applied.revision
-        ),
-        (7, 1, 6)
-    );
-    assert_eq!(
-        (
-            handle.applied(2).unwrap(),
-            handle.compacted_index(2).unwrap()
-        ),
-        (7, 7)
-    );
-    // `durable_log` describes the group's log as it is on disk.
-    let state = handle.durable_log(2).unwrap().hard_state;
-    assert_eq!(
-        (state.term, state.vote),
-        (VOTE.term, VOTE.vote),
-        "the earlier vote is kept"
-    );
-    let (range, _size) = handle.key_range_and_size(2).unwrap().unwrap();
-    assert_eq!((&range.start[..], &range.end[..]), (&b"h"[..], &b""[..]));
+}
 
-    // Runs the rest of the scenario. `LAST_INDEXES` has the final index of groups 1, 2 and 3.
-    scenario.run(&handle, &mut acknowledged_indexes).unwrap();
-    assert_eq!(handle.take_split_children().unwrap()[0].group, 3);
+fn assert_recovers_and_finishes(
+    engine: TestEngine,
+    scenario: &mut SplitScenario,
+    durable_indexes: DurableIndexes,
+) {
+    let log_of = |group| {
+        let mut logs = engine.groups_at_open().iter().map(|state| &state.log);
+        logs.find(|log| log.group == group)
+            .expect("no group is lost")
+    };
+    assert_eq!(log_of(2).hard_state.vote, EARLY_VOTE.vote);
+    for (group, durable_index) in durable_indexes {
+        assert!(log_of(group).last_index >= durable_index, "group {group}");
+    }
+    for GroupRecovery { log, applied, .. } in engine.groups_at_open() {
+        let is_child = log.group != GROUP_1;
+        if applied.index > 0 {
+            // The state's hash must equal the one that `scenario` recorded at this index.
+            scenario.check_digest(&engine, log.group).unwrap();
+        } else if is_child {
+            assert_eq!(
+                log.last_index, 0,
+                "a child without state must not have log entries"
+            );
+        }
+    }
+
+    scenario.run(&engine, &mut DurableIndexes::new()).unwrap();
     assert_eq!(
-        handle.durable_log(3).unwrap().hard_state.term,
-        1,
-        "the hard state's term is at least the term of the log"
-    );
-    assert_eq!(
-        acknowledged_indexes.into_values().collect::<Vec<_>>(),
+        [1, 2, 3].map(|group| engine.applied_index_of(group).unwrap()),
         LAST_INDEXES
     );
-    close(handle);
-
-    let handle = open(small_options(&name)).unwrap();
-    assert_eq!(
-        (
-            handle.poll().split_count,
-            handle.take_split_children().unwrap().len()
-        ),
-        (0, 0)
-    );
-    // `recovered` returns each group's state as it was loaded by `open`.
-    let groups = handle.recovered().iter();
-    let found: Vec<_> = groups
-        .map(|group| {
-            let conf = group.log.conf.clone();
-            (
-                group.log.group,
-                group.applied.index,
-                group.log.compacted_index,
-                conf,
-            )
-        })
-        .collect();
-    let conf = |index| Some((index, b"members".to_vec()));
-    let [first, second, third] = LAST_INDEXES;
-    assert_eq!(
-        found,
-        [
-            (1, first, 0, None),
-            (2, second, 7, conf(7)),
-            (3, third, 11, conf(11))
-        ]
-    );
 }
 
-/// Reopens the engine after a crash, checks what was recovered, and runs the scenario to its end.
-fn check_recovery(
-    name: &str,
-    scenario: &mut SplitScenario,
-    acknowledged_indexes: &BTreeMap<u32, u64>,
-    context: &str,
-) {
-    let handle = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
-    let mut voted = false;
-    for group in handle.recovered() {
-        let log = &group.log;
-        let acknowledged = acknowledged_indexes.get(&log.group).copied().unwrap_or(0);
-        assert!(log.last_index >= acknowledged, "{context}: {log:?}");
-        // A child that has log entries must also have its data in the store.
-        let has_state = group.applied.index > 0 || log.last_index == 0 || log.group == GROUP;
-        assert!(has_state, "{context}: {log:?}");
-        voted |= log.group == 2 && log.hard_state.vote == VOTE.vote;
-        if group.applied.index > 0 {
-            // The checksum of the state must equal the one seen earlier at the same index.
-            scenario.check_digest(&handle, log.group).unwrap();
-        }
-    }
-    assert!(voted, "{context}: a vote was lost");
-    for group in acknowledged_indexes.keys() {
-        let exists = handle
-            .recovered()
-            .iter()
-            .any(|recovered| recovered.log.group == *group);
-        assert!(exists, "{context}: group {group} was lost");
-    }
-    scenario
-        .run(&handle, &mut BTreeMap::new())
-        .unwrap_or_else(|e| panic!("{context}: {e}"));
-    let applied = [1, 2, 3].map(|group| handle.applied(group).unwrap());
-    assert_eq!(applied, LAST_INDEXES, "{context}");
-}
+fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
+    let (engine, mut durable_indexes) = (engine_with_early_vote(), DurableIndexes::new());
+    let operation_count = engine
+        .dir
+        .count_file_operations(|| scenario.run(&engine, &mut durable_indexes).unwrap());
+    assert!(operation_count > 60, "{operation_count}");
+    let engine = engine.restart_after_power_loss(/* seed */ 1);
+    assert_recovers_and_finishes(engine, &mut scenario, durable_indexes);
 
-/// Runs the scenario once per file operation, with `fault` injected into that operation, and checks
-/// the recovery. With `flushes`, the scenario also flushes the store and compacts the log.
-fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
-    let mut scenario = SplitScenario::new(flushes);
-    let run = |scenario: &mut SplitScenario, operation: Option<u64>| {
-        let name = disk_name("split");
-        let handle = open(small_options(&name)).unwrap();
-        handle
-            .submit(/* records */ &[], vec![(/* group */ 2, VOTE)])
-            .unwrap();
-        // Makes the vote durable before any fault is injected.
-        handle.start_wal_write().unwrap();
-        run_until_idle(&handle);
-        let files = memory_files(&name).unwrap();
-        let before = files.operation_count();
-        if let Some(operation) = operation {
-            files.fail_at(before + operation, fault);
-        }
-        let mut acknowledged_indexes = BTreeMap::new();
-        let completed = scenario.run(&handle, &mut acknowledged_indexes);
-        let operations = files.operation_count() - before;
-        handle
-            .engine()
-            .crash(/* seed */ operation.unwrap_or(1))
-            .unwrap();
-        (name, acknowledged_indexes, completed.is_ok(), operations)
-    };
-    let (name, acknowledged_indexes, completed, operations) = run(&mut scenario, None);
-    assert!(completed && operations > 60, "{operations}");
-    check_recovery(&name, &mut scenario, &acknowledged_indexes, "at the end");
-    for operation in 1..=operations {
-        let (name, acknowledged_indexes, ..) = run(&mut scenario, Some(operation));
-        let context = format!("{fault:?} at operation {operation} of {operations}");
-        check_recovery(&name, &mut scenario, &acknowledged_indexes, &context);
-        delete_memory_disk(&name);
+    for operation in 1..=operation_count {
+        println!("{fault:?} at file operation {operation}");
+        let (engine, mut durable_indexes) = (engine_with_early_vote(), DurableIndexes::new());
+        engine
+            .dir
+            .fail_nth_file_operation_from_now(operation, fault);
+        let _may_fail = scenario.run(&engine, &mut durable_indexes);
+        let engine = engine.restart_after_power_loss(/* seed */ operation);
+        assert_recovers_and_finishes(engine, &mut scenario, durable_indexes);
     }
 }
 
 #[test]
 fn splits_survive_a_power_loss_at_any_operation_without_flushes() {
-    inject_fault_at_every_operation(/* flushes */ false, Fault::PowerLoss);
+    inject_fault_at_every_operation(SplitScenario::without_flushes(), Fault::PowerLoss);
 }
 
 #[test]
 fn splits_survive_a_power_loss_at_any_operation_with_flushes() {
-    inject_fault_at_every_operation(/* flushes */ true, Fault::PowerLoss);
+    inject_fault_at_every_operation(SplitScenario::with_flushes(), Fault::PowerLoss);
 }
 
 #[test]
 fn splits_survive_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(/* flushes */ true, Fault::Error);
+    inject_fault_at_every_operation(SplitScenario::with_flushes(), Fault::Error);
 }
 
 #[test]
 fn a_child_log_without_a_matching_split_is_rejected() {
-    let name = disk_name("orphan");
-    let handle = open(small_options(&name)).unwrap();
-    let mut scenario = SplitScenario::new(/* flushes */ false);
-    for _ in 0..6 {
-        scenario
-            .advance(&handle, GROUP, &mut BTreeMap::new())
-            .unwrap();
-    }
-    close(handle);
-    let fs = memory_files(&name).unwrap();
-    // Opens the WAL directly, without the engine. The option values and the progress callback do
-    // not matter here.
-    let options = WalOptions {
-        segment_bytes: 8 * 1024,
-        segment_bytes_first: None,
-        growth_threshold_bytes: 0,
-        tail_bytes: 4 * 1024,
-        frame_bytes_max: 4 * 1024,
-        threads: false,
-        direct_io: false,
-        busy_poll: std::time::Duration::ZERO,
-        salt: 99,
-        repair_groups: Vec::new(),
-        clock_micros: Arc::new(|| 0),
-    };
-    let dir = Path::new("/data/log");
-    let (wal, _) = Wal::open(fs, dir, options, Arc::new(|| ())).unwrap();
-    // `rebase` restarts a log after a given entry, as a snapshot install does. Here it gives
-    // group 2 a log that starts after index 5, although the split has not happened.
-    let (group, index, term, time, next_revision, conf) = (2, 5, 1, 0, 1, None);
-    wal.rebase(group, index, term, time, next_revision, conf)
-        .unwrap();
-    wal.close().unwrap();
-    drop(wal);
-    assert_eq!(
-        error_code(open(small_options(&name))),
-        ErrorCode::DataDamaged
+    let engine = new_dir().open();
+    run_group_1_up_to(
+        FIRST_SPLIT_INDEX - 1,
+        &mut SplitScenario::without_flushes(),
+        &engine,
     );
+    let dir = engine.close_and_get_dir();
+
+    // Group 2 gets a log, although the split that creates the group has not happened.
+    dir.forge_log_that_starts_after(/* index */ 5, /* group */ 2);
+    assert_eq!(dir.open_error().code, ErrorCode::DataDamaged);
 }
 
 #[test]
 fn snapshots_of_split_children_can_be_installed_on_another_node() {
-    let (source_disk, target_disk) = (disk_name("half"), disk_name("other"));
-    let handle = open(small_options(&source_disk)).unwrap();
-    let mut scenario = SplitScenario::new(/* flushes */ true);
-    scenario.run(&handle, &mut BTreeMap::new()).unwrap();
-    let target = open(second_node_options(&target_disk)).unwrap();
-    for group in [3, 2] {
-        let info = create_snapshot_of(&handle, group);
-        send_snapshot(&read_parts(&handle, &info), &info, &target);
-        install_snapshot(&target, &info);
-        assert_eq!(target.digest(group).unwrap(), handle.digest(group).unwrap());
-        let (target_range, _size) = target.key_range_and_size(group).unwrap().unwrap();
-        let (source_range, _size) = handle.key_range_and_size(group).unwrap().unwrap();
-        assert_eq!(target_range, source_range);
-    }
-    assert!(target.key_range_and_size(GROUP).unwrap().is_none());
-    close(target);
-    let target = open(second_node_options(&target_disk)).unwrap();
-    assert_eq!(target.digest(2).unwrap(), handle.digest(2).unwrap());
-}
-
-/// Returns the options for a second node.
-fn second_node_options(name: &str) -> Options {
-    Options {
-        node_id: 2,
-        ..small_options(name)
-    }
-}
-
-/// *Executing* an entry computes its effects in memory, and *applying* it writes them to RocksDB.
-/// That write may be delayed, but not for a split. This test uses the apply thread; the other tests
-/// step the engine manually.
-#[test]
-fn a_split_is_written_as_soon_as_it_is_executed() {
-    let name = disk_name("soon");
-    // The engine calls `notify` when it makes progress, which wakes `wait_notified`.
-    let (notify, notifications) = notify_channel();
-    let engine = Engine::open(threaded_options(&name)).unwrap();
-    let handle = EngineHandle::new(engine, Some(notify)).unwrap();
-    let mut log = LogBuilder::default();
-    let first = log.record(&[put(1, 1)]);
-    let split = Split {
-        group: 2,
-        key: b"m".to_vec(),
-        conf: Vec::new(),
-    };
-    // Builds the next log entry from a kind and a payload. A split holds no client commands.
-    let second = log.raw_record(KIND_SPLIT, &split.encode(), /* command count */ 0);
-    let third = log.record(&[put(2, 2)]);
-    let seq = handle
-        .submit(
-            &[first, second, third].concat(),
-            /* hard_states */ Vec::new(),
-        )
+    let leader = new_dir().open();
+    SplitScenario::with_flushes()
+        .run(&leader, &mut DurableIndexes::new())
         .unwrap();
-    handle.start_wal_write().unwrap();
-    wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
-    handle.execute(GROUP, /* up to index */ 3).unwrap();
-    wait_notified(&handle, &notifications, || {
-        handle.executed(GROUP).unwrap() == 3 && handle.poll().split_count == 1
+    let follower = new_dir().with_node_id(2).open();
+
+    for group in [3, 2] {
+        follower.receive_and_install(&leader.export_snapshot_of(group));
+        assert_eq!(follower.state_hash_of(group), leader.state_hash_of(group));
+        assert_eq!(
+            follower.key_range_of(group).unwrap(),
+            leader.key_range_of(group).unwrap()
+        );
+    }
+    assert_eq!(follower.key_range_of(GROUP_1), None);
+    assert_eq!(follower.restart().state_hash_of(2), leader.state_hash_of(2));
+}
+
+/// *Executing* an entry computes its changes in memory, and *applying* it writes them to RocksDB.
+/// The engine applies other kinds of entries only when the caller asks for it.
+#[test]
+fn a_split_is_applied_as_soon_as_it_is_executed() {
+    const CHILD_GROUP: u32 = 2;
+    let mut engine = DataDir::in_memory().with_threads().open();
+    engine.submit_entry(put("a", "1"));
+    let split = engine.encode_next_split_entry("m", CHILD_GROUP);
+    engine.submit_encoded(&split).unwrap();
+    let split_index = engine.last_log_index();
+    let last_index = engine.append_durably(put("b", "2"));
+
+    engine.start_execute_up_to(last_index);
+    engine.wait_until(|| {
+        engine.executed(GROUP_1) == Ok(last_index) && engine.poll().split_count == 1
     });
-    assert!(handle.applied(GROUP).unwrap() >= 2);
-    assert_eq!(handle.take_split_children().unwrap()[0].group, 2);
+
+    assert!(engine.applied_index() >= split_index);
+    assert_eq!(engine.take_split_children().unwrap()[0].group, CHILD_GROUP);
 }
 
 #[test]
 fn a_thousand_groups_are_recovered_on_open() {
     const GROUPS: u32 = 1000;
-    let name = disk_name("thousand");
-    let large = || Options {
-        segment_bytes: 4 * MIB as u64,
-        ..memory_options(&name)
-    };
-    let handle = open(large()).unwrap();
-    let mut log = LogBuilder::default();
-    let mut records = Vec::new();
-    for group in (2..=GROUPS).rev() {
-        let key = format!("key-{group:04}");
-        records.extend(log.record(&[put(group.into(), 1)]));
-        let split = Split {
-            group,
-            key: key.into(),
-            conf: vec![1; 100],
-        };
-        records.extend(log.raw_record(KIND_SPLIT, &split.encode(), /* command count */ 0));
+    let dir = DataDir::in_memory().with_options(|options| options.segment_bytes = 4 * MIB as u64);
+    let mut engine = dir.open();
+    // Group 1 splits off its highest keys each time, so the children are created in reverse order.
+    for child in (2..=GROUPS).rev() {
+        let first_key = key(child.into());
+        engine.submit_entry(put(&first_key, "1"));
+        let split = engine.encode_next_split_entry(&first_key, child);
+        engine.submit_encoded(&split).unwrap();
     }
-    handle
-        .submit(&records, /* hard_states */ Vec::new())
-        .unwrap();
-    run_until_idle(&handle);
-    handle
-        .apply(GROUP, log.index, /* want_results */ false)
-        .unwrap();
-    run_until_idle(&handle);
+    engine.run_until_idle();
+    engine.apply_whole_log();
     assert_eq!(
-        handle.take_split_children().unwrap().len(),
+        engine.take_split_children().unwrap().len(),
         GROUPS as usize - 1
     );
-    for flush in [false, true] {
-        handle.engine().close(flush);
-        let handle = open(large()).unwrap();
-        assert_eq!(handle.recovered().len(), GROUPS as usize);
-        // The highest group was split off first, by entry 2.
-        assert_eq!(handle.applied(GROUPS).unwrap(), 2);
-        handle.engine().close(/* flush */ true);
+
+    for close in [TestEngine::close_without_flush, TestEngine::close] {
+        close(&engine);
+        engine = dir.open();
+        assert_eq!(engine.groups_at_open().len(), GROUPS as usize);
+        let (first_child, its_split_index) = (GROUPS, 2);
+        assert_eq!(engine.applied_index_of(first_child), Ok(its_split_index));
     }
 }

@@ -1,188 +1,160 @@
 //! Unsafe recovery: after a quorum is lost for good, a surviving node's data becomes a new cluster.
-//! The new data directory is swapped with the old one at the next open.
+//! The recovery prepares new files inside the data directory. The next start swaps them with the
+//! old files, which it keeps in a subdirectory.
+//!
+//! A *revision* is the sequence number of a command, as in etcd.
 
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use eraft_core::engine::{
-    EngineHandle, ErrorCode, Options, complete_dir_swap, delete_memory_disk, recover_data_dir,
-};
-use eraft_core::snapshot::SnapshotId;
+use eraft_core::engine::{ErrorCode, GroupRecovery, OLD_DATA_DIR, complete_dir_swap};
 use eraft_core::sys::{File, FileSystem, Lock, OpenMode, RealFileSystem};
 
-use crate::support::batches::{Batch, GROUP, LogBuilder, decode_read_result, encode_read_batch};
-use crate::support::engines::*;
-use crate::support::install_fixtures;
-use crate::support::snapshots::{self, digest};
+use crate::support::batches::Batch;
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::error_code;
+use crate::support::install_fixtures::{KEY_ONLY_ON_LEADER, leader};
+use crate::support::snapshot_files::NEW_RAFT_CONF;
+use crate::support::test_engine::{TestEngine, put};
 
-/// Tells `options` not to use an in-memory disk.
-const REAL_DISK: Option<&str> = None;
-
-/// Recovery advances the revision by this much, so that it does not reuse revisions that the old
-/// cluster may have issued.
+/// Each entry has one command, so this is also the survivor's last revision.
+const LAST_INDEX: u64 = 3;
+/// Recovery skips revisions that the old cluster may have used.
 const SKIPPED_REVISIONS: u64 = 1 << 32;
 
-/// Returns a node with one applied and flushed entry, followed by two entries that are not known to
-/// be committed. The last entry is a compare-and-swap. `put(n, n)` sets `key-000n` to `value-n`.
-fn surviving_node(dir: &Path) -> EngineHandle {
-    let handle = open(options(dir, REAL_DISK)).unwrap();
-    let mut log = LogBuilder {
-        term: 3,
-        ..LogBuilder::default()
-    };
-    // A node is *uninitialized* until it first votes or acknowledges an entry.
-    handle.mark_initialized().unwrap();
-    handle
-        // Persists only the hard state, without entries.
-        .submit(&[], hard_state(/* term */ 3, /* vote */ 1, /* commit */ 0))
-        .unwrap();
-    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
-    run_until_idle(&handle);
-    handle
-        .apply(
-            GROUP, /* up to index */ 1, /* want_results */ false,
-        )
-        .unwrap();
-    handle.flush().unwrap();
-    run_until_idle(&handle);
-    let key = b"key-0002";
-    // A transaction of two commands: if the key was last written at revision 2, overwrite it.
-    let swap = Batch::new()
-        .transact(/* commands */ 2)
-        .revision_is(key, /* revision */ 2)
-        .put(key, b"swapped");
-    submit(&handle, &mut log, &[put(2, 2)]).unwrap();
-    submit(&handle, &mut log, &[swap]).unwrap();
-    run_until_idle(&handle);
-    handle
+/// Returns a node with one applied entry, and two more that are not known to be committed.
+fn surviving_node() -> TestEngine {
+    let mut survivor = DataDir::on_real_disk().open_as_cluster_member();
+    survivor.submit_vote_in_term(3).unwrap();
+    survivor.append_and_apply(put("applied", "1"));
+    survivor.flush_store_and_wait();
+    let revision_of_next_put = survivor.next_revision();
+    survivor.append_durably(put("unapplied", "original"));
+    survivor.append_durably(Batch::new().transaction(|t| {
+        t.if_revision_is(b"unapplied", revision_of_next_put)
+            .put(b"unapplied", b"replaced")
+    }));
+    survivor
 }
 
-/// Runs the recovery with a placeholder Raft configuration, `alone`. Returns the path at which the
-/// old data will be kept. `snapshots` lists received snapshots that are ahead of the log.
-fn recover(handle: &EngineHandle, dir: &Path, snapshots: &[SnapshotId]) -> PathBuf {
-    let options = Options {
-        // Other random bytes than the old directory had, so that the new one gets different ids.
-        entropy: [9; 32],
-        ..options(dir, REAL_DISK)
-    };
-    recover_data_dir(handle.engine(), snapshots, b"alone".to_vec(), options).unwrap()
+fn open_old_data(dir: &DataDir, old_data_path: PathBuf) -> TestEngine {
+    dir.with_options(|options| options.dir = old_data_path)
+        .open()
 }
 
-/// Reads a value from memory or from disk.
-fn read_value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
-    const REQUEST_ID: u32 = 9;
-    let mut buffer = vec![0; MIB];
-    let batch = encode_read_batch(
-        &[format!("key-{key:04}").as_bytes()],
-        /* omit_values */ false,
+/// The transaction in the last entry succeeds only if the put before it gets its original revision.
+/// Recovery must therefore apply the log first, and skip revisions afterwards.
+#[track_caller]
+fn assert_whole_log_is_applied(engine: &TestEngine) {
+    assert_eq!(engine.get_from_memory_or_disk("applied").unwrap(), "1");
+    assert_eq!(
+        engine.get_from_memory_or_disk("unapplied").unwrap(),
+        "replaced"
     );
-    // `frame` prefixes the request with its length and its id.
-    handle
-        .read(GROUP, &frame(REQUEST_ID, &batch), &mut buffer)
-        .unwrap();
-    // An immediate response follows an 8-byte header that starts with its length.
-    let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
-    let response = match length {
-        // The key must be read from disk, so the response arrives later.
-        0 => snapshots::expect_ok(handle, REQUEST_ID),
-        _ => buffer[8..8 + length].to_vec(),
-    };
-    let (_revision, mut entries) = decode_read_result(&response);
-    entries.remove(0).and_then(|entry| entry.value)
 }
 
 #[test]
-fn recovery_applies_the_whole_log_and_preserves_the_old_data() {
-    let parent = tempfile::tempdir().unwrap();
-    let dir = parent.path().join("data");
-    let handle = surviving_node(&dir);
-    let old_digest = digest(&handle); // A checksum of the applied state.
-    let old_identity = handle.identity().unwrap();
-    let old_data_dir = recover(&handle, &dir, &[]);
-    close(handle);
+fn recovery_applies_the_whole_log_and_starts_a_new_one() {
+    let survivor = surviving_node();
+    survivor.recover_unsafely().unwrap();
+    let engine = survivor.restart();
 
-    let handle = open(options(&dir, REAL_DISK)).unwrap();
-    assert_eq!(read_value(&handle, 1), Some(b"value-1".to_vec()));
-    // The compare-and-swap succeeded: it was applied before `SKIPPED_REVISIONS` was added, while
-    // its key still had revision 2.
-    assert_eq!(
-        read_value(&handle, 2),
-        Some(b"swapped".to_vec()),
-        "conditions are checked against the original revisions"
-    );
-    // The node has not voted in the new cluster yet.
-    let identity = handle.identity().unwrap();
-    assert_eq!((identity.node_id, identity.uninitialized), (1, true));
-    // Only nodes with the same bootstrap id (like etcd's initial cluster token) form a cluster, so
-    // a new one keeps the old nodes out.
-    assert_ne!(identity.bootstrap_id, old_identity.bootstrap_id);
-    // Peers use this random id to notice that a node's data directory was replaced.
-    assert_ne!(identity.directory_id, old_identity.directory_id);
-    // `recovered` is unrelated to unsafe recovery: it is each group's state as `open` found it.
-    let group = handle.recovered()[0].clone();
-    assert_eq!((group.log.compacted_index, group.log.last_index), (3, 3));
-    assert_eq!(group.log.conf, Some((3, b"alone".to_vec())));
-    // The cluster id is a random id in the replicated state. The old cluster's is cleared.
-    assert_eq!(group.applied.cluster_id, [0; 16]);
-    assert_eq!(
-        (group.applied.revision, group.log.next_revision),
-        (SKIPPED_REVISIONS + 3, SKIPPED_REVISIONS + 4)
-    );
-    // Until the recovered node takes part in its new cluster, a repeated recovery succeeds and
-    // does nothing. A real second recovery would fail, because `old_data_dir` already exists.
-    assert_eq!(recover(&handle, &dir, &[]), old_data_dir);
-    close(handle);
+    assert_whole_log_is_applied(&engine);
+    let GroupRecovery { log, applied, .. } = engine.state_at_open();
+    assert_eq!(log.compacted_index, LAST_INDEX);
+    assert_eq!(log.last_index, LAST_INDEX);
+    // `recover_unsafely` passes `NEW_RAFT_CONF` as the membership of the new cluster.
+    assert_eq!(log.conf, Some((LAST_INDEX, NEW_RAFT_CONF.to_vec())));
+    assert_eq!(applied.revision, LAST_INDEX + SKIPPED_REVISIONS);
+    assert_eq!(log.next_revision, applied.revision + 1);
+}
 
-    let handle = open(options(&old_data_dir, REAL_DISK)).unwrap();
-    assert_eq!(digest(&handle), old_digest);
-    assert_eq!(handle.identity().unwrap(), old_identity);
-    assert_eq!(handle.recovered()[0].log.last_index, 3);
+/// The old nodes must not be able to mistake the new cluster for theirs.
+#[test]
+fn recovery_replaces_every_id_except_the_node_id() {
+    const UNASSIGNED: [u8; 16] = [0; 16];
+    let survivor = surviving_node();
+    let old = survivor.identity().unwrap();
+    survivor.recover_unsafely().unwrap();
+    let engine = survivor.restart();
+
+    let new = engine.identity().unwrap();
+    assert_eq!(new.node_id, old.node_id);
+    assert_ne!(new.directory_id, old.directory_id);
+    // Nodes form a cluster only if they share a bootstrap id, like etcd's initial cluster token.
+    assert_ne!(new.bootstrap_id, old.bootstrap_id);
+    // The first leader of the new cluster will assign the cluster id.
+    assert_eq!(engine.state_at_open().applied.cluster_id, UNASSIGNED);
+    assert!(
+        !engine.is_cluster_member(),
+        "the node has not voted in the new cluster yet"
+    );
 }
 
 #[test]
-fn recovery_uses_a_received_snapshot() {
-    let parent = tempfile::tempdir().unwrap();
-    let dir = parent.path().join("data");
-    let name = disk_name("leader");
-    let (leader, _) = install_fixtures::leader(&name);
-    let handle = surviving_node(&dir);
-    // The survivor receives a snapshot of the leader's state, but does not install it.
-    let info = install_fixtures::transfer_snapshot(&leader, &handle);
-    recover(&handle, &dir, &[info.id]);
-    close(handle);
-    let handle = open(options(&dir, REAL_DISK)).unwrap();
-    // Key 16 exists only in the leader's snapshot.
-    assert_eq!(read_value(&handle, 16), Some(b"value-16".to_vec()));
-    let log = &handle.recovered()[0].log;
-    assert_eq!(
-        (log.last_index, log.hard_state.term),
-        (info.index, info.term)
-    );
-    drop(leader);
-    delete_memory_disk(&name);
+fn recovery_preserves_the_old_data_even_if_it_is_repeated() {
+    let survivor = surviving_node();
+    let (old_state, old_identity) = (survivor.state_hash(), survivor.identity());
+    let old_data_path = survivor.recover_unsafely().unwrap();
+    let engine = survivor.restart();
+    assert_eq!(engine.recover_unsafely(), Ok(old_data_path.clone()));
+
+    let old = open_old_data(&engine.close_and_get_dir(), old_data_path);
+    assert_eq!(old.state_hash(), old_state);
+    assert_eq!(old.identity(), old_identity);
+    assert_eq!(old.state_at_open().log.last_index, LAST_INDEX);
 }
 
-/// A file system that allows the given number of changes and fails all later ones, as if the
-/// process had died.
-struct CrashingFs(AtomicU32);
+#[test]
+fn recovery_uses_a_snapshot_that_was_received_but_not_installed() {
+    let (snapshot, survivor) = (leader().export_snapshot(), surviving_node());
+    survivor.receive_whole_snapshot(&snapshot);
+
+    survivor
+        .recover_unsafely_using(&[snapshot.info.id])
+        .unwrap();
+    let engine = survivor.restart();
+
+    assert_eq!(
+        engine.get_from_memory_or_disk(KEY_ONLY_ON_LEADER).unwrap(),
+        "new"
+    );
+    let log = &engine.state_at_open().log;
+    assert_eq!(log.last_index, snapshot.info.index);
+    assert_eq!(log.hard_state.term, snapshot.info.term);
+}
+
+/// A file system that allows a number of changes and fails all later ones, as if the process had
+/// died.
+struct CrashingFs {
+    changes_left: AtomicU32,
+}
 
 impl CrashingFs {
-    fn count_change(&self) -> io::Result<()> {
-        let remaining = self.0.load(Ordering::Relaxed);
-        self.0.store(remaining.saturating_sub(1), Ordering::Relaxed);
-        match remaining {
-            0 => Err(io::Error::other("simulated crash")),
-            _ => Ok(()),
+    fn change(&self, make_change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if self.changes_left.load(Ordering::Relaxed) == 0 {
+            return Err(io::Error::other("simulated crash"));
         }
+        self.changes_left.fetch_sub(1, Ordering::Relaxed);
+        make_change()
     }
 }
 
 impl FileSystem for CrashingFs {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.count_change()
-            .and_then(|()| RealFileSystem.create_dir(path))
+        self.change(|| RealFileSystem.create_dir(path))
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.change(|| RealFileSystem.rename(from, to))
+    }
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.change(|| RealFileSystem.remove(path))
+    }
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.change(|| RealFileSystem.sync_dir(dir))
     }
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         RealFileSystem.list(dir)
@@ -190,20 +162,8 @@ impl FileSystem for CrashingFs {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         RealFileSystem.open(path, mode)
     }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.count_change()
-            .and_then(|()| RealFileSystem.rename(from, to))
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.count_change()
-            .and_then(|()| RealFileSystem.remove(path))
-    }
     fn id(&self, path: &Path) -> io::Result<(u64, u64)> {
         RealFileSystem.id(path)
-    }
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.count_change()
-            .and_then(|()| RealFileSystem.sync_dir(dir))
     }
     fn lock(&self, path: &Path, text: &str) -> io::Result<Box<dyn Lock>> {
         RealFileSystem.lock(path, text)
@@ -212,69 +172,48 @@ impl FileSystem for CrashingFs {
 
 #[test]
 fn opening_completes_an_interrupted_directory_swap() {
-    let mut changes_before_crash = 0;
-    loop {
-        let parent = tempfile::tempdir().unwrap();
-        let dir = parent.path().join("data");
-        let handle = surviving_node(&dir);
-        let old_data_dir = recover(&handle, &dir, &[]);
-        close(handle);
-        // Runs the directory swap that `open` would run, but interrupts it.
-        if complete_dir_swap(&CrashingFs(AtomicU32::new(changes_before_crash)), &dir).is_ok() {
+    for changes_before_crash in 0.. {
+        println!("crash after {changes_before_crash} changes");
+        let survivor = surviving_node();
+        let old_data_path = survivor.recover_unsafely().unwrap();
+        let dir = survivor.close_and_get_dir();
+        let crashing_fs = CrashingFs {
+            changes_left: AtomicU32::new(changes_before_crash),
+        };
+        let finished_before_crash = complete_dir_swap(&crashing_fs, dir.path()).is_ok();
+        if finished_before_crash {
+            assert!(changes_before_crash > 10);
             break;
         }
-        let must_exist = Options {
-            must_exist: true,
-            ..options(&dir, REAL_DISK)
-        };
-        let handle = open(must_exist).unwrap();
-        assert_eq!(
-            read_value(&handle, 2),
-            Some(b"swapped".to_vec()),
-            "{changes_before_crash}"
-        );
-        assert!(handle.identity().unwrap().uninitialized);
-        close(handle);
-        let old = open(options(&old_data_dir, REAL_DISK)).unwrap();
-        assert_eq!(
-            old.recovered()[0].log.last_index,
-            3,
-            "{changes_before_crash}"
-        );
-        changes_before_crash += 1;
+
+        // `must_exist` makes the open fail if it finds no RocksDB database.
+        let engine = dir.with_options(|options| options.must_exist = true).open();
+        assert_whole_log_is_applied(&engine);
+        assert!(!engine.is_cluster_member());
+        engine.close();
+        let old = open_old_data(&dir, old_data_path);
+        assert_eq!(old.state_at_open().log.last_index, LAST_INDEX);
     }
-    assert!(changes_before_crash > 10, "{changes_before_crash} changes");
 }
 
 #[test]
-fn a_failed_recovery_leaves_no_files() {
-    let parent = tempfile::tempdir().unwrap();
-    let dir = parent.path().join("data");
-    let handle = surviving_node(&dir);
-    let before = std::fs::read_dir(&dir).unwrap().count();
-    // An engine that runs its own threads (`stepped: false`) needs at least one read thread.
-    let invalid = Options {
-        read_threads: 0,
-        stepped: false,
-        ..options(&dir, REAL_DISK)
-    };
-    let outcome = recover_data_dir(handle.engine(), &[], /* conf */ Vec::new(), invalid);
-    assert_eq!(error_code(outcome), ErrorCode::Config);
-    assert_eq!(std::fs::read_dir(&dir).unwrap().count(), before);
+fn a_recovery_that_fails_because_of_invalid_options_leaves_no_files() {
+    let mut survivor = surviving_node();
+    let file_count = |dir: &DataDir| fs::read_dir(dir.path()).unwrap().count();
+    let files_before = file_count(&survivor.dir);
+    // Recovery uses the options in `survivor.dir`. An engine with threads needs a read thread.
+    survivor.dir = survivor
+        .dir
+        .with_threads()
+        .with_options(|options| options.read_threads = 0);
+
+    assert_eq!(error_code(survivor.recover_unsafely()), ErrorCode::Config);
+    assert_eq!(file_count(&survivor.dir), files_before);
 }
 
 #[test]
 fn recovery_does_not_overwrite_data_kept_by_an_earlier_recovery() {
-    let parent = tempfile::tempdir().unwrap();
-    let dir = parent.path().join("data");
-    let handle = surviving_node(&dir);
-    // The directory in which a recovery keeps the old data.
-    std::fs::create_dir(dir.join("before-recovery")).unwrap();
-    let outcome = recover_data_dir(
-        handle.engine(),
-        /* snapshots */ &[],
-        /* conf */ Vec::new(),
-        options(&dir, REAL_DISK),
-    );
-    assert_eq!(error_code(outcome), ErrorCode::Config);
+    let survivor = surviving_node();
+    fs::create_dir(survivor.dir.join(OLD_DATA_DIR)).unwrap();
+    assert_eq!(error_code(survivor.recover_unsafely()), ErrorCode::Config);
 }

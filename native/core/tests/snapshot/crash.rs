@@ -1,411 +1,317 @@
-//! Receives and installs a snapshot, with a fault at every file operation and with a crash between
-//! any two steps. The reopened engine must have either the whole old state or the whole new state.
+//! A follower receives and installs a Raft snapshot, with a fault at every file operation and with
+//! a crash between any two steps. After a restart, it must have either its whole old state or the
+//! whole state of the snapshot.
 //!
-//! The engine has no threads here. Each *step* performs one unit of its background work. States are
-//! compared by their *digest*: the applied index and a hash of the state.
+//! The storage engine (a WAL and a RocksDB store) has no threads here. Each *step* performs one
+//! unit of its background work.
 
-use eraft_core::engine::{
-    EngineError, EngineHandle, Options, SnapshotInfo, crash_memory_disk, delete_memory_disk,
-    memory_files,
-};
 use eraft_core::sys::Fault;
+use eraft_core::wal::HardState;
 
-use crate::support::batches::{Batch, GROUP, LogBuilder};
-use crate::support::engines::*;
+use crate::support::batches::{Batch, GROUP};
+use crate::support::data_dirs::DataDir;
+use crate::support::disks::TestDisk;
+use crate::support::install_fixtures::Snapshot;
 use crate::support::snapshots::*;
+use crate::support::test_engine::{TestEngine, key, put, value};
 
-// A request carries an arbitrary tag, which its response repeats.
-const ANNOUNCE_TAG: u32 = 1;
-const PART_TAG: u32 = 2;
-const INSTALL_TAG: u32 = 3;
+const LEADER_TERM: u64 = 3;
+const FOLLOWER_LAST_INDEX: u64 = 5;
+const FOLLOWER_MEMTABLE_BYTES: usize = 64 * 1024;
 
-/// A snapshot, in the parts in which it is transferred, and the sender's applied index and state
-/// hash.
-struct SentSnapshot {
-    info: SnapshotInfo,
-    parts: Vec<Vec<u8>>,
-    digest: (u64, String),
+const SMALL: Workload = Workload {
+    entries: 12,
+    value_bytes: 200,
+};
+const LARGER_THAN_A_MEMTABLE: Workload = Workload {
+    entries: 10,
+    value_bytes: 40_000,
+};
+
+/// The applied index, and a hash of the state.
+type StateHash = (u64, String);
+
+struct Leader {
+    snapshot: Snapshot,
+    state: StateHash,
 }
 
-/// Returns a snapshot in term 3 with a client session and `entries` data entries, each with a value
-/// of `bytes` bytes.
-fn build_snapshot(entries: u64, bytes: usize) -> SentSnapshot {
-    let name = disk_name("sender");
-    let handle = open(Options {
-        segment_bytes: 256 * 1024,
-        ..memory_options(&name)
-    })
-    .unwrap();
-    let mut log = LogBuilder {
-        term: 3,
-        ..LogBuilder::default()
-    };
-    // Opens a client session, which deduplicates retries, and sends its first request.
-    // `put_previous` is a put that returns the old value, so the session also stores a reply. It
-    // keeps that until the client reports having received it.
-    submit(&handle, &mut log, &[Batch::register()]).unwrap();
-    submit(
-        &handle,
-        &mut log,
-        &[Batch::in_session(
-            /* id */ 1, /* sequence */ 1, /* replies received */ 0,
-        )
-        .put_previous(b"of a session", b"x")],
-    )
-    .unwrap();
-    // Submits and applies the data entries. Their keys are numbered from 500.
-    fill(&handle, &mut log, /* first key */ 500, entries, bytes);
-    let info = create_snapshot(&handle);
-    let sent = SentSnapshot {
-        parts: read_parts(&handle, &info),
-        digest: digest(&handle),
-        info,
-    };
-    drop(handle);
-    delete_memory_disk(&name);
-    sent
-}
-
-/// Returns options with small memtables, so that RocksDB flushes on its own during a test.
-fn small_options(name: &str) -> Options {
-    Options {
-        node_id: 2,
-        segment_bytes: 8 * 1024,
-        tail_bytes: 4 * 1024,
-        frame_bytes_max: 4 * 1024,
-        memtable_bytes: 64 * 1024,
-        ..memory_options(name)
+impl Leader {
+    /// Returns the snapshot of a leader that has applied `workload`. So that it holds more than
+    /// keys, it also has a client session, which saves each reply in order to deduplicate
+    /// retries.
+    fn after(workload: Workload) -> Leader {
+        let mut engine = DataDir::in_memory()
+            .with_options(|options| options.segment_bytes = 256 * 1024)
+            .open();
+        engine.set_term_of_new_entries(LEADER_TERM);
+        engine.append_durably(Batch::open_session());
+        let (session_id, request_number) = (1, 1);
+        engine.append_durably(
+            Batch::in_session(session_id)
+                .sequence(request_number)
+                .put_returning_previous(b"key", b"x"),
+        );
+        workload.apply_to(&mut engine);
+        Leader {
+            snapshot: engine.export_snapshot(),
+            state: engine.state_hash(),
+        }
     }
 }
 
-/// Returns the engine that will receive the snapshot, and its digest. It has five entries of its
-/// own. The first registers a client session, and the first two are flushed.
-fn open_receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
-    let handle = open(small_options(name))?;
-    // A real node calls this before it first votes or acknowledges an entry.
-    handle.mark_initialized()?;
-    let mut log = LogBuilder {
-        term: 2,
-        ..LogBuilder::default()
-    };
-    // Persists only the hard state, without entries.
-    handle.submit(&[], hard_state(/* term */ 3, /* vote */ 0, /* commit */ 0))?;
-    submit(&handle, &mut log, &[Batch::register()])?;
-    submit(&handle, &mut log, &[put(2, 2)])?;
-    run_until_idle(&handle);
-    handle.apply(GROUP, 2, /* want_results */ false)?;
-    run_until_idle(&handle);
-    handle.flush()?;
-    run_until_idle(&handle);
-    for n in 3..6 {
-        submit(&handle, &mut log, &[put(n, n)])?;
+struct Follower {
+    engine: TestEngine,
+    old_state: StateHash,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Expected {
+    NewState,
+    OldOrNewState,
+}
+
+impl Expected {
+    fn new_state_if(is_acknowledged: bool) -> Expected {
+        if is_acknowledged {
+            Expected::NewState
+        } else {
+            Expected::OldOrNewState
+        }
     }
-    run_until_idle(&handle);
-    handle.apply(GROUP, 5, /* want_results */ false)?;
-    run_until_idle(&handle);
-    let before = digest(&handle);
-    Ok((handle, before))
 }
 
-fn receive(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
-    // The announcement describes the snapshot before its parts are sent.
-    handle.receive_snapshot(GROUP, announcement(&sent.info), ANNOUNCE_TAG)?;
-    // Each response is the number of the next part to send.
-    let mut next = decode_u32(&try_await_response(handle, ANNOUNCE_TAG)?);
-    while next < sent.info.part_count {
-        handle.receive_part(GROUP, next, &sent.parts[next as usize], PART_TAG)?;
-        next = decode_u32(&try_await_response(handle, PART_TAG)?);
+impl Follower {
+    /// Returns a follower with entries of an older term, of which the first two are flushed.
+    fn new() -> Follower {
+        let mut engine = DataDir::in_memory()
+            .with_node_id(2)
+            .with_small_wal_segments()
+            .with_options(|options| options.memtable_bytes = FOLLOWER_MEMTABLE_BYTES)
+            .open();
+        // Records on disk that the node is not new: it may have voted or acknowledged entries.
+        engine.mark_as_cluster_member().unwrap();
+        let hard_state = HardState {
+            term: LEADER_TERM,
+            ..HardState::default()
+        };
+        engine.submit_hard_state(GROUP, hard_state).unwrap();
+        engine.set_term_of_new_entries(LEADER_TERM - 1);
+        engine.submit_entry(Batch::open_session());
+        engine.append_and_apply(put(key(2), value(2)));
+        engine.flush_store_and_wait();
+        for index in 3..=FOLLOWER_LAST_INDEX {
+            engine.submit_entry(put(key(index), value(index)));
+        }
+        engine.run_until_idle();
+        engine.apply_whole_log();
+        Follower {
+            old_state: engine.state_hash(),
+            engine,
+        }
     }
-    Ok(())
+
+    fn having_received(snapshot: &Snapshot) -> Follower {
+        let follower = Follower::new();
+        follower.engine.receive_whole_snapshot(snapshot);
+        follower
+    }
+
+    /// Opens the stopped engine's directory again. If the follower has its old state, installs the
+    /// snapshot again. Either way, the follower must end with the leader's state.
+    fn assert_recovers(&self, expected: Expected, leader: &Leader, context: &str) {
+        let snapshot = &leader.snapshot.info;
+        let engine = self.engine.dir.try_open().expect(context);
+        let log = &engine.state_at_open().log;
+        let has_new_state = engine.applied_index() >= snapshot.index;
+        if has_new_state {
+            assert_eq!(log.compacted_index, snapshot.index, "{context}");
+            assert_eq!(log.compacted_term, snapshot.term, "{context}");
+            assert_eq!(log.last_index, snapshot.index, "{context}");
+            assert_eq!(log.hard_state.term, LEADER_TERM, "{context}");
+            assert!(log.hard_state.commit >= snapshot.index, "{context}");
+        } else {
+            assert!(
+                expected == Expected::OldOrNewState,
+                "{context}: a completed install was undone"
+            );
+            assert_eq!(log.compacted_index, 0, "{context}");
+            assert_eq!(log.last_index, FOLLOWER_LAST_INDEX, "{context}");
+            engine.apply_up_to(FOLLOWER_LAST_INDEX);
+            assert_eq!(engine.state_hash(), self.old_state, "{context}");
+            try_receive_and_install(&engine, &leader.snapshot).expect(context);
+        }
+        assert_eq!(engine.state_hash(), leader.state, "{context}");
+        assert_accepts_entry_after(&leader.snapshot, engine, context);
+    }
 }
 
-fn install_sent(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
-    handle.install_snapshot(
-        GROUP,
-        sent.info.index,
-        sent.info.term,
-        /* keep the snapshot's Raft configuration */ None,
-        INSTALL_TAG,
-    )?;
-    try_await_response(handle, INSTALL_TAG).map(drop)
-}
+fn assert_accepts_entry_after(snapshot: &Snapshot, mut engine: TestEngine, context: &str) {
+    engine.set_term_of_new_entries(snapshot.info.term);
+    // The revision is the store's command counter, as in etcd.
+    engine.set_next_entry(snapshot.info.index + 1, snapshot.info.next_revision);
 
-/// Reopens the engine after a crash and checks that it has the old state (`before`) or the new one.
-/// If it has the old one, repeats the installation. `must_be_installed` rules out the old state,
-/// for example because the installation had reported success.
-fn check_recovery(
-    name: &str,
-    sent: &SentSnapshot,
-    before: &(u64, String),
-    must_be_installed: bool,
-    context: &str,
-) {
-    let handle = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
-    // The group's log as `open` found it.
-    let log = handle
-        .recovered()
-        .first()
-        .map(|group| group.log.clone())
-        .unwrap_or_default();
-    let installed = handle.applied(GROUP).unwrap() >= sent.info.index;
-    assert!(
-        installed || !must_be_installed,
-        "{context}: an acknowledged installation was undone"
+    engine.append_and_apply(put("new key", "new value"));
+
+    assert_eq!(engine.get("new key").unwrap(), "new value", "{context}");
+    assert_eq!(
+        engine.restart().applied_index(),
+        snapshot.info.index + 1,
+        "{context}"
     );
-    if installed {
-        assert_eq!(digest(&handle), sent.digest, "{context}");
-        assert_eq!(
-            (log.compacted_index, log.compacted_term),
-            (sent.info.index, sent.info.term),
-            "{context}"
-        );
-        assert_eq!(log.last_index, sent.info.index, "{context}");
-        assert!(
-            log.hard_state.commit >= sent.info.index && log.hard_state.term == 3,
-            "{context}"
-        );
-    } else {
-        assert_eq!((log.compacted_index, log.last_index), (0, 5), "{context}");
-        handle.apply(GROUP, 5, /* want_results */ false).unwrap();
-        run_until_idle(&handle);
-        assert_eq!(&digest(&handle), before, "{context}");
-        receive(&handle, sent).unwrap_or_else(|e| panic!("{context}: {e}"));
-        install_sent(&handle, sent).unwrap_or_else(|e| panic!("{context}: {e}"));
-        assert_eq!(digest(&handle), sent.digest, "{context}");
-    }
-    // The recovered engine accepts new writes.
-    let mut log = LogBuilder {
-        index: sent.info.index,
-        term: 3,
-        next_revision: sent.info.next_revision,
-        ..LogBuilder::default()
-    };
-    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
-    run_until_idle(&handle);
-    handle
-        .apply(GROUP, log.index, /* want_results */ false)
-        .unwrap();
-    run_until_idle(&handle);
-    assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()), "{context}");
-    close(handle);
-    let reopened = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
-    assert_eq!(reopened.applied(GROUP).unwrap(), log.index, "{context}");
 }
 
-/// Returns the number of disk operations after the setup, and after the whole installation.
-fn count_operations(sent: &SentSnapshot) -> (u64, u64) {
-    let name = disk_name("count");
-    let (handle, _) = open_receiver(&name).unwrap();
-    let setup = memory_files(&name).unwrap().operation_count();
-    receive(&handle, sent).unwrap();
-    install_sent(&handle, sent).unwrap();
-    let total = memory_files(&name).unwrap().operation_count();
-    drop(handle);
-    delete_memory_disk(&name);
-    (setup, total)
-}
+fn assert_atomic_with_fault_at_each_operation(leader: &Leader, fault: Fault) {
+    let fault_free = Follower::new().engine;
+    let operations = fault_free.dir.file_system().count_operations(|| {
+        try_receive_and_install(&fault_free, &leader.snapshot).unwrap();
+    });
+    assert!(operations > 30, "{operations}");
 
-fn inject_fault_at_every_operation(sent: &SentSnapshot, fault: Fault) {
-    let (setup, total) = count_operations(sent);
-    assert!(total - setup > 30, "{setup} to {total}");
-    for operation in setup + 1..=total {
-        let name = disk_name("power");
-        let (handle, before) = open_receiver(&name).unwrap();
-        memory_files(&name).unwrap().fail_at(operation, fault);
-        let outcome = receive(&handle, sent).and_then(|()| install_sent(&handle, sent));
-        // The process dies too. The seed selects which unsynced writes are lost.
-        handle.engine().crash(/* seed */ operation).unwrap();
-        check_recovery(
-            &name,
-            sent,
-            &before,
-            outcome.is_ok(),
-            &format!("{fault:?} at operation {operation} ({outcome:?})"),
-        );
-        delete_memory_disk(&name);
+    for operation in 1..=operations {
+        let follower = Follower::new();
+        follower
+            .engine
+            .dir
+            .file_system()
+            .fail_nth_next_operation(operation, fault);
+        let outcome = try_receive_and_install(&follower.engine, &leader.snapshot);
+        follower.engine.cut_power(/* seed */ operation);
+
+        let context = format!("{fault:?} at operation {operation} ({outcome:?})");
+        follower.assert_recovers(Expected::new_state_if(outcome.is_ok()), leader, &context);
     }
 }
 
 #[test]
 fn an_install_is_atomic_under_a_power_loss_at_any_operation() {
-    inject_fault_at_every_operation(
-        &build_snapshot(/* entries */ 12, /* bytes */ 200),
-        Fault::PowerLoss,
-    );
+    assert_atomic_with_fault_at_each_operation(&Leader::after(SMALL), Fault::PowerLoss);
 }
 
 #[test]
 fn an_install_is_atomic_under_a_power_loss_after_a_partial_flush() {
-    // The snapshot is larger than a memtable, so RocksDB flushes part of it during the install.
-    inject_fault_at_every_operation(
-        &build_snapshot(/* entries */ 10, /* bytes */ 40_000),
-        Fault::PowerLoss,
-    );
+    // RocksDB flushes a part of this snapshot to disk while the install is still running.
+    let leader = Leader::after(LARGER_THAN_A_MEMTABLE);
+    assert_atomic_with_fault_at_each_operation(&leader, Fault::PowerLoss);
 }
 
 #[test]
 fn an_install_is_atomic_under_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(
-        &build_snapshot(/* entries */ 12, /* bytes */ 200),
-        Fault::Error,
-    );
+    assert_atomic_with_fault_at_each_operation(&Leader::after(SMALL), Fault::Error);
 }
 
 #[test]
 fn an_install_is_atomic_under_a_full_disk_at_any_operation() {
-    inject_fault_at_every_operation(
-        &build_snapshot(/* entries */ 12, /* bytes */ 200),
-        Fault::Full,
-    );
+    assert_atomic_with_fault_at_each_operation(&Leader::after(SMALL), Fault::Full);
 }
 
 #[test]
 fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
-    let sent = build_snapshot(/* entries */ 30, /* bytes */ 40_000);
-    let mut steps = 0;
-    loop {
-        let name = disk_name("steps");
-        let (handle, before) = open_receiver(&name).unwrap();
-        receive(&handle, &sent).unwrap();
-        handle
-            .install_snapshot(
-                GROUP,
-                sent.info.index,
-                sent.info.term,
-                /* keep the snapshot's Raft configuration */ None,
-                INSTALL_TAG,
-            )
-            .unwrap();
-        let has_more_steps = (0..steps).all(|_| handle.step().unwrap());
-        let acknowledged = take_responses(&handle)
-            .iter()
-            .any(|(tag, _status, _bytes)| *tag == INSTALL_TAG);
+    let leader = Leader::after(Workload {
+        entries: 30,
+        ..LARGER_THAN_A_MEMTABLE
+    });
+    for steps in 0.. {
+        let follower = Follower::having_received(&leader.snapshot);
+        let engine = &follower.engine;
+        engine.start_install(&leader.snapshot);
+        let step_finds_work = || engine.step().unwrap();
+        let became_idle = (0..steps).any(|_| !step_finds_work());
+        let is_acknowledged = !engine.take_all_responses().is_empty();
+
+        // A power loss discards the memtable with the partly installed state; `close` flushes it.
         if steps % 2 == 0 {
-            handle.engine().crash(/* seed */ steps).unwrap();
+            engine.cut_power(/* seed */ steps);
         } else {
-            handle.engine().close(/* flush */ true); // Flushes the partly installed state.
+            engine.close();
         }
-        check_recovery(
-            &name,
-            &sent,
-            &before,
-            acknowledged,
-            &format!("after {steps} steps"),
-        );
-        delete_memory_disk(&name);
-        if !has_more_steps {
-            break;
+
+        let context = format!("after {steps} steps");
+        follower.assert_recovers(Expected::new_state_if(is_acknowledged), &leader, &context);
+        if became_idle {
+            assert!(steps > 8, "{steps}");
+            return;
         }
-        steps += 1;
     }
-    assert!(steps > 8, "{steps}");
 }
 
-#[test]
-fn an_install_is_not_acknowledged_until_the_log_is_durable() {
-    let sent = build_snapshot(/* entries */ 80, /* bytes */ 50);
-    let name = disk_name("waits");
-    let (handle, before) = open_receiver(&name).unwrap();
-    receive(&handle, &sent).unwrap();
-    // The disk is too full for the WAL to grow, but small writes still fit.
-    let fs = memory_files(&name).unwrap();
-    fs.set_capacity(Some(fs.used_bytes() + 2000));
-    let mut log = LogBuilder {
-        index: 5,
-        term: 2,
-        next_revision: 6,
-        ..LogBuilder::default()
-    };
-    // Counts the submissions that cannot become durable for lack of space.
-    let mut stuck_submissions = 0;
-    while stuck_submissions < 3 {
-        let filler = Batch::new().put(b"filler", &[1; 700]);
-        let (seq, index) = submit(&handle, &mut log, &[filler]).unwrap();
-        run_until_idle(&handle);
-        stuck_submissions += usize::from(handle.poll().durable_seq < seq);
-        assert!(index < 60, "the disk never became full");
+/// Leaves space for small files, but not for another WAL segment. Then appends entries until three
+/// of them are waiting for space.
+fn fill_disk_until_wal_writes_wait(engine: &mut TestEngine) {
+    engine.dir.file_system().limit_free_bytes(2000);
+    let mut waiting_entries = 0;
+    while waiting_entries < 3 {
+        let wal_write = engine.submit_entry(put("filler", [1; 700]));
+        engine.run_until_idle();
+        if !engine.is_durable(wal_write) {
+            waiting_entries += 1;
+        }
+        assert!(engine.last_log_index() < 60, "the disk never became full");
     }
-    handle
-        .install_snapshot(
-            GROUP,
-            sent.info.index,
-            sent.info.term,
-            /* keep the snapshot's Raft configuration */ None,
-            INSTALL_TAG,
-        )
-        .unwrap();
-    run_until_idle(&handle);
-    assert_eq!(handle.failure(), None);
-    assert_eq!(take_responses(&handle), []);
-    handle.engine().crash(/* seed */ 7).unwrap();
-    memory_files(&name).unwrap().set_capacity(None);
-    let context = "the WAL is waiting for space";
-    assert_eq!(
-        digest(&open(small_options(&name)).unwrap()),
-        sent.digest,
-        "{context}"
-    );
-    // The install was not acknowledged, but startup has completed it, so the state must be new.
-    check_recovery(
-        &name, &sent, &before, /* must_be_installed */ true, context,
-    );
+}
+
+/// An install first replaces the state in RocksDB, and then writes the log's new start to the WAL.
+#[test]
+fn an_install_that_waits_for_the_wal_is_not_acknowledged_but_completes_at_startup() {
+    let leader = Leader::after(Workload {
+        entries: 80,
+        value_bytes: 50,
+    });
+    let mut follower = Follower::having_received(&leader.snapshot);
+    fill_disk_until_wal_writes_wait(&mut follower.engine);
+    let engine = &follower.engine;
+
+    engine.start_install(&leader.snapshot);
+    engine.run_until_idle();
+
+    assert_eq!(engine.failure(), None);
+    assert!(engine.take_all_responses().is_empty());
+
+    engine.cut_power(/* seed */ 7);
+    engine.dir.file_system().set_capacity(None);
+
+    assert_eq!(engine.dir.open().state_hash(), leader.state);
+    follower.assert_recovers(Expected::NewState, &leader, "after a full disk");
+}
+
+/// Cuts the power as soon as the follower shows the snapshot's state. The rest of the install is
+/// left to the next startup.
+fn follower_with_unfinished_install(leader: &Leader) -> Follower {
+    let follower = Follower::having_received(&leader.snapshot);
+    follower.engine.start_install(&leader.snapshot);
+    while follower.engine.state_hash() == follower.old_state {
+        follower.engine.step().unwrap();
+    }
+    follower.engine.cut_power(/* seed */ 1);
+    follower
 }
 
 #[test]
 fn an_install_resumed_at_startup_survives_another_power_loss() {
-    let sent = build_snapshot(/* entries */ 12, /* bytes */ 200);
-    let crash_during_install = || {
-        let name = disk_name("again");
-        let (handle, before) = open_receiver(&name).unwrap();
-        receive(&handle, &sent).unwrap();
-        handle
-            .install_snapshot(
-                GROUP,
-                sent.info.index,
-                sent.info.term,
-                /* keep the snapshot's Raft configuration */ None,
-                INSTALL_TAG,
-            )
-            .unwrap();
-        // Runs until the store has switched to the snapshot's state. The installation is then
-        // *activated*, but not yet finished.
-        while digest(&handle) == before {
-            handle.step().unwrap();
+    let leader = Leader::after(SMALL);
+    let fault_free = follower_with_unfinished_install(&leader).engine.dir;
+    let startup_operations = fault_free
+        .file_system()
+        .count_operations(|| drop(fault_free.open()));
+
+    for operation in 1..=startup_operations {
+        let follower = follower_with_unfinished_install(&leader);
+        let dir = &follower.engine.dir;
+        dir.file_system()
+            .fail_nth_next_operation(operation, Fault::PowerLoss);
+        let seed = operation;
+        // The startup may succeed in spite of the fault. Both branches discard unsynced writes.
+        match dir.try_open() {
+            Ok(opened) => _ = opened.engine().crash(seed),
+            Err(_) => dir.lose_unsynced_writes(seed),
         }
-        handle.engine().crash(/* seed */ 1).unwrap();
-        (name, before)
-    };
-    let (name, _) = crash_during_install();
-    let fs = memory_files(&name).unwrap();
-    let start = fs.operation_count();
-    drop(open(small_options(&name)).unwrap());
-    let operations = fs.operation_count() - start;
-    for operation in 1..=operations {
-        let (name, before) = crash_during_install();
-        let fs = memory_files(&name).unwrap();
-        fs.fail_at(fs.operation_count() + operation, Fault::PowerLoss);
-        let opened = open(small_options(&name));
-        if let Ok(handle) = opened {
-            // The open succeeded, so the power failed during one of its last operations.
-            let _ = handle.engine().crash(/* seed */ operation);
-        } else {
-            crash_memory_disk(&name, /* seed */ operation).unwrap();
-        }
-        let handle =
-            open(small_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
+
+        let context = format!("operation {operation}");
         assert_eq!(
-            digest(&handle),
-            sent.digest,
-            "operation {operation}: an activated installation is completed at startup"
+            dir.try_open().expect(&context).state_hash(),
+            leader.state,
+            "{context}"
         );
-        drop(handle);
-        check_recovery(
-            &name,
-            &sent,
-            &before,
-            /* must_be_installed */ true,
-            &format!("operation {operation}"),
-        );
-        delete_memory_disk(&name);
+        follower.assert_recovers(Expected::NewState, &leader, &context);
     }
 }

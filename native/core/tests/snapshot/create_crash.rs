@@ -1,76 +1,60 @@
-//! Cuts the power at every file operation of creating a snapshot. Either the previous snapshot or
-//! the complete new one must remain.
+//! Cuts the power at every file operation of creating a Raft snapshot. Either the previous snapshot
+//! or the complete new one must remain.
 
-use std::path::Path;
+use eraft_core::engine::SnapshotInfo;
+use eraft_core::sys::Fault;
 
-use eraft_core::engine::{delete_memory_disk, memory_files};
-use eraft_core::snapshot::verify;
-use eraft_core::sys::{Fault, FileSystem};
+use crate::support::batches::GROUP;
+use crate::support::disks::TestDisk;
+use crate::support::snapshot_files::parse_snapshot;
+use crate::support::snapshots::{Workload, try_await_response};
+use crate::support::test_engine::TestEngine;
 
-use crate::support::batches::{GROUP, LogBuilder};
-use crate::support::engines::*;
-use crate::support::snapshots::*;
+/// Returns a storage engine that has applied entries 1 to 9, and its snapshot at index 8.
+fn engine_with_old_snapshot() -> (TestEngine, SnapshotInfo) {
+    let workload = |entries| Workload {
+        entries,
+        value_bytes: 200,
+    };
+    let mut engine = TestEngine::in_memory();
+    workload(8).apply_to(&mut engine);
+    engine.flush_store_and_wait();
+    let old_snapshot = engine.create_snapshot_and_wait();
+    workload(1).apply_to(&mut engine);
+    (engine, old_snapshot)
+}
 
 #[test]
 fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
-    // Returns an engine with entries 1 to 9, and its snapshot at index 8.
-    let open_with_snapshot = |name: &str| {
-        let handle = open(memory_options(name)).unwrap();
-        let mut log = LogBuilder::default();
-        // Submits and applies entries. Each writes a value of `bytes` bytes under a numbered key.
-        fill(
-            &handle, &mut log, /* first key */ 1, /* entries */ 8, /* bytes */ 200,
-        );
-        handle.flush().unwrap();
-        run_until_idle(&handle);
-        let first_snapshot = create_snapshot(&handle);
-        fill(
-            &handle, &mut log, /* first key */ 9, /* entries */ 1, /* bytes */ 200,
-        );
-        (handle, first_snapshot)
-    };
-    // A run without faults finds the numbers of the file operations that create the second
-    // snapshot.
-    let counting_disk = disk_name("count");
-    let (handle, _) = open_with_snapshot(&counting_disk);
-    let operations_before = memory_files(&counting_disk).unwrap().operation_count();
-    create_snapshot(&handle);
-    let operations_after = memory_files(&counting_disk).unwrap().operation_count();
-    for operation in operations_before + 1..=operations_after {
-        let name = disk_name("made");
-        let (handle, first_snapshot) = open_with_snapshot(&name);
-        memory_files(&name)
-            .unwrap()
-            .fail_at(operation, Fault::PowerLoss);
-        // Starts the creation in the background. The tag identifies its response.
-        handle.create_snapshot(GROUP, /* tag */ 1).unwrap();
-        let acknowledged = try_await_response(&handle, /* tag */ 1).is_ok();
-        // The seed selects which unsynced writes are lost.
-        handle.engine().crash(/* seed */ operation).unwrap();
-        let handle =
-            open(memory_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
-        let latest = handle
-            .latest_snapshot(GROUP)
-            .unwrap()
-            .expect("at least the first snapshot");
-        assert!(
-            latest == first_snapshot || latest.index == 9,
-            "operation {operation}: {latest:?}"
-        );
-        assert!(
-            !acknowledged || latest.index == 9,
-            "operation {operation}: an acknowledged snapshot was lost"
-        );
-        let fs = memory_files(&name).unwrap();
-        let names = fs.list(Path::new("/data/snapshots")).unwrap();
-        assert_eq!(names.len(), 1, "operation {operation}: {names:?}");
-        // Checks the file's structure and checksums. The callback accepts every key-value pair.
-        verify(
-            &*fs,
-            &Path::new("/data/snapshots").join(&names[0]),
-            /* is_valid_row */ &mut |_| true,
-        )
-        .unwrap_or_else(|e| panic!("operation {operation}: {e}"));
-        delete_memory_disk(&name);
+    let (fault_free, _) = engine_with_old_snapshot();
+    let operations = fault_free.dir.file_system().count_operations(|| {
+        fault_free.create_snapshot_and_wait();
+    });
+
+    for operation in 1..=operations {
+        let (engine, old_snapshot) = engine_with_old_snapshot();
+        engine
+            .dir
+            .file_system()
+            .fail_nth_next_operation(operation, Fault::PowerLoss);
+        let request_id = engine.start_snapshot_creation();
+        let was_reported_complete = try_await_response(&engine, request_id).is_ok();
+
+        // The seed decides which unsynced writes survive.
+        let engine = engine.restart_after_power_loss(/* seed */ operation);
+
+        let latest = engine.latest_snapshot(GROUP).unwrap().unwrap();
+        let context = format!("operation {operation}: {latest:?}");
+        if was_reported_complete {
+            assert_eq!(latest.index, 9, "{context}");
+        } else {
+            assert!(latest.index == 9 || latest == old_snapshot, "{context}");
+        }
+        assert_eq!(engine.dir.snapshot_files().len(), 1, "{context}");
+        let file = engine
+            .dir
+            .file_system()
+            .read_file(engine.dir.snapshot_path(&latest));
+        assert_eq!(parse_snapshot(&file).header.index, latest.index);
     }
 }

@@ -1,57 +1,56 @@
 //! Snapshot files match docs/snapshot-format.md, and any other bytes are rejected. A file is a
-//! sequence of *parts*: a header, chunks of rows (RocksDB key-value pairs), and a trailer.
+//! sequence of *parts*: a header, chunks of *rows* (RocksDB key-value pairs), and a trailer.
 
-use std::io::IoSlice;
 use std::path::Path;
 
 use eraft_core::snapshot::{Header, Reader, SnapshotError, Summary, Writer, verify};
-use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
+use eraft_core::sys::{FileSystem, MemoryFileSystem};
 
-/// The multiplier of a linear congruential generator, whose output does not compress.
-const LCG_MULTIPLIER: u64 = 6_364_136_223_846_793_005;
+use crate::support::disks::TestDisk;
 
-const FILE: &str = "/s/a.snap";
-/// The row kind for data (3), and two zero bytes with which the keys of these tests start.
-const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
+const FILE: &str = "/snapshots/a.snap";
+const TEMP_FILE: &str = "/snapshots/a.tmp";
 
-// Byte offsets in a file that starts with `header(_)`.
+const FORMAT_VERSION: u32 = 4;
+const CHUNK_BYTES_MAX: u32 = 2 << 20;
+const LZ4_COMPRESSION: u32 = 1;
+/// Marks a snapshot of cluster metadata. It is the top bit of the field for the start key's length.
+const SYSTEM_FLAG: u32 = 1 << 31;
+const RESERVED: u32 = 0;
+
+// The layout of the header that `sample_header` returns.
+const HEADER_BYTES: usize = 160;
 const VERSION_OFFSET: usize = 8;
 const HEADER_SIZE_OFFSET: usize = 12;
 const CONF_SIZE_OFFSET: usize = 120;
 const HEADER_CRC_OFFSET: usize = 152;
-const FIRST_CHUNK_OFFSET: usize = 144;
 
+// The layout of a chunk's header.
 const CHUNK_HEADER_BYTES: usize = 32;
-// Byte offsets in a chunk header.
 const UNCOMPRESSED_SIZE_OFFSET: usize = 16;
 const COMPRESSED_SIZE_OFFSET: usize = 20;
 
-fn disk() -> MemoryFileSystem {
-    let fs = MemoryFileSystem::new();
-    fs.create_dir(Path::new("/s")).unwrap();
-    fs
-}
-
-/// Returns a header with arbitrary values.
-fn header(id: u8) -> Header {
+/// Returns a header with a different, arbitrary value in each field.
+fn sample_header() -> Header {
     Header {
-        // A cluster has two ids: one derived from its initial configuration, and a random one.
+        // A hash of the cluster's name and initial members.
         bootstrap_id: [7; 16],
         cluster_id: [8; 16],
         group: 1,
-        id: [id; 16],
+        id: [9; 16],
         index: 90,
         term: 4,
+        // Three clock values, which this file only stores and reads back.
         time: 1234,
         downtime: 56,
         unix_time: 7890,
-        // The last revision used. Revisions may have gaps, so the next one is stored too.
+        // The store's command counter, as in etcd.
         revision: 500,
         next_revision: 501,
-        // The encoded Raft configuration, and the log index that it comes from.
+        // The Raft membership configuration.
         conf_index: 80,
         conf: b"members".to_vec(),
-        // The group's key range. An empty end is unbounded.
+        // The key range of the Raft group. An empty end is unbounded.
         start: b"b".to_vec(),
         end: Vec::new(),
         // The rows are cluster metadata, not client data.
@@ -59,365 +58,359 @@ fn header(id: u8) -> Header {
     }
 }
 
-/// Returns row `i`, with `filler` extra value bytes. The value starts with a format version (1) and
-/// a u64 revision.
-fn row(i: u64, filler: usize) -> (Vec<u8>, Vec<u8>) {
-    let key = [&DATA_KEY_PREFIX[..], format!("key-{i:04}").as_bytes()].concat();
-    let mut value = vec![1, i as u8, 0, 0, 0, 0, 0, 0, 0];
-    let mut state = i + 1;
-    value.extend((0..filler).map(|_| {
-        state = state.wrapping_mul(LCG_MULTIPLIER).wrapping_add(1);
-        (state >> 56) as u8
-    }));
-    (key, value)
+#[derive(Clone, Debug, PartialEq)]
+struct Row {
+    key: Vec<u8>,
+    value: Vec<u8>,
 }
 
-/// Writes a snapshot of the rows with these numbers to `FILE`, and returns its bytes. Each value
-/// is padded with `filler` extra bytes.
-fn write(
-    fs: &MemoryFileSystem,
-    header: &Header,
-    rows: std::ops::Range<u64>,
-    rows_per_chunk: u64,
-    filler: usize,
-) -> Vec<u8> {
-    // The writer fills the temporary file, and `finish` renames it to `FILE`.
-    let mut writer = Writer::begin(fs, Path::new(FILE), Path::new("/s/a.tmp"), header).unwrap();
-    for i in rows {
-        let (key, value) = row(i, filler);
-        writer.add_row(&key, &value);
-        if i % rows_per_chunk == rows_per_chunk - 1 {
-            writer.end_chunk().unwrap();
+/// Returns a row with a short, compressible value.
+fn row(number: u8) -> Row {
+    // The store puts this prefix before each client key.
+    const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
+    let key = [&DATA_KEY_PREFIX, format!("key-{number:04}").as_bytes()].concat();
+    let arbitrary_bytes = [1, number];
+    let value = [&arbitrary_bytes[..], &[0; 7]].concat();
+    Row { key, value }
+}
+
+/// Appends `noise_bytes` pseudo-random, and therefore incompressible, bytes to each value.
+fn rows_with_noise(count: u8, noise_bytes: usize) -> Vec<Row> {
+    const LCG_MULTIPLIER: u64 = 6_364_136_223_846_793_005;
+    let mut rows: Vec<Row> = (0..count).map(row).collect();
+    for (mut state, row) in (1u64..).zip(&mut rows) {
+        for _ in 0..noise_bytes {
+            state = state.wrapping_mul(LCG_MULTIPLIER).wrapping_add(1);
+            row.value.push(state.to_be_bytes()[0]);
         }
     }
-    writer.finish(fs).unwrap();
-    sys::read_file(fs, Path::new(FILE)).unwrap()
+    rows
 }
 
-fn replace_file(fs: &MemoryFileSystem, bytes: &[u8]) {
-    let _ = fs.remove(Path::new(FILE)); // The file may not exist.
-    let file = fs.open(Path::new(FILE), OpenMode::Create).unwrap();
-    sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
+fn empty_disk() -> MemoryFileSystem {
+    let disk = MemoryFileSystem::new();
+    disk.create_dir(Path::new("/snapshots")).unwrap();
+    disk
 }
 
-/// Verifies `FILE`, with a row callback that accepts every row.
-fn check(fs: &MemoryFileSystem) -> Result<(Header, Summary), SnapshotError> {
-    verify(fs, Path::new(FILE), &mut |_| true)
+fn disk_with(file: &[u8]) -> MemoryFileSystem {
+    let disk = empty_disk();
+    disk.create_file(FILE, file);
+    disk
 }
 
-fn assert_corrupted<T: std::fmt::Debug>(outcome: Result<T, SnapshotError>, context: &str) {
+fn write_file(header: &Header, chunks: &[&[Row]]) -> Vec<u8> {
+    let disk = empty_disk();
+    let mut writer = Writer::begin(&disk, Path::new(FILE), Path::new(TEMP_FILE), header).unwrap();
+    for (number, rows) in chunks.iter().enumerate() {
+        if number > 0 {
+            writer.end_chunk().unwrap();
+        }
+        for row in *rows {
+            writer.add_row(&row.key, &row.value);
+        }
+    }
+    writer.finish(&disk).unwrap();
+    disk.read_file(FILE)
+}
+
+fn write_three_chunks(header: &Header, nine_rows: &[Row]) -> Vec<u8> {
+    write_file(
+        header,
+        &[&nine_rows[..3], &nine_rows[3..6], &nine_rows[6..]],
+    )
+}
+
+fn sample_file() -> Vec<u8> {
+    write_three_chunks(&sample_header(), &rows_with_noise(9, /* noise_bytes */ 10))
+}
+
+#[derive(Debug)]
+struct Contents {
+    header: Header,
+    rows: Vec<Row>,
+    summary: Summary,
+}
+
+fn verify_and_read(file: &[u8]) -> Result<Contents, SnapshotError> {
+    let mut rows = Vec::new();
+    // `verify` passes each row to this callback, which returns whether the row is valid.
+    let mut collect_and_accept_row = |(key, value): (&[u8], &[u8])| {
+        rows.push(Row {
+            key: key.to_vec(),
+            value: value.to_vec(),
+        });
+        true
+    };
+    let (header, summary) = verify(
+        &disk_with(file),
+        Path::new(FILE),
+        &mut collect_and_accept_row,
+    )?;
+    Ok(Contents {
+        header,
+        rows,
+        summary,
+    })
+}
+
+/// `open_single` opens a file that holds exactly one snapshot.
+fn open_reader(file: &[u8]) -> Reader {
+    Reader::open_single(&disk_with(file), Path::new(FILE)).unwrap()
+}
+
+fn split_into_parts(file: &[u8]) -> Vec<Vec<u8>> {
+    let reader = open_reader(file);
+    let mut parts = vec![Vec::new(); reader.part_count() as usize];
+    for (number, part) in (0..).zip(&mut parts) {
+        reader.read_part(number, part).unwrap();
+    }
+    parts
+}
+
+#[track_caller]
+fn assert_corrupted(file: &[u8], context: &str) {
+    let outcome = verify_and_read(file);
     assert!(
         matches!(outcome, Err(SnapshotError::Damaged { .. })),
         "{context}: {outcome:?}"
     );
 }
 
+fn set_u32(file: &mut [u8], offset: usize, value: u32) {
+    file[offset..][..4].copy_from_slice(&value.to_le_bytes());
+}
+
+fn update_header_checksum(file: &mut [u8]) {
+    let checksum = crc32c::crc32c(&file[..HEADER_CRC_OFFSET]);
+    set_u32(file, HEADER_CRC_OFFSET, checksum);
+}
+
 #[test]
 fn a_written_snapshot_reads_back_unchanged() {
-    let fs = disk();
-    write(
-        &fs,
-        &header(1),
-        0..25,
-        /* rows_per_chunk */ 10,
-        /* extra value bytes */ 100,
-    );
-    let mut rows = Vec::new();
-    // The callback receives each row, and returns whether it is valid.
-    let (found, summary) = verify(&fs, Path::new(FILE), &mut |(key, value)| {
-        rows.push((key.to_vec(), value.to_vec()));
-        true
-    })
-    .unwrap();
-    assert_eq!(found, header(1));
-    assert_eq!(rows, (0..25).map(|i| row(i, 100)).collect::<Vec<_>>());
-    assert_eq!((summary.chunks, summary.rows), (3, 25));
-    // `open_single` expects a file with exactly one snapshot.
-    let reader = Reader::open_single(&fs, Path::new(FILE)).unwrap();
-    // The header, 3 chunks and the trailer are parts 0 to 4. `read_part` appends to its buffer.
-    let mut whole = Vec::new();
+    let rows = rows_with_noise(25, /* noise_bytes */ 100);
+    let file = write_file(&sample_header(), &[&rows[..10], &rows[10..20], &rows[20..]]);
+
+    let found = verify_and_read(&file).unwrap();
+
+    assert_eq!(found.header, sample_header());
+    assert_eq!(found.rows, rows);
+    assert_eq!((found.summary.chunks, found.summary.rows), (3, 25));
+}
+
+#[test]
+fn a_file_consists_of_exactly_its_parts() {
+    let file = sample_file();
+    let reader = open_reader(&file);
+
+    let mut concatenated = Vec::new();
     for number in 0..reader.part_count() {
-        reader.read_part(number, &mut whole).unwrap();
+        reader.read_part(number, &mut concatenated).unwrap(); // Appends the part.
     }
-    assert_eq!(
-        whole,
-        sys::read_file(&fs, Path::new(FILE)).unwrap(),
-        "the concatenated parts equal the file"
-    );
+
+    assert_eq!(concatenated, file);
+    let beyond_last_part = reader.read_part(reader.part_count(), &mut concatenated);
     assert!(matches!(
-        reader.read_part(5, &mut whole),
+        beyond_last_part,
         Err(SnapshotError::Rejected { .. })
     ));
 }
 
 #[test]
 fn a_snapshot_without_rows_is_valid() {
-    let fs = disk();
-    write(
-        &fs,
-        &Header {
-            conf: Vec::new(),
-            conf_index: 0,
-            ..header(1)
-        },
-        0..0,
-        /* rows_per_chunk */ 1,
-        /* extra value bytes */ 0,
-    );
-    let (_header, summary) = check(&fs).unwrap();
-    assert_eq!(summary, Summary::default());
+    let without_configuration = Header {
+        conf: Vec::new(),
+        conf_index: 0,
+        ..sample_header()
+    };
+    let file = write_file(&without_configuration, &[]);
+    assert_eq!(verify_and_read(&file).unwrap().summary, Summary::default());
+}
+
+fn u32s(numbers: &[u32]) -> Vec<u8> {
+    numbers.iter().flat_map(|n| n.to_le_bytes()).collect()
+}
+
+fn u64s(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().flat_map(|n| n.to_le_bytes()).collect()
+}
+
+/// A part that the test builds by hand, as the specification describes it.
+struct SpecifiedPart {
+    bytes: Vec<u8>,
+    checksum: u32,
+}
+
+fn specified_header(header: &Header) -> SpecifiedPart {
+    let mut bytes = b"ERAFTSNP".to_vec();
+    bytes.extend(u32s(&[FORMAT_VERSION, HEADER_BYTES as u32]));
+    bytes.extend(u32s(&[CHUNK_BYTES_MAX, header.group]));
+    bytes.extend([header.bootstrap_id, header.cluster_id, header.id].concat());
+    bytes.extend(u64s(&[header.index, header.term, header.time]));
+    bytes.extend(u64s(&[header.revision, header.next_revision]));
+    bytes.extend(u64s(&[header.conf_index]));
+    bytes.extend(u32s(&[header.conf.len() as u32]));
+    bytes.extend(u32s(&[header.start.len() as u32 | SYSTEM_FLAG]));
+    bytes.extend(u64s(&[header.downtime, header.unix_time]));
+    bytes.extend(&header.conf);
+    bytes.extend(&header.start);
+    let checksum = crc32c::crc32c(&bytes);
+    bytes.extend(u32s(&[checksum, RESERVED]));
+    SpecifiedPart { bytes, checksum }
+}
+
+fn uncompressed_size(rows: &[Row]) -> u32 {
+    const TWO_LENGTH_FIELDS: usize = 8;
+    let size = |row: &Row| TWO_LENGTH_FIELDS + row.key.len() + row.value.len();
+    rows.iter().map(size).sum::<usize>() as u32
+}
+
+fn specified_first_chunk(rows: &[Row], compressed: &[u8]) -> SpecifiedPart {
+    let chunk_number = 0;
+    let mut header = b"eCHK".to_vec();
+    header.extend(u32s(&[chunk_number, LZ4_COMPRESSION, rows.len() as u32]));
+    header.extend(u32s(&[uncompressed_size(rows), compressed.len() as u32]));
+    header.extend(u32s(&[RESERVED]));
+    let mut padded = compressed.to_vec();
+    padded.resize(compressed.len().next_multiple_of(8), 0);
+    let checksum = crc32c::crc32c(&[&header[..], &padded].concat());
+    let bytes = [header, u32s(&[checksum]), padded].concat();
+    SpecifiedPart { bytes, checksum }
+}
+
+fn specified_trailer(rows: &[Row], header: &SpecifiedPart, chunk: &SpecifiedPart) -> Vec<u8> {
+    let chunk_count = 1;
+    let checksum_of_checksums = crc32c::crc32c(&u32s(&[header.checksum, chunk.checksum]));
+    let mut bytes = b"eSNPTAIL".to_vec();
+    bytes.extend(u32s(&[chunk_count, RESERVED]));
+    bytes.extend(u64s(&[rows.len() as u64, uncompressed_size(rows).into()]));
+    bytes.extend(u32s(&[checksum_of_checksums]));
+    bytes.extend(u32s(&[crc32c::crc32c(&bytes)]));
+    bytes
 }
 
 #[test]
 fn the_bytes_match_the_format_specification() {
-    let fs = disk();
-    let written = write(
-        &fs,
-        &header(9),
-        0..2,
-        /* rows_per_chunk */ 10,
-        /* extra value bytes */ 0,
-    );
-    let u32s = |numbers: &[u32]| {
-        numbers
-            .iter()
-            .flat_map(|n| n.to_le_bytes())
-            .collect::<Vec<u8>>()
-    };
-    let u64s = |numbers: &[u64]| {
-        numbers
-            .iter()
-            .flat_map(|n| n.to_le_bytes())
-            .collect::<Vec<u8>>()
-    };
-    // Magic, format version, header size, maximum chunk size, group.
-    let mut header_bytes = [b"ERAFTSNP".to_vec(), u32s(&[4, 160, 2 << 20, 1])].concat();
-    // Bootstrap id, cluster id, snapshot id.
-    header_bytes.extend([7; 16]);
-    header_bytes.extend([8; 16]);
-    header_bytes.extend([9; 16]);
-    // Index, term, time, revision, next revision, configuration index.
-    header_bytes.extend(u64s(&[90, 4, 1234, 500, 501, 80]));
-    // The length of `conf`. Then the length of `start` in the low bits, with `system` in bit 31.
-    header_bytes.extend(u32s(&[7, 1 | 1 << 31]));
-    // Downtime, Unix time.
-    header_bytes.extend(u64s(&[56, 7890]));
-    header_bytes.extend(b"members"); // `conf`
-    header_bytes.extend(b"b"); // `start`
-    let header_crc = crc32c::crc32c(&header_bytes);
-    header_bytes.extend(u32s(&[header_crc, 0]));
+    let rows = [row(0), row(1)];
+    let file = write_file(&sample_header(), &[&rows]);
 
-    let mut uncompressed = Vec::new();
-    for i in 0..2u8 {
-        // Key length, value length.
-        uncompressed.extend(u32s(&[11, 9]));
-        uncompressed.extend(DATA_KEY_PREFIX);
-        uncompressed.extend(format!("key-{i:04}").as_bytes());
-        uncompressed.extend([1, i, 0, 0, 0, 0, 0, 0, 0]);
-    }
-    assert_eq!(uncompressed.len(), 56);
-    // The compressed bytes depend on LZ4, so they and their length are taken from the file. They
-    // are checked only by reading them back.
-    let compressed_len = u32::from_le_bytes(
-        written[header_bytes.len() + COMPRESSED_SIZE_OFFSET..][..4]
-            .try_into()
-            .unwrap(),
-    ) as usize;
-    let chunk_end = header_bytes.len() + CHUNK_HEADER_BYTES + compressed_len.next_multiple_of(8);
-    // Magic, chunk number, compression (1 is LZ4), rows, uncompressed length, compressed length,
-    // zero.
-    let mut chunk = [
-        b"eCHK".to_vec(),
-        u32s(&[0, 1, 2, 56, compressed_len as u32, 0]),
-    ]
-    .concat();
-    let body = &written[header_bytes.len() + CHUNK_HEADER_BYTES..chunk_end];
-    let chunk_crc = crc32c::crc32c(&[&chunk[..], body].concat());
-    chunk.extend(u32s(&[chunk_crc]));
-    chunk.extend(body);
-    assert!(body[compressed_len..].iter().all(|&byte| byte == 0));
+    // The compressed bytes depend on the LZ4 library, so they are taken from the file, and checked
+    // only by reading them back.
+    let written_chunk = &file[HEADER_BYTES..];
+    let size_field = written_chunk[COMPRESSED_SIZE_OFFSET..]
+        .first_chunk()
+        .unwrap();
+    let compressed_size = u32::from_le_bytes(*size_field) as usize;
+    let compressed = &written_chunk[CHUNK_HEADER_BYTES..][..compressed_size];
+    assert_eq!(verify_and_read(&file).unwrap().rows, rows);
 
-    // Magic, chunks, zero, rows, uncompressed bytes.
-    let mut trailer = [b"eSNPTAIL".to_vec(), u32s(&[1, 0]), u64s(&[2, 56])].concat();
-    // A checksum of the other parts' checksums, and then the trailer's own.
-    trailer.extend(u32s(&[crc32c::crc32c(&u32s(&[header_crc, chunk_crc]))]));
-    trailer.extend(u32s(&[crc32c::crc32c(&trailer)]));
-    assert_eq!(written, [header_bytes, chunk, trailer].concat());
-    let mut rows = Vec::new();
-    verify(&fs, Path::new(FILE), &mut |(key, value)| {
-        rows.push((key.to_vec(), value.to_vec()));
-        true // The row is valid.
-    })
-    .unwrap();
-    assert_eq!(rows, [row(0, 0), row(1, 0)]);
+    let header = specified_header(&sample_header());
+    let chunk = specified_first_chunk(&rows, compressed);
+    let trailer = specified_trailer(&rows, &header, &chunk);
+    assert_eq!(file, [header.bytes, chunk.bytes, trailer].concat());
 }
 
 #[test]
 fn a_flipped_bit_in_any_byte_is_detected() {
-    let fs = disk();
-    let good = write(
-        &fs,
-        &header(1),
-        0..9,
-        /* rows_per_chunk */ 3,
-        /* extra value bytes */ 10,
-    );
-    for i in 0..good.len() {
+    let file = sample_file();
+    verify_and_read(&file).unwrap();
+    for offset in 0..file.len() {
         for bit in [0x01, 0x80] {
-            let mut bad = good.clone();
-            bad[i] ^= bit;
-            replace_file(&fs, &bad);
-            assert_corrupted(check(&fs), &format!("byte {i}"));
+            let mut flipped = file.clone();
+            flipped[offset] ^= bit;
+            assert_corrupted(&flipped, &format!("byte {offset}"));
         }
     }
-    replace_file(&fs, &good);
-    check(&fs).unwrap();
 }
 
 #[test]
 fn truncation_and_trailing_bytes_are_detected() {
-    let fs = disk();
-    let good = write(
-        &fs,
-        &header(1),
-        0..9,
-        /* rows_per_chunk */ 3,
-        /* extra value bytes */ 10,
-    );
-    for length in 0..good.len() {
-        replace_file(&fs, &good[..length]);
-        assert_corrupted(check(&fs), &format!("truncated to {length} bytes"));
+    let file = sample_file();
+    for length in 0..file.len() {
+        assert_corrupted(&file[..length], &format!("truncated to {length} bytes"));
     }
-    for suffix in [&[0; 8][..], &good[..], b"x"] {
-        replace_file(&fs, &[&good[..], suffix].concat());
-        assert_corrupted(check(&fs), "trailing bytes");
+    for suffix in [&[0; 8][..], &file, b"x"] {
+        assert_corrupted(&[&file[..], suffix].concat(), "trailing bytes");
     }
 }
 
 #[test]
-fn missing_reordered_or_foreign_parts_are_detected() {
-    let fs = disk();
-    let split_into_parts = |bytes: &[u8]| {
-        replace_file(&fs, bytes);
-        let reader = Reader::open_single(&fs, Path::new(FILE)).unwrap();
-        (0..reader.part_count())
-            .map(|number| {
-                let mut part = Vec::new();
-                reader.read_part(number, &mut part).unwrap();
-                part
-            })
-            .collect::<Vec<_>>()
+fn missing_repeated_or_reordered_parts_are_detected() {
+    let parts = split_into_parts(&sample_file());
+    let [header, first, second, third, trailer] = &parts[..] else {
+        panic!("expected three chunks")
     };
-    let one = split_into_parts(&write(
-        &fs,
-        &header(1),
-        0..9,
-        /* rows_per_chunk */ 3,
-        /* extra value bytes */ 10,
-    ));
-    let other = split_into_parts(&write(
-        &fs,
-        &header(2),
-        0..9,
-        /* rows_per_chunk */ 3,
-        /* extra value bytes */ 11,
-    ));
-    // Part 0 is the header, 1 to 3 are the chunks, and 4 is the trailer.
-    let mut wrong = vec![
-        vec![&one[0], &one[1], &one[3], &one[4]],
-        vec![&one[0], &one[2], &one[1], &one[3], &one[4]],
-        vec![&one[0], &one[1], &one[1], &one[2], &one[3], &one[4]],
-        vec![&one[0], &one[1], &one[2], &one[4]],
-        vec![&one[1], &one[2], &one[3], &one[4]],
-    ];
-    for swapped in 0..5 {
-        let mut mixed: Vec<&Vec<u8>> = one.iter().collect();
-        mixed[swapped] = &other[swapped];
-        wrong.push(mixed);
-    }
-    for parts in wrong {
-        replace_file(
-            &fs,
-            &parts.into_iter().flatten().copied().collect::<Vec<u8>>(),
-        );
-        assert_corrupted(check(&fs), "parts that do not belong together");
+    let assert_detected = |case, parts: &[&[u8]]| assert_corrupted(&parts.concat(), case);
+
+    assert_detected("no header", &[first, second, third, trailer]);
+    assert_detected("no second chunk", &[header, first, third, trailer]);
+    assert_detected("no last chunk", &[header, first, second, trailer]);
+    assert_detected("reordered", &[header, second, first, third, trailer]);
+    assert_detected("repeated", &[header, first, first, second, third, trailer]);
+}
+
+#[test]
+fn a_part_of_another_snapshot_is_detected() {
+    let other_header = Header {
+        id: [2; 16],
+        ..sample_header()
+    };
+    let other_file = write_three_chunks(&other_header, &rows_with_noise(9, /* noise_bytes */ 11));
+    for (number, foreign_part) in split_into_parts(&other_file).into_iter().enumerate() {
+        let mut parts = split_into_parts(&sample_file());
+        parts[number] = foreign_part;
+        assert_corrupted(&parts.concat(), &format!("part {number}"));
     }
 }
 
 #[test]
 fn a_newer_version_is_not_reported_as_corruption() {
-    let fs = disk();
-    let mut bytes = write(
-        &fs,
-        &header(1),
-        0..1,
-        /* rows_per_chunk */ 1,
-        /* extra value bytes */ 0,
-    );
-    bytes[VERSION_OFFSET] = 5;
-    let checksum = crc32c::crc32c(&bytes[..HEADER_CRC_OFFSET]);
-    bytes[HEADER_CRC_OFFSET..HEADER_CRC_OFFSET + 4].copy_from_slice(&checksum.to_le_bytes());
-    replace_file(&fs, &bytes);
-    let found = check(&fs);
-    assert!(
-        matches!(
-            found,
-            Err(SnapshotError::Version {
-                found: 5,
-                supported: 4,
-                ..
-            })
-        ),
-        "{found:?}"
-    );
+    let mut file = sample_file();
+    set_u32(&mut file, VERSION_OFFSET, FORMAT_VERSION + 1);
+    update_header_checksum(&mut file);
+
+    let outcome = verify_and_read(&file);
+
+    let Err(SnapshotError::Version {
+        found, supported, ..
+    }) = outcome
+    else {
+        panic!("{outcome:?}")
+    };
+    assert_eq!((found, supported), (FORMAT_VERSION + 1, FORMAT_VERSION));
 }
 
 #[test]
 fn an_out_of_range_length_is_rejected() {
-    let fs = disk();
-    let good = write(
-        &fs,
-        &header(1),
-        0..3,
-        /* rows_per_chunk */ 3,
-        /* extra value bytes */ 10,
-    );
-    // Sets each length field to a huge value, and recomputes the header checksum.
-    for i in [
+    const HUGE_LENGTH: u32 = 0xFFFF_FFF8;
+    for length_offset in [
         HEADER_SIZE_OFFSET,
         CONF_SIZE_OFFSET,
-        FIRST_CHUNK_OFFSET + UNCOMPRESSED_SIZE_OFFSET,
-        FIRST_CHUNK_OFFSET + COMPRESSED_SIZE_OFFSET,
+        HEADER_BYTES + UNCOMPRESSED_SIZE_OFFSET,
+        HEADER_BYTES + COMPRESSED_SIZE_OFFSET,
     ] {
-        let mut bad = good.clone();
-        bad[i..i + 4].copy_from_slice(&0xFFFF_FFF8u32.to_le_bytes());
-        let header_crc = crc32c::crc32c(&bad[..HEADER_CRC_OFFSET]);
-        bad[HEADER_CRC_OFFSET..HEADER_CRC_OFFSET + 4].copy_from_slice(&header_crc.to_le_bytes());
-        replace_file(&fs, &bad);
-        assert_corrupted(check(&fs), &format!("length at {i}"));
+        let mut file = sample_file();
+        set_u32(&mut file, length_offset, HUGE_LENGTH);
+        update_header_checksum(&mut file);
+        assert_corrupted(&file, &format!("length at {length_offset}"));
     }
 }
 
 #[test]
-fn a_duplicate_key_or_an_invalid_row_is_rejected() {
-    let fs = disk();
-    let mut writer =
-        Writer::begin(&fs, Path::new(FILE), Path::new("/s/a.tmp"), &header(1)).unwrap();
-    for i in [1, 2, 2] {
-        let (key, value) = row(i, 0);
-        writer.add_row(&key, &value);
-        writer.end_chunk().unwrap();
-    }
-    writer.finish(&fs).unwrap();
-    assert_corrupted(check(&fs), "a duplicate key");
-    write(
-        &fs,
-        &header(1),
-        0..3,
-        /* rows_per_chunk */ 3,
-        /* extra value bytes */ 10,
+fn a_duplicate_key_is_rejected() {
+    let file = write_file(&sample_header(), &[&[row(1)], &[row(2)], &[row(2)]]);
+    assert_corrupted(&file, "a duplicate key");
+}
+
+#[test]
+fn a_row_that_the_caller_considers_invalid_is_rejected() {
+    let file = write_file(&sample_header(), &[&[row(0), row(1), row(2)]]);
+    let mut is_valid_row = |(key, _value): (&[u8], &[u8])| key != row(1).key;
+
+    let outcome = verify(&disk_with(&file), Path::new(FILE), &mut is_valid_row);
+
+    assert!(
+        matches!(outcome, Err(SnapshotError::Damaged { .. })),
+        "{outcome:?}"
     );
-    // The callback declares row 1 invalid, and all others valid.
-    let outcome = verify(&fs, Path::new(FILE), &mut |(key, _)| key != row(1, 0).0);
-    assert_corrupted(outcome, "a row that the callback rejects");
 }

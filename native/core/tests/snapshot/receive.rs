@@ -1,174 +1,220 @@
 //! Receiving a Raft snapshot. The sender first sends an *announcement* (the snapshot's id, log
-//! position and size), and then the file in *parts*: the header, the chunks of rows, and the
-//! trailer. Each part is verified before it is written, an interrupted transfer resumes, and the
-//! file gets its final name only when it is complete.
+//! position and size), and then the file in *parts*: the header, the chunks of key-value rows, and
+//! the trailer. Each part is verified before it is written, an interrupted transfer resumes, and
+//! the file gets its final name only when it is complete.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use eraft_core::snapshot::{Announcement, Header, Reader, Receiver, SnapshotError, Writer, verify};
-use eraft_core::sys::{self, Fault, FileSystem, MemoryFileSystem};
+use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem};
 
-const FILE: &str = "/s/b.snap";
-const PARTIAL_FILE: &str = "/s/b.snap.part";
-/// Disk operations are numbered. Number 1 creates the directory, in `disk`.
-const FIRST_TRANSFER_OPERATION: u64 = 2;
+use crate::support::disks::TestDisk;
 
-fn disk() -> MemoryFileSystem {
-    let fs = MemoryFileSystem::new();
-    fs.create_dir(Path::new("/s")).unwrap();
-    fs
+const DIR: &str = "/snapshots";
+const FILE: &str = "/snapshots/a.snap";
+const PARTIAL_FILE: &str = "/snapshots/a.snap.part";
+/// A header, five chunks and a trailer.
+const PART_COUNT: u32 = 7;
+const LAST_PART: u32 = PART_COUNT - 1;
+
+fn empty_disk() -> MemoryFileSystem {
+    let disk = MemoryFileSystem::new();
+    disk.create_dir(Path::new(DIR)).unwrap();
+    disk
 }
 
-/// Returns the parts of a snapshot and its announcement. Each row has its own chunk, so there are
-/// `rows + 2` parts.
-fn sample_snapshot(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
-    let fs = disk();
-    let header = Header {
-        id: [id; 16],
-        index: 9,
-        term: 2,
-        next_revision: 1,
-        ..Header::default()
-    };
-    let path = Path::new("/s/a.snap");
-    let mut writer = Writer::begin(&fs, path, Path::new("/s/a.tmp"), &header).unwrap();
-    for i in 0..rows {
-        // A row is a RocksDB key-value pair. Its first byte is its kind, and 3 is user data.
-        writer.add_row(&[&[3, 0, 0][..], &i.to_be_bytes()].concat(), &[id; 700]);
-        writer.end_chunk().unwrap();
+fn accept_any_row(_key_and_value: (&[u8], &[u8])) -> bool {
+    true
+}
+
+fn has_complete_file(disk: &MemoryFileSystem) -> bool {
+    disk.paths().contains(&PathBuf::from(FILE))
+}
+
+fn verify_complete_file(disk: &MemoryFileSystem) -> Result<(), SnapshotError> {
+    verify(disk, Path::new(FILE), &mut accept_any_row).map(drop)
+}
+
+struct Snapshot {
+    announcement: Announcement,
+    parts: Vec<Vec<u8>>,
+}
+
+impl Snapshot {
+    fn with_id(id: u8) -> Snapshot {
+        // The store puts this prefix before each client key.
+        const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
+        let header = Header {
+            id: [id; 16],
+            index: 9,
+            term: 2,
+            // The store's command counter, which starts at 1.
+            next_revision: 1,
+            ..Header::default()
+        };
+        let disk = empty_disk();
+        let (path, temp_path) = (Path::new(FILE), Path::new(PARTIAL_FILE));
+        let mut writer = Writer::begin(&disk, path, temp_path, &header).unwrap();
+        for key in ["key1", "key2", "key3", "key4", "key5"] {
+            writer.add_row(&[&DATA_KEY_PREFIX, key.as_bytes()].concat(), &[id; 700]);
+            writer.end_chunk().unwrap();
+        }
+        writer.finish(&disk).unwrap();
+
+        // `open_single` opens a file that holds exactly one snapshot.
+        let reader = Reader::open_single(&disk, path).unwrap();
+        let mut parts = vec![Vec::new(); PART_COUNT as usize];
+        for (number, part) in (0..).zip(&mut parts) {
+            reader.read_part(number, part).unwrap();
+        }
+        let announcement = Announcement {
+            index: header.index,
+            term: header.term,
+            id: header.id,
+            part_count: reader.part_count(),
+            bytes: reader.bytes(),
+        };
+        Snapshot {
+            announcement,
+            parts,
+        }
     }
-    writer.finish(&fs).unwrap();
-    // `open_single` expects a file that holds exactly one snapshot.
-    let reader = Reader::open_single(&fs, path).unwrap();
-    let parts = (0..reader.part_count()).map(|number| {
-        let mut part = Vec::new();
-        reader.read_part(number, &mut part).unwrap();
-        part
-    });
-    let announcement = Announcement {
-        index: 9,
-        term: 2,
-        id: [id; 16],
-        part_count: reader.part_count(),
-        bytes: reader.bytes(),
-    };
-    (parts.collect(), announcement)
-}
 
-/// Starts or resumes a transfer. The receiver asks a callback whether each row is valid, and this
-/// one accepts them all.
-fn begin(fs: &MemoryFileSystem, announcement: Announcement) -> Result<Receiver, SnapshotError> {
-    Receiver::begin(
-        fs,
-        Path::new(FILE),
-        Path::new(PARTIAL_FILE),
-        announcement,
-        /* is_valid_row */ &mut |_| true,
-    )
-}
-
-/// Sends the parts that the receiver expects next, up to but excluding part `until`.
-fn send(
-    fs: &MemoryFileSystem,
-    receiver: &mut Receiver,
-    parts: &[Vec<u8>],
-    until: u32,
-) -> Result<(), SnapshotError> {
-    while receiver.next_part() < until {
-        let next = receiver.next_part();
-        receiver.receive_part(
-            fs,
-            next,
-            &parts[next as usize],
-            /* is_valid_row */ &mut |_| true,
-        )?;
+    fn part(&self, number: u32) -> &[u8] {
+        &self.parts[number as usize]
     }
-    Ok(())
 }
 
-#[test]
-fn parts_received_in_order_form_the_file() {
-    let fs = disk();
-    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
-    let mut receiver = begin(&fs, announcement).unwrap();
-    send(&fs, &mut receiver, &parts, /* stop before part */ 6).unwrap();
-    assert!(!receiver.is_done() && fs.list(Path::new("/s")).unwrap() == ["b.snap.part"]);
-    send(&fs, &mut receiver, &parts, /* stop before part */ 7).unwrap();
-    assert!(receiver.is_done());
-    assert_eq!(fs.list(Path::new("/s")).unwrap(), ["b.snap"]);
-    assert_eq!(
-        sys::read_file(&fs, Path::new(FILE)).unwrap(),
-        parts.concat()
-    );
+struct Transfer {
+    disk: MemoryFileSystem,
+    receiver: Receiver,
 }
 
-#[test]
-fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
-    let fs = disk();
-    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
-    let (other_parts, _) = sample_snapshot(/* id */ 2, /* rows */ 5);
-    let mut receiver = begin(&fs, announcement).unwrap();
-    let assert_rejected = |receiver: &mut Receiver, number: u32, part: &[u8]| {
-        let before = (
-            receiver.next_part(),
-            sys::read_file(&fs, Path::new(PARTIAL_FILE)).unwrap(),
-        );
-        let outcome =
-            receiver.receive_part(&fs, number, part, /* is_valid_row */ &mut |_| true);
+impl Transfer {
+    fn begin_or_resume(
+        disk: &MemoryFileSystem,
+        announcement: Announcement,
+    ) -> Result<Transfer, SnapshotError> {
+        let (path, partial_path) = (Path::new(FILE), Path::new(PARTIAL_FILE));
+        let receiver =
+            Receiver::begin(disk, path, partial_path, announcement, &mut accept_any_row)?;
+        Ok(Transfer {
+            disk: disk.clone(),
+            receiver,
+        })
+    }
+
+    fn on_empty_disk(snapshot: &Snapshot) -> Transfer {
+        Transfer::begin_or_resume(&empty_disk(), snapshot.announcement).unwrap()
+    }
+
+    fn restart_and_announce(self, snapshot: &Snapshot) -> Transfer {
+        drop(self.receiver);
+        Transfer::begin_or_resume(&self.disk, snapshot.announcement).unwrap()
+    }
+
+    fn send(&mut self, number: u32, part: &[u8]) -> Result<(), SnapshotError> {
+        self.receiver
+            .receive_part(&self.disk, number, part, &mut accept_any_row)
+    }
+
+    fn send_parts_before(&mut self, end: u32, snapshot: &Snapshot) -> Result<(), SnapshotError> {
+        while self.receiver.next_part() < end {
+            let number = self.receiver.next_part();
+            self.send(number, snapshot.part(number))?;
+        }
+        Ok(())
+    }
+
+    fn send_remaining_parts(&mut self, snapshot: &Snapshot) -> Result<(), SnapshotError> {
+        self.send_parts_before(PART_COUNT, snapshot)
+    }
+
+    #[track_caller]
+    fn assert_rejected_without_effect(&mut self, number: u32, part: &[u8]) {
+        let next_part = self.receiver.next_part();
+        let partial_file = self.disk.read_file(PARTIAL_FILE);
+
+        let outcome = self.send(number, part);
+
         assert!(
             matches!(
                 outcome,
                 Err(SnapshotError::Rejected { .. } | SnapshotError::Damaged { .. })
             ),
-            "{number}: {outcome:?}"
+            "part {number}: {outcome:?}"
         );
-        assert_eq!(
-            (
-                receiver.next_part(),
-                sys::read_file(&fs, Path::new(PARTIAL_FILE)).unwrap()
-            ),
-            before
-        );
-    };
-    assert_rejected(&mut receiver, 0, &other_parts[0]);
-    assert_rejected(&mut receiver, 1, &parts[1]);
-    for next in 0..parts.len() as u32 {
-        let part = &parts[next as usize];
-        assert_rejected(&mut receiver, next + 1, part);
-        assert_rejected(
-            &mut receiver,
-            next,
-            &parts[(next as usize + 1) % parts.len()],
-        );
-        assert_rejected(&mut receiver, next, &part[..part.len() - 8]);
-        assert_rejected(&mut receiver, next, &[&part[..], &[0; 8]].concat());
-        assert_rejected(&mut receiver, next, b"");
-        for i in [0, 5, 12, 20, 28, part.len() - 1] {
-            let mut flipped = part.clone();
-            flipped[i] ^= 1;
-            assert_rejected(&mut receiver, next, &flipped);
-        }
-        if next < parts.len() as u32 - 1 {
-            send(&fs, &mut receiver, &parts, next + 1).unwrap();
-        }
+        assert_eq!(self.receiver.next_part(), next_part);
+        assert_eq!(self.disk.read_file(PARTIAL_FILE), partial_file);
     }
-    send(&fs, &mut receiver, &parts, parts.len() as u32).unwrap();
-    assert!(receiver.is_done());
-    let after_done =
-        receiver.receive_part(&fs, 7, &parts[6], /* is_valid_row */ &mut |_| true);
+}
+
+#[test]
+fn parts_received_in_order_form_the_file() {
+    let snapshot = Snapshot::with_id(1);
+    let mut transfer = Transfer::on_empty_disk(&snapshot);
+
+    transfer.send_parts_before(LAST_PART, &snapshot).unwrap();
+    assert!(!transfer.receiver.is_done());
+    assert_eq!(transfer.disk.paths(), [Path::new(PARTIAL_FILE)]);
+
+    transfer.send_remaining_parts(&snapshot).unwrap();
+    assert!(transfer.receiver.is_done());
+    assert_eq!(transfer.disk.paths(), [Path::new(FILE)]);
+    assert_eq!(transfer.disk.read_file(FILE), snapshot.parts.concat());
+}
+
+#[test]
+fn an_unexpected_part_is_rejected_without_effect() {
+    let snapshot = Snapshot::with_id(1);
+    let mut transfer = Transfer::on_empty_disk(&snapshot);
+    transfer.assert_rejected_without_effect(0, Snapshot::with_id(2).part(0));
+    transfer.assert_rejected_without_effect(1, snapshot.part(1));
+
+    for number in 0..PART_COUNT {
+        let (wrong_number, wrong_part) = (number + 1, snapshot.part((number + 1) % PART_COUNT));
+        transfer.assert_rejected_without_effect(wrong_number, snapshot.part(number));
+        transfer.assert_rejected_without_effect(number, wrong_part);
+        transfer.send(number, snapshot.part(number)).unwrap();
+    }
+
+    assert!(transfer.receiver.is_done());
+    let extra_part = transfer.send(LAST_PART + 1, snapshot.part(LAST_PART));
     assert!(
-        matches!(after_done, Err(SnapshotError::Rejected { .. })),
-        "{after_done:?}"
+        matches!(extra_part, Err(SnapshotError::Rejected { .. })),
+        "{extra_part:?}"
     );
 }
 
 #[test]
-fn a_part_with_an_invalid_row_is_rejected() {
-    let fs = disk();
-    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 1);
-    let mut receiver = begin(&fs, announcement).unwrap();
-    send(&fs, &mut receiver, &parts, /* stop before part */ 1).unwrap();
-    let outcome = receiver.receive_part(&fs, 1, &parts[1], /* is_valid_row */ &mut |_| false);
+fn a_corrupted_part_is_rejected_without_effect() {
+    let snapshot = Snapshot::with_id(1);
+    let mut transfer = Transfer::on_empty_disk(&snapshot);
+    for (number, part) in (0..).zip(&snapshot.parts) {
+        let (shortened, extended) = (&part[..part.len() - 8], [&part[..], &[0; 8]].concat());
+        transfer.assert_rejected_without_effect(number, shortened);
+        transfer.assert_rejected_without_effect(number, &extended);
+        transfer.assert_rejected_without_effect(number, b"");
+        for offset in 0..part.len() {
+            let mut flipped = part.clone();
+            flipped[offset] ^= 1;
+            transfer.assert_rejected_without_effect(number, &flipped);
+        }
+        transfer.send(number, part).unwrap();
+    }
+    assert!(transfer.receiver.is_done());
+}
+
+#[test]
+fn a_chunk_with_an_invalid_row_is_rejected() {
+    let snapshot = Snapshot::with_id(1);
+    let mut transfer = Transfer::on_empty_disk(&snapshot);
+    transfer.send(0, snapshot.part(0)).unwrap();
+    let Transfer { disk, mut receiver } = transfer;
+
+    let mut is_valid_row = |_: (&[u8], &[u8])| false;
+    let outcome = receiver.receive_part(&disk, 1, snapshot.part(1), &mut is_valid_row);
+
     assert!(
         matches!(outcome, Err(SnapshotError::Damaged { .. })),
         "{outcome:?}"
@@ -176,170 +222,166 @@ fn a_part_with_an_invalid_row_is_rejected() {
 }
 
 #[test]
-fn an_invalid_or_mismatching_announcement_is_rejected() {
-    let (parts, good) = sample_snapshot(/* id */ 1, /* rows */ 3);
-    for bad in [
+fn an_impossible_announcement_is_rejected() {
+    let valid = Snapshot::with_id(1).announcement;
+    for impossible in [
+        // Even an empty snapshot has a header and a trailer.
         Announcement {
             part_count: 1,
-            ..good
+            ..valid
         },
         Announcement {
             bytes: u64::MAX,
-            ..good
+            ..valid
         },
     ] {
-        assert!(matches!(
-            begin(&disk(), bad),
-            Err(SnapshotError::Rejected { .. })
-        ));
+        let outcome = Transfer::begin_or_resume(&empty_disk(), impossible);
+        assert!(matches!(outcome, Err(SnapshotError::Rejected { .. })));
     }
-    // An announcement that does not match the parts is detected at the last part, or earlier.
-    for wrong in [
-        Announcement {
-            part_count: good.part_count - 1,
-            ..good
-        },
-        Announcement {
-            part_count: good.part_count + 1,
-            ..good
-        },
-        Announcement {
-            bytes: good.bytes + 8,
-            ..good
-        },
-        Announcement {
-            bytes: good.bytes - 8,
-            ..good
-        },
-        Announcement { index: 8, ..good },
-        Announcement { term: 1, ..good },
-    ] {
-        let fs = disk();
-        let mut receiver = begin(&fs, wrong).unwrap();
-        let sent = send(&fs, &mut receiver, &parts, good.part_count);
-        assert!(sent.is_err() && !receiver.is_done(), "{wrong:?}");
+}
+
+#[test]
+fn a_transfer_fails_if_the_parts_do_not_match_the_announcement() {
+    let snapshot = Snapshot::with_id(1);
+    let falsifications: [fn(&mut Announcement); 6] = [
+        |announced| announced.part_count -= 1,
+        |announced| announced.part_count += 1,
+        |announced| announced.bytes += 8,
+        |announced| announced.bytes -= 8,
+        |announced| announced.index -= 1,
+        |announced| announced.term -= 1,
+    ];
+    for falsify in falsifications {
+        let mut wrong = snapshot.announcement;
+        falsify(&mut wrong);
+        let mut transfer = Transfer::begin_or_resume(&empty_disk(), wrong).unwrap();
+
+        let outcome = transfer.send_remaining_parts(&snapshot);
+
         assert!(
-            !fs.list(Path::new("/s"))
-                .unwrap()
-                .contains(&"b.snap".to_owned())
+            outcome.is_err() && !transfer.receiver.is_done(),
+            "{wrong:?}"
         );
+        assert!(!has_complete_file(&transfer.disk), "{wrong:?}");
     }
 }
 
 #[test]
 fn a_transfer_resumes_after_the_parts_already_stored() {
-    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
-    for kept in 0..parts.len() as u32 {
-        let fs = disk();
-        let mut receiver = begin(&fs, announcement).unwrap();
-        send(&fs, &mut receiver, &parts, kept).unwrap();
-        drop(receiver);
-        let mut resumed = begin(&fs, announcement).unwrap();
-        assert_eq!(resumed.next_part(), kept);
-        send(&fs, &mut resumed, &parts, announcement.part_count).unwrap();
-        verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true).unwrap();
+    let snapshot = Snapshot::with_id(1);
+    for stored_parts in 0..PART_COUNT {
+        let mut transfer = Transfer::on_empty_disk(&snapshot);
+        transfer.send_parts_before(stored_parts, &snapshot).unwrap();
+
+        let mut resumed = transfer.restart_and_announce(&snapshot);
+
+        assert_eq!(resumed.receiver.next_part(), stored_parts);
+        resumed.send_remaining_parts(&snapshot).unwrap();
+        verify_complete_file(&resumed.disk).unwrap();
     }
 }
 
 #[test]
 fn a_partial_file_of_another_snapshot_is_discarded() {
-    let fs = disk();
-    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
-    let (other_parts, other) = sample_snapshot(/* id */ 2, /* rows */ 5);
-    let mut receiver = begin(&fs, announcement).unwrap();
-    send(&fs, &mut receiver, &parts, /* stop before part */ 4).unwrap();
-    let mut second = begin(&fs, other).unwrap();
-    assert_eq!(second.next_part(), 0);
-    send(&fs, &mut second, &other_parts, other.part_count).unwrap();
-    assert_eq!(
-        sys::read_file(&fs, Path::new(FILE)).unwrap(),
-        other_parts.concat()
-    );
-}
+    let (old, new) = (Snapshot::with_id(1), Snapshot::with_id(2));
+    let mut transfer = Transfer::on_empty_disk(&old);
+    transfer.send_parts_before(4, &old).unwrap();
 
-/// Receives a whole snapshot, with one restart of the receiver. After an error, a new call resumes
-/// the transfer.
-fn receive_with_restart(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
-    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 4);
-    for until in [3, announcement.part_count] {
-        let mut receiver = begin(fs, announcement)?;
-        if receiver.is_done() {
-            return Ok(());
-        }
-        send(fs, &mut receiver, &parts, until)?;
-    }
-    Ok(())
-}
+    let mut transfer = transfer.restart_and_announce(&new);
 
-#[test]
-fn a_transfer_resumes_after_a_power_loss_at_any_operation() {
-    let counting_disk = disk();
-    receive_with_restart(&counting_disk).unwrap();
-    for operation in FIRST_TRANSFER_OPERATION..=counting_disk.operation_count() {
-        for seed in 0..6 {
-            let fs = disk();
-            fs.fail_at(operation, Fault::PowerLoss);
-            // Fails, unless the power was lost at the last operation.
-            let _ = receive_with_restart(&fs);
-            // Returns the disk after a reboot. The seed selects which unsynced writes are lost.
-            let fs = fs.crash(/* seed */ operation * 100 + seed);
-            let names = fs.list(Path::new("/s")).unwrap();
-            if names.contains(&"b.snap".to_owned()) {
-                verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true)
-                    .unwrap_or_else(|e| panic!("operation {operation}, seed {seed}: {e}"));
-            }
-            receive_with_restart(&fs)
-                .unwrap_or_else(|e| panic!("operation {operation}, seed {seed}: {e}"));
-            // The completed file survives another crash.
-            let fs = fs.crash(seed);
-            verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true)
-                .unwrap_or_else(|e| panic!("{operation}, {seed}: {e}"));
-        }
-    }
-}
-
-#[test]
-fn data_from_a_failed_sync_is_not_trusted_on_resume() {
-    let counting_disk = disk();
-    receive_with_restart(&counting_disk).unwrap();
-    for operation in FIRST_TRANSFER_OPERATION..=counting_disk.operation_count() {
-        for extra_operations in 0..8 {
-            let fs = disk();
-            for _ in 0..extra_operations {
-                // The disk's operation count seeds the choice of what a failed sync loses. These
-                // otherwise useless calls vary that seed.
-                fs.list(Path::new("/s")).unwrap();
-            }
-            fs.fail_at(operation + extra_operations, Fault::Error);
-            if receive_with_restart(&fs).is_ok() {
-                continue; // The failed operation was not essential.
-            }
-            let context = format!("operation {operation}, chance {extra_operations}");
-            receive_with_restart(&fs).unwrap_or_else(|e| panic!("{context}: {e}"));
-            let fs = fs.crash(/* seed */ operation);
-            verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true)
-                .unwrap_or_else(|e| panic!("{context}: {e}"));
-        }
-    }
+    assert_eq!(transfer.receiver.next_part(), 0);
+    transfer.send_remaining_parts(&new).unwrap();
+    assert_eq!(transfer.disk.read_file(FILE), new.parts.concat());
 }
 
 #[test]
 fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
-    let fs = disk();
-    let (parts, announcement) = sample_snapshot(/* id */ 1, /* rows */ 5);
-    let mut receiver = begin(&fs, announcement).unwrap();
-    fs.set_capacity(Some(300));
-    let sent = send(&fs, &mut receiver, &parts, announcement.part_count);
+    let snapshot = Snapshot::with_id(1);
+    let mut transfer = Transfer::on_empty_disk(&snapshot);
+    let room_for_only_the_first_parts = 300;
+    transfer
+        .disk
+        .set_capacity(Some(room_for_only_the_first_parts));
+    let outcome = transfer.send_remaining_parts(&snapshot);
     assert!(
-        matches!(sent, Err(SnapshotError::DiskFull { .. })),
-        "{sent:?}"
+        matches!(outcome, Err(SnapshotError::DiskFull { .. })),
+        "{outcome:?}"
     );
-    fs.set_capacity(None);
-    let mut receiver = begin(&fs, announcement).unwrap();
-    assert!(
-        receiver.next_part() > 0,
-        "the parts already received are kept"
-    );
-    send(&fs, &mut receiver, &parts, announcement.part_count).unwrap();
-    verify(&fs, Path::new(FILE), /* is_valid_row */ &mut |_| true).unwrap();
+
+    transfer.disk.set_capacity(None);
+    let mut resumed = transfer.restart_and_announce(&snapshot);
+
+    assert!(resumed.receiver.next_part() > 0, "stored parts are kept");
+    resumed.send_remaining_parts(&snapshot).unwrap();
+    verify_complete_file(&resumed.disk).unwrap();
+}
+
+/// Receives the missing parts of the snapshot, and restarts the receiver before part 3.
+fn receive_with_restart(disk: &MemoryFileSystem, snapshot: &Snapshot) -> Result<(), SnapshotError> {
+    let mut transfer = Transfer::begin_or_resume(disk, snapshot.announcement)?;
+    if transfer.receiver.is_done() {
+        return Ok(());
+    }
+    transfer.send_parts_before(3, snapshot)?;
+    drop(transfer);
+    Transfer::begin_or_resume(disk, snapshot.announcement)?.send_remaining_parts(snapshot)
+}
+
+fn count_disk_operations(snapshot: &Snapshot) -> u64 {
+    let disk = empty_disk();
+    disk.count_operations(|| receive_with_restart(&disk, snapshot).unwrap())
+}
+
+#[test]
+fn a_transfer_resumes_after_a_power_loss_at_any_disk_operation() {
+    let snapshot = Snapshot::with_id(1);
+    for operation in 1..=count_disk_operations(&snapshot) {
+        // Six different seeds. A seed decides which unsynced writes survive.
+        for seed in (operation * 100..).take(6) {
+            let context = format!("operation {operation}, seed {seed}");
+            let disk = empty_disk();
+            disk.fail_nth_next_operation(operation, Fault::PowerLoss);
+            let _interrupted = receive_with_restart(&disk, &snapshot);
+
+            let disk = disk.after_power_loss_with_seed(seed);
+            if has_complete_file(&disk) {
+                verify_complete_file(&disk).expect(&context);
+            }
+
+            receive_with_restart(&disk, &snapshot).expect(&context);
+            verify_complete_file(&disk.after_power_loss_with_seed(seed)).expect(&context);
+        }
+    }
+}
+
+/// Returns an empty disk on which `seed` decides which writes a failed sync loses. The simulated
+/// disk uses its count of operations as the random seed, so this performs `seed` harmless ones.
+fn empty_disk_with_seed(seed: u64) -> MemoryFileSystem {
+    let disk = empty_disk();
+    for _ in 0..seed {
+        disk.list(Path::new(DIR)).unwrap();
+    }
+    disk
+}
+
+/// The bytes of a failed sync may never reach the disk, although they are still readable from the
+/// page cache and a later sync succeeds.
+#[test]
+fn data_from_a_failed_sync_is_not_trusted_on_resume() {
+    let snapshot = Snapshot::with_id(1);
+    for operation in 1..=count_disk_operations(&snapshot) {
+        for seed in 0..8 {
+            let context = format!("operation {operation}, seed {seed}");
+            let disk = empty_disk_with_seed(seed);
+            disk.fail_nth_next_operation(operation, Fault::Error);
+            if receive_with_restart(&disk, &snapshot).is_ok() {
+                continue; // The failed operation was not essential.
+            }
+
+            receive_with_restart(&disk, &snapshot).expect(&context);
+
+            verify_complete_file(&disk.after_power_loss_with_seed(/* seed */ operation))
+                .expect(&context);
+        }
+    }
 }

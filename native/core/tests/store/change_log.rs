@@ -1,219 +1,157 @@
-//! A group's change log, the recent changes from which watches are served: its contents, its
-//! retention, and that a gap is always reported. A *cursor* is a watcher's byte position in that
-//! log.
+//! Tests the contents and the retention of a Raft group's change log.
+//!
+//! The *change log* holds the group's recent key changes, and is kept only while the group is
+//! watched. A watcher reads it in pages. Its *cursor* (`position`) is a byte offset in it.
 
-use eraft_core::command::kind;
 use eraft_core::command::limits::CHANGE_LOG_RETENTION_MS;
 use eraft_core::generated::command::eraft::command::ChangeHeader;
 use eraft_core::store::StoreError::HistoryLost;
 
-use crate::support::batches::{Batch, GROUP};
-use crate::support::shards::ShardedStore;
+use crate::support::batches::{Batch, GROUP, UNBOUNDED};
+use crate::support::shards::{ShardedStore, StoreHelpers};
 use crate::support::time_and_watch::Watcher;
 
-// Page sizes in bytes, for `next_page`.
-const MIB: u32 = 1 << 20;
-/// A page holds the changes of at least one command, even if they exceed its size.
-const ONE_COMMAND: u32 = 0;
+const CHANGE_LOG_BYTES_MAX: usize = 128 << 20;
+const BYTES_PER_ROW: usize = 4 << 10;
 
-/// Makes the group record its changes for the next `CHANGE_LOG_RETENTION_MS`, and returns a watcher
-/// at the end of the change log.
-fn watch(shards: &mut ShardedStore) -> Watcher {
-    Watcher {
-        // `retain_changes` turns the recording on for all keys, and returns the change log's end.
-        // Every command must name a key of its group, and "a" is an arbitrary one.
-        position: shards.retain_changes(GROUP, b"a"),
-        ..Watcher::default()
-    }
+/// Counts the RocksDB rows of the change log. One row holds its first and last position, and the
+/// others hold its contents. The group's remaining rows are its keys.
+fn change_log_rows(shards: &ShardedStore) -> usize {
+    shards.rows_of(GROUP).len() - shards.keys(GROUP).len()
 }
 
-/// Counts the group's RocksDB rows. There is one per key, one per 4 KiB of the change log, and a
-/// head row that holds the change log's bounds.
-fn row_count(shards: &ShardedStore) -> usize {
-    let mut count = 0;
-    let mut count_row = |_: &[u8], _: &[u8]| {
-        count += 1;
-        false // Continues with the next row; `true` would pause the iteration.
-    };
-    // `export` opens an iterator over all rows of the group.
-    shards
-        .store()
-        .export(GROUP)
-        .unwrap()
-        .visit_rows(&mut count_row)
-        .unwrap();
-    count
+#[test]
+fn a_group_without_watchers_stores_no_change_log() {
+    let mut shards = ShardedStore::new();
+    shards.apply(GROUP, Batch::new().put(b"a", b"x"));
+    assert_eq!(change_log_rows(&shards), 0);
 }
 
 #[test]
 fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
+    const CHILD: u32 = 2;
     let mut shards = ShardedStore::new();
-    shards.apply_one(GROUP, Batch::new().put(b"a", b"x"));
-    assert_eq!(
-        row_count(&shards),
-        1,
-        "a group without watchers stores no change log"
-    );
-    let mut watcher = watch(&mut shards);
-    // `transact(2)` makes the next two commands a transaction. The first transaction is rolled
-    // back, because the value of `a` is not a number. `TOUCH` sets a time to live, here 9 ms.
+    shards.apply(GROUP, Batch::new().put(b"a", b"x"));
+    let mut watcher = shards.watch_from_now(GROUP);
     let batch = Batch::new()
         .append(b"a", b"y")
-        .transact(2)
-        .put(b"undone", b"")
-        .increment(b"a", 1);
-    let batch = batch
-        .transact(2)
-        .increment(b"n", 2)
-        .put(b"b", b"z")
-        .key_command(kind::TOUCH, b"a", 9);
-    // Deletes all keys from `b` upwards.
-    shards.apply_one(
-        GROUP,
-        batch.delete_range(b"b", b"", /* no limit */ -1, /* from_end */ false),
-    );
-    // Moves the keys from `m` upwards to a new group, 2.
-    shards.split(GROUP, /* child_id */ 2, b"m");
-    shards.apply_one(/* group */ 2, Batch::new().put(b"z", b"1"));
-    let pages = [0; 6].map(|_| {
-        watcher
-            .next_page(shards.store(), GROUP, ONE_COMMAND)
-            .unwrap()
-            .join(", ")
-    });
-    assert_eq!(
-        pages,
-        [
-            "put a=xy",
-            "put n=2, put b=z",
-            "touch a=",
-            "delete b=, delete n=",
-            "split m=",
-            ""
-        ]
-    );
-    assert_eq!(
-        Watcher::default()
-            .next_page(shards.store(), /* group */ 2, ONE_COMMAND)
-            .unwrap(),
-        ["put z=1"]
-    );
-    // No change starts at this position.
-    watcher.position = 1;
-    assert_eq!(
-        watcher.next_page(shards.store(), GROUP, ONE_COMMAND),
-        Err(HistoryLost)
-    );
+        // This transaction is rolled back, because the value of "a" is not a number.
+        .transaction(|t| t.put(b"undone", b"").increment(b"a", 1))
+        .transaction(|t| t.increment(b"n", 2).put(b"b", b"z"))
+        .set_ttl(b"a", /* ttl_ms */ 9)
+        .delete_range(b"b", UNBOUNDED);
+    shards.apply(GROUP, batch);
+    shards.split(GROUP, CHILD, b"m");
+    shards.apply(CHILD, Batch::new().put(b"z", b"1"));
+
+    // The smallest page holds the changes of one command.
+    let mut next_page = || watcher.next_smallest_page(&shards).unwrap();
+    assert_eq!(next_page(), ["put a=xy"]);
+    assert_eq!(next_page(), ["put n=2", "put b=z"]);
+    assert_eq!(next_page(), ["set TTL of a"]);
+    assert_eq!(next_page(), ["delete b", "delete n"]);
+    assert_eq!(next_page(), ["split at m"]);
+    assert!(next_page().is_empty());
+    let child_page = Watcher::from_start(CHILD).next_smallest_page(&shards);
+    assert_eq!(child_page.unwrap(), ["put z=1"]);
 }
 
 #[test]
 fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
     let mut shards = ShardedStore::new();
-    let put_both = |value| Batch::new().put(b"a", value).put(b"b", value);
-    shards.apply_one(GROUP, put_both(b"1"));
-    let mut watcher = Watcher {
-        // Starts the initial listing of current values at the lowest possible key.
-        next_unsent_key: vec![0],
-        ..watch(&mut shards)
-    };
+    shards.apply(GROUP, Batch::new().put(b"a", b"1").put(b"b", b"1"));
+    // An initial listing sends the current value of each key, as a put. This page holds only "a".
+    let mut watcher = shards.watch_from_now(GROUP).with_initial_listing();
+    assert_eq!(watcher.next_smallest_page(&shards).unwrap(), ["put a=1"]);
+
+    // The new value of "a" arrives as a change, and that of "b" with the rest of the listing.
+    shards.apply(GROUP, Batch::new().put(b"a", b"2").put(b"b", b"2"));
     assert_eq!(
-        watcher
-            .next_page(shards.store(), GROUP, ONE_COMMAND)
-            .unwrap(),
-        ["put a=1"]
-    );
-    // The listing has sent `a`, so its new value arrives as a change. `b` arrives with the listing.
-    shards.apply_one(GROUP, put_both(b"2"));
-    assert_eq!(
-        watcher.next_page(shards.store(), GROUP, MIB).unwrap(),
+        watcher.next_changes(&shards).unwrap(),
         ["put a=2", "put b=2"]
     );
-    assert!(watcher.next_unsent_key.is_empty());
+    assert!(!watcher.is_listing());
 }
 
+/// Each new watch makes the group record its changes for the next `CHANGE_LOG_RETENTION_MS`.
 #[test]
 fn a_cursor_stays_valid_until_a_change_is_not_recorded() {
     let mut shards = ShardedStore::new();
-    let mut watcher = watch(&mut shards);
-    shards.apply_one(GROUP, Batch::new().put(b"a", &[1; 10_000]));
+    let mut early = shards.watch_from_now(GROUP);
+    shards.apply(GROUP, Batch::new().put(b"a", &[1; 10_000]));
     shards.advance_time(GROUP, CHANGE_LOG_RETENTION_MS);
-    assert_eq!(
-        watcher.next_page(shards.store(), GROUP, MIB).unwrap().len(),
-        1
-    );
-    // The retention period is over, so this put is not recorded. That invalidates the cursor, and
-    // leaves only the key's row and the head row.
-    shards.apply_one(GROUP, Batch::new().put(b"a", b"not recorded"));
-    assert_eq!(row_count(&shards), 2, "all change log pages are deleted");
-    let mut later = watch(&mut shards);
-    shards.apply_one(GROUP, Batch::new().put(b"a", b"2"));
-    assert_eq!(
-        watcher.next_page(shards.store(), GROUP, MIB),
-        Err(HistoryLost)
-    );
-    assert_eq!(
-        later.next_page(shards.store(), GROUP, MIB).unwrap(),
-        ["put a=2"]
-    );
+    assert_eq!(early.next_changes(&shards).unwrap().len(), 1);
+
+    // The retention has ended, so the next write is not recorded, and ends the change log.
+    shards.apply(GROUP, Batch::new().put(b"a", b"not recorded"));
+    assert_eq!(change_log_rows(&shards), 1, "all contents are deleted");
+
+    let mut late = shards.watch_from_now(GROUP);
+    shards.apply(GROUP, Batch::new().put(b"a", b"2"));
+    assert_eq!(early.next_changes(&shards), Err(HistoryLost));
+    assert_eq!(late.next_changes(&shards).unwrap(), ["put a=2"]);
 }
 
 #[test]
-fn the_change_log_is_bounded_and_independent_of_apply_batches() {
+fn the_change_log_is_bounded_and_equal_on_all_replicas() {
     let mut shards = ShardedStore::new();
-    let mut first = watch(&mut shards);
-    shards.apply_one(GROUP, Batch::new().put(b"a", &[b'x'; 1_000_000]));
-    shards.store().flush().unwrap();
-    let appends = |count| (0..count).fold(Batch::new(), |batch, _| batch.append(b"a", b"y"));
-    // Each append records the whole 1 MB value, so 140 appends overflow the 128 MiB change log.
+    let mut watcher = shards.watch_from_now(GROUP);
+    shards.apply(GROUP, Batch::new().put(b"a", &[b'x'; 1_000_000]));
+    shards.flush();
+    // Each append records the whole 1 MB value.
+    let megabytes_of_changes = |count| Batch::each(0..count, |batch, _| batch.append(b"a", b"y"));
+
+    // Many log entries overflow the change log.
     for _ in 0..14 {
-        shards.apply_one(GROUP, appends(10));
+        shards.apply(GROUP, megabytes_of_changes(10));
     }
-    assert_eq!(
-        first.next_page(shards.store(), GROUP, MIB),
-        Err(HistoryLost)
-    );
-    // 128 MiB in rows of 4 KiB, plus one partial row, the head row and the key.
-    assert!(row_count(&shards) <= 32 * 1024 + 3);
-    // A single apply batch (the entries written to RocksDB together) can overflow it too.
-    let mut second = watch(&mut shards);
-    shards.apply_one(GROUP, appends(10_000)); // This would be 10 GB of changes.
-    assert_eq!(
-        second.next_page(shards.store(), GROUP, MIB),
-        Err(HistoryLost)
-    );
-    watch(&mut shards);
-    shards.apply_one(GROUP, appends(1));
-    // A store that applies the same Raft log all at once (`catch_up`) must reach the same state,
-    // and so the same checksum (`digest`).
-    let mut other = ShardedStore::new();
-    other.logs = std::mem::take(&mut shards.logs);
-    other.catch_up(GROUP);
-    assert_eq!(other.store().digest(GROUP), shards.store().digest(GROUP));
+    assert_eq!(watcher.next_changes(&shards), Err(HistoryLost));
+    let (partial_row, positions_row) = (1, 1);
+    let rows_max = CHANGE_LOG_BYTES_MAX / BYTES_PER_ROW + partial_row + positions_row;
+    assert!(change_log_rows(&shards) <= rows_max);
+
+    // A single log entry overflows it too.
+    let mut watcher = shards.watch_from_now(GROUP);
+    shards.apply(GROUP, megabytes_of_changes(10_000));
+    assert_eq!(watcher.next_changes(&shards), Err(HistoryLost));
+
+    // A replica that applies the same Raft log all at once has the same checksum.
+    shards.watch_from_now(GROUP);
+    shards.apply(GROUP, megabytes_of_changes(1));
+    let mut replica = ShardedStore::new();
+    replica.logs = std::mem::take(&mut shards.logs);
+    replica.apply_pending_records(GROUP);
+    assert_eq!(replica.checksum_of(GROUP), shards.checksum_of(GROUP));
 }
 
+#[test]
+fn a_cursor_inside_a_change_is_rejected() {
+    let mut shards = ShardedStore::new();
+    let mut watcher = shards.watch_from_now(GROUP);
+    shards.apply(GROUP, Batch::new().put(b"a", b"x").put(b"b", b"y"));
+    watcher.position = 1;
+    assert_eq!(watcher.next_smallest_page(&shards), Err(HistoryLost));
+}
+
+/// A change is stored as a header, a key and a value. Here the value looks like a header.
 #[test]
 fn a_cursor_pointing_at_a_forged_change_header_is_rejected() {
+    const KIND_PUT: u8 = 1;
     let mut shards = ShardedStore::new();
-    let mut watcher = watch(&mut shards);
-    // Skips the 24-byte header and the one-byte key of the next change, and so points at its value.
-    watcher.position += 25;
-    // A client stores a value that looks like a change header. The store must still reject the
-    // cursor, because no real change starts there.
-    let (kind_put, cause_write, key_length, value_length, revision) = (1, 0, 0, 30, 1);
-    let ChangeHeader(forged_bytes) = ChangeHeader::new(
-        kind_put,
-        cause_write,
-        key_length,
-        value_length,
-        revision,
-        watcher.position,
-    );
-    shards.apply_one(
+    let mut watcher = shards.watch_from_now(GROUP);
+    let value_position = watcher.position + (size_of::<ChangeHeader>() + b"a".len()) as u64;
+    let mut forged = ChangeHeader::default();
+    forged.set_kind(KIND_PUT);
+    let arbitrary_length = 30;
+    forged.set_value_length(arbitrary_length);
+    forged.set_revision(1);
+    forged.set_position(value_position);
+    let ChangeHeader(forged_bytes) = forged;
+    shards.apply(
         GROUP,
         Batch::new().put(b"a", &forged_bytes).put(b"b", b"other"),
     );
-    assert_eq!(
-        watcher.next_page(shards.store(), GROUP, ONE_COMMAND),
-        Err(HistoryLost)
-    );
+
+    watcher.position = value_position;
+    assert_eq!(watcher.next_smallest_page(&shards), Err(HistoryLost));
 }

@@ -1,211 +1,210 @@
-//! RocksDB compactions, on real files. A group's digest is a checksum of its state, which a
-//! compaction must not change.
+//! Tests that RocksDB compactions free disk space and preserve the state, on real files.
 
-use eraft_core::command::Split;
 use eraft_core::record::KIND_SPLIT;
-use eraft_core::store::{Store, StoreOptions};
+use eraft_core::store::{AppliedPosition, Store, StoreOptions};
+use tempfile::TempDir;
 
-use crate::support::batches::{Batch, GROUP, LogBuilder, parse_records};
-use crate::support::stores::{IDENTITY, WITHOUT_RESULTS};
+use crate::support::batches::{Batch, GROUP, LogBuilder, split_at};
+use crate::support::stores::{IDENTITY, StoreHelpers, incompressible_bytes};
 use crate::support::waiting::wait_until;
 
+const MIB: u64 = 1 << 20;
 /// Compaction starts at this many SST files. Each flush adds one.
 const COMPACTION_TRIGGER_FILES: usize = 12;
-const FLUSH_COUNT: usize = COMPACTION_TRIGGER_FILES + 2;
-const KEY_COUNT: usize = 64;
 
-fn open(dir: &tempfile::TempDir) -> Store {
+struct DiskStore {
+    store: Store,
+    log: LogBuilder,
+    dir: TempDir,
+}
+
+fn open(dir: &TempDir) -> Store {
     let options = StoreOptions {
-        cache_bytes: 1 << 20,
+        cache_bytes: MIB as usize,
         ..StoreOptions::default()
     };
     Store::open(dir.path(), IDENTITY, options).unwrap()
 }
 
-/// Returns the writes of round `n`, about 1 MiB. They overwrite the values of earlier rounds, and
-/// delete every fourth key.
-fn batch_for_round(n: usize) -> Batch {
-    let value = vec![n as u8; 16 * 1024];
-    (0..KEY_COUNT).fold(Batch::new(), |batch, key| {
-        let name = format!("key-{key:03}");
-        match (key + n).is_multiple_of(4) {
-            true => batch.delete(name.as_bytes()),
-            false => batch.put(name.as_bytes(), &value),
+impl DiskStore {
+    fn new() -> DiskStore {
+        let dir = tempfile::tempdir().unwrap();
+        DiskStore {
+            store: open(&dir),
+            log: LogBuilder::default(),
+            dir,
         }
-    })
+    }
+
+    fn apply(&mut self, batch: Batch) {
+        self.store.apply_records(&self.log.record(&[batch]));
+    }
+
+    /// Writes 8 MiB of incompressible values. For the prefix "a", the keys of the first MiB start
+    /// with "a0", and those of the last one with "a7".
+    fn write_8_mib(&mut self, prefix: &str) {
+        for mib in 0..8 {
+            self.apply(Batch::each(0..16, |batch, n| {
+                let seed = mib * 16 + n;
+                let value = incompressible_bytes(seed, 64 * 1024);
+                batch.put(format!("{prefix}{mib}{n:02}").as_bytes(), &value)
+            }));
+        }
+    }
+
+    /// Returns the applied position and a checksum of the state.
+    fn flush_and_checksum(&self) -> (AppliedPosition, String) {
+        self.store.flush().unwrap();
+        self.store.checksum_of(GROUP)
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.store.sst_bytes()
+    }
+
+    fn sst_file_count(&self) -> usize {
+        let files = std::fs::read_dir(self.dir.path()).unwrap();
+        let paths = files.map(|file| file.unwrap().path());
+        paths
+            .filter(|path| path.extension() == Some("sst".as_ref()))
+            .count()
+    }
+
+    fn wait_for_compaction(&self) {
+        wait_until(|| {
+            self.store.status().compactions_running == 0
+                && self.sst_file_count() < COMPACTION_TRIGGER_FILES
+        });
+    }
 }
 
-fn wait_for_compaction(store: &Store, dir: &tempfile::TempDir) {
-    wait_until(|| {
-        store.status().compactions_running == 0 && sst_file_count(dir) < COMPACTION_TRIGGER_FILES
-    });
+#[cfg(target_os = "linux")]
+fn bytes_read_by_this_thread() -> u64 {
+    let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+    let count = io.lines().find_map(|line| line.strip_prefix("rchar: "));
+    count.unwrap().parse().unwrap()
 }
 
 #[test]
 #[cfg(target_os = "linux")]
 fn a_bloom_filter_larger_than_the_cache_is_not_reread_for_each_key() {
-    let bytes_read = || -> u64 {
-        let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
-        // The first field, `rchar`, counts the bytes that this thread has read.
-        io.split_whitespace().nth(1).unwrap().parse().unwrap()
-    };
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(&dir);
-    let mut log = LogBuilder::default();
-    let mut apply = |batch| {
-        // Encodes the batch as the next Raft log entry, and applies it, discarding the replies.
-        let record = log.record(&[batch]);
-        store
-            .apply(
-                GROUP,
-                &mut parse_records(&record),
-                WITHOUT_RESULTS,
-                &mut Vec::new(),
-            )
-            .unwrap();
-    };
-    let key = |n: u32| n.to_be_bytes();
-    // Write 768,000 keys in 12 files. Compaction merges them, and the result has a large Bloom
-    // filter.
-    for file in 0..12 {
-        for part in file * 8..file * 8 + 8 {
-            apply(
-                (part * 8_000..(part + 1) * 8_000)
-                    .fold(Batch::new(), |batch, n| batch.put(&key(n), b"")),
-            );
+    let mut db = DiskStore::new();
+    let mut keys = (0u32..).map(u32::to_be_bytes);
+    // Compaction merges these files into one, whose Bloom filter covers 768,000 keys.
+    for _file in 0..COMPACTION_TRIGGER_FILES {
+        for _batch in 0..8 {
+            db.apply(Batch::each(keys.by_ref().take(8_000), |batch, key| {
+                batch.put(&key, b"")
+            }));
         }
-        store.flush().unwrap();
+        db.store.flush().unwrap();
     }
-    wait_for_compaction(&store, &dir);
-    let before = bytes_read();
+    db.wait_for_compaction();
+
+    let before = bytes_read_by_this_thread();
     // Each append looks up its key.
-    apply((0..100).fold(Batch::new(), |batch, n| batch.append(&key(n), b"x")));
-    assert!(bytes_read() - before < 1 << 20);
+    db.apply(Batch::each(0..100u32, |batch, n| {
+        batch.append(&n.to_be_bytes(), b"x")
+    }));
+    assert!(bytes_read_by_this_thread() - before < MIB);
+}
+
+/// Overwrites the same 64 keys in each round, and deletes a different quarter of them.
+fn overwrites_and_deletes(round: usize) -> Batch {
+    let value = vec![round as u8; 16 * 1024];
+    Batch::each(0..64, |batch, n| {
+        let key = format!("key-{n:03}");
+        match (n + round).is_multiple_of(4) {
+            true => batch.delete(key.as_bytes()),
+            false => batch.put(key.as_bytes(), &value),
+        }
+    })
 }
 
 #[test]
 fn background_compaction_preserves_the_state() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(&dir);
-    let mut log = LogBuilder::default();
-    for n in 0..FLUSH_COUNT {
-        let record = log.record(&[batch_for_round(n)]);
-        store
-            .apply(
-                GROUP,
-                &mut parse_records(&record),
-                WITHOUT_RESULTS,
-                &mut Vec::new(),
-            )
-            .unwrap();
-        store.flush().unwrap();
-        // The store expects this call periodically. It lifts the rate limit of compactions while
-        // they are behind.
-        store.update_compaction_throttle();
+    let mut db = DiskStore::new();
+    for round in 0..COMPACTION_TRIGGER_FILES + 2 {
+        db.apply(overwrites_and_deletes(round));
+        db.store.flush().unwrap();
+        // A running node calls this periodically, to speed up compactions that fall behind.
+        db.store.update_compaction_throttle();
     }
-    let before = store.digest(GROUP).unwrap();
-    wait_for_compaction(&store, &dir);
-    store.flush().unwrap(); // Drops the cached digest, so the next one is read from disk.
-    assert_eq!(store.digest(GROUP).unwrap(), before);
-    drop(store);
-    let (_position, digest_before) = before;
-    let (_position, digest_after_reopen) = open(&dir).digest(GROUP).unwrap();
-    assert_eq!(digest_after_reopen, digest_before);
+    let before = db.flush_and_checksum();
+    db.wait_for_compaction();
+    assert_eq!(db.flush_and_checksum(), before);
+
+    drop(db.store);
+    db.store = open(&db.dir);
+    assert_eq!(db.flush_and_checksum(), before);
 }
 
-/// After a split, the parent and the child store their keys under the same RocksDB key prefix
-/// (keyspace).
+/// After a shard split, both Raft groups keep their keys under the same RocksDB key prefix.
 #[test]
-fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(&dir);
-    let mut log = LogBuilder::default();
-    let apply = |record: Vec<u8>| {
-        let mut records = parse_records(&record);
-        store
-            .apply(GROUP, &mut records, WITHOUT_RESULTS, &mut Vec::new())
-            .unwrap();
-    };
-    for n in 0..8 {
-        apply(log.record(&[incompressible_batch("a", n)]));
-        apply(log.record(&[incompressible_batch("h", n)]));
-    }
-    // The child, group 2, receives the 8 MiB of keys that start with "h".
-    let split = Split {
-        group: 2,
-        key: b"h".to_vec(),
-        conf: b"members".to_vec(),
-    };
-    apply(log.raw_record(KIND_SPLIT, &split.encode(), /* command count */ 0));
-    store.flush().unwrap();
-    let before = store.status().bytes;
-    assert!(before > 15 << 20, "{before} bytes");
-    let parent_digest = store.digest(GROUP).unwrap();
-    // The replica id goes into a tombstone, which records that this replica was removed.
-    store.remove(/* group */ 2, /* replica_id */ 1).unwrap();
-    // `remove` leaves the child's keys on disk. This deletes them.
-    store.collect_garbage().unwrap();
-    wait_until(|| store.status().bytes <= before * 2 / 3);
-    store.flush().unwrap(); // Drops the cached digest, so the next one is read from disk.
-    assert_eq!(store.digest(GROUP).unwrap(), parent_digest);
+fn removing_a_group_frees_its_space_under_a_shared_key_prefix() {
+    const CHILD: u32 = 2;
+    let mut db = DiskStore::new();
+    db.write_8_mib("a");
+    db.write_8_mib("h");
+    // The split moves the keys from "h" upwards, half of the data, to the child.
+    let split = split_at(b"h", CHILD).encode();
+    db.store
+        .apply_records(&db.log.record_without_commands(KIND_SPLIT, &split));
+    let parent_checksum = db.flush_and_checksum();
+    let before = db.disk_bytes();
+    assert!(before > 15 * MIB, "{before} bytes");
+
+    db.store.remove(CHILD, /* replica_id */ 1).unwrap();
+    db.store.delete_unowned_rows();
+    wait_until(|| db.disk_bytes() <= before * 2 / 3);
+    assert_eq!(db.flush_and_checksum(), parent_checksum);
 }
 
+/// The store *reclaims* space by starting a compaction. `is_reclaim_due` estimates how much flushed
+/// data has been deleted, and returns true five seconds after it first finds that to be enough.
 #[test]
 fn deleted_values_are_reclaimed_without_further_writes() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(&dir);
-    let mut log = LogBuilder::default();
-    let mut apply = |batch| {
-        let record = log.record(&[batch]);
-        let mut records = parse_records(&record);
-        store
-            .apply(GROUP, &mut records, WITHOUT_RESULTS, &mut Vec::new())
-            .unwrap();
+    let is_due_at_second = |db: &DiskStore, second: u64| {
+        let caller_will_flush = false;
+        db.store.is_reclaim_due(second * 1000, caller_will_flush)
     };
-    (0..8).for_each(|n| apply(incompressible_batch("a", n)));
-    store.flush().unwrap();
-    let is_due_at = |now_ms| store.is_reclaim_due(now_ms, /* will_flush */ false);
-    // Keys that were never flushed leave no garbage, and one MiB is too little.
-    apply((0..500).fold(Batch::new(), |batch, n| {
+    let mut db = DiskStore::new();
+    db.write_8_mib("a");
+    db.store.flush().unwrap();
+
+    // Deleting absent keys and 1 MiB of values is not enough.
+    db.apply(Batch::each(0..500, |batch, n| {
         batch.delete(format!("absent{n}").as_bytes())
     }));
-    apply(Batch::new().delete_range(
-        b"a0", b"a1", /* no limit */ -1, /* from_end */ false,
-    ));
-    assert!(!is_due_at(0) && !is_due_at(60_000));
-    apply(Batch::new().delete_range(
-        b"a1", b"a7", /* no limit */ -1, /* from_end */ false,
-    ));
-    assert!(!is_due_at(70_000) && is_due_at(80_000));
-    store.flush().unwrap();
-    let digest = store.digest(GROUP).unwrap();
-    store.start_reclaim();
-    wait_until(|| store.status().bytes < 2 << 20);
-    assert!(!is_due_at(90_000) && !is_due_at(900_000));
-    store.flush().unwrap(); // The flush clears the cached digest, so that it is recomputed.
-    assert_eq!(store.digest(GROUP).unwrap(), digest);
+    db.apply(Batch::new().delete_range(b"a0", b"a1"));
+    assert!(!is_due_at_second(&db, 0));
+    assert!(!is_due_at_second(&db, 60));
+
+    db.apply(Batch::new().delete_range(b"a1", b"a7"));
+    assert!(!is_due_at_second(&db, 70), "the five seconds start now");
+    assert!(is_due_at_second(&db, 80));
+
+    let checksum = db.flush_and_checksum();
+    db.store.start_reclaim();
+    wait_until(|| db.disk_bytes() < 2 * MIB);
+    assert!(!is_due_at_second(&db, 90));
+    assert!(!is_due_at_second(&db, 900));
+    assert_eq!(db.flush_and_checksum(), checksum);
 }
 
-/// Returns a batch with 1 MiB of incompressible values.
-fn incompressible_batch(prefix: &str, n: u64) -> Batch {
-    let mut state = n;
-    // A linear congruential generator.
-    let mut byte = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005) + 1;
-        (state >> 56) as u8
-    };
-    (0..16).fold(Batch::new(), |batch, key| {
-        let value: Vec<u8> = std::iter::repeat_with(&mut byte).take(64 * 1024).collect();
-        batch.put(format!("{prefix}{n}{key:02}").as_bytes(), &value)
-    })
-}
+#[test]
+fn a_distant_deletion_does_not_prevent_reclaiming_a_large_one() {
+    let mut db = DiskStore::new();
+    for prefix in ["a", "b", "m", "n", "o", "p", "q", "r", "s", "t"] {
+        db.write_8_mib(prefix);
+    }
+    db.apply(Batch::new().put(b"z", b"value"));
+    db.store.flush().unwrap();
+    let is_flush_imminent = false;
 
-fn sst_file_count(dir: &tempfile::TempDir) -> usize {
-    let names = std::fs::read_dir(dir.path()).unwrap();
-    names
-        .filter(|entry| {
-            let path = entry.as_ref().unwrap().path();
-            path.extension().is_some_and(|extension| extension == "sst")
-        })
-        .count()
+    db.apply(Batch::new().delete(b"z"));
+    assert!(!db.store.is_reclaim_due(0, is_flush_imminent));
+    db.apply(Batch::new().delete_range(b"a", b"c"));
+    assert!(!db.store.is_reclaim_due(10_000, is_flush_imminent));
+    assert!(db.store.is_reclaim_due(20_000, is_flush_imminent));
 }

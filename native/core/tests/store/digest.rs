@@ -1,18 +1,18 @@
-//! A group's digest is a checksum of its state. It must change with the state. It must not depend
-//! on crashes, or on how many records each `Store::apply` call receives. A record is an encoded log
-//! entry, and the records of one call are an *apply batch*.
+//! Tests that a Raft group's digest changes with its state, and depends on nothing else.
 //!
-//! The type `Batch` holds the commands of one client request. Each command takes the next
-//! *revision*, as in etcd. A client *session* numbers its requests, so that a retried one is
-//! applied once.
+//! The *digest* is a checksum of the state. A `Batch` holds the commands of one client request. A
+//! client *session* numbers its batches, so that a retry is applied only once.
+
+use std::collections::BTreeSet;
 
 use eraft_core::store::StoreLimits;
 use proptest::prelude::*;
 
-use crate::support::batches::{self, Batch, GROUP};
+use crate::support::batches::{Batch, GROUP};
 use crate::support::seeds;
-use crate::support::stores::{self, TestStore};
+use crate::support::stores::{StoreHelpers, TestStore};
 
+/// Returns a store with room for few sessions, so that random requests make it evict some.
 fn new_store() -> TestStore {
     TestStore::with_limits(StoreLimits {
         sessions_max: 3,
@@ -21,100 +21,148 @@ fn new_store() -> TestStore {
 }
 
 fn digest(db: &TestStore) -> String {
-    let (applied, digest) = db.store().digest(GROUP).unwrap();
-    assert_eq!(applied, db.applied());
+    let (position, digest) = db.store().digest(GROUP).unwrap();
+    assert_eq!(position, db.applied());
     digest
 }
 
-/// Four random bytes that select the command kind, session, key and value of a batch. The selected
-/// session may have been evicted, and the batch may be a duplicate.
-type BatchSpec = (u8, u8, u8, u8);
+type AddCommands = fn(Batch, key: &[u8], value: &[u8]) -> Batch;
 
-/// Returns a store whose log has one unapplied record for each spec.
-fn store_with_unapplied_log(specs: &[BatchSpec]) -> TestStore {
+const SESSIONLESS_COMMANDS: &[AddCommands] = &[
+    |batch, key, value| batch.put(key, value),
+    |batch, key, _| batch.delete(key),
+];
+
+/// These commands return results, which their session stores to answer a retry.
+const SESSION_COMMANDS: &[AddCommands] = &[
+    |batch, key, value| batch.put(key, value).put_returning_previous(key, b"again"),
+    |batch, key, value| batch.append(key, value).delete_returning_previous(key),
+    |batch, _, _| batch.delete_range(b"k", b"l").limit(2),
+    |batch, key, value| batch.append(key, value).increment(b"n", 3),
+    |batch, key, value| batch.put_returning_previous(key, value),
+];
+
+#[derive(Clone, Debug)]
+enum Request {
+    OpenSession,
+    Sessionless(Batch),
+    InSession {
+        commands: Batch,
+        session: prop::sample::Index,
+        is_retry: bool,
+        /// The number of batches, including this one, whose replies the client still awaits. It
+        /// acknowledges all earlier replies.
+        in_flight: u64,
+    },
+}
+
+fn commands(choices: &'static [AddCommands]) -> impl Strategy<Value = Batch> {
+    (prop::sample::select(choices), 0u8..5, any::<u8>())
+        .prop_map(|(add, key, value)| add(Batch::new(), &[b'k', key], &[value]))
+}
+
+fn request() -> impl Strategy<Value = Request> {
+    let in_session = (
+        commands(SESSION_COMMANDS),
+        any::<prop::sample::Index>(),
+        prop::bool::weighted(0.25),
+        1u64..=3,
+    )
+        .prop_map(
+            |(commands, session, is_retry, in_flight)| Request::InSession {
+                commands,
+                session,
+                is_retry,
+                in_flight,
+            },
+        );
+    prop_oneof![
+        1 => Just(Request::OpenSession),
+        2 => commands(SESSIONLESS_COMMANDS).prop_map(Request::Sessionless),
+        5 => in_session,
+    ]
+}
+
+struct Session {
+    id: u64,
+    last_sequence: u64,
+}
+
+/// Returns a store whose log has one unapplied entry for each request.
+fn store_with_unapplied_log(requests: &[Request]) -> TestStore {
     let mut db = new_store();
-    // The id and the last sequence number of each session.
-    let mut sessions: Vec<(u64, u64)> = Vec::new();
-    for &(command_kind, session, key, value) in specs {
-        let (key, value) = ([b'k', key % 5], [value]);
-        let revision = db.log.next_revision;
-        let mut new_batch = || match sessions.len() {
-            0 => Batch::new(),
-            count => {
-                let (id, sequence) = &mut sessions[session as usize % count];
-                *sequence += u64::from(session % 4 != 0); // Adding 0 produces a duplicate.
-                // The highest sequence number whose reply the client has received.
-                let acknowledged = sequence.saturating_sub(u64::from(session % 3) + 1);
-                Batch::in_session(*id, (*sequence).max(1), acknowledged)
+    let mut sessions = Vec::new();
+    for request in requests.iter().cloned() {
+        let batch = match request {
+            Request::OpenSession => {
+                // Commands are numbered with revisions. A session's id is the revision of the
+                // command that opens it.
+                let id = db.log.next_revision;
+                sessions.push(Session {
+                    id,
+                    last_sequence: 0,
+                });
+                Batch::open_session()
+            }
+            Request::Sessionless(commands) => commands,
+            Request::InSession { commands, .. } if sessions.is_empty() => commands,
+            Request::InSession {
+                commands,
+                session,
+                is_retry,
+                in_flight,
+            } => {
+                let session = session.get_mut(&mut sessions);
+                if !is_retry {
+                    session.last_sequence += 1;
+                }
+                Batch::in_session(session.id)
+                    .sequence(session.last_sequence.max(1))
+                    .acknowledging(session.last_sequence.saturating_sub(in_flight))
+                    .extend(commands)
             }
         };
-        let batch = match command_kind % 8 {
-            0 => {
-                // The revision of the register command becomes the id of the new session.
-                sessions.push((revision, 0));
-                Batch::register()
-            }
-            1 => Batch::new().put(&key, &value),
-            // The `_previous` commands return the old value, which the session must store.
-            2 => new_batch().put(&key, &value).put_previous(&key, b"again"),
-            3 => new_batch().append(&key, &value).delete_previous(&key),
-            4 => Batch::new().delete(&key),
-            5 => {
-                new_batch().delete_range(b"k", b"l", /* limit */ 2, /* from_end */ false)
-            }
-            6 => new_batch().append(&key, &value).increment(b"n", 3),
-            _ => new_batch().put_previous(&key, &value),
-        };
-        let record = db.log.record(&[batch]);
-        db.records.push(record);
+        db.append_to_log(&[batch]);
     }
     db
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// Applies up to this many records in one call.
-    Apply(usize),
+    ApplyInOneWrite { entries: usize },
     Flush,
     Crash,
 }
 
-/// The steps that the test draws from. `Apply(1)` is listed twice to make it more likely.
-const STEP_CHOICES: &[Step] = &[
-    Step::Apply(1),
-    Step::Apply(1),
-    Step::Apply(2),
-    Step::Apply(3),
-    Step::Apply(7),
-    Step::Flush,
-    Step::Crash,
-];
+fn step() -> impl Strategy<Value = Step> {
+    let entries = prop_oneof![2 => Just(1usize), 1 => Just(2), 1 => Just(3), 1 => Just(7)];
+    prop_oneof![
+        5 => entries.prop_map(|entries| Step::ApplyInOneWrite { entries }),
+        1 => Just(Step::Flush),
+        1 => Just(Step::Crash),
+    ]
+}
 
-/// Cycles through `steps` until all records are applied. If there are no steps, applies all records
-/// at once.
-fn apply_in_batches(specs: &[BatchSpec], steps: &[Step]) -> TestStore {
-    let mut db = store_with_unapplied_log(specs);
-    let mut steps = steps.iter().cycle();
-    while (db.applied().index as usize) < db.records.len() {
-        let start = db.applied().index as usize;
-        let apply_all = Step::Apply(db.records.len());
-        match steps.next().copied().unwrap_or(apply_all) {
-            Step::Crash => db.reopen(), // Loses everything that was not flushed.
-            Step::Flush => db.store().flush().unwrap(),
-            Step::Apply(count) => {
-                let end = db.records.len().min(start + count);
-                let bytes = db.records[start..end].concat();
-                let mut records = batches::parse_records(&bytes);
-                let store = db.store();
-                store
-                    .apply(
-                        GROUP,
-                        &mut records,
-                        stores::WITHOUT_RESULTS,
-                        &mut Vec::new(),
-                    )
-                    .unwrap();
+fn apply_at_once(requests: &[Request]) -> TestStore {
+    let db = store_with_unapplied_log(requests);
+    db.apply_records(&db.records.concat());
+    db
+}
+
+/// Cycles through `steps` until the whole log is applied.
+fn apply_in_steps(requests: &[Request], steps: &[Step]) -> TestStore {
+    let mut db = store_with_unapplied_log(requests);
+    for step in steps.iter().cycle() {
+        let unapplied = &db.records[db.applied().index as usize..];
+        if unapplied.is_empty() {
+            break;
+        }
+        match *step {
+            Step::ApplyInOneWrite { entries } => {
+                db.apply_records(&unapplied[..entries.min(unapplied.len())].concat());
             }
+            Step::Flush => db.flush(),
+            Step::Crash => db.crash_and_reopen(),
         }
     }
     db
@@ -124,87 +172,89 @@ proptest! {
     #![proptest_config(seeds::config(/* cases */ 200))]
 
     #[test]
-    fn the_digest_does_not_depend_on_apply_batches_or_crashes(
-        specs in prop::collection::vec(any::<BatchSpec>(), 1..40),
-        steps in prop::collection::vec(prop::sample::select(STEP_CHOICES), 1..8),
+    fn the_digest_does_not_depend_on_the_grouping_of_writes_or_on_crashes(
+        requests in prop::collection::vec(request(), 1..40),
+        mut steps in prop::collection::vec(step(), 1..8),
     ) {
-        let whole = digest(&apply_in_batches(&specs, &[]));
-        // End each cycle with an apply and a flush, so that it makes progress despite crashes.
-        let steps = [&steps[..], &[Step::Apply(2), Step::Flush][..]].concat();
-        prop_assert_eq!(digest(&apply_in_batches(&specs, &steps)), whole);
+        // A crash loses the unflushed writes. These two steps let each cycle make progress anyway.
+        steps.extend([Step::ApplyInOneWrite { entries: 2 }, Step::Flush]);
+        let expected = digest(&apply_at_once(&requests));
+        prop_assert_eq!(digest(&apply_in_steps(&requests, &steps)), expected);
     }
 
     #[test]
     fn one_different_value_byte_changes_the_digest(
-        specs in prop::collection::vec(any::<BatchSpec>(), 1..20),
+        requests in prop::collection::vec(request(), 1..20),
         position in 0usize..64,
         mask in 1u8..=255,
     ) {
         let value = [7; 64];
         let mut other = value;
         other[position] ^= mask;
-        let digest_of = |value: &[u8]| {
-            let mut db = apply_in_batches(&specs, &[]);
-            db.apply_one(Batch::new().put(b"the value", value));
+        let digest_with = |value: &[u8]| {
+            let mut db = apply_at_once(&requests);
+            db.apply(Batch::new().put(b"key", value));
             digest(&db)
         };
-        prop_assert_ne!(digest_of(&value), digest_of(&other));
+        prop_assert_ne!(digest_with(&value), digest_with(&other));
     }
 }
 
-/// `TestStore` runs on an in-memory file system, where each flush also runs a RocksDB compaction.
-/// The store caches the digest, so this also checks that the cached value is never stale.
+/// `TestStore` runs a RocksDB compaction after each flush.
 #[test]
 fn the_digest_does_not_depend_on_flushes_or_compactions() {
     let mut flushed = new_store();
     let mut unflushed = new_store();
     for n in 0..20u8 {
         for db in [&mut flushed, &mut unflushed] {
-            db.apply_one(Batch::new().put(&[b'k', n % 3], &[n]));
+            db.apply(Batch::new().put(&[b'k', n % 3], &[n]));
         }
         assert_eq!(digest(&flushed), digest(&unflushed));
-        flushed.store().flush().unwrap();
+        flushed.flush();
         assert_eq!(digest(&flushed), digest(&unflushed));
     }
-    flushed.reopen();
+    flushed.crash_and_reopen();
     assert_eq!(digest(&flushed), digest(&unflushed));
 }
 
-/// The digest covers all state that affects how later entries are applied, not only the keys.
 #[test]
-fn sessions_and_the_applied_index_affect_the_digest() {
-    let mut digests = std::collections::BTreeSet::new();
+fn every_applied_entry_changes_the_digest() {
     let mut db = new_store();
-    db.apply_one(Batch::new().put(b"k", b"v"));
-    digests.insert(digest(&db));
-    db.apply_one(Batch::register());
-    digests.insert(digest(&db));
-    let id = db.applied().revision;
-    // The session's first request. `acked` is the last sequence number whose reply the client has
-    // received.
-    db.apply_one(Batch::in_session(id, /* sequence */ 1, /* acked */ 0).put(b"k", b"v"));
-    digests.insert(digest(&db));
-    // A duplicate, but the applied index advances.
-    db.apply_one(Batch::in_session(id, /* sequence */ 1, /* acked */ 0).put(b"k", b"v"));
-    digests.insert(digest(&db));
-    assert_eq!(digests.len(), 4);
-    // The same data at the same index and revision, written with and without a session.
-    let digest_after_put = |new_batch: fn(u64) -> Batch| {
-        let mut db = new_store();
-        db.apply_one(Batch::register());
-        db.apply_one(new_batch(/* session id */ 1).put(b"k", b"v"));
-        assert_eq!(db.applied().revision, 2);
-        digest(&db)
+    let mut digests = BTreeSet::new();
+    let mut apply_expecting_new_digest = |batch| {
+        let reply = db.apply(batch);
+        assert!(digests.insert(digest(&db)));
+        reply
     };
-    assert_ne!(
-        digest_after_put(|id| Batch::in_session(id, /* sequence */ 1, /* acked */ 0)),
-        digest_after_put(|_| Batch::new())
-    );
-    // An empty store and an unknown group have a digest too, at applied index 0.
-    let (applied, _digest) = new_store().store().digest(GROUP).unwrap();
-    assert_eq!(applied.index, 0);
-    let untouched = digest(&db);
-    let (applied, _digest) = db.store().digest(GROUP + 1).unwrap();
-    assert_eq!(applied.index, 0);
-    assert_eq!(digest(&db), untouched, "computing a digest changes nothing");
+    apply_expecting_new_digest(Batch::new().put(b"k", b"v"));
+    let session = apply_expecting_new_digest(Batch::open_session()).session_id();
+    let put = Batch::in_session(session).sequence(1).put(b"k", b"v");
+    apply_expecting_new_digest(put.clone());
+    // The retry changes no key, but advances the applied index.
+    apply_expecting_new_digest(put);
+}
+
+#[test]
+fn the_state_of_a_session_affects_the_digest() {
+    let (mut used, mut unused) = (new_store(), new_store());
+    let session = used.apply(Batch::open_session()).session_id();
+    used.apply(Batch::in_session(session).sequence(1).put(b"k", b"v"));
+    unused.apply(Batch::open_session());
+    unused.apply(Batch::new().put(b"k", b"v"));
+    assert_eq!(used.applied(), unused.applied());
+    assert_ne!(digest(&used), digest(&unused));
+}
+
+#[test]
+fn a_group_without_state_has_a_digest_at_index_0() {
+    const UNKNOWN_GROUP: u32 = 9;
+    let mut db = new_store();
+    let (position, _) = db.store().digest(GROUP).unwrap();
+    assert_eq!(position.index, 0);
+
+    db.apply(Batch::new().put(b"k", b"v"));
+    let before = digest(&db);
+    let (position, _) = db.store().digest(UNKNOWN_GROUP).unwrap();
+    assert_eq!(position.index, 0);
+    assert_eq!(digest(&db), before, "computing a digest changes nothing");
 }

@@ -1,124 +1,148 @@
-//! No-op records carry bounds of the Unix time, from which the store credits downtime to TTLs. In
-//! these tests, each record also advances log time by one millisecond.
+//! Tests that the time during which a cluster is down counts towards the TTLs of its keys.
+//!
+//! TTLs run on *log time*, a clock in the Raft log that stands still while no leader exists. A
+//! leader therefore logs *clock readings*, each a lower and an upper bound on the Unix time. The
+//! store *credits* the time that log time has missed between two readings: it ages each key by it.
+//! Times are in milliseconds. In these tests, each log entry advances log time by 1 ms.
 
-use eraft_core::command::kind::{LOCK, RENEW};
 use eraft_core::record::KIND_NOOP;
 use eraft_core::store::Deadlines;
 
-use super::locks::lock_command;
-use super::txn::merge;
-use crate::support::batches::{Batch, GROUP, LogBuilder};
-use crate::support::shards::{GroupLog, ShardedStore};
+use crate::support::batches::{Batch, GROUP};
+use crate::support::lock_commands::LOCK_KEY;
+use crate::support::shards::ShardedStore;
 
+const CHILD: u32 = 2;
 const NOON: u64 = 1_900_000_000_000;
 const HOUR: u64 = 3_600_000;
-const UNKNOWN: u64 = 0;
 
-fn noop(shards: &mut ShardedStore, group: u32, earliest: u64, latest: u64) {
-    let payload = [&[0; 16][..], &earliest.to_le_bytes(), &latest.to_le_bytes()].concat();
-    let log = shards.logs.get_mut(&group).unwrap();
-    let record = log
-        .builder
-        .raw_record(KIND_NOOP, &payload, /* revisions */ 0);
-    log.records.push(record);
-    shards.catch_up(group);
+#[derive(Clone, Copy)]
+struct ClockReading {
+    earliest: u64,
+    latest: u64,
 }
 
-/// Returns a store in which the key "k" was written at `NOON`, with a TTL of 10 s.
-fn store_with_key(earliest: u64, latest: u64) -> ShardedStore {
+const UNKNOWN_TIME: ClockReading = between(0, 0);
+
+const fn between(earliest: u64, latest: u64) -> ClockReading {
+    ClockReading { earliest, latest }
+}
+
+fn exactly(unix_time: u64) -> ClockReading {
+    between(unix_time, unix_time)
+}
+
+fn log_clock_reading(shards: &mut ShardedStore, group: u32, reading: ClockReading) {
+    // A clock reading is a no-op entry, whose payload starts with the cluster's id.
+    let cluster_id = [0; 16];
+    let payload = [
+        &cluster_id[..],
+        &reading.earliest.to_le_bytes(),
+        &reading.latest.to_le_bytes(),
+    ];
+    shards
+        .log(group)
+        .append_without_commands(KIND_NOOP, &payload.concat());
+    shards.apply_pending_records(group);
+}
+
+/// Returns a store with the key "k", which has a TTL of 10 s.
+fn store_with_key_written_at(reading: ClockReading) -> ShardedStore {
     let mut shards = ShardedStore::new();
-    noop(&mut shards, GROUP, earliest, latest);
-    shards.apply_one(GROUP, Batch::new().put_with_ttl(b"k", b"1", 10_000));
+    log_clock_reading(&mut shards, GROUP, reading);
+    shards.apply(GROUP, Batch::new().put_with_ttl(b"k", b"1", 10_000));
     shards
 }
 
-fn is_live_at(shards: &mut ShardedStore, group: u32, key: &[u8], unix_time: u64) -> bool {
-    noop(shards, group, unix_time, unix_time);
-    shards.value(group, key).is_some()
+/// Logs an exact clock reading, and returns the keys that have not expired.
+fn live_keys_at(shards: &mut ShardedStore, group: u32, unix_time: u64) -> Vec<String> {
+    log_clock_reading(shards, group, exactly(unix_time));
+    let keys = shards.keys(group);
+    let is_listed = keys.iter().any(|key| key == "k");
+    assert_eq!(
+        shards.value(group, b"k").is_some(),
+        is_listed,
+        "gets and scans agree"
+    );
+    keys
 }
 
 #[test]
 fn downtime_is_credited_once_across_crashes_and_splits() {
-    let shards = &mut store_with_key(NOON, NOON);
+    let shards = &mut store_with_key_written_at(exactly(NOON));
     for _ in 0..3 {
-        assert!(is_live_at(shards, GROUP, b"k", NOON + 6_000));
-        shards.store().flush().unwrap();
-        shards.crash();
+        assert_eq!(live_keys_at(shards, GROUP, NOON + 6_000), ["k"]);
+        shards.flush();
+        shards.crash_and_replay();
     }
-    shards.split(GROUP, 2, b"k");
-    assert!(is_live_at(shards, 2, b"k", NOON + 9_900));
-    assert_eq!(shards.expire_due_keys(2), 0);
-    assert!(!is_live_at(shards, 2, b"k", NOON + 10_100));
-    assert_eq!(shards.expire_due_keys(2), 1);
-    assert!(
-        !is_live_at(shards, 2, b"k", NOON - HOUR),
-        "time never goes back"
-    );
+    shards.split(GROUP, CHILD, b"k"); // Moves "k" to the child.
+    assert_eq!(live_keys_at(shards, CHILD, NOON + 9_900), ["k"]);
+    assert_eq!(shards.delete_expired_keys(CHILD), 0);
+    assert!(live_keys_at(shards, CHILD, NOON + 10_100).is_empty());
+
+    assert_eq!(shards.delete_expired_keys(CHILD), 1);
+    // A clock that goes back does not revive the key.
+    assert!(live_keys_at(shards, CHILD, NOON - HOUR).is_empty());
 }
 
+/// Only time that has certainly passed counts: from the `latest` of one reading to the `earliest`
+/// of the next.
 #[test]
 fn clocks_that_disagree_or_are_unknown_credit_nothing() {
-    for (earliest, latest) in [(NOON - HOUR, NOON), (NOON, NOON + HOUR), (UNKNOWN, UNKNOWN)] {
-        let shards = &mut store_with_key(earliest, latest);
-        assert!(is_live_at(shards, GROUP, b"k", NOON + 10));
-        noop(shards, GROUP, NOON + 20, NOON + HOUR);
-        assert!(is_live_at(shards, GROUP, b"k", NOON + 30));
-        assert!(!is_live_at(shards, GROUP, b"k", NOON + 11_000));
+    for reading in [
+        between(NOON - HOUR, NOON),
+        between(NOON, NOON + HOUR),
+        UNKNOWN_TIME,
+    ] {
+        let shards = &mut store_with_key_written_at(reading);
+        assert_eq!(live_keys_at(shards, GROUP, NOON + 10), ["k"]);
+        log_clock_reading(shards, GROUP, between(NOON + 20, NOON + HOUR));
+        assert_eq!(live_keys_at(shards, GROUP, NOON + 30), ["k"]);
+        assert!(live_keys_at(shards, GROUP, NOON + 11_000).is_empty());
     }
 }
 
 #[test]
 fn downtime_expires_neither_a_lock_nor_its_waiters() {
-    let shards = &mut store_with_key(NOON, NOON);
-    let token = lock_command(shards, LOCK, b'a', 20);
-    assert_eq!(lock_command(shards, LOCK, b'b', 100), 0);
-    assert!(is_live_at(shards, GROUP, b"lock", NOON + HOUR));
-    shards.expire_due_keys(GROUP);
-    assert_eq!(lock_command(shards, RENEW, b'a', 20), token);
-    assert!(is_live_at(shards, GROUP, b"lock", NOON + 2 * HOUR));
+    // The lock is stored under the key "lock". The numbers are TTLs, and the result is a fencing
+    // token.
+    let shards = &mut store_with_key_written_at(exactly(NOON));
+    let alice_token = shards.lock_with_ttl("alice", 20).unwrap();
+    assert_eq!(shards.lock_with_ttl("bob", 100), None, "bob must wait");
+
+    assert_eq!(live_keys_at(shards, GROUP, NOON + HOUR), ["lock"]);
+    shards.delete_expired_keys(GROUP);
+    assert_eq!(shards.renew_with_ttl("alice", 20), Some(alice_token));
+    assert_eq!(live_keys_at(shards, GROUP, NOON + 2 * HOUR), ["lock"]);
+
+    // Log time does expire the lock, and bob is still first in its queue.
     shards.advance_time(GROUP, 20);
-    assert_eq!(shards.value(GROUP, b"lock"), None);
-    assert_eq!(lock_command(shards, LOCK, b'c', 100), 0);
-    assert!(lock_command(shards, LOCK, b'b', 100) > token);
+    assert_eq!(shards.value(GROUP, LOCK_KEY), None);
+    assert_eq!(shards.lock_with_ttl("carol", 100), None);
+    assert!(shards.lock_with_ttl("bob", 100).unwrap() > alice_token);
 }
 
-/// Merges two shards whose last records are 5 s apart. The key "a" expires at `NOON` + 10 s and has
-/// 5 s left, and "k" expires at the same time and has 10 s left.
+/// Merges two shards, as the restore of a backup does. Both keys expire at `NOON` + 10 s, but by
+/// the last clock reading of its shard, "a" has 5 s left and "k" has 10 s left.
 fn merged_store(deadlines: Deadlines) -> ShardedStore {
-    let shards = &mut store_with_key(NOON, NOON);
-    shards.apply_one(GROUP, Batch::new().put_with_ttl(b"a", b"1", 10_000));
-    shards.split(GROUP, 2, b"k");
-    noop(shards, GROUP, NOON + 5_000, NOON + 5_000);
-    let mut merged = merge(&[(GROUP, shards), (2, shards)], deadlines);
-    let applied = merged.store().applied(GROUP);
-    let builder = LogBuilder {
-        index: applied.index,
-        next_revision: applied.revision + 1,
-        ..LogBuilder::default()
-    };
-    let log = GroupLog {
-        base: applied.index,
-        builder,
-        records: Vec::new(),
-    };
-    merged.logs.insert(GROUP, log);
-    merged
-}
-
-fn live_keys_at(shards: &mut ShardedStore, unix_time: u64) -> [bool; 2] {
-    [b"a", b"k"].map(|key| is_live_at(shards, GROUP, key, unix_time))
+    let shards = &mut store_with_key_written_at(exactly(NOON));
+    shards.apply(GROUP, Batch::new().put_with_ttl(b"a", b"1", 10_000));
+    shards.split(GROUP, CHILD, b"k");
+    log_clock_reading(shards, GROUP, exactly(NOON + 5_000));
+    ShardedStore::merge(&[(GROUP, shards), (CHILD, shards)], deadlines)
 }
 
 #[test]
 fn a_merge_keeps_deadlines_or_remaining_times() {
-    let absolute = &mut merged_store(Deadlines::Absolute);
-    assert_eq!(live_keys_at(absolute, NOON + 9_900), [true, true]);
-    assert_eq!(live_keys_at(absolute, NOON + 10_100), [false, false]);
-    let remaining = &mut merged_store(Deadlines::Remaining);
-    assert_eq!(live_keys_at(remaining, NOON + HOUR), [true, true]);
-    assert_eq!(live_keys_at(remaining, NOON + HOUR + 5_100), [false, true]);
-    assert_eq!(
-        live_keys_at(remaining, NOON + HOUR + 10_100),
-        [false, false]
-    );
+    // Each key keeps the Unix time at which it expires.
+    let merged = &mut merged_store(Deadlines::Absolute);
+    assert_eq!(live_keys_at(merged, GROUP, NOON + 9_900), ["a", "k"]);
+    assert!(live_keys_at(merged, GROUP, NOON + 10_100).is_empty());
+
+    // Each key keeps the time that it had left, counted from the first reading after the merge.
+    let merged = &mut merged_store(Deadlines::Remaining);
+    let restart = NOON + HOUR;
+    assert_eq!(live_keys_at(merged, GROUP, restart), ["a", "k"]);
+    assert_eq!(live_keys_at(merged, GROUP, restart + 5_100), ["k"]);
+    assert!(live_keys_at(merged, GROUP, restart + 10_100).is_empty());
 }

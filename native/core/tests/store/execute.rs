@@ -1,392 +1,356 @@
-//! The store applies a record (a log entry) in two steps. `execute` computes its replies and adds
-//! its changes to the in-memory *apply batch*, and `write` writes that to RocksDB. Executed but
-//! unwritten records are invisible to reads, and are executed again after a crash.
+//! Tests the two steps in which the store applies a *record* (a Raft log entry).
 //!
-//! A record holds `Batch`es, each of which is one client's list of commands. `apply_one` executes
-//! and writes a record with one of them.
+//! *Executing* a record computes its replies and buffers its changes in memory. *Writing* puts the
+//! buffered changes into RocksDB, where reads see them. `apply` does both. A `Batch` holds the
+//! commands of one client request.
 
-use eraft_core::store::{ApplyMode, StoreError};
+use eraft_core::store::{AppliedPosition, StoreError};
 
-use crate::support::batches::{
-    Batch, CommandResult, GROUP, Reply, ScanRequest, decode_replies, parse_records,
-};
-use crate::support::stores::{TestStore, WITH_RESULTS};
+use crate::support::batches::{Batch, CommandResult, GROUP, Reply, parse_records};
+use crate::support::stores::{MemoryRead, NONBLOCKING, StoreHelpers, TestStore, WITH_RESULTS};
 
-/// A value for `no_slowdown`. If that is true, a call returns `Busy` instead of waiting for a
-/// RocksDB write stall or a disk read.
-const MAY_WAIT: bool = false;
-
-/// Appends a record with these batches to the log, executes it and returns its replies.
-fn execute(db: &mut TestStore, batches: &[Batch]) -> Vec<Reply> {
-    let record = db.log.record(batches);
-    db.records.push(record);
-    execute_last(db).expect("executed")
+fn append_and_execute(db: &mut TestStore, batch: Batch) -> Reply {
+    let record = db.append_to_log(&[batch]);
+    try_execute(db, &record).unwrap()
 }
 
-/// Executes the last record of the log, and returns its replies.
-fn execute_last(db: &TestStore) -> Result<Vec<Reply>, StoreError> {
-    let record = db.records.last().expect("a record");
-    let mut results = Vec::new();
-    let store = db.store();
-    store.execute(
-        GROUP,
-        &mut parse_records(record),
-        WITH_RESULTS,
-        &mut results,
-    )?;
-    let (_index, replies) = decode_replies(&results).pop().expect("one record");
-    Ok(replies)
+/// Executes a record that is already in the log, and returns the reply to its first batch.
+fn try_execute(db: &TestStore, record: &[u8]) -> Result<Reply, StoreError> {
+    let mut executed = db.execute_records(record, WITH_RESULTS)?;
+    Ok(executed.replies_by_record.remove(0).remove(0))
 }
 
-/// Attempts to write the apply batch, and makes that fail.
-fn fail_to_write(db: &TestStore) {
+fn write(db: &TestStore) -> AppliedPosition {
+    db.write_buffered_changes().unwrap()
+}
+
+fn write_with_disk_error(db: &TestStore) {
     db.disk.fail_next_writes(1);
-    let outcome = db.store().write(GROUP, MAY_WAIT);
+    let outcome = db.write_buffered_changes();
     assert!(matches!(outcome, Err(StoreError::Io { .. })), "{outcome:?}");
+}
+
+fn new_length(bytes: i64) -> CommandResult {
+    CommandResult::number(bytes)
+}
+
+fn deleted_keys(count: i64) -> CommandResult {
+    CommandResult::number(count)
 }
 
 #[test]
 fn executed_records_become_visible_atomically_when_written() {
     let mut db = TestStore::new();
-    db.apply_one(Batch::new().put(b"k", b"old"));
+    db.apply(Batch::new().put(b"k", b"old"));
     let before = db.applied();
-    execute(&mut db, &[Batch::new().put(b"k", b"new").put(b"l", b"new")]);
-    execute(&mut db, &[Batch::new().delete(b"l").increment(b"n", 2)]);
-    assert_eq!((db.applied(), db.entries().len()), (before, 1));
-    assert_eq!(db.get(b"k"), Some((1, b"old".to_vec())));
-    let mut value = Vec::new();
-    // A read from memory only does not see the unwritten value either.
-    db.store().get_cached(GROUP, b"k", &mut value).unwrap();
-    assert_eq!(value, b"old");
-    let applied = db.store().write(GROUP, MAY_WAIT).unwrap();
-    assert_eq!((applied.index, applied.revision), (3, 5));
-    assert_eq!(db.applied(), applied);
-    let expected = [
-        (b"k".to_vec(), 2, b"new".to_vec()),
-        (b"n".to_vec(), 5, b"2".to_vec()),
-    ];
-    assert_eq!(db.entries(), expected);
+    append_and_execute(&mut db, Batch::new().put(b"k", b"new").put(b"l", b"new"));
+    append_and_execute(&mut db, Batch::new().delete(b"l").increment(b"n", 2));
+
+    assert_eq!(db.applied(), before);
+    // Each command takes the next revision, starting at 1.
+    assert_eq!(db.describe_entries(), ["k=old (revision 1)"]);
+    assert_eq!(db.value(b"k").unwrap(), b"old");
+    assert_eq!(
+        db.get_from_memory(GROUP, b"k"),
+        MemoryRead::Found(b"old".into())
+    );
+
+    let written = write(&db);
+    assert_eq!((written.index, written.revision), (3, 5));
+    assert_eq!(db.applied(), written);
+    assert_eq!(
+        db.describe_entries(),
+        ["k=new (revision 2)", "n=2 (revision 5)"]
+    );
 }
 
 #[test]
 fn a_record_sees_earlier_records_whether_written_or_not() {
     let mut db = TestStore::new();
-    db.apply_one(Batch::new().put(b"n", b"1"));
-    for n in 2..20 {
-        let found = execute(&mut db, &[Batch::new().increment(b"n", 1)]);
-        assert_eq!(found[0].results, [CommandResult::number(n)]);
-        if n % 3 == 0 {
-            db.store()
-                .write(GROUP, /* no_slowdown */ n % 2 == 0)
-                .unwrap();
+    db.apply(Batch::new().put(b"n", b"0"));
+    let mut count = 0;
+    let mut increment_three_times = |db: &mut TestStore| {
+        for _ in 0..3 {
+            count += 1;
+            let reply = append_and_execute(db, Batch::new().increment(b"n", 1));
+            assert_eq!(reply.results, [CommandResult::number(count)]);
         }
+    };
+    // Both modes of writing behave alike here, because RocksDB never stalls.
+    for fail_on_write_stall in [false, true, false, true] {
+        increment_three_times(&mut db);
+        db.store().write(GROUP, fail_on_write_stall).unwrap();
     }
-    assert_eq!(db.value(b"n"), Some(b"18".to_vec()));
-}
-
-#[test]
-fn an_apply_batch_whose_write_failed_is_retried_before_later_ones() {
-    let mut db = TestStore::new();
-    execute(&mut db, &[Batch::new().put(b"k", b"1").put(b"l", b"1")]);
-    fail_to_write(&db);
-    assert_eq!((db.applied().index, db.entries().len()), (0, 0));
-    // The unwritten changes cannot be searched until the write is retried. So a put can still be
-    // executed, but a command that must read a key (here, `append`) returns `Busy` and has no
-    // effect.
-    execute(&mut db, &[Batch::new().put(b"k", b"2")]);
-    fail_to_write(&db);
-    let batch = Batch::new().put(b"m", b"3").append(b"l", b"3");
-    let record = db.log.record(&[batch]);
-    db.records.push(record);
-    assert_eq!(execute_last(&db), Err(StoreError::Busy));
-    assert_eq!(db.store().write(GROUP, MAY_WAIT).unwrap().index, 2);
-    assert_eq!(db.value(b"l"), Some(b"1".to_vec()));
+    increment_three_times(&mut db);
     assert_eq!(
-        execute_last(&db).unwrap()[0].results[1],
-        CommandResult::number(2)
+        db.value(b"n").unwrap(),
+        b"12",
+        "the last three are unwritten"
     );
-    db.store().write(GROUP, MAY_WAIT).unwrap();
-    let expected = [
-        (b"k".to_vec(), 3, b"2".to_vec()),
-        (b"l".to_vec(), 5, b"13".to_vec()),
-        (b"m".to_vec(), 4, b"3".to_vec()),
-    ];
-    assert_eq!(db.entries(), expected);
 }
 
-// The pending write is one that has failed and has not been retried yet.
+/// The changes of a failed write are already encoded for RocksDB, so the store cannot look up keys
+/// in them. Until the write succeeds, a command that reads a key returns `Busy`.
 #[test]
-fn range_deletions_and_duplicates_wait_for_a_pending_write() {
+fn a_failed_write_is_retried_before_later_ones() {
     let mut db = TestStore::new();
-    // Opens a client session, which deduplicates requests. Its id is the revision of this command.
-    let id = db.apply_one(Batch::register()).first_revision;
-    // The session's first request. `acked` is the last sequence number whose reply the client has
-    // received.
-    let first = Batch::in_session(id, /* sequence */ 1, /* acked */ 0).increment(b"n", 5);
-    let original_reply = execute(&mut db, std::slice::from_ref(&first));
-    fail_to_write(&db);
-    for batch in [
-        Batch::new().delete_range(b"", b"", /* no limit */ -1, /* from_end */ false),
-        first,
-    ] {
-        let record = db.log.record(&[batch]);
-        db.records.push(record);
-        assert_eq!(execute_last(&db), Err(StoreError::Busy));
-        db.store().write(GROUP, MAY_WAIT).unwrap();
-        execute_last(&db).unwrap();
-        fail_to_write(&db);
-    }
-    db.store().write(GROUP, MAY_WAIT).unwrap();
-    let duplicate = Batch::in_session(id, /* sequence */ 1, /* acked */ 0).increment(b"n", 5);
-    assert_eq!(execute(&mut db, &[duplicate]), original_reply);
-    db.store().write(GROUP, MAY_WAIT).unwrap();
-    assert_eq!(db.entries(), []);
+    append_and_execute(&mut db, Batch::new().put(b"k", b"1").put(b"l", b"1"));
+    write_with_disk_error(&db);
+    assert_eq!(db.applied().index, 0);
+    assert!(db.keys().is_empty());
+
+    append_and_execute(&mut db, Batch::new().put(b"k", b"2"));
+    write_with_disk_error(&db);
+    let reads_a_key = db.append_to_log(&[Batch::new().put(b"m", b"3").append(b"l", b"3")]);
+    assert_eq!(try_execute(&db, &reads_a_key), Err(StoreError::Busy));
+
+    assert_eq!(write(&db).index, 2);
+    assert_eq!(db.value(b"l").unwrap(), b"1");
+    let reply = try_execute(&db, &reads_a_key).unwrap();
+    assert_eq!(reply.results, [CommandResult::ok(), new_length(2)]);
+    write(&db);
+    assert_eq!(
+        db.describe_entries(),
+        ["k=2 (revision 3)", "l=13 (revision 5)", "m=3 (revision 4)"]
+    );
 }
 
-/// A crash loses unwritten and unflushed state. Replaying the log restores both with the same
-/// replies, also for duplicates.
+/// A session numbers a client's batches, and stores their replies to answer duplicates.
+#[test]
+fn range_deletions_and_duplicates_wait_until_a_failed_write_is_retried() {
+    let mut db = TestStore::new();
+    let session = db.apply(Batch::open_session()).session_id();
+    let increment = || Batch::in_session(session).sequence(1).increment(b"n", 5);
+    let original_reply = append_and_execute(&mut db, increment());
+
+    let (range_deletion, duplicate) = (Batch::new().delete_all(), increment());
+    for batch in [range_deletion, duplicate] {
+        write_with_disk_error(&db);
+        let record = db.append_to_log(&[batch]);
+        assert_eq!(try_execute(&db, &record), Err(StoreError::Busy));
+        write(&db);
+        try_execute(&db, &record).unwrap();
+    }
+
+    write_with_disk_error(&db);
+    write(&db);
+    assert_eq!(append_and_execute(&mut db, increment()), original_reply);
+    write(&db);
+    assert!(
+        db.keys().is_empty(),
+        "no duplicate has recreated the deleted counter"
+    );
+}
+
 #[test]
 fn replay_after_a_crash_produces_the_same_replies() {
     let mut db = TestStore::new();
-    let id = db.apply_one(Batch::register()).first_revision;
-    let mut original_replies = Vec::new();
-    for n in 1..=12u64 {
-        // The last four batches stay unacknowledged, so the store keeps their replies.
-        let batch = Batch::in_session(id, n, n.saturating_sub(4)).increment(b"n", 1);
-        original_replies.push(execute(&mut db, &[batch.put_previous(b"k", &[n as u8])]));
-        match n {
-            4 => db.store().flush().unwrap(), // Nothing has been written yet.
-            6 => assert_eq!(db.store().write(GROUP, MAY_WAIT).unwrap().index, 7),
-            7 => db.store().flush().unwrap(),
-            9 => assert_eq!(db.store().write(GROUP, MAY_WAIT).unwrap().index, 10),
-            _ => {}
-        }
-    }
-    let duplicate = |db: &mut TestStore, n: u64| {
-        let batch = Batch::in_session(id, n, /* acked */ 8).increment(b"n", 1);
-        execute(db, &[batch.put_previous(b"k", &[n as u8])])
-    };
-    let duplicate_replies: Vec<_> = (9..=12).map(|n| duplicate(&mut db, n)).collect();
-    fail_to_write(&db);
-    db.reopen(); // Does not flush, so it acts as a crash.
-    assert_eq!(db.applied().index, 7, "only flushed state is recovered");
-    // Record 0 is the registration, records 1 to 12 are the originals, and 13 to 16 the duplicates.
-    // The first seven were flushed.
-    let lost_records = db.records.split_off(7);
-    for (n, record) in (7..).zip(lost_records) {
-        db.records.push(record);
-        let found = execute_last(&db).unwrap();
-        match n {
-            0..13 => assert_eq!(found, original_replies[n - 1], "record {n}"),
-            _ => assert_eq!(found, duplicate_replies[n - 13], "duplicate in record {n}"),
-        }
-    }
-    for n in 9..=12 {
-        assert_eq!(
-            duplicate(&mut db, n)[0].results,
-            original_replies[n as usize - 1][0].results
-        );
-    }
-    db.store().write(GROUP, MAY_WAIT).unwrap();
-    assert_eq!(db.value(b"n"), Some(b"12".to_vec()));
-    assert_eq!(db.value(b"k"), Some(vec![12]));
-}
+    let session = db.apply(Batch::open_session()).session_id();
+    let execute_requests =
+        |db: &mut TestStore, sequences: std::ops::RangeInclusive<u64>| -> Vec<Reply> {
+            // A session stores each reply until it is acknowledged. Here it keeps the last four.
+            let request = |n: u64| {
+                let batch = Batch::in_session(session)
+                    .sequence(n)
+                    .acknowledging(n.saturating_sub(4));
+                batch
+                    .increment(b"n", 1)
+                    .put_returning_previous(b"k", &[n as u8])
+            };
+            sequences
+                .map(|n| append_and_execute(db, request(n)))
+                .collect()
+        };
 
-#[test]
-fn only_the_last_write_of_a_key_is_stored() {
-    let mut db = TestStore::new();
-    for n in 0..100u8 {
-        execute(&mut db, &[Batch::new().put(&[n % 7], &[n]).delete(b"gone")]);
-    }
-    db.store().write(GROUP, MAY_WAIT).unwrap();
-    db.store().flush().unwrap();
-    let found: Vec<_> = db
-        .entries()
-        .into_iter()
-        .map(|(key, _, value)| (key, value))
+    // The first flush saves none of these requests, because they are only buffered. The second one
+    // saves requests 1 to 6, which are written by then.
+    execute_requests(&mut db, 1..=4);
+    db.flush();
+    execute_requests(&mut db, 5..=6);
+    let flushed = write(&db);
+    assert_eq!(flushed.index, db.log.index);
+    let mut lost_replies = execute_requests(&mut db, 7..=7);
+    db.flush();
+    // Requests 7 to 9 are written but not flushed. The rest are not even written.
+    lost_replies.extend(execute_requests(&mut db, 8..=9));
+    assert_eq!(write(&db).index, db.log.index);
+    lost_replies.extend(execute_requests(&mut db, 10..=12));
+    let originals_9_to_12 = lost_replies[lost_replies.len() - 4..].to_vec();
+    let duplicates = execute_requests(&mut db, 9..=12);
+    lost_replies.extend(duplicates);
+    write_with_disk_error(&db);
+
+    db.crash_and_reopen();
+    assert_eq!(db.applied(), flushed);
+    let lost_records = db.records[flushed.index as usize..].iter();
+    let replayed: Vec<_> = lost_records
+        .map(|record| try_execute(&db, record).unwrap())
         .collect();
-    // The value of key k is the largest n below 100 with n % 7 == k.
-    let expected = (0..7u8).map(|k| (vec![k], vec![if k < 2 { 98 + k } else { 91 + k }]));
-    assert_eq!(found, expected.collect::<Vec<_>>());
+    assert_eq!(replayed, lost_replies);
+    for (duplicate, original) in execute_requests(&mut db, 9..=12)
+        .iter()
+        .zip(&originals_9_to_12)
+    {
+        assert_eq!(duplicate.results, original.results);
+    }
+    write(&db);
+    assert_eq!(db.value(b"n").unwrap(), b"12");
+    assert_eq!(db.value(b"k").unwrap(), [12]);
 }
 
-/// An invalid record rolls back only the current call. Records from earlier calls stay in the apply
-/// batch.
 #[test]
-fn a_failed_call_leaves_the_open_apply_batch_unchanged() {
+fn only_the_last_buffered_value_of_a_key_is_stored() {
     let mut db = TestStore::new();
-    let id = db.apply_one(Batch::register()).first_revision;
-    db.store().flush().unwrap();
-    let first = execute(
-        &mut db,
-        &[Batch::in_session(id, /* sequence */ 1, /* acked */ 0).append(b"k", b"a")],
-    );
-    let good = db.log.record(&[
-        Batch::in_session(id, /* sequence */ 2, /* acked */ 1).append(b"k", b"b"),
-        Batch::register(),
-    ]);
-    // A record of an unknown kind, with an empty payload and no commands.
-    let bad = db.log.raw_record(/* invalid kind */ 99, b"", 0);
-    let mut results = b"kept".to_vec();
-    let mode = ApplyMode {
-        wants_results: true,
-        no_slowdown: true,
-    };
-    let bytes = [&good[..], &bad].concat();
-    let outcome = db
-        .store()
-        .execute(GROUP, &mut parse_records(&bytes), mode, &mut results);
+    let keys = ["a", "b", "c", "d", "e", "f", "g"];
+    for value in 1..=14 {
+        for key in keys {
+            append_and_execute(
+                &mut db,
+                Batch::new().put(key.as_bytes(), &[value]).delete(b"absent"),
+            );
+        }
+    }
+    write(&db);
+    db.flush();
+    assert_eq!(db.keys(), keys);
     assert!(
-        matches!(outcome, Err(StoreError::InvalidEntry { index: 4, .. })),
-        "{outcome:?}"
+        db.entries()
+            .iter()
+            .all(|entry| entry.value == Some(vec![14]))
     );
-    assert_eq!(
-        (&results[..], db.store().status().sessions),
-        (&b"kept"[..], Some(1))
-    );
-    db.records.push(good);
-    let found = execute_last(&db).unwrap();
-    assert_eq!(
-        (found[0].last_sequence, &found[0].results[..]),
-        (2, &[CommandResult::number(2)][..])
-    );
-    assert_eq!(first[0].results, [CommandResult::number(1)]);
-    db.store().write(GROUP, MAY_WAIT).unwrap();
-    assert_eq!(db.value(b"k"), Some(b"ab".to_vec()));
-    assert_eq!(db.scan(&ScanRequest::default()).entries.len(), 1);
-    assert_eq!(db.store().status().sessions, Some(2));
 }
 
-/// A bug during execution is reported like any other error: nothing changes, and the process
-/// survives.
 #[test]
-fn a_panic_during_execution_becomes_an_error_for_that_record() {
-    const PAYLOAD: &str = "injected panic";
+fn an_invalid_record_rolls_back_only_the_records_executed_together_with_it() {
     let mut db = TestStore::new();
-    let first = db.log.record(&[Batch::new().append(b"k", b"a")]);
-    let mut records =
-        parse_records(&first).chain(std::iter::from_fn(|| -> Option<_> { panic!("{PAYLOAD}") }));
-    let mut results = Vec::new();
+    let session = db.apply(Batch::open_session()).session_id();
+    let request = |sequence| Batch::in_session(session).sequence(sequence);
+    db.flush();
+    let earlier = append_and_execute(&mut db, request(1).append(b"k", b"a"));
+    assert_eq!(earlier.results, [new_length(1)]);
+    let append = request(2).acknowledging(1).append(b"k", b"b");
+    let valid = db.append_to_log(&[append, Batch::open_session()]);
+    let invalid = db.log.record_of_unknown_kind();
+
+    let outcome = db.execute_records(&[&valid[..], &invalid].concat(), NONBLOCKING);
+    assert!(matches!(
+        outcome,
+        Err(StoreError::InvalidEntry { index: 4, .. })
+    ));
+    assert_eq!(db.session_count(), 1);
+
+    let retried = try_execute(&db, &valid).unwrap();
+    assert_eq!(retried.last_sequence, 2);
+    assert_eq!(retried.results, [new_length(2)]);
+    write(&db);
+    assert_eq!(db.keys(), ["k"]);
+    assert_eq!(db.value(b"k").unwrap(), b"ab");
+    assert_eq!(db.session_count(), 2);
+}
+
+#[test]
+fn a_panic_during_execution_becomes_an_error_and_changes_nothing() {
+    let mut db = TestStore::new();
+    let first = db.append_to_log(&[Batch::new().append(b"k", b"a")]);
+    let panicking_second = std::iter::from_fn(|| panic!("injected panic"));
+    let mut records = parse_records(&first).chain(panicking_second);
+    let mut output = Vec::new();
+
     let outcome = db
         .store()
-        .execute(GROUP, &mut records, WITH_RESULTS, &mut results);
-    let Err(StoreError::InvalidEntry {
-        index: 2,
-        reason: message,
-    }) = outcome
-    else {
+        .execute(GROUP, &mut records, WITH_RESULTS, &mut output);
+    let Err(StoreError::InvalidEntry { index: 2, reason }) = outcome else {
         panic!("{outcome:?}")
     };
-    assert!(message.contains(PAYLOAD), "{message}");
-    assert!(results.is_empty());
-    drop(records);
-    db.records.push(first);
-    assert_eq!(
-        execute_last(&db).unwrap()[0].results,
-        [CommandResult::number(1)]
-    );
+    assert!(reason.contains("injected panic"), "{reason}");
+    assert!(output.is_empty());
+    assert_eq!(try_execute(&db, &first).unwrap().results, [new_length(1)]);
 }
 
-/// With `no_slowdown`, execution runs inline on Node.js's event loop and blocks it, so it must not
-/// iterate over a range or read many large values.
+/// Nonblocking execution runs on the Node.js event loop, so it must be quick.
 #[test]
-fn inline_execution_returns_busy_for_expensive_commands() {
+fn nonblocking_execution_returns_busy_for_expensive_commands() {
     let mut db = TestStore::new();
-    db.apply_one(
+    db.apply(
         Batch::new()
             .put(b"large", &vec![b'x'; 1 << 20])
             .put(b"a", b""),
     );
-    let inline = ApplyMode {
-        wants_results: true,
-        no_slowdown: true,
-    };
-    // A transaction of nine commands: eight conditions, and the put that is added below.
-    let conditions = (0..8).fold(Batch::new().transact(9), |batch, _| batch.exists(b"large"));
-    let range = Batch::new().delete_range(
-        b"a", b"b", /* no limit */ -1, /* from_end */ false,
-    );
-    for (batch, expected) in [
-        (conditions.put(b"a", b"1"), CommandResult::default()),
-        (range, CommandResult::number(1)),
+    // Each condition reads the whole value.
+    let large_reads = Batch::each(0..8, |batch, _| batch.if_exists(b"large"));
+    let transaction = Batch::new().transaction(|t| t.extend(large_reads).put(b"a", b"1"));
+    let range_deletion = Batch::new().delete_range(b"a", b"b");
+
+    for (batch, result) in [
+        (transaction, CommandResult::ok()),
+        (range_deletion, deleted_keys(1)),
     ] {
-        let record = db.log.record(&[batch]);
-        let mut results = Vec::new();
-        let mut execute = |mode| {
-            db.store()
-                .execute(GROUP, &mut parse_records(&record), mode, &mut results)
-        };
-        assert_eq!(execute(inline), Err(StoreError::Busy));
-        execute(WITH_RESULTS).unwrap();
-        let (_index, replies) = decode_replies(&results).remove(0);
-        assert_eq!(replies[0].results, [expected]);
+        let record = db.append_to_log(&[batch]);
+        assert_eq!(
+            db.execute_records(&record, NONBLOCKING),
+            Err(StoreError::Busy)
+        );
+        assert_eq!(try_execute(&db, &record).unwrap().results, [result]);
     }
 }
 
-/// Range deletion skips ranges that are cached as empty. The cache must stay correct after new puts
-/// and after a rolled-back call.
+/// Returns a store with the keys "1" to "9", and the key "z".
+fn store_with_digits() -> TestStore {
+    let mut db = TestStore::new();
+    db.apply(Batch::each(b"123456789z", |batch, &key| {
+        batch.put(&[key], b"")
+    }));
+    db
+}
+
+fn delete_digits() -> Batch {
+    Batch::new().delete_range(b"0", b"z")
+}
+
+/// The store caches the ranges that a deletion has emptied, and later deletions skip them.
 #[test]
 fn a_put_invalidates_the_empty_range_cache() {
-    let mut db = TestStore::new();
-    let delete_range = |db: &mut TestStore, limit, from_end| {
-        let range = Batch::new().delete_range(b"q/", b"q0", limit, from_end);
-        execute(db, &[range])[0].results[0].clone()
-    };
-    // A queue of nine keys with the prefix `q/`. The key `q0` is the first one after that prefix.
-    let jobs = (0..9u8).fold(Batch::new(), |batch, n| batch.put(&[b'q', b'/', n], b""));
-    execute(&mut db, &[jobs.put(b"q0", b"")]);
-    // Each round deletes a key at each end, and puts `q/\0` back into the part that was just
-    // emptied. The next deletion must find it. A round removes four keys and adds two, so three
-    // keys remain.
-    for is_put_written in [true, false, true] {
-        db.store().write(GROUP, MAY_WAIT).unwrap();
+    let db = &mut store_with_digits();
+    let deleted_count =
+        |db: &mut TestStore, deletion| append_and_execute(db, deletion).results[0].number;
+    // Each round deletes the lowest and the highest digit, puts "1" back, deletes the two lowest
+    // digits, and puts "9" back.
+    for (writes_before_deleting, remaining_keys) in
+        [(true, "3456789z"), (false, "56789z"), (true, "789z")]
+    {
+        assert_eq!(deleted_count(db, delete_digits().limit(1)), 1);
         assert_eq!(
-            delete_range(&mut db, /* limit */ 1, /* from_end */ false),
-            CommandResult::number(1)
+            deleted_count(db, delete_digits().limit(1).highest_first()),
+            1
         );
-        assert_eq!(
-            delete_range(&mut db, /* limit */ 1, /* from_end */ true),
-            CommandResult::number(1)
-        );
-        execute(&mut db, &[Batch::new().put(b"q/\0", b"again")]);
-        if is_put_written {
-            db.store().write(GROUP, MAY_WAIT).unwrap();
+        // The ranges that were just emptied contain "1" and "9".
+        append_and_execute(db, Batch::new().put(b"1", b"again"));
+        if writes_before_deleting {
+            write(db);
         }
-        assert_eq!(
-            delete_range(&mut db, /* limit */ 2, /* from_end */ false),
-            CommandResult::number(2)
-        );
-        execute(&mut db, &[Batch::new().put(b"q/\x08", b"again")]);
+        assert_eq!(deleted_count(db, delete_digits().limit(2)), 2);
+        append_and_execute(db, Batch::new().put(b"9", b"again"));
+        write(db);
+        assert_eq!(db.keys().concat(), remaining_keys);
     }
+    append_and_execute(db, Batch::new().put(b"1", b"unwritten"));
+    assert_eq!(deleted_count(db, delete_digits()), 4);
+}
+
+#[test]
+fn a_rolled_back_deletion_does_not_cache_its_range_as_empty() {
+    let mut db = store_with_digits();
+    db.apply(delete_digits());
+    db.apply(Batch::new().put(b"1", b"").put(b"2", b""));
+    let deletion = db.append_to_log(&[delete_digits()]);
+    let invalid = db.log.record_of_unknown_kind();
+    let outcome = db.execute_records(&[&deletion[..], &invalid].concat(), WITH_RESULTS);
+    assert!(matches!(outcome, Err(StoreError::InvalidEntry { .. })));
+
     assert_eq!(
-        delete_range(&mut db, /* no limit */ -1, /* from_end */ false),
-        CommandResult::number(3)
+        try_execute(&db, &deletion).unwrap().results,
+        [deleted_keys(2)]
     );
-    db.store().write(GROUP, MAY_WAIT).unwrap();
-    execute(&mut db, &[Batch::new().put(b"q/a", b"").put(b"q/b", b"")]);
-    db.store().write(GROUP, MAY_WAIT).unwrap();
-    // The range deletion of a failed call is rolled back.
-    let range = Batch::new().delete_range(
-        b"q/", b"q0", /* no limit */ -1, /* from_end */ false,
-    );
-    let good = db.log.record(&[range]);
-    // The second record makes the call fail. It has an empty payload and no commands.
-    let bytes = [&good[..], &db.log.raw_record(/* invalid kind */ 99, b"", 0)].concat();
-    let outcome = db.store().execute(
-        GROUP,
-        &mut parse_records(&bytes),
-        WITH_RESULTS,
-        &mut Vec::new(),
-    );
-    assert!(
-        matches!(outcome, Err(StoreError::InvalidEntry { .. })),
-        "{outcome:?}"
-    );
-    db.records.push(good);
-    assert_eq!(
-        execute_last(&db).unwrap()[0].results,
-        [CommandResult::number(2)]
-    );
-    db.store().write(GROUP, MAY_WAIT).unwrap();
-    assert_eq!(db.entries().len(), 1);
+    write(&db);
+    assert_eq!(db.keys(), ["z"]);
 }

@@ -1,62 +1,79 @@
-//! The store's rows match docs/log-format.md byte for byte, and obsolete rows are deleted.
+//! Tests that the store's rows match docs/log-format.md byte for byte, and that obsolete rows are
+//! deleted.
 //!
-//! A row is a RocksDB key with its value. The key starts with a 4-byte keyspace id, which is 0 for
-//! the store's own metadata and 1 for the group in these tests. A byte for the kind of row follows:
-//! 1 metadata, 2 session, 3 data.
-//!
-//! A client session numbers its batches of commands, so that a retried batch is applied only once.
-//! The store keeps a batch's results until the client acknowledges them.
+//! A *row* is a RocksDB key with its value. A *session* numbers a client's batches of commands, and
+//! stores their results until the client acknowledges them. Each command takes the next *revision*.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use eraft_core::store::{Store, StoreOptions};
 
-use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME, parse_records};
-use crate::support::stores::WITHOUT_RESULTS;
+use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME};
+use crate::support::stores::StoreHelpers;
 
-/// The id of the first session. An id is the revision (command number) of the registration.
-const SESSION: u64 = 1;
-/// The position of the kind byte in a row's key, and its value for sessions and their results.
-const KIND_OFFSET: usize = 4;
-const KIND_SESSION: u8 = 2;
-
-type RawRows = BTreeMap<Vec<u8>, Vec<u8>>;
-
-/// A client proves that it owns a session with a secret, of which the store keeps only a hash. This
-/// is the SipHash-2-4 of the secret that `Batch` uses, computed independently of eraft.
+/// Opaque bytes that a store saves when it is created, to recognize its node later.
+const IDENTITY: &[u8] = b"owner";
+const FIRST_SESSION_ID: u64 = 1;
+/// A client protects its session with a secret number. This is the SipHash-2-4 of the secret that
+/// these tests use, computed independently of eraft.
 const SECRET_HASH: u64 = 0x95d2_f9f9_7315_48e1;
 
-/// Applies `records`, flushes, and returns all RocksDB rows. Each element holds one or more log
-/// records, and is applied in one RocksDB write, an *apply batch*.
-fn apply_and_dump(path: &Path, records: &[Vec<u8>]) -> RawRows {
-    let store = Store::open(path, b"owner", StoreOptions::default()).unwrap();
-    for record in records {
-        store
-            .apply(
-                GROUP,
-                &mut parse_records(record),
-                WITHOUT_RESULTS,
-                /* buffer for results */ &mut Vec::new(),
-            )
-            .unwrap();
+// A row's key starts with a 4-byte keyspace id, and a byte for its kind. Keyspace 0 belongs to the
+// store itself, and keyspace 1 to the Raft group of these tests.
+const STORE_METADATA: &[u8] = b"\0\0\0\0\x01";
+const GROUP_SESSIONS: &[u8] = b"\0\0\0\x01\x02";
+const GROUP_DATA: &[u8] = b"\0\0\0\x01\x03";
+const GROUP_KEYSPACE_ID: u32 = 1;
+
+type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// Concatenates byte strings.
+macro_rules! bytes {
+    ($($part:expr),* $(,)?) => { [$(&$part[..]),*].concat() };
+}
+
+fn le32(number: u32) -> [u8; 4] {
+    number.to_le_bytes()
+}
+
+fn le64(number: u64) -> [u8; 8] {
+    number.to_le_bytes()
+}
+
+fn session_key(session_id: u64) -> Vec<u8> {
+    let session_tag = b"h";
+    bytes![GROUP_SESSIONS, session_tag, session_id.to_be_bytes()]
+}
+
+fn results_key(sequence: u64) -> Vec<u8> {
+    let results_tag = b"r";
+    bytes![
+        GROUP_SESSIONS,
+        results_tag,
+        FIRST_SESSION_ID.to_be_bytes(),
+        sequence.to_be_bytes()
+    ]
+}
+
+/// Opens the store, applies each element of `writes` in one RocksDB write, and returns all rows.
+fn apply_and_dump(path: &Path, writes: &[Vec<u8>]) -> Rows {
+    let mut options = StoreOptions::default();
+    options.limits.sessions_max = 1;
+    let store = Store::open(path, IDENTITY, options).unwrap();
+    for log_entries in writes {
+        store.apply_records(log_entries);
     }
     store.flush().unwrap();
     drop(store);
-    // `false` is RocksDB's `error_if_log_file_exist`.
-    let db = rocksdb::DB::open_for_read_only(&rocksdb::Options::default(), path, false).unwrap();
-    let entries = db
+
+    let (options, error_if_wal_exists) = (rocksdb::Options::default(), false);
+    let db = rocksdb::DB::open_for_read_only(&options, path, error_if_wal_exists).unwrap();
+    let rows = db
         .iterator(rocksdb::IteratorMode::Start)
         .map(Result::unwrap);
-    entries
-        .map(|(key, value)| (key.to_vec(), value.to_vec()))
-        .collect()
-}
-
-fn u64_bytes(values: &[u64]) -> Vec<u8> {
-    values
-        .iter()
-        .flat_map(|value| value.to_le_bytes())
+    rows.map(|(key, value)| (key.to_vec(), value.to_vec()))
         .collect()
 }
 
@@ -67,134 +84,100 @@ fn keys_and_values_have_their_documented_form() {
         term: 4,
         ..LogBuilder::default()
     };
-    let records = [
-        log.record(&[Batch::register(), Batch::new().put(b"key", b"value")]),
-        log.record(&[
-            // Batches 1 and 2 of the session. `acknowledged` is the last batch whose results the
-            // client has received.
-            Batch::in_session(SESSION, 1, /* acknowledged */ 0).increment(b"n", 7),
-            Batch::in_session(SESSION, 2, /* acknowledged */ 0).put(b"key", b"newer"),
-        ]),
+    let request = |sequence| Batch::in_session(FIRST_SESSION_ID).sequence(sequence);
+    // Each `record` is one Raft log entry.
+    let revisions_1_and_2 =
+        log.record(&[Batch::open_session(), Batch::new().put(b"key", b"value")]);
+    let revisions_3_and_4 = log.record(&[
+        request(1).increment(b"n", 7),
+        request(2).put(b"key", b"newer"),
+    ]);
+    let rows = apply_and_dump(dir.path(), &[revisions_1_and_2, revisions_3_and_4]);
+
+    let identity = bytes![/* format version */ le32(4), IDENTITY];
+    let group = bytes![
+        [2],                     // Encoding version.
+        le32(GROUP_KEYSPACE_ID), // For the data rows.
+        le32(GROUP_KEYSPACE_ID), // For the session rows.
+        [0],                     // The group holds client keys, not cluster metadata.
+        [0, 0],                  // Length of the start key of its range.
+        [0, 0],                  // Length of the end key of its range.
+        le64(2),                 // Applied index.
+        le64(4),                 // Applied term.
+        le64(START_TIME + 2),    // Timestamp of entry 2. The test log adds 1 ms per entry.
+        le64(4),                 // Last revision.
+        [0; 16],                 // Cluster id.
+        le64(0),                 // Total downtime of the cluster.
+        le64(0),                 // Unix time, which is unknown here.
     ];
-    // The stored result of the increment is a length (24) and one `CommandResult`. All its fields
-    // are zero except the last, which is the new value 7.
-    let result = [&[24, 0, 0, 0][..], &[0; 16], &7u64.to_le_bytes()].concat();
-    // For each unacknowledged batch: its first revision, its command count (u32), and whether its
-    // results are stored (u8).
-    let unacknowledged_batches = [
-        &u64_bytes(&[3])[..],
-        &[1, 0, 0, 0, 1],
-        &u64_bytes(&[4]),
-        &[1, 0, 0, 0, 0],
-    ]
-    .concat();
-    // The row's encoding version, secret hash, last sequence, acknowledged sequence, revision of
-    // the last use, and the number of unacknowledged batches, followed by those batches.
-    let session = [
-        &[1][..],
-        &u64_bytes(&[SECRET_HASH, 2, 0, 4]),
-        &[2, 0, 0, 0],
-        &unacknowledged_batches,
-    ]
-    .concat();
-    let expected: RawRows = [
-        (
-            b"\0\0\0\0\x01identity".to_vec(),
-            // Format version 4 (u32), and the identity that was passed to `Store::open`.
-            b"\x04\0\0\0owner".to_vec(),
-        ),
-        (
-            b"\0\0\0\0\x01group\0\0\0\x01".to_vec(),
-            [
-                &[2][..],      // Encoding version.
-                &[1, 0, 0, 0], // Keyspace of the client keys.
-                &[1, 0, 0, 0], // Keyspace of the sessions.
-                &[0],          // The group holds client keys, not cluster metadata.
-                &[0, 0, 0, 0], // Lengths of the start and end keys of its range (u16 each).
-                // Index, term, time and revision of the last applied entry.
-                &u64_bytes(&[2, 4, START_TIME + 2, 4]),
-                &[0; 16],            // Cluster id.
-                &u64_bytes(&[0, 0]), // Downtime and Unix time.
-            ]
-            .concat(),
-        ),
-        // `h` and a session id: the session. `r`, a session id and a sequence number: the results
-        // of that batch.
-        (b"\0\0\0\x01\x02h\0\0\0\0\0\0\0\x01".to_vec(), session),
-        (
-            b"\0\0\0\x01\x02r\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01".to_vec(),
-            result,
-        ),
-        // A data value is an encoding version, a revision and the client's value.
-        (
-            b"\0\0\0\x01\x03key".to_vec(),
-            b"\x01\x04\0\0\0\0\0\0\0newer".to_vec(),
-        ),
-        (
-            b"\0\0\0\x01\x03n".to_vec(),
-            b"\x01\x03\0\0\0\0\0\0\x007".to_vec(),
-        ),
-    ]
-    .into();
-    assert_eq!(apply_and_dump(dir.path(), &records), expected);
+    let unacknowledged_batch = |first_revision, has_stored_results: bool| {
+        let command_count = 1;
+        bytes![
+            le64(first_revision),
+            le32(command_count),
+            [u8::from(has_stored_results)]
+        ]
+    };
+    let session = bytes![
+        [1], // Encoding version.
+        le64(SECRET_HASH),
+        le64(2),                        // Last applied sequence number.
+        le64(0),                        // Last acknowledged sequence number.
+        le64(4),                        // Revision of the last use.
+        le32(2),                        // Number of unacknowledged batches.
+        unacknowledged_batch(3, true),  // The increment.
+        unacknowledged_batch(4, false), // The put, which returns nothing.
+    ];
+    let increment_result = bytes![
+        le32(24), // Length of the following fields.
+        [0; 16],  // Status, flags and other fields that an increment leaves at zero.
+        le64(7),  // The counter's new value.
+    ];
+    let data =
+        |value: &[u8], revision| bytes![/* encoding version */ [1], le64(revision), value];
+    let expected = Rows::from([
+        (bytes![STORE_METADATA, b"identity"], identity),
+        (bytes![STORE_METADATA, b"group", GROUP.to_be_bytes()], group),
+        (session_key(FIRST_SESSION_ID), session),
+        (results_key(1), increment_result),
+        (bytes![GROUP_DATA, b"key"], data(b"newer", 4)),
+        (bytes![GROUP_DATA, b"n"], data(b"7", 3)),
+    ]);
+    assert_eq!(rows, expected);
+}
+
+fn increments(sequences: RangeInclusive<u64>, acknowledged: u64) -> Vec<Batch> {
+    let session = Batch::in_session(FIRST_SESSION_ID).acknowledging(acknowledged);
+    sequences
+        .map(|n| session.clone().sequence(n).increment(b"n", 1))
+        .collect()
 }
 
 #[test]
 fn acknowledged_results_and_evicted_sessions_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogBuilder::default();
-    let increments = |log: &mut LogBuilder, sequences: std::ops::Range<u64>, acknowledged: u64| {
-        let batches: Vec<_> = sequences
-            .map(|sequence| Batch::in_session(SESSION, sequence, acknowledged).increment(b"n", 1))
-            .collect();
-        log.record(&batches)
+    let session_keys_after = |writes: &[Vec<u8>]| -> Vec<Vec<u8>> {
+        let keys = apply_and_dump(dir.path(), writes).into_keys();
+        keys.filter(|key| key.starts_with(GROUP_SESSIONS)).collect()
     };
-    let records = [
-        log.record(&[Batch::register()]),
-        increments(&mut log, 1..6, /* acknowledged */ 0),
-        increments(&mut log, 6..7, /* acknowledged */ 4),
-    ];
-    let stored_result_sequences = |raw: &RawRows| -> Vec<u8> {
-        raw.keys()
-            .filter(|key| key[KIND_OFFSET] == KIND_SESSION && key[KIND_OFFSET + 1] == b'r')
-            .map(|key| *key.last().unwrap())
-            .collect()
-    };
-    assert_eq!(
-        stored_result_sequences(&apply_and_dump(dir.path(), &records)),
-        [5, 6]
-    );
-    // A result that is acknowledged within the same apply batch is never written.
-    let apply_batch = [
-        increments(&mut log, 7..9, /* acknowledged */ 6),
-        increments(&mut log, 9..10, /* acknowledged */ 8),
-    ]
-    .concat();
-    assert_eq!(
-        stored_result_sequences(&apply_and_dump(dir.path(), &[apply_batch])),
-        [9]
-    );
-    // With room for only one session, a second registration evicts the first.
-    let mut options = StoreOptions::default();
-    options.limits.sessions_max = 1;
-    let store = Store::open(dir.path(), b"owner", options).unwrap();
-    store
-        .apply(
-            GROUP,
-            &mut parse_records(&log.record(&[Batch::register()])),
-            WITHOUT_RESULTS,
-            &mut Vec::new(),
-        )
-        .unwrap();
-    store.flush().unwrap();
-    drop(store);
-    let raw = apply_and_dump(dir.path(), &[]);
-    assert!(stored_result_sequences(&raw).is_empty());
-    assert_eq!(
-        raw.keys()
-            .filter(|key| key[KIND_OFFSET] == KIND_SESSION)
-            .count(),
-        1,
-        "only the new session remains"
-    );
+    let first_session = || session_key(FIRST_SESSION_ID);
+
+    let keys = session_keys_after(&[
+        log.record(&[Batch::open_session()]),
+        log.record(&increments(1..=5, /* acknowledged */ 0)),
+        log.record(&increments(6..=6, /* acknowledged */ 4)),
+    ]);
+    assert_eq!(keys, [first_session(), results_key(5), results_key(6)]);
+
+    // Results 7 and 8 are produced and acknowledged within one RocksDB write.
+    let produce = log.record(&increments(7..=8, /* acknowledged */ 6));
+    let acknowledge = log.record(&increments(9..=9, /* acknowledged */ 8));
+    let keys = session_keys_after(&[bytes![produce, acknowledge]]);
+    assert_eq!(keys, [first_session(), results_key(9)]);
+
+    // The store has room for one session, so a second one evicts the first.
+    let second_session_id = log.next_revision;
+    let keys = session_keys_after(&[log.record(&[Batch::open_session()])]);
+    assert_eq!(keys, [session_key(second_session_id)]);
 }

@@ -2,30 +2,32 @@
 //!
 //! A record holds `Batch`es, each one client's list of commands. The store handles it in two steps.
 //! *Executing* it computes its replies and buffers its changes in memory. *Writing* puts the
-//! buffered changes into RocksDB, where reads see them.
+//! buffered changes into RocksDB, where reads see them. Each command takes the next *revision*.
 
 use eraft_core::command::verify_batch;
-use eraft_core::store::{ApplyMode, StoreError, StoreLimits};
+use eraft_core::store::{StoreError, StoreLimits};
 use proptest::prelude::*;
 
-use crate::support::batches::{Batch, GROUP, Reply, ScanRequest, decode_replies, parse_records};
+use crate::support::batches::{Batch, Entry, Reply, ScanRequest};
 use crate::support::model::{Model, keys_in_range};
 use crate::support::seeds;
-use crate::support::stores::{self, TestStore};
+use crate::support::stores::{NONBLOCKING, StoreHelpers, TestStore, WITH_RESULTS};
 use crate::support::strategies::{BatchSpec, add_command, batch_spec, scan};
 
-/// Limits that are small enough for random steps to reach.
-const LIMITS: fn() -> StoreLimits = || StoreLimits {
-    sessions_max: 3,
-    delete_range_keys_max: 4,
-    range_tombstone_keys_min: 2,
-    ..StoreLimits::default()
-};
+/// Returns limits that are small enough for random steps to reach.
+fn small_limits() -> StoreLimits {
+    StoreLimits {
+        sessions_max: 3,
+        delete_range_keys_max: 4,
+        range_tombstone_keys_min: 2,
+        ..StoreLimits::default()
+    }
+}
 
 #[derive(Clone, Debug)]
 enum Step {
     /// Appends a record with these batches to the log, without executing it.
-    Record(Vec<BatchSpec>),
+    AppendRecord(Vec<BatchSpec>),
     /// Executes the records that have not been executed yet.
     Execute,
     /// Writes the buffered changes to RocksDB.
@@ -33,7 +35,7 @@ enum Step {
         succeeds: bool,
     },
     Flush,
-    /// Crashes, and executes the lost records again.
+    /// Crashes, and executes the lost records again, `records_per_call` at a time.
     Crash {
         records_per_call: usize,
     },
@@ -42,7 +44,7 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        8 => prop::collection::vec(batch_spec(), 1..4).prop_map(Step::Record),
+        8 => prop::collection::vec(batch_spec(), 1..4).prop_map(Step::AppendRecord),
         6 => Just(Step::Execute),
         3 => any::<bool>().prop_map(|succeeds| Step::Write { succeeds }),
         1 => Just(Step::Flush),
@@ -55,11 +57,11 @@ fn step() -> impl Strategy<Value = Step> {
 struct Harness {
     db: TestStore,
     model: Model,
-    /// The ids of all client sessions, which deduplicate retried batches. They are in order of
-    /// registration, and include evicted sessions.
-    registered: Vec<u64>,
+    /// The ids of all sessions ever opened, oldest first. A session numbers a client's batches, so
+    /// that a retry is applied only once.
+    session_ids: Vec<u64>,
     /// The model's replies for each record.
-    expected: Vec<Vec<Reply>>,
+    expected_replies: Vec<Vec<Reply>>,
     /// The number of records executed.
     executed: usize,
     /// The number of records written to RocksDB, and so visible to reads.
@@ -70,54 +72,53 @@ struct Harness {
 
 impl Harness {
     fn new() -> Harness {
-        let db = TestStore::with_limits(LIMITS());
+        let db = TestStore::with_limits(small_limits());
         let model = Model {
-            limits: LIMITS(),
+            limits: small_limits(),
             ..Model::default()
         };
         Harness {
             db,
             model,
-            registered: Vec::new(),
-            expected: Vec::new(),
+            session_ids: Vec::new(),
+            expected_replies: Vec::new(),
             executed: 0,
             written: 0,
             write_failed: false,
         }
     }
 
-    /// Builds a valid batch from `spec`, using the model's current sessions.
+    /// Builds a valid batch from `spec`, a random description that does not know the ids and
+    /// sequence numbers of the current sessions.
     fn batch(&self, spec: &BatchSpec) -> Batch {
         let BatchSpec::Commands {
             session,
-            sequence_offset: offset,
+            sequence_offset,
             unacknowledged,
             commands,
         } = spec
         else {
-            return Batch::register();
+            return Batch::open_session();
         };
-        // `session` counts back from the newest session. Id 0 means no session.
-        let id = session
-            .and_then(|nth| self.registered.iter().rev().nth(nth))
-            .copied()
-            .unwrap_or(0);
-        let empty_batch = if id == 0 {
-            Batch::new()
-        } else {
-            let last = self
-                .model
-                .sessions
-                .get(&id)
-                .map_or(0, |session| session.sequence);
-            // An offset of 0 gives the session's next batch, a negative one a duplicate, and a
-            // positive one a gap.
-            let sequence = last.saturating_add_signed(1 + offset).max(1);
-            // The client still awaits the replies to the `unacknowledged` batches before this one.
-            let acknowledged = (sequence - 1).saturating_sub(*unacknowledged);
-            Batch::in_session(id, sequence, acknowledged)
+        let commands = Batch::each(commands, add_command);
+        let nth_newest_session = |n| self.session_ids.iter().rev().nth(n);
+        let Some(&id) = session.and_then(nth_newest_session) else {
+            return commands;
         };
-        commands.iter().fold(empty_batch, add_command)
+        let next_sequence = self
+            .model
+            .sessions
+            .get(&id)
+            .map_or(0, |session| session.sequence)
+            + 1;
+        // A negative offset makes the batch a duplicate, and a positive one leaves a gap.
+        let sequence = next_sequence.saturating_add_signed(*sequence_offset).max(1);
+        // The client still awaits the replies to the `unacknowledged` batches before this one.
+        let acknowledged = (sequence - 1).saturating_sub(*unacknowledged);
+        Batch::in_session(id)
+            .sequence(sequence)
+            .acknowledging(acknowledged)
+            .extend(commands)
     }
 
     fn append_record(&mut self, specs: &[BatchSpec]) {
@@ -127,40 +128,29 @@ impl Harness {
         for spec in specs {
             let batch = self.batch(spec);
             verify_batch(&batch.encode()).expect("a valid batch");
-            if matches!(spec, BatchSpec::Register) {
-                // A session's id is the revision (command number) of its registration.
-                self.registered.push(revision);
+            if matches!(spec, BatchSpec::OpenSession) {
+                // A session's id is the revision of the command that opens it.
+                self.session_ids.push(revision);
             }
             expected.push(self.model.apply_batch(&batch, revision));
             revision += u64::from(batch.command_count());
             batches.push(batch);
         }
-        let record = self.db.log.record(&batches);
-        self.db.records.push(record);
-        self.expected.push(expected);
+        self.db.append_to_log(&batches);
+        self.expected_replies.push(expected);
     }
 
     /// Executes up to `count` further records, and compares every reply with the model's.
     fn execute(&mut self, count: usize) -> Result<(), TestCaseError> {
-        let end = self.expected.len().min(self.executed + count);
-        let bytes = self.db.records[self.executed..end].concat();
-        let mut results = Vec::new();
-        // Like the storage engine, first tries a mode that must not wait for a disk read or a write
-        // stall. Then tries one that may wait. If the store is still busy, an earlier write has
-        // failed and must be retried first.
-        let non_blocking = ApplyMode {
-            wants_results: true,
-            no_slowdown: true,
-        };
-        let mut outcome = Err(StoreError::Busy);
-        let blocking = stores::WITH_RESULTS;
-        for mode in [non_blocking, blocking] {
-            if outcome == Err(StoreError::Busy) {
-                prop_assert!(results.is_empty());
-                let store = self.db.store();
-                outcome = store.execute(GROUP, &mut parse_records(&bytes), mode, &mut results);
-            }
+        let end = self.expected_replies.len().min(self.executed + count);
+        let records = self.db.records[self.executed..end].concat();
+        // As in production, the first attempt does not wait for the disk, and the second one does.
+        let mut outcome = self.db.execute_records(&records, NONBLOCKING);
+        if outcome == Err(StoreError::Busy) {
+            outcome = self.db.execute_records(&records, WITH_RESULTS);
         }
+        // The store also returns `Busy` if it needs the changes of a write that has failed. That
+        // write must be retried first.
         if outcome == Err(StoreError::Busy) {
             prop_assert!(
                 self.write_failed,
@@ -169,34 +159,28 @@ impl Harness {
             self.write()?;
             return self.execute(count);
         }
-        prop_assert_eq!(outcome.map(|executed| executed.index), Ok(end as u64));
-        let found: Vec<_> = decode_replies(&results)
-            .into_iter()
-            .map(|(_, replies)| replies)
-            .collect();
-        prop_assert_eq!(&found[..], &self.expected[self.executed..end]);
+        let outcome = outcome.unwrap();
+        prop_assert_eq!(outcome.position.index, end as u64);
+        prop_assert_eq!(
+            outcome.replies_by_record,
+            &self.expected_replies[self.executed..end]
+        );
         self.executed = end;
         prop_assert_eq!(self.db.applied().index, self.written as u64);
         Ok(())
     }
 
     fn write(&mut self) -> Result<(), TestCaseError> {
-        let written = self
-            .db
-            .store()
-            .write(GROUP, /* fail on write stall */ false);
+        let written = self.db.write_buffered_changes();
         prop_assert_eq!(written, Ok(self.db.applied()));
         (self.written, self.write_failed) = (self.executed, false);
         prop_assert_eq!(self.db.applied().index, self.written as u64);
         Ok(())
     }
 
-    fn failed_write(&mut self) -> Result<(), TestCaseError> {
+    fn write_with_disk_error(&mut self) -> Result<(), TestCaseError> {
         self.db.disk.fail_next_writes(1);
-        let written = self
-            .db
-            .store()
-            .write(GROUP, /* fail on write stall */ false);
+        let written = self.db.write_buffered_changes();
         // Cancels the injected failure, in case nothing was written.
         self.db.disk.fail_next_writes(0);
         let nothing_to_write = self.written == self.executed;
@@ -206,30 +190,32 @@ impl Harness {
         Ok(())
     }
 
+    fn execute_all(&mut self) -> Result<(), TestCaseError> {
+        self.execute(self.expected_replies.len())
+    }
+
     fn apply_all(&mut self) -> Result<(), TestCaseError> {
-        self.execute(self.expected.len())?;
+        self.execute_all()?;
         self.write()
     }
 
     fn crash(&mut self, records_per_call: usize) -> Result<(), TestCaseError> {
-        // Reopens without a flush. The store does not use RocksDB's WAL, so unflushed writes are
-        // lost.
-        self.db.reopen();
+        self.db.crash_and_reopen(); // Loses all changes since the last flush.
         self.written = self.db.applied().index as usize;
         (self.executed, self.write_failed) = (self.written, false);
-        while self.executed < self.expected.len() {
+        while self.executed < self.expected_replies.len() {
             self.execute(records_per_call)?;
         }
         Ok(())
     }
 
-    fn scan(&self, scan: &ScanRequest) -> Result<(), TestCaseError> {
+    fn check_scan(&self, scan: &ScanRequest) -> Result<(), TestCaseError> {
         let mut expected = keys_in_range(&self.model.entries, &scan.first, &scan.end);
         if scan.reverse {
             expected.reverse();
         }
         let page = self.db.scan(scan);
-        prop_assert_eq!(page.more, expected.len() > scan.limit as usize);
+        prop_assert_eq!(page.has_more, expected.len() > scan.limit as usize);
         expected.truncate(scan.limit as usize);
         prop_assert_eq!(
             page.keys(),
@@ -247,19 +233,20 @@ impl Harness {
     }
 
     /// Compares the store's keys, revision and number of sessions with the model's.
-    fn check(&self) -> Result<(), TestCaseError> {
+    fn check_state(&self) -> Result<(), TestCaseError> {
         let expected: Vec<_> = self
             .model
             .entries
             .iter()
-            .map(|(key, (revision, value))| (key.clone(), *revision, value.clone()))
+            .map(|(key, (revision, value))| Entry {
+                key: key.clone(),
+                revision: *revision,
+                value: Some(value.clone()),
+            })
             .collect();
         prop_assert_eq!(self.db.entries(), expected);
         prop_assert_eq!(self.db.applied().revision, self.db.log.next_revision - 1);
-        prop_assert_eq!(
-            self.db.store().status().sessions,
-            Some(self.model.sessions.len() as u64)
-        );
+        prop_assert_eq!(self.db.session_count(), self.model.sessions.len() as u64);
         Ok(())
     }
 }
@@ -272,23 +259,22 @@ proptest! {
         let mut harness = Harness::new();
         for step in &steps {
             match step {
-                Step::Record(specs) => harness.append_record(specs),
-                // There are never more records than steps, so this executes all of them.
-                Step::Execute => harness.execute(steps.len())?,
-                Step::Write { succeeds: false } => harness.failed_write()?,
+                Step::AppendRecord(specs) => harness.append_record(specs),
+                Step::Execute => harness.execute_all()?,
+                Step::Write { succeeds: false } => harness.write_with_disk_error()?,
                 Step::Write { succeeds: true } => harness.write()?,
-                Step::Flush => harness.db.store().flush().unwrap(),
+                Step::Flush => harness.db.flush(),
                 Step::Crash { records_per_call } => harness.crash(*records_per_call)?,
                 Step::Scan(scan) => {
                     harness.apply_all()?;
-                    harness.scan(scan)?;
+                    harness.check_scan(scan)?;
                 }
             }
         }
         harness.apply_all()?;
-        harness.check()?;
+        harness.check_state()?;
         harness.crash(/* records_per_call */ 2)?;
         harness.write()?;
-        harness.check()?;
+        harness.check_state()?;
     }
 }

@@ -1,4 +1,4 @@
-//! Opening, flushing and reopening a store (the key-value state machine on RocksDB) on real files:
+//! Tests opening, flushing and reopening a store (the RocksDB state machine) on real files:
 //! durability, identity checks and corruption.
 //!
 //! The store applies *records*, the encoded entries of a Raft log. It does not use RocksDB's WAL,
@@ -7,11 +7,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use eraft_core::engine::ErrorCode;
 use eraft_core::record::KIND_NOOP;
 use eraft_core::store::{AppliedPosition, Compression, Store, StoreError, StoreOptions};
 
-use crate::support::batches::{self, Batch, GROUP, LogBuilder, START_TIME, parse_records};
-use crate::support::stores::{IDENTITY, WITHOUT_RESULTS};
+use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME, ScanRequest, parse_records};
+use crate::support::stores::{IDENTITY, StoreHelpers, WITHOUT_RESULTS};
 use crate::support::waiting::wait_until;
 
 fn open(path: &Path) -> Result<Store, StoreError> {
@@ -26,15 +27,11 @@ fn open(path: &Path) -> Result<Store, StoreError> {
     )
 }
 
-fn apply(store: &Store, record: &[u8]) -> AppliedPosition {
-    store
-        .apply(
-            GROUP,
-            &mut parse_records(record),
-            WITHOUT_RESULTS,
-            &mut Vec::new(),
-        )
-        .unwrap()
+/// Returns the index of the last record that is durable in an SST file. `Store::flushed_index`
+/// alone would miss the flushes that RocksDB starts by itself.
+fn current_flushed_index(store: &Store) -> u64 {
+    store.reload_flushed_indexes_if_stale().unwrap();
+    store.flushed_index(GROUP)
 }
 
 #[test]
@@ -46,43 +43,29 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
         term: 3,
         ..LogBuilder::default()
     };
-    // Each record advances the log's clock by 1 ms, and each command takes the next revision.
-    let first = log.record(&[Batch::new().put(b"a", b"1").put(b"b", b"2")]);
-    let second = log.record(&[Batch::new().put(b"a", b"3")]);
-    assert_eq!(
-        apply(&store, &first),
-        AppliedPosition {
-            index: 1,
-            term: 3,
-            time: START_TIME + 1,
-            revision: 2,
-            ..AppliedPosition::default()
-        }
-    );
+    let flushed = log.record(&[Batch::new().put(b"a", b"1").put(b"b", b"2")]);
+    let unflushed = log.record(&[Batch::new().put(b"a", b"3")]);
+    let flushed_position = AppliedPosition {
+        index: 1,
+        term: 3,
+        time: START_TIME + 1, // The test log adds 1 ms per record.
+        revision: 2,          // The number of commands so far.
+        ..AppliedPosition::default()
+    };
+
+    assert_eq!(store.apply_records(&flushed), flushed_position);
     assert_eq!(store.flushed_index(GROUP), 0);
     store.flush().unwrap();
     assert_eq!(store.flushed_index(GROUP), 1);
-    apply(&store, &second);
-    // `flushed_index` is cached. This call refreshes it in case RocksDB has flushed by itself.
-    store.reload_flushed_indexes_if_stale().unwrap();
-    assert_eq!(
-        (store.applied(GROUP).index, store.flushed_index(GROUP)),
-        (2, 1)
-    );
+    store.apply_records(&unflushed);
+    assert_eq!(store.applied(GROUP).index, 2);
+    assert_eq!(current_flushed_index(&store), 1);
+
     drop(store);
     let store = open(dir.path()).unwrap();
-    assert_eq!(
-        store.applied(GROUP),
-        AppliedPosition {
-            index: 1,
-            term: 3,
-            time: START_TIME + 1,
-            revision: 2,
-            ..AppliedPosition::default()
-        }
-    );
+    assert_eq!(store.applied(GROUP), flushed_position);
     assert_eq!(store.flushed_index(GROUP), 1);
-    assert_eq!(apply(&store, &second).index, 2);
+    assert_eq!(store.apply_records(&unflushed).index, 2);
 }
 
 #[test]
@@ -91,55 +74,43 @@ fn a_background_flush_advances_the_flushed_index() {
     let store = open(dir.path()).unwrap();
     let mut log = LogBuilder::default();
     for n in 0..64u64 {
-        apply(
-            &store,
+        store.apply_records(
             &log.record(&[Batch::new().put(&n.to_be_bytes(), &vec![n as u8; 100_000])]),
         );
     }
     // The last memtable may never fill up, so wait only for the first flush.
-    wait_until(|| {
-        store.reload_flushed_indexes_if_stale().unwrap();
-        store.flushed_index(GROUP) > 0
-    });
+    wait_until(|| current_flushed_index(&store) > 0);
     let flushed = store.flushed_index(GROUP);
     drop(store);
     let store = open(dir.path()).unwrap();
     assert!(store.applied(GROUP).index >= flushed);
-    assert!(store.status().bytes > 0);
+    assert!(store.sst_bytes() > 0);
 }
 
 #[test]
 fn each_group_keeps_its_own_state() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
-    // Applies the same record, which registers a client session, to `GROUP` and to group 70,000.
-    let record = LogBuilder::default().record(&[Batch::register()]);
-    apply(&store, &record);
-    let header = eraft_core::record::Header {
-        group: 70_000,
-        ..parse_records(&record).next().unwrap().header()
-    };
-    let other =
-        eraft_core::record::build(parse_records(&record).next().unwrap().payload(), &header);
-    store
-        .apply(
-            70_000,
-            &mut parse_records(&other),
-            WITHOUT_RESULTS,
-            &mut Vec::new(),
-        )
-        .unwrap();
+    let (other_group, unused_group) = (70_000, 2);
+    for group in [GROUP, other_group] {
+        let mut log = LogBuilder {
+            group,
+            ..LogBuilder::default()
+        };
+        // Each Raft group opens one client session. The store counts them after the restart.
+        let record = log.record(&[Batch::open_session()]);
+        let records = &mut parse_records(&record);
+        store
+            .apply(group, records, WITHOUT_RESULTS, &mut Vec::new())
+            .unwrap();
+    }
     store.flush().unwrap();
     drop(store);
+
     let store = open(dir.path()).unwrap();
-    assert_eq!(
-        (
-            store.applied(GROUP).index,
-            store.applied(70_000).index,
-            store.applied(2).index
-        ),
-        (1, 1, 0)
-    );
+    assert_eq!(store.applied(GROUP).index, 1);
+    assert_eq!(store.applied(other_group).index, 1);
+    assert_eq!(store.applied(unused_group).index, 0);
     assert_eq!(store.status().sessions, Some(2));
 }
 
@@ -149,20 +120,14 @@ fn each_group_keeps_its_own_state() {
 fn a_store_with_another_identity_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
-    apply(
-        &store,
-        &LogBuilder::default().record(&[Batch::new().put(b"a", b"1")]),
-    );
+    store.apply_records(&LogBuilder::default().record(&[Batch::new().put(b"a", b"1")]));
     store.flush().unwrap();
     drop(store);
-    let error = Store::open(dir.path(), b"somebody else", StoreOptions::default())
+    let error = Store::open(dir.path(), b"another node", StoreOptions::default())
         .err()
         .unwrap();
-    // 42 is `ErrorCode::DataMismatch`.
-    assert_eq!(
-        (&error, error.error_code()),
-        (&StoreError::IdentityMismatch, 42)
-    );
+    assert_eq!(error, StoreError::IdentityMismatch);
+    assert_eq!(error.error_code(), ErrorCode::DataMismatch as u16);
     assert_eq!(open(dir.path()).unwrap().applied(GROUP).index, 1);
 }
 
@@ -182,10 +147,7 @@ fn the_compression_setting_can_change_between_restarts() {
         };
         let store = Store::open(dir.path(), IDENTITY, options).unwrap();
         assert_eq!(store.applied(GROUP).index, log.index);
-        apply(
-            &store,
-            &log.record(&[Batch::new().put(&[log.index as u8], &[b'v'; 1000])]),
-        );
+        store.apply_records(&log.record(&[Batch::new().put(&[log.index as u8], &[b'v'; 1000])]));
         store.flush().unwrap();
     }
 }
@@ -198,11 +160,10 @@ fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Creates a store in `dir` that has SST files.
 fn create_store_with_sst_files(dir: &Path) {
     let store = open(dir).unwrap();
     let batch = (0..100u8).fold(Batch::new(), |batch, n| batch.put(&[n], &[n; 500]));
-    apply(&store, &LogBuilder::default().record(&[batch]));
+    store.apply_records(&LogBuilder::default().record(&[batch]));
     store.flush().unwrap();
 }
 
@@ -232,6 +193,7 @@ fn corrupted_files_fail_the_open_and_are_not_repaired() {
         corrupt(dir.path());
         match open(dir.path()) {
             Err(StoreError::Corrupted { .. }) => {}
+            // RocksDB reports a missing manifest as an I/O error.
             Err(StoreError::Io { .. }) if name == "CURRENT names a missing manifest" => {}
             other => panic!("{name}: {:?}", other.err()),
         }
@@ -250,18 +212,11 @@ fn a_flipped_bit_in_an_sst_file_is_detected_on_read() {
     // An arbitrary bit in the data at the start of the file.
     bytes[200] ^= 0x10;
     fs::write(&table, bytes).unwrap();
-    // Scans all keys. The time matters only for scans that keep a snapshot between pages.
-    let found = open(dir.path()).and_then(|store| {
-        store.scan(
-            GROUP,
-            &batches::ScanRequest::default().encode(),
-            /* now_ms */ 0,
-            &mut Vec::new(),
-        )
-    });
+    let scan_all = |store: Store| store.scan_group(GROUP, &ScanRequest::all_keys());
+    let error = open(dir.path()).and_then(scan_all).err();
     assert!(
-        matches!(found, Err(StoreError::Corrupted { .. })),
-        "{found:?}"
+        matches!(error, Some(StoreError::Corrupted { .. })),
+        "{error:?}"
     );
 }
 
@@ -271,8 +226,8 @@ fn a_directory_that_cannot_be_created_is_an_io_error() {
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
     let error = open(&file.join("store")).err().unwrap();
-    // 45 is `ErrorCode::Io`.
-    assert_eq!(error.error_code(), 45, "{error}");
+
+    assert_eq!(error.error_code(), ErrorCode::Io as u16, "{error}");
 }
 
 /// Each new leader appends a no-op entry with 16 random bytes. The bytes of the first such entry
@@ -282,23 +237,15 @@ fn the_first_noop_entry_fixes_the_cluster_id() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
     let mut log = LogBuilder::default();
-    let cluster = |store: &Store| store.applied(GROUP).cluster_id;
-    apply(
-        &store,
-        &log.raw_record(KIND_NOOP, &[7; 16], /* command count */ 0),
-    );
-    assert_eq!(cluster(&store), [7; 16]);
-    apply(
-        &store,
-        &log.raw_record(KIND_NOOP, &[8; 16], /* command count */ 0),
-    );
-    apply(&store, &log.record(&[Batch::new().put(b"a", b"1")]));
+    let (first_id, second_id, third_id) = ([7; 16], [8; 16], [9; 16]);
+    store.apply_records(&log.record_without_commands(KIND_NOOP, &first_id));
+    assert_eq!(store.applied(GROUP).cluster_id, first_id);
+
+    store.apply_records(&log.record_without_commands(KIND_NOOP, &second_id));
+    store.apply_records(&log.record(&[Batch::new().put(b"a", b"1")]));
     store.flush().unwrap();
     drop(store);
     let store = open(dir.path()).unwrap();
-    apply(
-        &store,
-        &log.raw_record(KIND_NOOP, &[9; 16], /* command count */ 0),
-    );
-    assert_eq!(cluster(&store), [7; 16]);
+    store.apply_records(&log.record_without_commands(KIND_NOOP, &third_id));
+    assert_eq!(store.applied(GROUP).cluster_id, first_id);
 }

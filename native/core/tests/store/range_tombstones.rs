@@ -1,59 +1,51 @@
-//! A large range deletion is written as a RocksDB range tombstone, which must not change the state.
+//! Tests that a large range deletion is written as one RocksDB range tombstone, with the same
+//! effect as deleting each key.
 
 use eraft_core::store::StoreLimits;
 
-use crate::support::batches::{Batch, GROUP, LogBuilder, parse_records};
-use crate::support::stores::{TestStore, WITHOUT_RESULTS};
+use crate::support::batches::{Batch, GROUP, UNBOUNDED};
+use crate::support::stores::{StoreHelpers, TestStore};
 
-/// Applies one record for each batch, 1 ms apart, and returns the store.
-fn apply_all(range_tombstone_keys_min: usize, batches: &[Batch]) -> TestStore {
-    let db = TestStore::with_limits(StoreLimits {
-        range_tombstone_keys_min,
+fn store_with_range_tombstone_threshold(deleted_keys_min: usize) -> TestStore {
+    TestStore::with_limits(StoreLimits {
+        range_tombstone_keys_min: deleted_keys_min,
         ..StoreLimits::default()
-    });
-    let mut log = LogBuilder::default();
-    for batch in batches {
-        let record = log.record(std::slice::from_ref(batch));
-        let mut records = parse_records(&record);
-        db.store()
-            .apply(GROUP, &mut records, WITHOUT_RESULTS, &mut Vec::new())
-            .unwrap();
-    }
-    db
+    })
 }
 
-fn put_all(batch: Batch, keys: &[u8]) -> Batch {
-    keys.iter().fold(batch, |all, key| all.put(&[*key], b"v"))
+fn put_keys(keys: &[&str]) -> Batch {
+    Batch::each(keys, |batch, key| batch.put(key.as_bytes(), b"v"))
 }
 
-fn delete_all(batch: Batch) -> Batch {
-    batch.delete_range(b"", b"", /* no limit */ -1, /* from_end */ false)
-}
-
-/// The digest covers expired rows, so it shows whether a tombstone has removed one too early.
+/// An expired key is invisible, but stays in RocksDB until the leader removes it. A range deletion
+/// must leave it there, or replicas that delete key by key would have another checksum.
 #[test]
-fn a_range_tombstone_keeps_expired_rows_and_later_puts() {
-    let batches = [
-        put_all(Batch::new().put_with_ttl(b"c", b"v", 1), b"abdexyz"),
-        // The scan passes the expired key, whose range is then cached as empty.
-        Batch::new().delete_range(b"", b"f", /* no limit */ -1, /* from_end */ false),
-        // These deletions surround the expired key, but the scan of RocksDB starts after it.
-        put_all(delete_all(put_all(Batch::new(), b"ad")), b"y"),
-    ];
-    let (ranged, pointwise) = (apply_all(2, &batches), apply_all(usize::MAX, &batches));
-    assert_eq!(ranged.entries(), pointwise.entries());
-    assert_eq!(ranged.entries().len(), 1);
-    assert_eq!(
-        ranged.store().digest(GROUP),
-        pointwise.store().digest(GROUP)
-    );
+fn a_range_tombstone_keeps_expired_keys_and_later_puts() {
+    let mut by_range = store_with_range_tombstone_threshold(2);
+    let mut by_key = store_with_range_tombstone_threshold(usize::MAX);
+    for db in [&mut by_range, &mut by_key] {
+        // Each log entry advances the time by 1 ms, so "c" has expired by the next one.
+        db.apply(
+            put_keys(&["a", "b", "d", "e", "x", "y", "z"])
+                .put_with_ttl(b"c", b"v", /* ttl_ms */ 1),
+        );
+        // The store remembers this range as empty. The next deletion therefore skips it and never
+        // sees "c", so its range tombstone must not cover this range.
+        db.apply(Batch::new().delete_range(UNBOUNDED, b"f"));
+        db.apply(put_keys(&["a", "d"]).delete_all().put(b"y", b"v"));
+    }
+    assert_eq!(by_range.keys(), ["y"]);
+    assert_eq!(by_range.entries(), by_key.entries());
+    assert_eq!(by_range.checksum_of(GROUP), by_key.checksum_of(GROUP));
 }
 
 #[test]
 fn a_large_deletion_writes_no_tombstone_for_each_key() {
-    let keys: Vec<u8> = (1..=200).collect();
-    let fill = || put_all(Batch::new(), &keys);
-    let written = |batches: &[Batch]| apply_all(100, batches).store().written_bytes();
-    let deletion_bytes = written(&[fill(), delete_all(Batch::new())]) - written(&[fill()]);
-    assert!(deletion_bytes < 400, "{deletion_bytes} bytes");
+    let mut db = store_with_range_tombstone_threshold(100);
+    db.apply(Batch::each(1..=200, |batch, key| batch.put(&[key], b"v")));
+    let before = db.store().written_bytes();
+    db.apply(Batch::new().delete_all());
+    let deletion_bytes = db.store().written_bytes() - before;
+    // 200 separate tombstones would take more than 2 bytes each.
+    assert!(deletion_bytes < 200 * 2, "{deletion_bytes} bytes");
 }

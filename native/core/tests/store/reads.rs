@@ -1,421 +1,314 @@
-//! Reads and scans: read snapshots (fixed views of the data), memory-only reads, paging, and pinned
-//! scans, which read all their pages from one read snapshot.
+//! Tests reads and scans: snapshots, memory-only reads, paging and size limits.
 //!
-//! Each write takes the next revision, starting at 1. A decoded read result is the store's revision
-//! and one entry per key; `Entry::some` takes a revision and a value.
+//! Each write takes the next *revision*, starting at 1. A read returns the store's revision, and
+//! the value and revision of each key. A scan can *pin* a snapshot to read all its pages from it.
+//! A read may use the disk unless it is *memory-only*.
 
-use std::sync::Arc;
-
-use eraft_core::command::limits;
-use eraft_core::store::{CachedRead, ReadTier, StoreError};
+use eraft_core::engine::ErrorCode;
+use eraft_core::store::StoreError;
 
 use crate::support::batches::{
-    self, Batch, Entry, GROUP, ScanRequest, decode_read_result, encode_read_batch,
+    Batch, Entry, GROUP, NO_SNAPSHOT, PIN_NEW_SNAPSHOT, ScanRequest, decode_scan_page,
+    encode_read_batch, encode_read_without_values,
 };
-use crate::support::stores::TestStore;
+use crate::support::stores::{MemoryRead, StoreHelpers, TestStore, as_slices};
 
-/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id. The `now_ms`
-/// argument of a scan serves only to expire idle pinned snapshots.
-const PIN_NEW_SNAPSHOT: u64 = 1;
-/// Lets a range deletion delete any number of keys.
-const NO_LIMIT: i64 = -1;
+const MIB: usize = 1 << 20;
+const SMALL_VALUE: &[u8] = &[b'v'; 100];
 
-fn store_with_keys(keys: u32) -> TestStore {
+fn key(n: u64) -> Vec<u8> {
+    format!("key{n:06}").into_bytes()
+}
+
+fn keys(numbers: impl Iterator<Item = u64>) -> Vec<Vec<u8>> {
+    numbers.map(key).collect()
+}
+
+/// Returns a store with the keys 1 to `count`. Key n has revision n.
+fn store_with_keys(count: u64) -> TestStore {
     let mut db = TestStore::new();
-    for chunk in (0..keys).collect::<Vec<_>>().chunks(1000) {
-        db.apply_one(
-            chunk
-                .iter()
-                .fold(Batch::new(), |batch, n| batch.put(&key(*n), &[b'v'; 100])),
-        );
+    for chunk in keys(1..=count).chunks(1000) {
+        db.apply(Batch::each(chunk, |batch, key| batch.put(key, SMALL_VALUE)));
     }
     db
 }
 
-fn key(n: u32) -> Vec<u8> {
-    format!("key{n:06}").into_bytes()
+/// Like `store_with_keys`, with values of 1 MiB.
+fn store_with_large_values(count: u64) -> TestStore {
+    let mut db = TestStore::new();
+    for n in 1..=count {
+        db.apply(Batch::new().put(&key(n), &vec![b'x'; MIB]));
+    }
+    db
+}
+
+fn read_with_values(db: &TestStore, keys: &[Vec<u8>]) -> Vec<Option<Entry>> {
+    db.read_in_snapshot(&db.snapshot(), keys).entries
+}
+
+fn read_without_values(db: &TestStore, keys: &[Vec<u8>]) -> Vec<Option<Entry>> {
+    let request = encode_read_without_values(&as_slices(keys));
+    let result = db.read_encoded_in_snapshot(&db.snapshot(), &request);
+    result.unwrap().entries
+}
+
+fn revisions(entries: &[Option<Entry>]) -> Vec<u64> {
+    entries
+        .iter()
+        .flatten()
+        .map(|entry| entry.revision)
+        .collect()
 }
 
 #[test]
 fn a_read_snapshot_does_not_see_later_writes() {
     let mut db = TestStore::new();
-    db.apply_one(Batch::new().put(b"a", b"1").put(b"b", b"2"));
-    let snapshot = db.store().read_snapshot(GROUP).unwrap();
-    db.apply_one(Batch::new().put(b"a", b"3").delete(b"b"));
-    let mut out = b"before".to_vec();
-    // `read` returns true if it completed. With `ReadTier::Memory`, it gives up if it needs the
-    // disk.
-    assert!(
-        db.store()
-            .read(
-                &snapshot,
-                &encode_read_batch(&[b"a", b"b", b"c"], /* omit_values */ false),
-                ReadTier::Memory,
-                &mut out
-            )
-            .unwrap()
-    );
-    // A read appends to `out`, so its result starts after the 6 bytes of "before".
-    let entries = vec![Entry::some(1, b"1"), Entry::some(2, b"2"), None];
-    assert_eq!(decode_read_result(&out[6..]), (2, entries));
+    db.apply(Batch::new().put(b"a", b"old").put(b"b", b"old"));
+    let snapshot = db.snapshot();
+    db.apply(Batch::new().put(b"a", b"new").delete(b"b"));
+
+    let old = db
+        .read_in_snapshot_memory_only(&snapshot, &["a", "b", "c"])
+        .unwrap();
+    let old_at = |revision| Some(Entry::with_value(b"old").at_revision(revision));
+    assert_eq!(old.revision, 2);
+    assert_eq!(old.entries, [old_at(1), old_at(2), None]);
+
+    let new = db.read_latest(&["a", "b"]);
+    assert_eq!(new.revision, 4);
     assert_eq!(
-        db.read(&[b"a", b"b"]),
-        (4, vec![Entry::some(3, b"3"), None])
+        new.entries,
+        [Some(Entry::with_value(b"new").at_revision(3)), None]
     );
 }
 
 #[test]
 fn a_read_snapshot_outlives_its_store() {
-    let mut db = store_with_keys(10);
-    let snapshot = db.store().read_snapshot(GROUP).unwrap();
-    // The thread becomes the store's only owner, so the store is dropped when the thread ends.
-    let store = Arc::new(db.store.take().unwrap());
-    let other = snapshot.clone();
-    let reader = std::thread::spawn(move || {
-        let mut out = Vec::new();
-        store
-            .read(
-                &other,
-                &encode_read_batch(&[&key(1)], /* omit_values */ false),
-                ReadTier::All,
-                &mut out,
-            )
-            .unwrap();
-        let (_revision, entries) = decode_read_result(&out);
-        entries.len()
-    });
-    assert_eq!(reader.join().unwrap(), 1);
+    let db = store_with_keys(10);
+    let snapshot = db.snapshot();
+    let copy = snapshot.clone();
+    let read_and_drop_the_store = move || db.read_in_snapshot(&copy, &[key(1)]);
+    let result = std::thread::spawn(read_and_drop_the_store).join().unwrap();
+    assert_eq!(result.entries.len(), 1);
     assert_eq!((snapshot.revision(), snapshot.group()), (10, GROUP));
 }
 
 #[test]
 fn a_read_without_values_returns_only_revisions() {
     let db = store_with_keys(40);
-    let keys: Vec<_> = (35..45).map(key).collect();
-    let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-    let mut out = Vec::new();
-    assert!(
-        db.store()
-            .read(
-                &db.store().read_snapshot(GROUP).unwrap(),
-                &encode_read_batch(&keys, /* omit_values */ true),
-                ReadTier::All,
-                &mut out
-            )
-            .unwrap()
-    );
-    let (_, entries) = decode_read_result(&out);
-    let revisions: Vec<_> = entries
-        .iter()
-        .flatten()
-        .map(|entry| entry.revision)
-        .collect();
-    assert_eq!(revisions, [36, 37, 38, 39, 40]);
-    // The values come back empty. `None` would mean that a value did not fit in the reply.
-    assert!(
-        entries
-            .iter()
-            .flatten()
-            .all(|entry| entry.value.as_deref() == Some(b""))
-    );
-    let (revision, none) = db.read(&[]);
-    assert_eq!((revision, none.len()), (40, 0));
+    let entries = read_without_values(&db, &keys(36..=45));
+    assert_eq!(revisions(&entries), [36, 37, 38, 39, 40]);
+    for entry in entries.into_iter().flatten() {
+        assert_eq!(entry.value.unwrap(), b"");
+    }
 }
 
-/// Nothing is cached after a restart. A memory-only read reports a miss and writes no output, and a
-/// full read of the same snapshot succeeds.
 #[test]
-fn a_memory_only_read_misses_on_uncached_keys() {
+fn a_read_of_no_keys_returns_the_revision_of_the_store() {
+    let result = store_with_keys(40).read_latest(&Vec::<&[u8]>::new());
+    assert_eq!(result.revision, 40);
+    assert!(result.entries.is_empty());
+}
+
+#[test]
+fn a_memory_only_read_misses_until_the_keys_are_cached() {
     let mut db = store_with_keys(20_000);
-    db.store().flush().unwrap();
-    db.reopen();
-    let many: Vec<_> = (0..100).map(|n| key(n * 150)).collect();
-    let many: Vec<&[u8]> = many.iter().map(|key| &key[..]).collect();
-    for keys in [&many[1..2], &many] {
-        let snapshot = db.store().read_snapshot(GROUP).unwrap();
-        let mut out = b"before".to_vec();
-        let batch = encode_read_batch(keys, /* omit_values */ false);
-        assert!(
-            !db.store()
-                .read(&snapshot, &batch, ReadTier::Memory, &mut out)
-                .unwrap()
-        );
-        assert_eq!(out, b"before");
+    db.flush();
+    let one_key = vec![key(151)];
+    let scattered_keys = keys((1..=15_000).step_by(150));
+    for keys in [one_key, scattered_keys] {
+        db.crash_and_reopen(); // Empties the caches.
+        let snapshot = db.snapshot();
+        assert_eq!(db.read_in_snapshot_memory_only(&snapshot, &keys), None);
         assert_eq!(
-            // `get_cached` is the memory-only read of a single key.
-            db.store().get_cached(GROUP, keys[keys.len() - 1], &mut out),
-            Ok(CachedRead::NotInMemory)
+            db.get_from_memory(GROUP, keys.last().unwrap()),
+            MemoryRead::NotInMemory
         );
-        assert!(
-            db.store()
-                .read(&snapshot, &batch, ReadTier::All, &mut out)
-                .unwrap()
+
+        let from_disk = db.read_in_snapshot(&snapshot, &keys);
+        assert!(from_disk.entries.iter().all(Option::is_some));
+        assert_eq!(
+            db.read_in_snapshot_memory_only(&snapshot, &keys),
+            Some(from_disk)
         );
-        let (_revision, entries) = decode_read_result(&out[6..]);
-        assert!(entries.iter().all(Option::is_some));
-        // The full read has filled the cache.
-        let mut cached = Vec::new();
-        assert!(
-            db.store()
-                .read(&snapshot, &batch, ReadTier::Memory, &mut cached)
-                .unwrap()
-        );
-        assert_eq!(cached, out[6..]);
-        drop(snapshot); // The snapshot keeps the database files open.
-        db.reopen();
     }
 }
 
 #[test]
-fn a_cached_read_sees_the_latest_applied_state() {
+fn a_memory_only_get_sees_the_latest_applied_state() {
     let mut db = store_with_keys(3);
-    let mut out = b"+".to_vec();
     assert_eq!(
-        db.store().get_cached(GROUP, &key(1), &mut out),
-        Ok(CachedRead::Found)
+        db.get_from_memory(GROUP, &key(1)),
+        MemoryRead::Found(SMALL_VALUE.into())
     );
-    // The value's 100 bytes were appended to the "+".
-    assert_eq!(out.len(), 101);
-    assert_eq!(
-        db.store().get_cached(GROUP, b"nothing", &mut out),
-        Ok(CachedRead::Absent)
-    );
-    db.apply_one(Batch::new().delete(&key(1)));
-    assert_eq!(
-        db.store().get_cached(GROUP, &key(1), &mut out),
-        Ok(CachedRead::Absent)
-    );
-}
-
-#[test]
-fn values_that_exceed_the_reply_size_are_omitted() {
-    let mut db = TestStore::new();
-    for n in 0..5 {
-        db.apply_one(Batch::new().put(&key(n), &vec![b'x'; limits::VALUE_BYTES_MAX]));
-    }
-    db.apply_one(Batch::new().put(&key(5), b"small"));
-    let keys: Vec<_> = (0..6).map(key).collect();
-    let (_, entries) = db.read(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
-    let has_value: Vec<_> = entries
-        .iter()
-        .flatten()
-        .map(|entry| entry.value.is_some())
-        .collect();
-    // A reply has less than 4 MiB, so only three of the 1 MiB values fit, and then the small one.
-    assert_eq!(has_value, [true, true, true, false, false, true]);
+    assert_eq!(db.get_from_memory(GROUP, b"unknown"), MemoryRead::Absent);
+    db.apply(Batch::new().delete(&key(1)));
+    assert_eq!(db.get_from_memory(GROUP, &key(1)), MemoryRead::Absent);
 }
 
 #[test]
 fn malformed_reads_are_request_errors() {
     let db = store_with_keys(1);
-    let mut out = Vec::new();
-    // 25 is ERAFT_BAD_REQUEST, and 20 is ERAFT_KEY_EMPTY.
-    let error_code =
-        |found: Result<_, StoreError>| found.map(|_: bool| ()).unwrap_err().error_code();
+    let read_error = |request: &[u8]| {
+        let result = db.read_encoded_in_snapshot(&db.snapshot(), request);
+        result.unwrap_err().error_code()
+    };
+    assert_eq!(read_error(b"garbage"), ErrorCode::BadRequest as u16);
     assert_eq!(
-        error_code(db.store().read(
-            &db.store().read_snapshot(GROUP).unwrap(),
-            b"garbage",
-            ReadTier::All,
-            &mut out
-        )),
-        25
+        read_error(&encode_read_batch(&[b""])),
+        ErrorCode::KeyEmpty as u16
     );
-    assert_eq!(
-        error_code(db.store().read(
-            &db.store().read_snapshot(GROUP).unwrap(),
-            &encode_read_batch(&[b""], /* omit_values */ false),
-            ReadTier::All,
-            &mut out
-        )),
-        20
-    );
-    assert_eq!(
-        db.store()
-            .scan(GROUP, b"garbage", /* now_ms */ 0, &mut out)
-            .unwrap_err()
-            .error_code(),
-        25
-    );
-    assert!(out.is_empty());
+    let scan_error = db.scan_encoded(GROUP, b"garbage").unwrap_err();
+    assert_eq!(scan_error.error_code(), ErrorCode::BadRequest as u16);
+}
+
+fn keys_of_all_pages(db: &TestStore, mut scan: ScanRequest) -> Vec<Vec<u8>> {
+    let mut found = Vec::new();
+    loop {
+        let page = db.scan(&scan);
+        assert!(page.entries.len() <= scan.limit as usize);
+        found.extend(page.entries.into_iter().map(|entry| entry.key));
+        if !page.has_more {
+            return found;
+        }
+        let last_key = found.last().unwrap();
+        if scan.reverse {
+            scan.end = last_key.clone();
+        } else {
+            let next_possible_key = [&last_key[..], b"\0"].concat();
+            scan.first = next_possible_key;
+        }
+    }
 }
 
 #[test]
 fn paging_returns_every_key_in_both_directions() {
     let db = store_with_keys(2500);
-    for (reverse, keys_only) in [(false, false), (true, false), (false, true), (true, true)] {
-        let mut scan = ScanRequest {
-            reverse,
+    for keys_only in [false, true] {
+        let forwards = ScanRequest {
             keys_only,
             limit: 400,
             page_bytes: 20_000,
-            ..ScanRequest::default()
+            ..ScanRequest::all_keys()
         };
-        let mut found = Vec::new();
-        loop {
-            let page = db.scan(&scan);
-            assert!(page.entries.len() <= 400);
-            found.extend(page.entries.iter().map(|entry| entry.key.clone()));
-            if !page.more {
-                break;
-            }
-            let last = found.last().unwrap().clone();
-            if reverse {
-                scan.end = last
-            } else {
-                scan.first = [&last[..], &[0]].concat()
-            }
-        }
-        let mut expected: Vec<_> = (0..2500).map(key).collect();
-        if reverse {
-            expected.reverse();
-        }
-        assert!(found == expected, "reverse {reverse}");
+        let backwards = ScanRequest {
+            reverse: true,
+            ..forwards.clone()
+        };
+        assert!(keys_of_all_pages(&db, forwards) == keys(1..=2500));
+        assert!(keys_of_all_pages(&db, backwards) == keys((1..=2500).rev()));
     }
 }
 
 #[test]
 fn pages_are_bounded_in_bytes_but_never_empty() {
     let mut db = TestStore::new();
-    db.apply_one(
+    db.apply(
         Batch::new()
             .put(b"a", &[0; 5000])
             .put(b"b", &[0; 10])
             .put(b"c", &[0; 10]),
     );
-    // Returns the number of entries and the encoded size of the first page.
-    let count_and_size = |page_bytes| {
-        let mut out = Vec::new();
-        db.store()
-            .scan(
-                GROUP,
-                &ScanRequest {
-                    page_bytes,
-                    ..ScanRequest::default()
-                }
-                .encode(),
-                /* now_ms */ 0,
-                &mut out,
-            )
-            .unwrap();
-        (batches::decode_scan_page(&out).entries.len(), out.len())
+    let first_page = |page_bytes| {
+        let scan = ScanRequest {
+            page_bytes,
+            ..ScanRequest::all_keys()
+        };
+        db.scan_encoded(GROUP, &scan.encode()).unwrap()
     };
-    assert_eq!(count_and_size(0).0, 1);
-    let (entries, bytes) = count_and_size(u32::MAX);
-    assert_eq!(entries, 3);
-    assert_eq!(count_and_size(bytes as u32), (3, bytes));
-    assert_eq!(count_and_size(bytes as u32 - 1).0, 2);
+    let entry_count = |page: &[u8]| decode_scan_page(page).entries.len();
+
+    let complete = first_page(u32::MAX);
+    let complete_bytes = complete.len() as u32;
+    assert_eq!(entry_count(&complete), 3);
+    assert_eq!(first_page(complete_bytes), complete);
+    assert_eq!(entry_count(&first_page(complete_bytes - 1)), 2);
+    assert_eq!(entry_count(&first_page(0)), 1);
 }
 
 #[test]
 fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
+    const JAVASCRIPT_SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
     let mut db = store_with_keys(5);
-    let first = db.scan(&ScanRequest {
-        limit: 2,
-        snapshot: PIN_NEW_SNAPSHOT,
-        ..ScanRequest::default()
-    });
-    // The response has the snapshot's id, which must fit a JavaScript number. 0 means no snapshot.
-    assert!(first.more && first.snapshot > 1 && first.snapshot < 1 << 53);
-    // Empty bounds select all keys.
-    db.apply_one(Batch::new().delete_range(b"", b"", NO_LIMIT, /* from_end */ false));
-    let next_page = ScanRequest {
-        first: b"key000002".to_vec(),
-        limit: 2,
-        snapshot: first.snapshot,
-        ..ScanRequest::default()
+    let first = db.scan(&ScanRequest::all_keys().limit(2).pinning_snapshot());
+    let id = first.snapshot_id;
+    assert!(first.has_more);
+    assert!(id != NO_SNAPSHOT && id != PIN_NEW_SNAPSHOT, "a reserved id");
+    assert!(id <= JAVASCRIPT_SAFE_INTEGER_MAX);
+    db.apply(Batch::new().delete_all());
+    let from_key_3 = || ScanRequest {
+        first: key(3),
+        ..ScanRequest::all_keys().in_snapshot(id)
     };
-    let second = db.scan(&next_page);
+
+    let partial = db.scan(&from_key_3().limit(2));
+    assert_eq!(partial.keys(), keys(3..=4));
+    assert_eq!((partial.revision, partial.snapshot_id), (5, id));
+
+    let last = db.scan(&from_key_3().limit(3));
+    assert_eq!(last.keys(), keys(3..=5));
+    assert_eq!((last.has_more, last.snapshot_id), (false, NO_SNAPSHOT));
+    assert_eq!(db.pinned_snapshot_count(), 0);
     assert_eq!(
-        (second.keys().len(), second.revision, second.snapshot),
-        (2, 5, first.snapshot)
-    );
-    let last = db.scan(&ScanRequest {
-        limit: 3,
-        ..next_page.clone()
-    });
-    assert_eq!((last.keys().len(), last.more, last.snapshot), (3, false, 0));
-    assert_eq!(db.store().status().read_snapshots, 0);
-    assert_eq!(
-        db.try_scan(&next_page, /* now_ms */ 0).err(),
+        db.try_scan(&from_key_3()).err(),
         Some(StoreError::SnapshotLost)
     );
-    assert_eq!(db.scan(&ScanRequest::default()).keys().len(), 0);
-    // A scan that fits into one page pins no snapshot.
-    let single_page = db.scan(&ScanRequest {
-        snapshot: PIN_NEW_SNAPSHOT,
-        ..ScanRequest::default()
-    });
+    assert!(db.keys().is_empty());
+}
+
+#[test]
+fn a_scan_that_fits_into_one_page_pins_no_snapshot() {
+    let db = store_with_keys(5);
+    let page = db.scan(&ScanRequest::all_keys().pinning_snapshot());
+    assert_eq!((page.has_more, page.snapshot_id), (false, NO_SNAPSHOT));
+    assert_eq!(db.pinned_snapshot_count(), 0);
+}
+
+/// A reply holds less than 4 MiB, so only three of the large values fit.
+#[test]
+fn values_that_exceed_the_reply_size_are_omitted() {
+    let mut db = store_with_large_values(5);
+    db.apply(Batch::new().put(&key(6), SMALL_VALUE));
+    let entries = db.read_latest(&keys(1..=6)).entries.into_iter().flatten();
+    let has_value: Vec<_> = entries.map(|entry| entry.value.is_some()).collect();
+    assert_eq!(has_value, [true, true, true, false, false, true]);
+}
+
+#[test]
+fn one_read_fetches_at_most_32_mib_from_rocksdb() {
+    /// In place of a revision, tells the client to request the key again.
+    const NOT_FETCHED: u64 = 0;
+    let db = store_with_large_values(40);
+    let found = revisions(&read_with_values(&db, &keys(1..=40)));
+    assert_eq!(found[..32], Vec::from_iter(1..=32));
+    assert_eq!(found[32..], [NOT_FETCHED; 8]);
+
+    // The limit does not apply to a read without values.
+    let found = revisions(&read_without_values(&db, &keys(1..=40)));
+    assert_eq!(found, Vec::from_iter(1..=40));
+}
+
+#[test]
+fn a_repeated_key_is_fetched_only_once() {
+    let db = store_with_large_values(1);
+    let repeated_key = vec![key(1); 16_384];
+    let entries = read_with_values(&db, &repeated_key);
+    assert_eq!(revisions(&entries), [1; 16_384]);
+    let values = entries.into_iter().filter_map(|entry| entry?.value);
+    assert_eq!(values.count(), 3, "only three copies fit into the reply");
     assert_eq!(
-        (
-            single_page.more,
-            single_page.snapshot,
-            db.store().status().read_snapshots
-        ),
-        (false, 0, 0)
+        revisions(&read_without_values(&db, &repeated_key)),
+        [1; 16_384]
     );
 }
 
-/// One request fetches at most 32 MiB of values from RocksDB, and a repeated key counts once. Keys
-/// beyond that are left for a later request. This limit is separate from the 4 MiB of a reply: a
-/// value that was fetched but does not fit is omitted, and only its revision is returned.
 #[test]
-fn the_bytes_fetched_for_one_read_are_bounded() {
-    let mut db = TestStore::new();
-    let large = vec![b'x'; 1 << 20];
-    for key in 0..40u8 {
-        db.apply_one(Batch::new().put(&[key], &large));
-    }
-    let snapshot = db.store().read_snapshot(GROUP).unwrap();
-    let read = |keys: &[&[u8]], no_values: bool| {
-        let (mut out, batch) = (Vec::new(), encode_read_batch(keys, no_values));
-        assert!(
-            db.store()
-                .read(&snapshot, &batch, ReadTier::All, &mut out)
-                .unwrap()
-        );
-        let (_revision, entries) = decode_read_result(&out);
-        entries
-            .into_iter()
-            .map(Option::unwrap)
-            .collect::<Vec<Entry>>()
-    };
-    let repeated_key = vec![&[7u8][..]; 16_384];
-    let entries = read(&repeated_key, /* omit_values */ false);
-    // Only three copies of the value fit in the reply. Key 7 was the eighth write.
-    assert_eq!(entries.iter().filter(|e| e.value.is_some()).count(), 3);
-    assert!(entries.iter().all(|entry| entry.revision == 8));
-    assert!(
-        read(&repeated_key, /* omit_values */ true)
-            .iter()
-            .all(|entry| entry.revision == 8)
-    );
-    let keys: Vec<[u8; 1]> = (0..40u8).map(|key| [key]).collect();
-    let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-    let revisions: Vec<u64> = read(&keys, /* omit_values */ false)
-        .iter()
-        .map(|e| e.revision)
-        .collect();
-    let expected_revisions: Vec<u64> = (1..=32).chain([0; 8]).collect();
-    assert_eq!(
-        revisions, expected_revisions,
-        "revision 0 means that the key must be requested again"
-    );
-    assert!(
-        read(&keys, /* omit_values */ true)
-            .iter()
-            .all(|entry| entry.revision > 0)
-    );
-    // `read_cached_within` reads from memory within a budget of bytes, and returns false once a
-    // read no longer fits. A stored value has a small header, so only two 1 MiB values fit in 3
-    // MiB.
-    let (mut budget, mut out) = (3 << 20, Vec::new());
-    let one_key_batch = encode_read_batch(&[&[39]], /* omit_values */ false);
-    let mut fits = || {
-        let store = db.store();
-        store
-            .read_cached_within(&snapshot, &one_key_batch, &mut budget, &mut out)
-            .unwrap()
-    };
-    assert_eq!([(); 4].map(|()| fits()), [true, true, false, false]);
+fn memory_only_reads_stop_when_their_shared_byte_budget_is_spent() {
+    let db = store_with_large_values(1);
+    let snapshot = db.snapshot();
+    // Each value has a small header, so the third read exceeds this.
+    let mut budget_bytes = 3 * MIB;
+    let try_read = |_| db.try_memory_only_read_with_budget(&snapshot, &[key(1)], &mut budget_bytes);
+    let completed: Vec<bool> = (0..4).map(try_read).collect();
+    assert_eq!(completed, [true, true, false, false]);
 }

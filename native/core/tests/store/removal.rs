@@ -1,200 +1,186 @@
-//! Removing a Raft group's replica from the store, and the effect on other groups in the same
-//! keyspace (a RocksDB key prefix, which a split's child shares with its parent).
+//! Tests the removal of a Raft group's replica from the store. The groups here come from shard
+//! splits, so their keys are neighbours under one RocksDB key prefix.
 //!
-//! `remove` deletes the state and leaves a tombstone with the replica's id, so that the replica is
-//! not created again. `finish_removal` records that the group's log is deleted too.
+//! `remove` deletes the state and leaves a *tombstone* with the replica's id, so that the replica
+//! is not created again. `finish_removal` records that the group's Raft log is deleted too.
 
-use eraft_core::store::{AppliedPosition, CachedRead, KeyRange, StoreError};
+use eraft_core::store::{AppliedPosition, KeyRange, Store, StoreError};
 
-use crate::support::batches::{self, Batch, GROUP, ScanRequest};
-use crate::support::shards::ShardedStore;
+use crate::support::batches::batch_status::APPLIED;
+use crate::support::batches::{Batch, GROUP as FIRST, ScanRequest};
+use crate::support::shards::{ShardedStore, StoreHelpers};
+use crate::support::stores::{MemoryRead, data_row, incompressible_bytes};
 
-/// As the `snapshot` of a scan request, reads the current state.
-const NO_SNAPSHOT: u64 = 0;
-/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id.
-const PIN_NEW_SNAPSHOT: u64 = 1;
+const MIDDLE: u32 = 2;
+const LAST: u32 = 3;
+const REPLICA_ID: u64 = 7;
+const KEYS_PER_GROUP: usize = 100;
 
-const VALUE_BYTES: usize = 1000;
-
-/// Returns an incompressible value that depends on `seed`.
-fn value(seed: u64) -> Vec<u8> {
-    let mut state = seed + 1;
-    let next = || {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        (state >> 56) as u8
-    };
-    std::iter::repeat_with(next).take(VALUE_BYTES).collect()
+fn value(n: usize) -> Vec<u8> {
+    incompressible_bytes(n as u64, 1000)
 }
 
-fn fill(shards: &mut ShardedStore, group: u32, prefix: &str) {
-    for i in 0..100 {
-        let key = format!("{prefix}{i:03}");
-        let reply = shards.apply_one(group, Batch::new().put(key.as_bytes(), &value(i)));
-        assert_eq!(reply.status, 0);
+fn put_keys_with_prefix(shards: &mut ShardedStore, prefix: &str) {
+    for n in 0..KEYS_PER_GROUP {
+        let put = Batch::new().put(format!("{prefix}{n:03}").as_bytes(), &value(n));
+        assert_eq!(shards.apply(FIRST, put).status, APPLIED);
     }
 }
 
-/// Returns a store with keys `a…` in group 1 (`GROUP`), `h…` in group 2 and `p…` in group 3, all in
-/// one keyspace.
-fn three_groups() -> ShardedStore {
+fn three_equal_groups() -> ShardedStore {
     let mut shards = ShardedStore::new();
     for prefix in ["a", "h", "p"] {
-        fill(&mut shards, GROUP, prefix);
+        put_keys_with_prefix(&mut shards, prefix);
     }
-    // `split(parent, child, key)` returns the groups that it created.
-    assert_eq!(shards.split(GROUP, 2, b"h").len(), 1);
-    assert_eq!(shards.split(2, 3, b"p").len(), 1);
+    shards.split(FIRST, MIDDLE, b"h").unwrap();
+    shards.split(MIDDLE, LAST, b"p").unwrap();
     shards
 }
 
-/// Returns the size of the SST files after garbage collection and compaction.
-fn sst_bytes(shards: &ShardedStore) -> u64 {
+/// Writes to RocksDB without changing any group: it stages a row, as the receiver of a Raft
+/// snapshot does, and then discards it.
+fn write_throwaway_row(store: &Store) {
+    let staged = store.create_staged_state();
+    store
+        .stage_rows(&staged, &[data_row(b"dummy", b"", /* revision */ 0)])
+        .unwrap();
+    store.discard_staged_state(staged);
+}
+
+fn sst_bytes_after_compaction(shards: &ShardedStore) -> u64 {
+    let store = shards.store();
     // RocksDB compacts only after several flushes, and each flush needs something to write.
     for _ in 0..8 {
-        shards.store().collect_garbage().unwrap();
-        let store = shards.store();
-        let staged = store.create_staged_state();
-        // Writes a dummy row that no group sees: a staged state is the temporary target of a
-        // snapshot install. The row has a valid encoding, but its content does not matter.
-        let row = (&b"\x03k"[..], &b"\x01\0\0\0\0\0\0\0\0"[..]);
-        store.add_rows(&staged, &mut [row].into_iter()).unwrap();
-        store.discard_staged_state(staged);
+        store.delete_unowned_rows();
+        write_throwaway_row(store);
         store.flush().unwrap();
     }
-    shards.store().status().bytes
+    store.sst_bytes()
+}
+
+fn remove_middle_group(shards: &mut ShardedStore) {
+    let store = shards.store();
+    store.remove(MIDDLE, REPLICA_ID).unwrap();
+    assert_eq!(store.key_range_of(MIDDLE), None);
+    assert_eq!(store.removed_replicas(), [(MIDDLE, REPLICA_ID)]);
+    assert_eq!(store.unfinished_removals(), [MIDDLE]);
+    store.finish_removal(MIDDLE).unwrap();
+    shards.logs.remove(&MIDDLE);
+}
+
+/// Checks that only the middle group's space is free, and that removing the others frees the rest.
+fn check_space_is_freed(shards: &ShardedStore, initial_bytes: u64) {
+    let bytes = sst_bytes_after_compaction(shards);
+    assert!(bytes < initial_bytes * 3 / 4, "{bytes} of {initial_bytes}");
+    for group in [FIRST, LAST] {
+        assert_eq!(shards.keys(group).len(), KEYS_PER_GROUP);
+    }
+    for group in [FIRST, LAST] {
+        shards.store().remove(group, REPLICA_ID).unwrap();
+    }
+    let bytes = sst_bytes_after_compaction(shards);
+    assert!(bytes < initial_bytes / 10, "{bytes} of {initial_bytes}");
 }
 
 #[test]
-fn removing_a_group_deletes_only_its_own_rows() {
-    for crash in [false, true] {
-        let mut shards = three_groups();
-        let before = sst_bytes(&shards);
-        let snapshot = shards.store().read_snapshot(2).unwrap();
-        shards.store().remove(2, /* replica_id */ 7).unwrap();
-        // The store has a key range only for a group whose state it holds.
-        assert!(shards.store().key_range_and_size(2).is_none());
-        // Each tombstone is listed as (group, replica id).
-        assert_eq!(shards.store().removed_replicas(), [(2, 7)]);
-        assert_eq!(shards.store().unfinished_removals(), [2]);
-        shards.store().finish_removal(2).unwrap();
-        // Deletes the test's Raft log of the group, so that `crash` does not replay it.
-        shards.logs.remove(&2);
-        if crash {
-            drop(snapshot);
-            shards.crash();
-            assert_eq!(shards.store().removed_replicas(), [(2, 7)]);
-            assert!(shards.store().unfinished_removals().is_empty());
-        } else {
-            shards.store().collect_garbage().unwrap();
-            let mut out = Vec::new();
-            let batch = batches::encode_read_batch(&[b"h000"], /* omit_values */ false);
-            let tier = eraft_core::store::ReadTier::All;
-            shards
-                .store()
-                .read(&snapshot, &batch, tier, &mut out)
-                .unwrap();
-            let (_revision, mut entries) = batches::decode_read_result(&out);
-            let found = entries.remove(0).unwrap();
-            assert!(
-                found.value == Some(value(0)),
-                "an existing read snapshot still sees the key"
-            );
-            drop(snapshot);
-        }
-        let after = sst_bytes(&shards);
-        assert!(after < before * 3 / 4, "{before} bytes, then {after}");
-        assert_eq!(
-            (shards.entries(GROUP).len(), shards.entries(3).len()),
-            (100, 100)
-        );
+fn a_removed_group_is_deleted_once_its_readers_are_done() {
+    let mut shards = three_equal_groups();
+    let initial_bytes = sst_bytes_after_compaction(&shards);
+    let snapshot = shards.store().read_snapshot(MIDDLE).unwrap();
+    remove_middle_group(&mut shards);
+    shards.delete_unowned_rows();
 
-        // Removing the last groups frees the whole keyspace.
-        for group in [GROUP, 3] {
-            shards.store().remove(group, /* replica_id */ 1).unwrap();
-        }
-        let final_bytes = sst_bytes(&shards);
-        assert!(
-            final_bytes < before / 10,
-            "{before} bytes, then {final_bytes}"
-        );
-    }
+    let entry = shards
+        .read_in_snapshot(&snapshot, &["h000"])
+        .entries
+        .remove(0);
+    assert_eq!(entry.unwrap().value, Some(value(0)));
+    drop(snapshot);
+    check_space_is_freed(&shards, initial_bytes);
+}
+
+#[test]
+fn a_removed_group_is_deleted_after_a_crash() {
+    let mut shards = three_equal_groups();
+    let initial_bytes = sst_bytes_after_compaction(&shards);
+    remove_middle_group(&mut shards);
+    shards.crash_and_replay();
+
+    assert_eq!(shards.store().removed_replicas(), [(MIDDLE, REPLICA_ID)]);
+    assert!(shards.store().unfinished_removals().is_empty());
+    check_space_is_freed(&shards, initial_bytes);
 }
 
 #[test]
 fn a_group_without_state_serves_no_reads() {
-    let mut shards = three_groups();
-    shards.store().remove(2, /* replica_id */ 7).unwrap();
-    // Group 2 was removed, and group 9 never existed.
-    for group in [2, 9] {
+    const NEVER_CREATED: u32 = 9;
+    let mut shards = three_equal_groups();
+    shards.store().remove(MIDDLE, REPLICA_ID).unwrap();
+    for group in [MIDDLE, NEVER_CREATED] {
         assert!(shards.store().read_snapshot(group).is_none());
-        // An export reads a group's rows for a Raft snapshot.
-        assert!(shards.store().export(group).is_none());
-        // `get_cached` reads one key from memory only.
-        let cached = shards.store().get_cached(group, b"h000", &mut Vec::new());
+        let raft_snapshot = shards.store().export(group);
+        assert!(raft_snapshot.is_none());
+        // The store must not report the key as absent, because it may exist on another node.
         assert_eq!(
-            cached,
-            Ok(CachedRead::NotInMemory),
-            "a cached read must not report the key as absent"
+            shards.get_from_memory(group, b"h000"),
+            MemoryRead::NotInMemory
         );
-        for snapshot in [NO_SNAPSHOT, PIN_NEW_SNAPSHOT] {
-            let scan = ScanRequest {
-                snapshot,
-                ..ScanRequest::default()
-            };
-            let page = shards.scan(group, &scan);
-            assert_eq!(page.err(), Some(StoreError::WrongShard));
+        for scan in [
+            ScanRequest::all_keys(),
+            ScanRequest::all_keys().pinning_snapshot(),
+        ] {
+            assert_eq!(
+                shards.scan_group(group, &scan).err(),
+                Some(StoreError::WrongShard)
+            );
         }
     }
-    assert_eq!(shards.store().status().read_snapshots, 0);
+    assert_eq!(shards.pinned_snapshot_count(), 0);
     // The remaining groups still accept writes.
-    fill(&mut shards, GROUP, "a");
+    put_keys_with_prefix(&mut shards, "a");
 }
 
+/// A lagging node can receive a group by Raft snapshot and remove it again, all before it applies
+/// the split that creates the group.
 #[test]
 fn a_late_split_does_not_bring_a_removed_group_back() {
     let mut shards = ShardedStore::new();
-    fill(&mut shards, GROUP, "a");
-    fill(&mut shards, GROUP, "h");
-    // As if a Raft snapshot had created group 2, and the replica had been removed again, all before
-    // the split is applied here.
-    shards.store().remove(2, /* replica_id */ 7).unwrap();
-    shards.store().finish_removal(2).unwrap();
-    let before = sst_bytes(&shards);
-    assert!(shards.split(GROUP, 2, b"h").is_empty());
-    assert!(shards.store().key_range_and_size(2).is_none());
-    assert!(
-        sst_bytes(&shards) < before * 3 / 4,
-        "the child's rows are still deleted"
-    );
-    shards.crash();
-    assert_eq!(shards.entries(GROUP).len(), 100);
+    put_keys_with_prefix(&mut shards, "a");
+    put_keys_with_prefix(&mut shards, "h");
+    remove_middle_group(&mut shards); // The group has no state here yet, but gets a tombstone.
+    let initial_bytes = sst_bytes_after_compaction(&shards);
 
-    // Unlike a split, installing a Raft snapshot does recreate the group. The tombstone stays. The
-    // snapshot here is empty, so no rows are added to `staged`.
-    let staged = shards.store().create_staged_state();
-    let applied = AppliedPosition {
-        index: 3,
-        term: 1,
-        ..AppliedPosition::default()
-    };
+    let created_child = shards.split(FIRST, MIDDLE, b"h");
+    assert!(created_child.is_none());
+    assert_eq!(shards.key_range_of(MIDDLE), None);
+    // The parent still deletes the keys that it gave away.
+    assert!(sst_bytes_after_compaction(&shards) < initial_bytes * 3 / 4);
+    shards.crash_and_replay();
+    assert_eq!(shards.keys(FIRST).len(), KEYS_PER_GROUP);
+}
+
+#[test]
+fn a_raft_snapshot_recreates_a_removed_group_and_keeps_its_tombstone() {
+    let mut shards = ShardedStore::new();
+    remove_middle_group(&mut shards);
+    shards.crash_and_replay();
+    let store = shards.store();
+    // A staged state holds the rows of a Raft snapshot until it is installed.
+    let empty_snapshot = store.create_staged_state();
     let range = KeyRange {
         start: b"h".to_vec(),
         ..KeyRange::default()
     };
-    shards
-        .store()
-        .install_state(
-            2, &staged, range, applied, /* Raft log metadata, unused here */ b"",
-        )
-        .unwrap();
-    assert_eq!(shards.store().applied(2), applied);
-    assert_eq!(shards.store().removed_replicas(), [(2, 7)]);
-    shards.store().remove(2, /* replica_id */ 5).unwrap();
-    assert_eq!(
-        shards.store().removed_replicas(),
-        [(2, 7)],
-        "the tombstone keeps the highest replica id"
-    );
+    let position = AppliedPosition {
+        index: 3,
+        term: 1,
+        ..AppliedPosition::default()
+    };
+    store.install(MIDDLE, &empty_snapshot, range, position);
+    assert_eq!(store.applied(MIDDLE), position);
+    assert_eq!(store.removed_replicas(), [(MIDDLE, REPLICA_ID)]);
+
+    // A replica that is added later has a higher id. The tombstone keeps the highest one.
+    store.remove(MIDDLE, REPLICA_ID - 2).unwrap();
+    assert_eq!(store.removed_replicas(), [(MIDDLE, REPLICA_ID)]);
 }

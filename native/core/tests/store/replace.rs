@@ -1,296 +1,249 @@
-//! Replacing a group's state, as a snapshot installation does. Readers see either the old state or
-//! the new one.
+//! Tests the replacement of a Raft group's state, as done when a Raft snapshot is installed.
 //!
-//! A *row* is one RocksDB key with its value. New rows are first added to a *staged state*, which
-//! readers cannot see until `install_state` activates it.
+//! A *row* is a RocksDB key with its value. The sender reads its rows with an *export*. The
+//! receiver adds them to a *staged state*, which readers cannot see until it is installed.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use eraft_core::store::{
-    AppliedPosition, CachedRead, KeyRange, ReadTier, StagedState, Store, StoreError,
+use eraft_core::store::{AppliedPosition, KeyRange, ReadTier, Store, StoreError};
+
+use crate::support::batches::batch_status::APPLIED;
+use crate::support::batches::{Batch, GROUP, LogBuilder, encode_read_batch};
+use crate::support::stores::{
+    MemoryRead, Row, StoreHelpers, TestStore, WITHOUT_RESULTS, as_slices, collect_rows,
 };
 
-use crate::support::batches::{
-    Batch, GROUP, LogBuilder, decode_read_result, encode_read_batch, parse_records,
-};
-use crate::support::stores::*;
+const ROWS_PER_CHUNK: usize = 7;
 
-type Rows = Vec<(Vec<u8>, Vec<u8>)>;
-
-/// The complete state of a group.
 #[derive(Debug, PartialEq)]
 struct State {
-    rows: Rows,
+    rows: Vec<Row>,
     applied: AppliedPosition,
 }
 
-/// Returns a state with `sessions` client sessions, in which every key has `value`.
-fn build_state(value: &[u8], keys: std::ops::Range<u32>, sessions: u64) -> State {
-    let mut db = TestStore::new();
-    for _ in 0..sessions {
-        db.apply_one(Batch::register());
-    }
-    for key in keys {
-        db.apply_one(Batch::new().put(format!("key-{key:03}").as_bytes(), value));
-    }
-    state_of(db.store())
+fn key(n: u32) -> Vec<u8> {
+    format!("key-{n:03}").into_bytes()
 }
 
-fn state_of(store: &Store) -> State {
-    // An export reads all of the group's rows, as the sender of a Raft snapshot does.
-    let mut export = store.export(GROUP).unwrap();
-    let mut found = Rows::new();
-    // The callback answers "pause here?", and `visit_rows` answers "reached the end?". Pausing
-    // after every row also tests that an export can resume.
-    while !export
-        .visit_rows(&mut |key, value| {
-            found.push((key.to_vec(), value.to_vec()));
-            true
-        })
-        .unwrap()
-    {}
+fn store_with(keys: Range<u32>, value: &[u8]) -> TestStore {
+    let mut db = TestStore::new();
+    for n in keys {
+        db.apply(Batch::new().put(&key(n), value));
+    }
+    db
+}
+
+/// Adds client sessions, which detect retried requests and are part of the state.
+fn with_sessions(count: usize, mut db: TestStore) -> TestStore {
+    for _ in 0..count {
+        db.apply(Batch::open_session());
+    }
+    db
+}
+
+/// Exports one row per call, which also tests that an export can resume.
+fn state_of(db: &TestStore) -> State {
+    const PAUSE_AFTER_ROW: bool = true;
+    let mut export = db.store().export(GROUP).unwrap();
+    let mut rows = Vec::new();
+    let mut collect_one = |key: &[u8], value: &[u8]| {
+        rows.push((key.to_vec(), value.to_vec()));
+        PAUSE_AFTER_ROW
+    };
+    let mut is_complete = false;
+    while !is_complete {
+        is_complete = export.visit_rows(&mut collect_one).unwrap();
+    }
     State {
-        rows: found,
+        rows,
         applied: export.applied(),
     }
 }
 
-fn add_to_staged(store: &Store, staged: &StagedState, rows: &[(Vec<u8>, Vec<u8>)]) {
-    let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
-    store.add_rows(staged, &mut rows).unwrap();
+fn new_state() -> State {
+    state_of(&with_sessions(3, store_with(0..20, b"new")))
 }
 
-fn replace_state(store: &Store, State { rows, applied }: &State) {
-    let staged = store.create_staged_state();
-    for chunk in rows.chunks(7) {
-        add_to_staged(store, &staged, chunk);
+fn replace_state(db: &TestStore, state: &State) {
+    let staged = db.store().create_staged_state();
+    for chunk in state.rows.chunks(ROWS_PER_CHUNK) {
+        db.stage_rows(&staged, chunk).unwrap();
     }
-    store
-        .install_state(
-            GROUP,
-            &staged,
-            KeyRange::default(),
-            *applied,
-            /* Raft log metadata, unused here */ b"",
-        )
-        .unwrap();
+    let all_keys = KeyRange::default();
+    db.install(GROUP, &staged, all_keys, state.applied);
+}
+
+fn estimated_row_count(db: &TestStore) -> u64 {
+    db.store().status().keys_estimate
+}
+
+fn delete_unowned_rows_and_flush(db: &TestStore) {
+    db.delete_unowned_rows();
+    db.flush();
 }
 
 #[test]
-fn an_imported_state_completely_replaces_the_old_one() {
-    let new = build_state(b"new", 10..60, /* sessions */ 5);
+fn an_installed_state_completely_replaces_the_old_one() {
+    let new = state_of(&with_sessions(5, store_with(10..60, b"new")));
     assert!(
         new.rows
             .iter()
             .all(|(key, value)| Store::is_valid_row(key, value))
     );
-    let mut db = TestStore::new();
-    for key in 0..30u32 {
-        db.apply_one(Batch::new().put(format!("key-{key:03}").as_bytes(), b"old"));
-    }
-    // `execute` buffers a log record's effects in memory, until `write` puts them into RocksDB. The
-    // replacement must discard such effects too.
-    let mut log = db.log;
-    let record = log.record(&[Batch::new().put(b"key-900", b"pending")]);
-    db.store()
-        .execute(
-            GROUP,
-            &mut parse_records(&record),
-            WITHOUT_RESULTS,
-            &mut Vec::new(),
-        )
-        .unwrap();
-    assert_eq!(db.value(b"key-005").unwrap(), b"old"); // The key is now in the row cache.
-    assert_eq!(db.value(b"key-015").unwrap(), b"old");
-    replace_state(db.store(), &new);
-    assert_eq!(state_of(db.store()), new);
-    assert_eq!(
-        (db.store().applied(GROUP), db.store().flushed_index(GROUP)),
-        (new.applied, new.applied.index)
-    );
-    assert_eq!(db.get(b"key-005"), None);
-    assert_eq!(db.value(b"key-015").unwrap(), b"new");
-    db.store()
-        .write(GROUP, /* fail on write stall */ false)
-        .unwrap();
-    assert_eq!(db.get(b"key-900"), None);
-    db.reopen();
-    assert_eq!(state_of(db.store()), new);
-    // The log continues after the new state, and session 1, which came with that state, is usable.
-    db.log = LogBuilder {
-        index: new.applied.index,
-        term: 1,
-        next_revision: new.applied.revision + 1,
-        ..LogBuilder::default()
-    };
-    db.records.clear();
-    let reply = db.apply_one(
-        Batch::in_session(1, /* sequence */ 1, /* acknowledged */ 0).put(b"key-999", b"x"),
-    );
-    assert_eq!((reply.status, reply.last_sequence), (/* applied */ 0, 1));
+    let mut db = store_with(0..30, b"old");
+    // The install must also drop a change that is executed but not yet written to RocksDB, and the
+    // values that these two reads put into the cache.
+    let record = db.log.record(&[Batch::new().put(b"buffered", b"old")]);
+    db.execute_records(&record, WITHOUT_RESULTS).unwrap();
+    assert_eq!(db.value(&key(5)).unwrap(), b"old");
+    assert_eq!(db.value(&key(15)).unwrap(), b"old");
+
+    replace_state(&db, &new);
+    assert_eq!(state_of(&db), new);
+    assert_eq!(db.applied(), new.applied);
+    assert_eq!(db.store().flushed_index(GROUP), new.applied.index);
+    assert_eq!(db.value(&key(5)), None);
+    assert_eq!(db.value(&key(15)).unwrap(), b"new");
+    db.write_buffered_changes().unwrap();
+    assert_eq!(db.value(b"buffered"), None);
+    db.crash_and_reopen();
+    assert_eq!(state_of(&db), new);
 }
 
 #[test]
-fn a_staged_state_is_invisible_until_activated_and_discarded_after_a_crash() {
-    let new = build_state(b"new", 0..20, /* sessions */ 3);
-    let mut db = TestStore::new();
-    db.apply_one(Batch::new().put(b"key-001", b"old"));
+fn the_log_and_the_client_sessions_continue_after_an_install() {
+    let mut sender = store_with(0..3, b"new");
+    let session = sender.apply(Batch::open_session()).session_id();
+    let mut db = store_with(0..2, b"old");
+    replace_state(&db, &state_of(&sender));
+    db.crash_and_reopen();
+
+    // The receiver continues with the next log entry of the sender.
+    db.log = LogBuilder::starting_after(GROUP, sender.applied());
+    let reply = db.apply(Batch::in_session(session).sequence(1).put(b"k", b"v"));
+    assert_eq!((reply.status, reply.last_sequence), (APPLIED, 1));
+}
+
+#[test]
+fn a_staged_state_is_invisible_and_is_deleted_after_a_crash() {
+    let new = new_state();
+    let mut db = store_with(1..2, b"old");
     let staged = db.store().create_staged_state();
-    add_to_staged(db.store(), &staged, &new.rows[..5]);
-    assert_eq!(db.value(b"key-001").unwrap(), b"old");
-    db.apply_one(Batch::new().put(b"key-002", b"later"));
-    assert_eq!(db.value(b"key-002").unwrap(), b"later");
-    db.store().flush().unwrap();
-    db.reopen();
-    assert_eq!(db.value(b"key-002").unwrap(), b"later");
-    // The staged rows survived the crash. Garbage collection deletes them, so the row count drops.
-    assert_eq!(db.store().applied(GROUP).index, 2);
-    let row_count_before = db.store().status().keys_estimate;
-    db.store().collect_garbage().unwrap();
-    db.store().flush().unwrap();
-    assert!(db.store().status().keys_estimate < row_count_before);
-    // A staged state that is abandoned is deleted too.
+    db.stage_rows(&staged, &new.rows[..5]).unwrap();
+    assert_eq!(db.value(&key(1)).unwrap(), b"old");
+    db.apply(Batch::new().put(&key(2), b"later"));
+    assert_eq!(db.value(&key(2)).unwrap(), b"later");
+
+    db.flush_and_restart();
+    assert_eq!(db.value(&key(2)).unwrap(), b"later");
+    assert_eq!(db.applied().index, 2);
+    let count_with_staged_rows = estimated_row_count(&db);
+    delete_unowned_rows_and_flush(&db);
+    assert!(estimated_row_count(&db) < count_with_staged_rows);
+
+    // Neither the state that was staged before the restart nor a discarded one affects an install.
     let staged = db.store().create_staged_state();
-    add_to_staged(db.store(), &staged, &new.rows);
+    db.stage_rows(&staged, &new.rows).unwrap();
     db.store().discard_staged_state(staged);
-    db.store().collect_garbage().unwrap();
-    replace_state(db.store(), &new);
-    assert_eq!(state_of(db.store()), new);
+    db.delete_unowned_rows();
+    replace_state(&db, &new);
+    assert_eq!(state_of(&db), new);
 }
 
 #[test]
 fn a_replaced_state_is_kept_while_it_has_readers() {
-    let mut db = TestStore::new();
-    for key in 0..30u32 {
-        db.apply_one(Batch::new().put(format!("key-{key:03}").as_bytes(), b"old"));
-    }
-    db.store().flush().unwrap();
-    let snapshot = db.store().read_snapshot(GROUP).unwrap();
-    let old = state_of(db.store());
+    let db = store_with(0..30, b"old");
+    db.flush();
+    let (old, new) = (state_of(&db), new_state());
+    let snapshot = db.snapshot();
     let mut export = db.store().export(GROUP).unwrap();
-    let new = build_state(b"new", 0..20, /* sessions */ 3);
-    replace_state(db.store(), &new);
-    db.store().collect_garbage().unwrap();
-    let mut out = Vec::new();
-    let batch = encode_read_batch(&[b"key-025"], /* omit_values */ false);
-    assert!(
-        db.store()
-            .read(&snapshot, &batch, ReadTier::All, &mut out)
-            .unwrap()
-    );
-    let (_revision, mut entries) = decode_read_result(&out);
-    let found = entries.remove(0).expect("the old state has the key");
-    assert_eq!(found.value.as_deref(), Some(&b"old"[..]));
-    let mut found = Rows::new();
-    let mut collect_row = |key: &[u8], value: &[u8]| {
-        found.push((key.to_vec(), value.to_vec()));
-        false // Do not pause.
-    };
-    // `visit_rows` returns true once it has visited all rows.
-    assert!(export.visit_rows(&mut collect_row).unwrap());
-    assert_eq!((found, export.applied()), (old.rows, old.applied));
-    let row_count_before = db.store().status().keys_estimate;
+    replace_state(&db, &new);
+    db.delete_unowned_rows();
+
+    let entry = db.read_in_snapshot(&snapshot, &[key(25)]).entries.remove(0);
+    assert_eq!(entry.unwrap().value.unwrap(), b"old");
+    assert_eq!(collect_rows(&mut export), old.rows);
+    assert_eq!(export.applied(), old.applied);
+
+    let count_with_old_rows = estimated_row_count(&db);
     drop((snapshot, export));
-    db.store().collect_garbage().unwrap();
-    db.store().flush().unwrap();
-    assert!(db.store().status().keys_estimate < row_count_before);
-    assert_eq!(state_of(db.store()), new);
+    delete_unowned_rows_and_flush(&db);
+    assert!(estimated_row_count(&db) < count_with_old_rows);
+    assert_eq!(state_of(&db), new);
 }
 
+/// An install also saves a *log base*: opaque bytes that say where the Raft log must now begin.
+/// They are deleted once the log has been reset.
 #[test]
 fn each_step_can_be_retried_after_a_failed_write() {
-    let new = build_state(b"new", 0..20, /* sessions */ 3);
+    let new = new_state();
     let db = TestStore::new();
-    let retry = |operation: &dyn Fn() -> Result<(), StoreError>| {
+    let store = db.store();
+    let fail_once_and_retry = |step: &dyn Fn() -> Result<(), StoreError>| {
         db.disk.fail_next_writes(1);
-        assert!(matches!(operation(), Err(StoreError::Io { .. })));
-        operation().unwrap();
+        assert!(matches!(step(), Err(StoreError::Io { .. })));
+        step().unwrap();
     };
-    let staged = db.store().create_staged_state();
-    for chunk in new.rows.chunks(7) {
-        retry(&|| {
-            let mut chunk = chunk.iter().map(|(key, value)| (&key[..], &value[..]));
-            db.store().add_rows(&staged, &mut chunk)
-        });
+
+    let staged = store.create_staged_state();
+    for chunk in new.rows.chunks(ROWS_PER_CHUNK) {
+        fail_once_and_retry(&|| store.stage_rows(&staged, chunk));
     }
-    // The last argument is the *log base*: the encoded position at which the Raft log must begin
-    // after the install. The store does not parse it, and only keeps it until `delete_log_base`.
-    retry(&|| {
-        db.store().install_state(
-            GROUP,
-            &staged,
-            KeyRange::default(),
-            new.applied,
-            b"log base",
-        )
+    let log_base = b"log base".to_vec();
+    fail_once_and_retry(&|| {
+        store.install_state(GROUP, &staged, KeyRange::default(), new.applied, &log_base)
     });
-    assert_eq!(state_of(db.store()), new);
-    assert_eq!(
-        db.store().pending_log_bases().unwrap(),
-        [(GROUP, b"log base".to_vec())]
-    );
-    retry(&|| db.store().delete_log_base(GROUP));
-    assert_eq!(db.store().pending_log_bases().unwrap(), []);
+    assert_eq!(state_of(&db), new);
+    assert_eq!(store.pending_log_bases().unwrap(), [(GROUP, log_base)]);
+    fail_once_and_retry(&|| store.delete_log_base(GROUP));
+    assert_eq!(store.pending_log_bases().unwrap(), []);
+}
+
+const KEYS_IN_BOTH_STATES: Range<u32> = 0..80;
+
+/// Checks that a read sees only one of the two states. Returns false if the read was skipped,
+/// because it needs the disk and `tier` is `ReadTier::Memory`. `ReadTier::All` allows the disk.
+fn check_one_read(store: &Store, tier: ReadTier, old: &State) -> bool {
+    // A key that is in both states must never appear to be absent.
+    assert_ne!(store.get_from_memory(GROUP, &key(40)), MemoryRead::Absent);
+    let keys: Vec<_> = KEYS_IN_BOTH_STATES.map(key).collect();
+    let request = encode_read_batch(&as_slices(&keys));
+    let snapshot = store.read_snapshot(GROUP).unwrap();
+    let Some(result) = store.read_encoded(&snapshot, &request, tier).unwrap() else {
+        return false;
+    };
+    // The two states differ in their revision, the number of commands that they have applied.
+    let is_old = result.revision == old.applied.revision;
+    let expected = if is_old { b"old" } else { b"new" };
+    for entry in result.entries {
+        assert_eq!(entry.unwrap().value.unwrap(), expected);
+    }
+    true
 }
 
 #[test]
 fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
-    let old = build_state(b"old", 0..80, /* sessions */ 3);
-    let new = build_state(b"new", 0..80, /* sessions */ 9);
+    // The different numbers of sessions give the two states different revisions.
+    let old = &state_of(&with_sessions(3, store_with(KEYS_IN_BOTH_STATES, b"old")));
+    let new = &state_of(&with_sessions(9, store_with(KEYS_IN_BOTH_STATES, b"new")));
     let db = TestStore::new();
-    replace_state(db.store(), &old);
-    let (done, reads_checked) = (AtomicBool::new(false), AtomicU64::new(0));
-    let keys: Vec<Vec<u8>> = (0..80)
-        .map(|key| format!("key-{key:03}").into_bytes())
-        .collect();
-    let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
+    replace_state(&db, old);
+    let (store, done, reads_checked) = (db.store(), &AtomicBool::new(false), &AtomicU64::new(0));
     thread::scope(|scope| {
         for tier in [ReadTier::Memory, ReadTier::All] {
-            let (store, done, reads_checked, keys) = (db.store(), &done, &reads_checked, &keys);
             scope.spawn(move || {
                 while !done.load(Ordering::Relaxed) {
-                    let mut out = Vec::new();
-                    // A memory-only read of one key may miss, but must never find it absent.
-                    match store.get_cached(GROUP, keys[40], &mut out) {
-                        Ok(CachedRead::Found | CachedRead::NotInMemory) => {}
-                        other => panic!("{other:?}"),
+                    if check_one_read(store, tier, old) {
+                        reads_checked.fetch_add(1, Ordering::Relaxed);
                     }
-                    let snapshot = store.read_snapshot(GROUP).unwrap();
-                    out.clear();
-                    // `read` returns false if it needs the disk and `tier` allows only memory.
-                    if !store
-                        .read(
-                            &snapshot,
-                            &encode_read_batch(keys, /* omit_values */ false),
-                            tier,
-                            &mut out,
-                        )
-                        .unwrap()
-                    {
-                        continue;
-                    }
-                    let (revision, entries) = decode_read_result(&out);
-                    let values: Vec<Vec<u8>> = entries
-                        .into_iter()
-                        .map(|e| e.expect("the key exists in both states").value.unwrap())
-                        .collect();
-                    let expected = if revision == old.applied.revision {
-                        &b"old"[..]
-                    } else {
-                        &b"new"[..]
-                    };
-                    assert!(
-                        values.iter().all(|value| value == expected),
-                        "a mix of both states at revision {revision}"
-                    );
-                    reads_checked.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
-        for round in 0..60 {
-            replace_state(db.store(), if round % 2 == 0 { &new } else { &old });
-            db.store().collect_garbage().unwrap();
+        for state in [new, old].repeat(30) {
+            replace_state(&db, state);
+            store.delete_unowned_rows();
         }
         while reads_checked.load(Ordering::Relaxed) < 100 {
             thread::yield_now();

@@ -1,13 +1,35 @@
-//! The RocksDB snapshots that scans pin to read several pages from one state: their number,
-//! lifetime and ids. The store calls them both scan snapshots and read snapshots.
+//! Tests the number, lifetime and ids of the RocksDB snapshots that scans keep open (*pin*) in
+//! order to read all their pages from one state.
 
-use eraft_core::store::{StoreError, StoreLimits};
+use eraft_core::store::StoreError::{SnapshotLost, TooManySnapshots};
+use eraft_core::store::{StoreError, StoreLimits, StoreOptions};
 
-use crate::support::batches::{Batch, ScanRequest};
-use crate::support::stores::{self, TestStore};
+use crate::support::batches::{
+    Batch, GROUP, NO_SNAPSHOT, PIN_NEW_SNAPSHOT, ScanRequest, decode_scan_page,
+};
+use crate::support::stores::{StoreHelpers, TestStore};
 
-/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id.
-const PIN_NEW_SNAPSHOT: u64 = 1;
+#[derive(Clone, Copy)]
+struct AtMs(u64);
+
+/// Returns a store with two keys, so that a scan with one key per page needs a second page.
+fn store_with_two_keys(options: StoreOptions) -> TestStore {
+    let mut db = TestStore::with_options(options);
+    db.apply(Batch::new().put(b"a", b"").put(b"b", b""));
+    db
+}
+
+/// Reads a page with one key, and returns the id of the snapshot that it used.
+fn read_page(db: &TestStore, snapshot_id: u64, AtMs(now): AtMs) -> Result<u64, StoreError> {
+    let request = ScanRequest::all_keys().limit(1).in_snapshot(snapshot_id);
+    let mut page = Vec::new();
+    db.store().scan(GROUP, &request.encode(), now, &mut page)?;
+    Ok(decode_scan_page(&page).snapshot_id)
+}
+
+fn pin_snapshot(db: &TestStore, now: AtMs) -> Result<u64, StoreError> {
+    read_page(db, PIN_NEW_SNAPSHOT, now)
+}
 
 #[test]
 fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
@@ -16,92 +38,51 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
         read_snapshot_idle_ms: 100,
         ..StoreLimits::default()
     };
-    let mut db = TestStore::with_limits(limits);
-    db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
-    let pin_request = ScanRequest {
-        limit: 1,
-        snapshot: PIN_NEW_SNAPSHOT,
-        ..ScanRequest::default()
-    };
-    let page_request = |id| ScanRequest {
-        limit: 1,
-        snapshot: id,
-        ..ScanRequest::default()
-    };
-    // The store measures a snapshot's idle time by the `now_ms` that each call passes.
-    let a = db.try_scan(&pin_request, /* now_ms */ 0).unwrap().snapshot;
-    let b = db.try_scan(&pin_request, /* now_ms */ 0).unwrap().snapshot;
-    assert_ne!(a, b);
-    assert_eq!(
-        db.try_scan(&pin_request, /* now_ms */ 50).err(),
-        Some(StoreError::TooManySnapshots)
-    );
-    // Each page restarts a snapshot's idle time, so `a` survives while `b` expires.
-    assert!(db.try_scan(&page_request(a), /* now_ms */ 100).is_ok());
-    assert_eq!(
-        db.try_scan(&page_request(b), /* now_ms */ 101).err(),
-        Some(StoreError::SnapshotLost)
-    );
-    assert!(db.try_scan(&page_request(a), /* now_ms */ 200).is_ok());
-    assert!(db.try_scan(&pin_request, /* now_ms */ 200).is_ok());
-    db.store().close_scan_snapshot(a);
-    assert_eq!(
-        db.try_scan(&page_request(a), /* now_ms */ 200).err(),
-        Some(StoreError::SnapshotLost)
-    );
-    // Releases the remaining snapshot, which has been idle since 200 ms.
+    let db = &store_with_two_keys(StoreOptions {
+        limits,
+        ..StoreOptions::default()
+    });
+    let active = pin_snapshot(db, AtMs(0)).unwrap();
+    let idle = pin_snapshot(db, AtMs(0)).unwrap();
+    assert_ne!(active, idle);
+    assert_eq!(pin_snapshot(db, AtMs(50)), Err(TooManySnapshots));
+
+    // Each page restarts the idle time of its snapshot.
+    assert!(read_page(db, active, AtMs(100)).is_ok());
+    assert_eq!(read_page(db, idle, AtMs(101)), Err(SnapshotLost));
+    assert!(read_page(db, active, AtMs(200)).is_ok());
+    let _abandoned = pin_snapshot(db, AtMs(200)).unwrap();
+
+    db.store().close_scan_snapshot(active);
+    assert_eq!(read_page(db, active, AtMs(200)), Err(SnapshotLost));
     db.store().expire_scan_snapshots(/* now_ms */ 301);
-    assert_eq!(db.store().status().read_snapshots, 0);
+    assert_eq!(db.pinned_snapshot_count(), 0);
 }
 
 /// A client must not be able to derive other clients' snapshot ids from its own.
 #[test]
 fn scan_snapshot_ids_are_not_sequential() {
-    let mut db = TestStore::new();
-    db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
-    let pin_request = ScanRequest {
-        limit: 1,
-        snapshot: PIN_NEW_SNAPSHOT,
-        ..ScanRequest::default()
-    };
-    let ids: Vec<u64> = (0..8).map(|_| db.scan(&pin_request).snapshot).collect();
+    let db = &store_with_two_keys(StoreOptions::default());
+    let ids: Vec<u64> = (0..8).map(|_| pin_snapshot(db, AtMs(0)).unwrap()).collect();
     for pair in ids.windows(2) {
         assert!(pair[0].abs_diff(pair[1]) > 1 << 20, "{ids:?}");
     }
 }
 
-/// An id from before a restart, or from another replica, must not resolve to another client's
-/// snapshot.
+/// Each start of a node uses a new seed, so an old id cannot name another client's snapshot.
 #[test]
 fn scan_snapshot_ids_differ_between_restarts() {
-    let first_id_with_seed = |seed| {
-        let disk = eraft_core::store::MemoryDisk::new().unwrap();
-        let options = eraft_core::store::StoreOptions {
-            snapshot_id_seed: seed,
-            ..stores::options(&disk, StoreLimits::default())
-        };
-        let store = eraft_core::store::Store::open(
-            std::path::Path::new("/s"),
-            /* identity */ b"x",
-            options,
-        )
-        .unwrap();
-        // Wraps this store instead of the default one, to use the helpers of `TestStore`.
-        let mut db = TestStore {
-            store: Some(store),
-            disk,
-            ..TestStore::new()
-        };
-        db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
-        db.scan(&ScanRequest {
-            limit: 1,
-            snapshot: PIN_NEW_SNAPSHOT,
-            ..ScanRequest::default()
-        })
-        .snapshot
-    };
-    // Each start of a node uses a new seed.
-    let ids = [0, 1, u64::MAX].map(first_id_with_seed);
-    // Ids 0 and 1 are reserved, and an id must be a safe integer in JavaScript.
-    assert!(ids[0] != ids[1] && ids[1] != ids[2] && ids.iter().all(|id| (2..1 << 53).contains(id)));
+    const JAVASCRIPT_SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
+    let ids = [0, 1, u64::MAX].map(|snapshot_id_seed| {
+        let db = store_with_two_keys(StoreOptions {
+            snapshot_id_seed,
+            ..StoreOptions::default()
+        });
+        pin_snapshot(&db, AtMs(0)).unwrap()
+    });
+    assert!(ids[0] != ids[1] && ids[1] != ids[2]);
+    for id in ids {
+        assert!(id != NO_SNAPSHOT && id != PIN_NEW_SNAPSHOT, "a reserved id");
+        assert!(id <= JAVASCRIPT_SAFE_INTEGER_MAX);
+    }
 }

@@ -1,433 +1,311 @@
-//! Exactly-once semantics of sessions: duplicate, out-of-order and acknowledged batches, and
-//! crashes.
+//! Tests that client sessions apply each request exactly once.
 //!
-//! A session numbers a client's batches of commands. The store saves each batch's results to answer
-//! a retry, until a later batch acknowledges them. Each command uses one *revision*, the store's
-//! command counter, even if its batch is rejected.
+//! A *session* numbers a client's batches of commands. The store saves each batch's results to
+//! answer a retry, until a later batch *acknowledges* them. Each command uses the next *revision*,
+//! even if its batch is rejected.
 
 use eraft_core::store::StoreLimits;
 
-use crate::support::batches::{
-    self, Batch, CommandResult, GROUP, Reply, decode_replies, parse_records,
+use crate::support::batches::batch_status::{
+    APPLIED, RESULTS_DISCARDED, SEQUENCE_GAP, UNKNOWN_SESSION, WRONG_SECRET,
 };
-use crate::support::stores::{TestStore, WITH_RESULTS, WITHOUT_RESULTS};
+use crate::support::batches::{Batch, CommandResult, GROUP, Reply, SECRET};
+use crate::support::stores::{StoreHelpers, TestStore, WITH_RESULTS, WITHOUT_RESULTS};
 
-// The statuses of a reply. A duplicate of an applied batch is `APPLIED` too.
-const APPLIED: u8 = 0;
-const UNKNOWN_SESSION: u8 = 1;
-const SEQUENCE_GAP: u8 = 2;
-const RESULTS_DISCARDED: u8 = 3;
-const WRONG_SECRET: u8 = 4;
-
-/// Creates a session and returns its id, which is the revision of the register command.
-/// `Batch::in_session(id, sequence, acknowledged)` then builds the batches of that session.
-fn register(db: &mut TestStore) -> u64 {
-    let reply = db.apply_one(Batch::register());
-    assert_eq!(
-        (reply.status, reply.count, reply.results.len()),
-        (APPLIED, 1, 0)
-    );
-    reply.first_revision
+#[derive(Clone, Copy)]
+struct Session {
+    id: u64,
 }
 
-/// Returns the reply to a rejected batch of `count` commands. `last_sequence` is the session's last
-/// applied batch, or 0 if the session is unknown or the secret is wrong.
-fn rejected(status: u8, count: u32, last_sequence: u64) -> Reply {
+impl Session {
+    fn open(db: &mut TestStore) -> Session {
+        let reply = db.apply(Batch::open_session());
+        let command_count = reply.count;
+        assert_eq!((reply.status, command_count), (APPLIED, 1));
+        assert!(reply.results.is_empty());
+        Session::opened_by(&reply)
+    }
+
+    fn opened_by(reply: &Reply) -> Session {
+        Session {
+            id: reply.session_id(),
+        }
+    }
+
+    fn batch(self, sequence: u64) -> Batch {
+        Batch::in_session(self.id).sequence(sequence)
+    }
+
+    /// Returns a batch with an arbitrary write.
+    fn write(self, sequence: u64) -> Batch {
+        self.batch(sequence).put(b"k", b"v")
+    }
+
+    fn write_with_wrong_secret(self, sequence: u64) -> Batch {
+        self.batch(sequence)
+            .put(b"k", b"forged")
+            .with_secret(SECRET + 1)
+    }
+}
+
+fn store_with_room_for_two_sessions() -> TestStore {
+    TestStore::with_limits(StoreLimits {
+        sessions_max: 2,
+        ..StoreLimits::default()
+    })
+}
+
+/// The sequence number of the session's last applied batch, as a reply reports it.
+struct LastSequence(u64);
+/// A client learns nothing about a session that does not exist, or whose secret it does not know.
+const NOT_REVEALED: LastSequence = LastSequence(0);
+
+fn rejection(batch: &Batch, status: u8, LastSequence(last_sequence): LastSequence) -> Reply {
     Reply {
         status,
         first_revision: 0,
-        count,
+        count: batch.command_count(),
         last_sequence,
         results: vec![],
     }
 }
 
+#[track_caller]
+fn assert_rejected(db: &mut TestStore, batch: Batch, status: u8, last_sequence: LastSequence) {
+    let expected = rejection(&batch, status, last_sequence);
+    assert_eq!(db.apply(batch), expected);
+}
+
 #[test]
 fn batches_apply_in_sequence_and_once() {
-    let mut db = TestStore::new();
-    let id = register(&mut db);
-    assert_eq!(id, 1);
-    let increment = |sequence, acknowledged| {
-        Batch::in_session(id, sequence, acknowledged)
-            .increment(b"n", 1)
-            .put(b"k", b"v")
-    };
-    let first = db.apply_one(increment(1, 0));
-    assert_eq!(
-        (first.status, first.first_revision, first.last_sequence),
-        (APPLIED, 2, 1)
-    );
-    assert_eq!(
-        db.apply_one(increment(3, 0)),
-        rejected(
-            SEQUENCE_GAP,
-            /* commands */ 2,
-            /* last_sequence */ 1
-        )
-    );
-    let second = db.apply_one(increment(2, 0));
-    assert_eq!(
-        second.results,
-        [CommandResult::number(2), CommandResult::default()]
-    );
+    let db = &mut TestStore::new();
+    let session = Session::open(db);
+    assert_eq!(session.id, 1, "the revision of the command that opened it");
+    let increment = |sequence| session.batch(sequence).increment(b"n", 1).put(b"k", b"v");
+    let results_with_counter_at = |n| [CommandResult::number(n), CommandResult::ok()];
+
+    let first = db.apply(increment(1));
+    assert_eq!(first.status, APPLIED);
+    assert_eq!((first.first_revision, first.last_sequence), (2, 1));
+    assert_rejected(db, increment(3), SEQUENCE_GAP, LastSequence(1));
+    let second = db.apply(increment(2));
+    assert_eq!(second.results, results_with_counter_at(2));
+
     // A duplicate gets the original reply, with the session's current sequence number.
     assert_eq!(
-        db.apply_one(increment(1, 0)),
+        db.apply(increment(1)),
         Reply {
             last_sequence: 2,
             ..first
         }
     );
-    assert_eq!(db.apply_one(increment(2, 1)), second);
-    assert_eq!(db.value(b"n"), Some(b"2".to_vec()));
-    // The third batch acknowledges the second.
-    assert_eq!(
-        db.apply_one(increment(3, 2)).results[0],
-        CommandResult::number(3)
-    );
-    // The results of both earlier batches are now discarded.
-    assert_eq!(
-        db.apply_one(increment(2, 1)),
-        rejected(
-            RESULTS_DISCARDED,
-            /* commands */ 2,
-            /* last_sequence */ 3
-        )
-    );
-    assert_eq!(
-        db.apply_one(increment(1, 0)),
-        rejected(
-            RESULTS_DISCARDED,
-            /* commands */ 2,
-            /* last_sequence */ 3
-        )
-    );
+    assert_eq!(db.apply(increment(2).acknowledging(1)), second);
+    assert_eq!(db.value(b"n").unwrap(), b"2");
+
+    let third = db.apply(increment(3).acknowledging(2));
+    assert_eq!(third.results, results_with_counter_at(3));
+    for acknowledged in [increment(2).acknowledging(1), increment(1)] {
+        assert_rejected(db, acknowledged, RESULTS_DISCARDED, LastSequence(3));
+    }
 }
 
 #[test]
-fn a_duplicate_of_a_plain_batch_gets_its_original_revision() {
-    let mut db = TestStore::new();
-    let id = register(&mut db);
-    // These commands are plain: they return no values.
-    let batch = || Batch::in_session(id, 1, 0).put(b"k", b"v").delete(b"l");
-    let first = db.apply_one(batch());
-    db.apply_one(Batch::new().put(b"k", b"newer"));
-    assert_eq!(db.apply_one(batch()), first);
-    assert_eq!(
-        db.value(b"k"),
-        Some(b"newer".to_vec()),
-        "the duplicate changed nothing"
-    );
+fn a_duplicate_of_a_batch_without_results_gets_its_original_revision() {
+    let db = &mut TestStore::new();
+    let batch = Session::open(db).batch(1).put(b"k", b"v").delete(b"l");
+    let original = db.apply(batch.clone());
+    db.apply(Batch::new().put(b"k", b"newer"));
+    let revision_before = db.applied().revision;
+
+    assert_eq!(db.apply(batch), original);
+    assert_eq!(db.value(b"k").unwrap(), b"newer");
     assert_eq!(
         db.applied().revision,
-        6,
-        "the duplicate still used its revisions"
+        revision_before + 2,
+        "the two commands of the duplicate still use revisions"
     );
 }
 
 #[test]
 fn a_batch_of_an_unknown_session_is_rejected() {
-    let mut db = TestStore::new();
-    let id = register(&mut db);
-    assert_eq!(
-        db.apply_one(Batch::in_session(id + 1, 1, 0).put(b"k", b"v")),
-        rejected(
-            UNKNOWN_SESSION,
-            /* commands */ 1,
-            /* last_sequence */ 0
-        )
-    );
-    assert_eq!(db.get(b"k"), None);
+    let db = &mut TestStore::new();
+    let unknown = Session {
+        id: Session::open(db).id + 1,
+    };
+    assert_rejected(db, unknown.write(1), UNKNOWN_SESSION, NOT_REVEALED);
+    assert!(db.keys().is_empty());
 }
 
-/// Session ids are revisions, so they can be guessed. A client therefore picks a secret when it
-/// registers. Without that secret, another client cannot use the session, learn its sequence number
-/// or keep it alive.
+/// Session ids can be guessed, so a client picks a secret when it opens a session.
 #[test]
 fn a_batch_with_the_wrong_secret_is_rejected() {
-    let mut db = TestStore::with_limits(StoreLimits {
-        sessions_max: 2,
-        ..StoreLimits::default()
-    });
-    let id = register(&mut db);
-    assert_eq!(
-        db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"mine"))
-            .status,
-        APPLIED
-    );
-    let with_wrong_secret = |sequence| {
-        Batch::in_session(id, sequence, 0)
-            .put(b"k", b"theirs")
-            .with_secret(77)
-    };
-    for sequence in 1..=3 {
-        assert_eq!(
-            db.apply_one(with_wrong_secret(sequence)),
-            rejected(
-                WRONG_SECRET,
-                /* commands */ 1,
-                /* last_sequence */ 0
-            )
-        );
+    let db = &mut TestStore::new();
+    let session = Session::open(db);
+    assert_eq!(db.apply(session.write(1)).status, APPLIED);
+    let (duplicate, next, gap) = (1, 2, 3);
+    for sequence in [duplicate, next, gap] {
+        let forged = session.write_with_wrong_secret(sequence);
+        assert_rejected(db, forged, WRONG_SECRET, NOT_REVEALED);
     }
-    // The same holds for a session that was used earlier in the same log entry.
-    let replies = db.apply(&[
-        Batch::in_session(id, 2, 1).put(b"k", b"mine again"),
-        with_wrong_secret(3),
-        Batch::in_session(id, 3, 2).increment(b"n", 1),
-    ]);
-    assert_eq!(
-        replies.iter().map(|reply| reply.status).collect::<Vec<_>>(),
-        [APPLIED, WRONG_SECRET, APPLIED]
-    );
-    assert_eq!(db.value(b"k"), Some(b"mine again".to_vec()));
-    db.store().flush().unwrap();
-    db.reopen();
-    assert_eq!(
-        db.apply_one(with_wrong_secret(4)),
-        rejected(
-            WRONG_SECRET,
-            /* commands */ 1,
-            /* last_sequence */ 0
-        )
-    );
-    assert_eq!(
-        db.apply_one(Batch::in_session(id, 4, 3).put(b"k", b""))
-            .last_sequence,
-        4
-    );
-    // A batch with the wrong secret does not count as a use, so the session is still evicted first.
-    register(&mut db);
-    db.apply_one(with_wrong_secret(5));
-    register(&mut db);
-    assert_eq!(
-        db.apply_one(with_wrong_secret(5)),
-        rejected(
-            UNKNOWN_SESSION,
-            /* commands */ 1,
-            /* last_sequence */ 0
-        )
-    );
-    assert_eq!(
-        db.apply_one(Batch::in_session(id, 5, 4).put(b"k", b"")),
-        rejected(
-            UNKNOWN_SESSION,
-            /* commands */ 1,
-            /* last_sequence */ 0
-        )
-    );
 }
 
-/// An apply batch is the log entries that are written to RocksDB together, here a single one.
 #[test]
-fn duplicates_within_one_apply_batch_are_applied_once() {
-    let mut db = TestStore::new();
-    let id = register(&mut db);
-    let batch = || Batch::in_session(id, 1, 0).increment(b"n", 1);
-    let batches = [
-        batch(),
-        batch(),
-        Batch::in_session(id, 2, 1).increment(b"n", 1),
-        batch(),
-        Batch::in_session(id, 4, 1).put(b"k", b""),
-    ];
-    let replies = db.apply(&batches);
-    assert_eq!(replies[0], replies[1]);
+fn the_secret_is_checked_within_one_log_entry_and_after_a_restart() {
+    let db = &mut TestStore::new();
+    let session = Session::open(db);
+    let replies = db.apply_in_one_record(&[
+        session.batch(1).put(b"k", b"mine"),
+        session.write_with_wrong_secret(2),
+        session.batch(2).acknowledging(1).increment(b"n", 1),
+    ]);
+    let statuses: Vec<_> = replies.iter().map(|reply| reply.status).collect();
+    assert_eq!(statuses, [APPLIED, WRONG_SECRET, APPLIED]);
+    assert_eq!(db.value(b"k").unwrap(), b"mine");
+
+    db.flush_and_restart();
+    let forged = session.write_with_wrong_secret(3);
+    assert_rejected(db, forged, WRONG_SECRET, NOT_REVEALED);
+    assert_eq!(db.apply(session.write(3).acknowledging(2)).last_sequence, 3);
+}
+
+#[test]
+fn a_batch_with_the_wrong_secret_does_not_protect_a_session_from_eviction() {
+    let db = &mut store_with_room_for_two_sessions();
+    let oldest = Session::open(db);
+    Session::open(db);
+    db.apply(oldest.write_with_wrong_secret(1));
+    Session::open(db);
+    for batch in [oldest.write_with_wrong_secret(1), oldest.write(1)] {
+        assert_rejected(db, batch, UNKNOWN_SESSION, NOT_REVEALED);
+    }
+}
+
+#[test]
+fn duplicates_within_one_log_entry_are_applied_once() {
+    let db = &mut TestStore::new();
+    let session = Session::open(db);
+    let first = || session.batch(1).increment(b"n", 1);
+    let second = session.batch(2).acknowledging(1).increment(b"n", 1);
+    let fourth = || session.write(4).acknowledging(1);
+    let replies = db.apply_in_one_record(&[first(), first(), second, first(), fourth()]);
+
+    assert_eq!(replies[1], replies[0]);
     assert_eq!(replies[2].results, [CommandResult::number(2)]);
     assert_eq!(
         replies[3],
-        rejected(
-            RESULTS_DISCARDED,
-            /* commands */ 1,
-            /* last_sequence */ 2
-        )
+        rejection(&first(), RESULTS_DISCARDED, LastSequence(2))
     );
     assert_eq!(
         replies[4],
-        rejected(
-            SEQUENCE_GAP,
-            /* commands */ 1,
-            /* last_sequence */ 2
-        )
+        rejection(&fourth(), SEQUENCE_GAP, LastSequence(2))
     );
-    assert_eq!(db.value(b"n"), Some(b"2".to_vec()));
+    assert_eq!(db.value(b"n").unwrap(), b"2");
 }
 
 #[test]
-fn results_survive_a_flush_and_a_crash() {
-    for flush in [false, true] {
-        let mut db = TestStore::new();
-        let id = register(&mut db);
-        db.apply_one(Batch::new().put(b"k", b"old"));
-        // `put_previous` is a put that returns the key's previous value.
-        let batch = || {
-            Batch::in_session(id, 1, 0)
-                .put_previous(b"k", b"new")
-                .increment(b"n", 4)
-        };
-        let first = db.apply_one(batch());
-        if flush {
-            db.store().flush().unwrap();
+fn saved_results_and_acknowledgements_survive_a_crash() {
+    for flush_before_crash in [false, true] {
+        let db = &mut TestStore::new();
+        let session = Session::open(db);
+        db.apply(Batch::new().put(b"k", b"old"));
+        let batch = session
+            .batch(1)
+            .put_returning_previous(b"k", b"new")
+            .increment(b"n", 4);
+        let original = db.apply(batch.clone());
+        if flush_before_crash {
+            db.flush();
         }
         db.crash_and_replay();
-        assert_eq!(db.apply_one(batch()), first, "flushed: {flush}");
-        db.apply_one(Batch::in_session(id, 2, 1).put(b"x", b"y"));
-        db.store().flush().unwrap();
-        db.crash_and_replay();
-        assert_eq!(
-            db.apply_one(batch()),
-            rejected(
-                RESULTS_DISCARDED,
-                /* commands */ 2,
-                /* last_sequence */ 2
-            )
-        );
+        assert_eq!(db.apply(batch.clone()), original);
+
+        db.apply(session.write(2).acknowledging(1));
+        db.flush_and_restart();
+        assert_rejected(db, batch, RESULTS_DISCARDED, LastSequence(2));
     }
 }
 
 #[test]
-fn results_too_large_to_store_are_discarded() {
-    let mut db = TestStore::new();
-    let id = register(&mut db);
-    // `delete_previous` returns this value, which exceeds the size limit for saved results.
-    db.apply_one(Batch::new().put(b"k", &vec![b'x'; 70_000]));
-    let batch = || Batch::in_session(id, 1, 0).delete_previous(b"k");
-    let first = db.apply_one(batch());
-    assert_eq!(
-        first.results[0]
-            .entry
-            .as_ref()
-            .unwrap()
-            .value
-            .as_ref()
-            .unwrap()
-            .len(),
-        70_000
-    );
-    let duplicate = db.apply_one(batch());
-    assert_eq!(
-        (
-            duplicate.status,
-            duplicate.first_revision,
-            duplicate.results.len()
-        ),
-        (RESULTS_DISCARDED, first.first_revision, 0)
-    );
+fn results_too_large_to_save_are_discarded() {
+    let db = &mut TestStore::new();
+    let batch = Session::open(db).batch(1).delete_returning_previous(b"k");
+    // A session saves at most 64 KiB of results for a batch.
+    let large_value = vec![b'x'; 70_000];
+    db.apply(Batch::new().put(b"k", &large_value));
+    let original = db.apply(batch.clone());
+    assert!(original.results[0].entry.as_ref().unwrap().value == Some(large_value));
+
+    let duplicate = db.apply(batch);
+    assert_eq!(duplicate.status, RESULTS_DISCARDED);
+    assert_eq!(duplicate.first_revision, original.first_revision);
+    assert!(duplicate.results.is_empty());
 }
 
 #[test]
 fn the_least_recently_used_session_is_evicted() {
-    let limits = StoreLimits {
-        sessions_max: 2,
-        ..StoreLimits::default()
-    };
-    let mut db = TestStore::with_limits(limits);
-    let (a, b) = (register(&mut db), register(&mut db));
-    db.apply_one(Batch::in_session(a, 1, 0).put(b"k", b"a"));
-    let c = register(&mut db);
-    assert_eq!(
-        db.apply_one(Batch::in_session(b, 1, 0).put(b"k", b"b"))
-            .status,
-        UNKNOWN_SESSION
-    );
-    assert_eq!(
-        db.apply_one(Batch::in_session(a, 2, 0).put(b"k", b"a"))
-            .status,
-        APPLIED
-    );
-    assert_eq!(db.store().status().sessions, Some(2));
-    // Eviction also works within one log entry, and after a crash.
-    db.store().flush().unwrap();
-    db.crash_and_replay();
-    let replies = db.apply(&[
-        Batch::register(),
-        Batch::in_session(c, 1, 0).put(b"k", b"c"),
-        Batch::register(),
-        Batch::register(),
-    ]);
-    let (d, e, f) = (
-        replies[0].first_revision,
-        replies[2].first_revision,
-        replies[3].first_revision,
-    );
-    assert_eq!(
-        replies[1].status, UNKNOWN_SESSION,
-        "c was used less recently than a"
-    );
-    for (id, status) in [
-        (a, UNKNOWN_SESSION),
-        (d, UNKNOWN_SESSION),
-        (e, APPLIED),
-        (f, APPLIED),
-    ] {
-        assert_eq!(
-            db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"x"))
-                .status,
-            status
-        );
-    }
+    let db = &mut store_with_room_for_two_sessions();
+    let (active, idle) = (Session::open(db), Session::open(db));
+    db.apply(active.write(1));
+    Session::open(db);
+    assert_eq!(db.apply(idle.write(1)).status, UNKNOWN_SESSION);
+    assert_eq!(db.apply(active.write(2)).status, APPLIED);
+    assert_eq!(db.session_count(), 2);
 }
 
-/// A follower, which returns no results, must keep the same session state as the leader.
 #[test]
-fn results_are_stored_even_if_the_caller_does_not_request_them() {
-    let (mut leader, follower) = (TestStore::new(), TestStore::new());
-    let id = register(&mut leader);
-    leader.apply_one(
-        Batch::in_session(id, 1, 0)
-            .increment(b"n", 3)
-            .put_previous(b"n", b"x"),
-    );
-    let bytes = leader.records.concat();
-    let mut no_results = Vec::new();
-    follower
-        .store()
-        .apply(
-            GROUP,
-            &mut parse_records(&bytes),
-            WITHOUT_RESULTS,
-            &mut no_results,
-        )
-        .unwrap();
-    assert!(no_results.is_empty());
-    let duplicate = leader.log.record(&[Batch::in_session(id, 1, 0)
-        .increment(b"n", 3)
-        .put_previous(b"n", b"x")]);
-    let duplicate_replies = [&leader, &follower].map(|db| {
-        let mut results = Vec::new();
-        db.store()
-            .apply(
-                GROUP,
-                &mut parse_records(&duplicate),
-                WITH_RESULTS,
-                &mut results,
-            )
-            .unwrap();
-        decode_replies(&results)
-    });
-    // The leader's reply to the duplicate has both results.
-    let (_index, leader_replies) = &duplicate_replies[0][0];
-    assert_eq!(leader_replies[0].results.len(), 2);
-    assert_eq!(duplicate_replies[0], duplicate_replies[1]);
+fn sessions_are_evicted_in_order_after_a_restart_and_within_one_log_entry() {
+    let db = &mut store_with_room_for_two_sessions();
+    let (active, idle) = (Session::open(db), Session::open(db));
+    db.apply(active.write(1));
+    db.flush_and_restart();
+
+    // The three new sessions evict `idle`, then `active`, and then the first of themselves.
+    let open = Batch::open_session;
+    let replies = db.apply_in_one_record(&[open(), idle.write(1), open(), open()]);
+    let [third, idle_write, fourth, fifth] = &replies[..] else {
+        panic!("expected one reply per batch");
+    };
+    assert_eq!(idle_write.status, UNKNOWN_SESSION);
+    let mut status_of = |session: Session| db.apply(session.write(1)).status;
+    assert_eq!(status_of(active), UNKNOWN_SESSION);
+    assert_eq!(status_of(Session::opened_by(third)), UNKNOWN_SESSION);
+    assert_eq!(status_of(Session::opened_by(fourth)), APPLIED);
+    assert_eq!(status_of(Session::opened_by(fifth)), APPLIED);
 }
 
-/// Backups contain the session rows, so those must not reveal secrets.
+/// A follower returns no results, but may have to answer a retry after it becomes the leader.
+#[test]
+fn results_are_saved_even_if_the_caller_does_not_request_them() {
+    let (leader, follower) = (&mut TestStore::new(), TestStore::new());
+    let batch = Session::open(leader)
+        .batch(1)
+        .increment(b"n", 3)
+        .put_returning_previous(b"n", b"x");
+    leader.apply(batch.clone());
+    let replicated = follower.try_apply_records(&leader.records.concat(), WITHOUT_RESULTS);
+    assert!(replicated.unwrap().replies_by_record.is_empty());
+
+    let duplicate = leader.log.record(&[batch]);
+    let reply_from = |db: &TestStore| {
+        let executed = db.try_apply_records(&duplicate, WITH_RESULTS).unwrap();
+        executed.replies_by_record.concat().remove(0)
+    };
+    let leader_reply = reply_from(leader);
+    assert_eq!(leader_reply.results.len(), 2);
+    assert_eq!(reply_from(&follower), leader_reply);
+}
+
+/// Backups contain all RocksDB rows, so those must not reveal secrets.
 #[test]
 fn no_row_contains_a_session_secret() {
-    let mut db = TestStore::new();
-    let id = register(&mut db);
-    db.apply_one(Batch::in_session(id, 1, 0).increment(b"n", 1));
-    // An export reads all of the group's RocksDB rows, as a backup does.
-    let mut export = db.store().export(GROUP).unwrap();
-    let mut rows = Vec::new();
-    export
-        .visit_rows(&mut |key, value| {
-            rows.extend_from_slice(&[key, value].concat());
-            // Continue with the next row. Returning true would pause the export.
-            false
-        })
-        .unwrap();
-    for secret in [batches::SECRET.to_le_bytes(), batches::SECRET.to_be_bytes()] {
-        assert!(!rows.windows(8).any(|bytes| bytes == secret));
+    let db = &mut TestStore::new();
+    let session = Session::open(db);
+    db.apply(session.batch(1).increment(b"n", 1));
+    let rows = db.rows_of(GROUP).into_iter();
+    let bytes: Vec<u8> = rows
+        .flat_map(|(key, value)| [key, value].concat())
+        .collect();
+    for secret in [SECRET.to_le_bytes(), SECRET.to_be_bytes()] {
+        assert!(!bytes.windows(secret.len()).any(|window| window == secret));
     }
 }

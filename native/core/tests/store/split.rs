@@ -1,383 +1,317 @@
-//! Splits in the store: key ownership, requests for keys of another shard, and crashes.
+//! Tests shard splits in the store: key ownership, requests for another shard's keys, and crashes.
 //!
-//! Each shard is a key range with its own Raft group. `GROUP` initially has all keys, and
-//! `shards.split(parent, child, key)` applies a split and returns the groups that it created.
+//! A shard is a key range with its own Raft group. `PARENT` initially owns all keys. A `Batch`
+//! holds the commands of one client request, and each command takes the next *revision* of its
+//! group.
 
 use eraft_core::command::Split;
+use eraft_core::command::limits::KEY_BYTES_MAX;
 use eraft_core::record::CONF_BYTES_MAX;
-use eraft_core::store::{AppliedPosition, CachedRead, KeyRange, StoreError};
+use eraft_core::store::StoreError::WrongShard;
+use eraft_core::store::{AppliedPosition, KeyRange};
 
-use crate::support::batches::{Batch, GROUP, ScanRequest};
-use crate::support::shards::ShardedStore;
+use crate::support::batches::batch_status::{
+    APPLIED, SEQUENCE_GAP, UNKNOWN_SESSION, WRONG_SECRET, WRONG_SHARD,
+};
+use crate::support::batches::{
+    Batch, CHILD_CONFIGURATION, GROUP as PARENT, SECRET, ScanRequest, UNBOUNDED, split_at,
+};
+use crate::support::shards::{ShardedStore, StoreHelpers};
+use crate::support::stores::{MemoryRead, data_row};
 
-const STATUS_APPLIED: u8 = 0;
-const STATUS_UNKNOWN_SESSION: u8 = 1;
-const STATUS_SEQUENCE_GAP: u8 = 2;
-const STATUS_WRONG_SECRET: u8 = 4;
-const STATUS_WRONG_SHARD: u8 = 5;
+const CHILD: u32 = 2;
+const THIRD_GROUP: u32 = 3;
 
-/// As the `snapshot` of a scan request, reads the current state.
-const NO_SNAPSHOT: u64 = 0;
-/// As the `snapshot` of a scan request, pins a new snapshot. The response has its id.
-const PIN_NEW_SNAPSHOT: u64 = 1;
-
-fn put(keys: &[&str]) -> Batch {
-    let batch = Batch::new();
-    keys.iter()
-        .fold(batch, |batch, key| batch.put(key.as_bytes(), b"1"))
+fn put_keys(keys: &[&str]) -> Batch {
+    Batch::each(keys, |batch, key| batch.put(key.as_bytes(), b"1"))
 }
 
-fn keys(shards: &ShardedStore, group: u32) -> Vec<String> {
-    let entries = shards.entries(group).into_iter();
-    entries
-        .map(|(key, ..)| String::from_utf8(key).unwrap())
-        .collect()
+fn store_with_keys(keys: &[&str]) -> ShardedStore {
+    let mut shards = ShardedStore::new();
+    shards.apply(PARENT, put_keys(keys));
+    shards
 }
 
-/// An empty `end` means no upper bound.
-fn key_range(start: &str, end: &str) -> KeyRange {
+fn range(start: &[u8], end: &[u8]) -> KeyRange {
     KeyRange {
         start: start.into(),
         end: end.into(),
-        system: false,
+        ..KeyRange::default()
     }
 }
 
-fn range_of(shards: &ShardedStore, group: u32) -> Option<KeyRange> {
-    shards
-        .store()
-        .key_range_and_size(group)
-        .map(|(key_range, _)| key_range)
+/// Deletes the data that no group owns, and restarts from the flushed state.
+fn clean_up_and_restart(shards: &mut ShardedStore) {
+    shards.delete_unowned_rows();
+    shards.flush();
+    shards.crash_and_replay();
 }
 
 #[test]
 fn a_split_moves_the_keys_from_the_split_key_upwards_to_the_child() {
-    let mut shards = ShardedStore::new();
-    shards.apply_one(GROUP, put(&["a", "m", "z"]));
-    let children = shards.split(GROUP, 2, b"m");
-    let applied = shards.store().applied(GROUP);
-    assert_eq!((children[0].group, children[0].parent), (2, GROUP));
+    let mut shards = store_with_keys(&["a", "m", "z"]);
+    let child = shards.split(PARENT, CHILD, b"m").unwrap();
+    assert_eq!((child.group, child.parent), (CHILD, PARENT));
+    let raft_configuration = child.conf;
     assert_eq!(
-        // `conf` is the child's Raft configuration, for which the test helper uses a placeholder.
-        (children[0].applied, &children[0].conf[..]),
-        (applied, &b"members"[..])
+        raft_configuration, CHILD_CONFIGURATION,
+        "as given in the split entry"
     );
-    assert_eq!(shards.store().applied(2), applied);
-    for crashed in [false, true] {
-        assert_eq!(range_of(&shards, GROUP), Some(key_range("", "m")));
-        assert_eq!(range_of(&shards, 2), Some(key_range("m", "")));
-        assert_eq!(range_of(&shards, 3), None);
-        assert_eq!(
-            (keys(&shards, GROUP), keys(&shards, 2)),
-            (vec!["a".into()], vec!["m".into(), "z".into()])
-        );
-        if !crashed {
-            shards.store().flush().unwrap();
-            shards.crash();
-        }
-    }
-    // Each command receives the next revision. Both groups continue from revision 4, each in its
-    // own log.
-    assert_eq!(shards.apply_one(GROUP, put(&["b"])).first_revision, 4);
-    assert_eq!(shards.apply_one(2, put(&["n", "o"])).first_revision, 4);
-    assert_eq!(
-        shards.read(2, &[b"o"]).unwrap()[0]
-            .as_ref()
-            .unwrap()
-            .revision,
-        5
-    );
+    // The child's log continues from the position of the split entry.
+    assert_eq!(child.applied, shards.store().applied(PARENT));
+    assert_eq!(child.applied, shards.store().applied(CHILD));
+
+    let check_ownership = |shards: &ShardedStore| {
+        assert_eq!(shards.key_range_of(PARENT), Some(range(UNBOUNDED, b"m")));
+        assert_eq!(shards.key_range_of(CHILD), Some(range(b"m", UNBOUNDED)));
+        assert_eq!(shards.key_range_of(THIRD_GROUP), None);
+        assert_eq!(shards.keys(PARENT), ["a"]);
+        assert_eq!(shards.keys(CHILD), ["m", "z"]);
+    };
+    check_ownership(&shards);
+    shards.flush();
+    shards.crash_and_replay();
+    check_ownership(&shards);
+
+    // The three puts took revisions 1 to 3. Both groups continue from there.
+    assert_eq!(shards.apply(PARENT, put_keys(&["b"])).first_revision, 4);
+    assert_eq!(shards.apply(CHILD, put_keys(&["n", "o"])).first_revision, 4);
+    let entry = shards.read(CHILD, &[b"o"]).unwrap().remove(0);
+    assert_eq!(entry.unwrap().revision, 5);
 }
 
 #[test]
 fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
-    let mut shards = ShardedStore::new();
-    shards.apply_one(GROUP, put(&["a", "z"]));
-    shards.split(GROUP, 2, b"m");
-    let delete_range = |first: &[u8], end: &[u8]| {
-        Batch::new().delete_range(
-            first, end, /* no limit */ -1, /* from_end */ false,
-        )
-    };
-    let transaction = |key: &[u8]| Batch::new().transact(2).exists(b"a").put(key, b"2");
-    let rejected = [
-        put(&["a", "m"]),
-        put(&["z"]),
+    let mut shards = store_with_keys(&["a", "z"]);
+    shards.split(PARENT, CHILD, b"m");
+    for batch in [
+        put_keys(&["a", "m"]),
+        put_keys(&["z"]),
         Batch::new().delete(b"z"),
         Batch::new().increment(b"z", 1),
-        transaction(b"m"),
-        Batch::new().transact(2).exists(b"z").put(b"a", b"2"),
-        delete_range(b"", b""),
-        delete_range(b"a", b"ma"),
-        // A `system` batch addresses cluster metadata, which this shard does not hold.
-        Batch {
-            system: true,
-            ..put(&["a"])
-        },
-    ];
-    for batch in rejected {
-        let reply = shards.apply_one(GROUP, batch.clone());
-        assert_eq!(
-            (reply.status, reply.first_revision),
-            (STATUS_WRONG_SHARD, 0),
-            "{batch:?}"
-        );
-        assert!(reply.results.is_empty());
+        Batch::new().transaction(|t| t.if_exists(b"a").put(b"m", b"2")),
+        Batch::new().transaction(|t| t.if_exists(b"z").put(b"a", b"2")),
+        Batch::new().delete_all(),
+        Batch::new().delete_range(b"a", b"ma"),
+        // Cluster metadata has its own keys, which a shard of client keys does not own.
+        put_keys(&["a"]).for_cluster_metadata(),
+    ] {
+        let reply = shards.apply(PARENT, batch.clone());
+        assert_eq!(reply.status, WRONG_SHARD, "{batch:?}");
+        assert_eq!((reply.first_revision, reply.results), (0, vec![]));
     }
-    assert_eq!(shards.value(GROUP, b"a").unwrap(), b"1");
-    assert_eq!(shards.value(2, b"z").unwrap(), b"1");
-    for batch in [
-        transaction(b"lz"),
-        delete_range(b"", b"m"),
-        delete_range(b"b", b"c"),
+    assert_eq!(
+        shards.apply(CHILD, Batch::new().delete_all()).status,
+        WRONG_SHARD
+    );
+    assert_eq!(shards.value(PARENT, b"a").unwrap(), b"1");
+    assert_eq!(shards.value(CHILD, b"z").unwrap(), b"1");
+}
+
+#[test]
+fn a_batch_may_reach_up_to_the_bounds_of_its_shard() {
+    let mut shards = store_with_keys(&["a", "z"]);
+    shards.split(PARENT, CHILD, b"m");
+    for (group, batch) in [
+        (
+            PARENT,
+            Batch::new().transaction(|t| t.if_exists(b"a").put(b"lz", b"2")),
+        ),
+        (PARENT, Batch::new().delete_range(UNBOUNDED, b"m")),
+        (PARENT, Batch::new().delete_range(b"b", b"c")),
+        (CHILD, Batch::new().delete_range(b"m", UNBOUNDED)),
     ] {
         assert_eq!(
-            shards.apply_one(GROUP, batch.clone()).status,
-            STATUS_APPLIED,
+            shards.apply(group, batch.clone()).status,
+            APPLIED,
             "{batch:?}"
         );
-    }
-    for (batch, status) in [
-        (delete_range(b"m", b""), STATUS_APPLIED),
-        (delete_range(b"", b""), STATUS_WRONG_SHARD),
-    ] {
-        assert_eq!(shards.apply_one(2, batch).status, status);
     }
 }
 
-/// A session numbers a client's batches to detect retries. Only a client that knows the session's
-/// secret can use it.
+/// A session numbers a client's batches to detect duplicates, and is protected by a secret.
 #[test]
 fn a_duplicate_of_a_batch_applied_before_the_split_gets_its_original_reply() {
     let mut shards = ShardedStore::new();
-    let session = shards.apply_one(GROUP, Batch::register()).first_revision;
-    let batch = |sequence, key: &[u8]| {
-        Batch::in_session(session, sequence, /* acknowledged */ 0).append(key, b"x")
+    let session = shards.apply(PARENT, Batch::open_session()).session_id();
+    let append = |sequence, key: &[u8]| {
+        Batch::in_session(session)
+            .sequence(sequence)
+            .append(key, b"x")
     };
-    let first = shards.apply_one(GROUP, batch(1, b"z"));
-    shards.split(GROUP, 2, b"m");
-    // The second round runs after a crash.
-    for _ in 0..2 {
+    let original = shards.apply(PARENT, append(1, b"z"));
+    shards.split(PARENT, CHILD, b"m");
+
+    let check_replies = |shards: &mut ShardedStore| {
+        assert_eq!(shards.apply(PARENT, append(1, b"z")), original);
+        let moved_key = shards.apply(PARENT, append(2, b"z"));
         assert_eq!(
-            shards.apply_one(GROUP, batch(1, b"z")),
-            first,
-            "a duplicate"
+            (moved_key.status, moved_key.last_sequence),
+            (WRONG_SHARD, 1)
         );
-        let rejected = shards.apply_one(GROUP, batch(2, b"z"));
-        assert_eq!(
-            (rejected.status, rejected.last_sequence),
-            (STATUS_WRONG_SHARD, 1)
-        );
-        let after_gap = shards.apply_one(GROUP, batch(3, b"a"));
-        assert_eq!(
-            (after_gap.status, after_gap.last_sequence),
-            (STATUS_SEQUENCE_GAP, 1)
-        );
-        let wrong_secret = batch(2, b"z").with_secret(9);
-        assert_eq!(
-            shards.apply_one(GROUP, wrong_secret).status,
-            STATUS_WRONG_SECRET,
-            "the secret is checked before the key range"
-        );
-        assert_eq!(
-            shards.apply_one(2, batch(1, b"z")).status,
-            STATUS_UNKNOWN_SESSION,
-            "sessions stay with the parent"
-        );
-        shards.crash();
-    }
-    let next = shards.apply_one(GROUP, batch(2, b"a"));
-    assert_eq!(
-        (next.status, next.last_sequence),
-        (STATUS_APPLIED, 2),
-        "the rejected batch used no sequence number"
-    );
+        // The rejected batch has not used its sequence number.
+        let third = shards.apply(PARENT, append(3, b"a"));
+        assert_eq!((third.status, third.last_sequence), (SEQUENCE_GAP, 1));
+        // The secret is checked before the key range.
+        let forged = shards.apply(PARENT, append(2, b"z").with_secret(SECRET + 1));
+        assert_eq!(forged.status, WRONG_SECRET);
+        // Sessions stay with the parent.
+        assert_eq!(shards.apply(CHILD, append(1, b"z")).status, UNKNOWN_SESSION);
+    };
+    check_replies(&mut shards);
+    shards.crash_and_replay();
+    check_replies(&mut shards);
+    shards.crash_and_replay();
+    let second = shards.apply(PARENT, append(2, b"a"));
+    assert_eq!((second.status, second.last_sequence), (APPLIED, 2));
 }
 
 #[test]
-fn reads_are_checked_against_the_key_range_of_their_read_snapshot() {
-    let mut shards = ShardedStore::new();
-    shards.apply_one(GROUP, put(&["a", "z"]));
-    let page = |snapshot| ScanRequest {
-        limit: 1,
-        snapshot,
-        ..ScanRequest::default()
-    };
-    let pinned = shards
-        .scan(GROUP, &page(PIN_NEW_SNAPSHOT))
-        .unwrap()
-        .snapshot;
-    shards.split(GROUP, 2, b"m");
-    let is_wrong_shard =
-        |found: Result<_, StoreError>| matches!(found, Err(StoreError::WrongShard));
-    assert!(is_wrong_shard(shards.read(GROUP, &[b"a", b"z"]).map(drop)));
-    assert!(is_wrong_shard(
-        shards.scan(GROUP, &page(NO_SNAPSHOT)).map(drop)
-    ));
-    let system = ScanRequest {
+fn reads_of_another_shards_keys_are_rejected() {
+    let mut shards = store_with_keys(&["a", "z"]);
+    shards.split(PARENT, CHILD, b"m");
+    assert_eq!(shards.read(PARENT, &[b"a", b"z"]), Err(WrongShard));
+    let cluster_metadata = ScanRequest {
         end: b"m".to_vec(),
-        system: true,
+        is_for_cluster_metadata: true,
         ..ScanRequest::default()
     };
-    assert!(is_wrong_shard(shards.scan(GROUP, &system).map(drop)));
-    let pinned_page = shards.scan(GROUP, &page(pinned)).unwrap();
+    for scan in [ScanRequest::all_keys().limit(1), cluster_metadata] {
+        assert_eq!(shards.scan_group(PARENT, &scan).err(), Some(WrongShard));
+    }
+
+    // A memory-only read reports a miss instead of an error.
+    let found = MemoryRead::Found(b"1".to_vec());
     assert_eq!(
-        pinned_page.entries.len(),
-        1,
-        "the pinned snapshot predates the split"
+        shards.get_from_memory(PARENT, b"z"),
+        MemoryRead::NotInMemory
     );
-    let mut out = Vec::new();
-    let mut get_cached = |group, key| shards.store().get_cached(group, key, &mut out).unwrap();
-    // `get_cached` reads one key from memory only. It reports a key of another shard as a miss.
-    assert_eq!(get_cached(GROUP, b"z"), CachedRead::NotInMemory);
-    assert_eq!(
-        (get_cached(GROUP, b"a"), get_cached(2, b"z")),
-        (CachedRead::Found, CachedRead::Found)
-    );
+    assert_eq!(shards.get_from_memory(PARENT, b"a"), found);
+    assert_eq!(shards.get_from_memory(CHILD, b"z"), found);
 }
 
-/// This split gives all client keys to the child. `GROUP` remains as the *meta group*, which holds
-/// only system keys (cluster metadata).
 #[test]
-fn a_split_at_the_empty_key_leaves_only_system_keys_in_the_meta_group() {
+fn a_scan_whose_snapshot_predates_the_split_can_continue() {
+    let mut shards = store_with_keys(&["a", "z"]);
+    let one_key = || ScanRequest::all_keys().limit(1);
+    let first_page = shards
+        .scan_group(PARENT, &one_key().pinning_snapshot())
+        .unwrap();
+    shards.split(PARENT, CHILD, b"m");
+    let page = shards.scan_group(PARENT, &one_key().in_snapshot(first_page.snapshot_id));
+    assert_eq!(page.unwrap().entries.len(), 1);
+}
+
+/// A split at the empty key gives all client keys to the child. The parent then holds the cluster's
+/// metadata, whose keys are separate: the metadata key "a" is unrelated to the client key "a".
+#[test]
+fn a_split_at_the_empty_key_leaves_only_cluster_metadata_in_the_parent() {
     let mut shards = ShardedStore::new();
-    let session = shards.apply_one(GROUP, Batch::register()).first_revision;
-    shards.apply_one(GROUP, put(&["a", "z"]));
-    assert_eq!(shards.split(GROUP, 2, b"").len(), 1);
-    let system = |batch: Batch| Batch {
-        system: true,
-        ..batch
+    let session = shards.apply(PARENT, Batch::open_session()).session_id();
+    shards.apply(PARENT, put_keys(&["a", "z"]));
+    shards.split(PARENT, CHILD, b"").unwrap();
+
+    let mut status_of = |batch| shards.apply(PARENT, batch).status;
+    assert_eq!(status_of(put_keys(&["b"])), WRONG_SHARD);
+    assert_eq!(status_of(put_keys(&["a"]).for_cluster_metadata()), APPLIED);
+    let in_old_session = Batch::in_session(session).sequence(1).put(b"s", b"1");
+    assert_eq!(status_of(in_old_session.for_cluster_metadata()), APPLIED);
+
+    let check_ownership = |shards: &ShardedStore| {
+        let all_client_keys = range(UNBOUNDED, UNBOUNDED);
+        let all_metadata = KeyRange {
+            system: true, // Selects the keys of the cluster metadata.
+            ..all_client_keys.clone()
+        };
+        assert_eq!(shards.key_range_of(PARENT), Some(all_metadata));
+        assert_eq!(shards.key_range_of(CHILD), Some(all_client_keys));
+        assert_eq!(shards.keys(PARENT), ["a", "s"]);
+        assert_eq!(shards.keys(CHILD), ["a", "z"]);
     };
-    assert_eq!(
-        shards.apply_one(GROUP, put(&["b"])).status,
-        STATUS_WRONG_SHARD
-    );
-    assert_eq!(
-        shards.apply_one(GROUP, system(put(&["a"]))).status,
-        STATUS_APPLIED
-    );
-    let batch = system(Batch::in_session(session, 1, /* acknowledged */ 0).put(b"s", b"1"));
-    assert_eq!(
-        shards.apply_one(GROUP, batch).status,
-        STATUS_APPLIED,
-        "sessions stay with the meta group"
-    );
-    for flush in [true, false, true] {
-        assert_eq!(keys(&shards, GROUP), ["a", "s"]);
-        assert_eq!(keys(&shards, 2), ["a", "z"]);
-        let whole = key_range("", "");
-        assert_eq!(
-            range_of(&shards, GROUP),
-            Some(KeyRange {
-                system: true,
-                ..whole.clone()
-            })
-        );
-        assert_eq!(range_of(&shards, 2), Some(whole));
-        if flush {
-            shards.store().flush().unwrap();
-        }
-        // Deletes the rows that no group owns, which must not affect either group.
-        shards.store().collect_garbage().unwrap();
-        shards.crash();
-    }
+    check_ownership(&shards);
+    // A crash loses the unflushed deletion of the rows that no group owns.
+    shards.flush();
+    shards.delete_unowned_rows();
+    shards.crash_and_replay();
+    check_ownership(&shards);
+    clean_up_and_restart(&mut shards);
+    check_ownership(&shards);
+
     assert!(
-        shards.split(GROUP, 3, b"").is_empty(),
-        "the empty key can be split off only once"
+        shards.split(PARENT, THIRD_GROUP, b"").is_none(),
+        "allowed only once"
     );
-    assert_eq!(shards.split(2, 3, b"b").len(), 1);
+    assert!(shards.split(CHILD, THIRD_GROUP, b"b").is_some());
 }
 
 #[test]
 fn an_invalid_split_changes_nothing() {
-    let mut shards = ShardedStore::new();
-    shards.apply_one(GROUP, put(&["a", "z"]));
-    shards.split(GROUP, 2, b"m");
-    let split = |group: u32, key: &[u8]| Split {
-        group,
-        key: key.to_vec(),
-        conf: b"members".to_vec(),
-    };
-    let good = split(3, b"c").encode();
-    let oversized_conf = Split {
+    let mut shards = store_with_keys(&["a", "z"]);
+    shards.split(PARENT, CHILD, b"m");
+    let at_key = |key: &[u8]| split_at(key, THIRD_GROUP).encode();
+    let valid = at_key(b"c");
+    let oversized = Split {
         conf: vec![0; CONF_BYTES_MAX + 1],
-        ..split(3, b"c")
+        ..split_at(b"c", THIRD_GROUP)
     };
-    let mut unknown_version = good.clone();
-    // Byte 0 is the format version.
-    unknown_version[0] = 2;
-    let bad = [
-        // The child's id is the parent's, or 0.
-        split(GROUP, b"c").encode(),
-        split(0, b"c").encode(),
-        // The key is not inside the parent's range.
-        split(3, b"m").encode(),
-        split(3, b"x").encode(),
-        split(3, b"").encode(),
-        // One byte over the maximum key length.
-        split(3, &[b'c'; 4097]).encode(),
-        oversized_conf.encode(),
-        unknown_version,
-        // Truncated, with a trailing byte, and empty.
-        good[..good.len() - 1].to_vec(),
-        [&good[..], &[0]].concat(),
-        Vec::new(),
-    ];
-    for (case, payload) in bad.into_iter().enumerate() {
+    let with_version_byte = |version: u8| [&[version], &valid[1..]].concat();
+    for (name, payload) in [
+        ("the child is the parent", split_at(b"c", PARENT).encode()),
+        ("the child's id is 0", split_at(b"c", 0).encode()),
+        ("at the end of the range", at_key(b"m")),
+        ("beyond the range", at_key(b"x")),
+        ("at the start of the range", at_key(b"")),
+        ("key too long", at_key(&[b'c'; KEY_BYTES_MAX + 1])),
+        ("Raft configuration too large", oversized.encode()),
+        ("unknown format version", with_version_byte(2)),
+        ("truncated", valid[..valid.len() - 1].to_vec()),
+        ("trailing byte", [&valid[..], &[0]].concat()),
+        ("empty", Vec::new()),
+    ] {
         assert!(
-            shards.split_with_payload(GROUP, &payload).is_empty(),
-            "case {case}"
+            shards.apply_encoded_split(PARENT, &payload).is_none(),
+            "{name}"
         );
         assert_eq!(
-            range_of(&shards, GROUP),
-            Some(key_range("", "m")),
-            "case {case}"
+            shards.key_range_of(PARENT),
+            Some(range(UNBOUNDED, b"m")),
+            "{name}"
         );
     }
-    assert_eq!(shards.split_with_payload(GROUP, &good).len(), 1);
+    assert!(shards.apply_encoded_split(PARENT, &valid).is_some());
 }
 
-/// On a lagging node, a snapshot may create the child before the parent applies the split. The
+/// Creates the child from a Raft snapshot that holds only the key "m".
+fn install_child_snapshot(shards: &ShardedStore, value: &[u8], position: AppliedPosition) {
+    // A staged state holds the rows of a Raft snapshot until it is installed.
+    let snapshot = shards.store().create_staged_state();
+    shards
+        .stage_rows(&snapshot, &[data_row(b"m", value, position.revision)])
+        .unwrap();
+    shards.install(CHILD, &snapshot, range(b"m", UNBOUNDED), position);
+}
+
+/// On a lagging node, a Raft snapshot may create the child before the parent applies the split. The
 /// split then only drops the parent's own copy of the keys that moved.
 #[test]
 fn a_late_split_does_not_change_an_existing_child() {
-    let mut shards = ShardedStore::new();
-    shards.apply_one(GROUP, put(&["a", "m", "z"]));
-    let store = shards.store();
-    // Installs group 2 as a Raft snapshot would: adds its rows to a *staged state*, which readers
-    // cannot see, and then makes that the group's state.
-    let staged = store.create_staged_state();
-    let applied = AppliedPosition {
+    let mut shards = store_with_keys(&["a", "m", "z"]);
+    let position = AppliedPosition {
         index: 90,
         term: 1,
         revision: 90,
         ..AppliedPosition::default()
     };
-    // A raw RocksDB row. The value is a format byte (1: no TTL), the revision and the data. The key
-    // is a kind byte (3: data) and the client's key.
-    let value = [&[1][..], &90u64.to_le_bytes(), b"newer"].concat();
-    let row = (&b"\x03m"[..], &value[..]);
-    store.add_rows(&staged, &mut [row].into_iter()).unwrap();
-    store
-        .install_state(
-            2,
-            &staged,
-            key_range("m", ""),
-            applied,
-            /* Raft log metadata, unused here */ b"note",
-        )
-        .unwrap();
-    assert!(shards.split(GROUP, 2, b"m").is_empty());
-    // The second round runs after a crash.
-    for _ in 0..2 {
-        assert_eq!(shards.store().applied(2), applied);
-        assert_eq!(shards.value(2, b"m").unwrap(), b"newer");
-        assert_eq!(
-            (keys(&shards, GROUP), keys(&shards, 2)),
-            (vec!["a".into()], vec!["m".into()])
-        );
-        shards.store().collect_garbage().unwrap();
-        shards.store().flush().unwrap();
-        shards.crash();
-    }
+    install_child_snapshot(&shards, b"newer", position);
+    assert!(shards.split(PARENT, CHILD, b"m").is_none());
+
+    let check_state = |shards: &ShardedStore| {
+        assert_eq!(shards.store().applied(CHILD), position);
+        assert_eq!(shards.value(CHILD, b"m").unwrap(), b"newer");
+        assert_eq!(shards.keys(PARENT), ["a"]);
+        assert_eq!(shards.keys(CHILD), ["m"]);
+    };
+    check_state(&shards);
+    clean_up_and_restart(&mut shards);
+    check_state(&shards);
 }

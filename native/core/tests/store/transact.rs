@@ -1,162 +1,143 @@
-//! Transactions: conditions, operations that see each other's writes, and rollback when one
-//! operation fails.
+//! Tests transactions: conditions, operations that see each other's writes, and rollback.
 //!
-//! `transact(n)` makes the next n commands one transaction. Each transaction, and each command
-//! outside one, consumes a revision, even if it fails. Revision 0 means that a key is absent.
-//!
-//! A command that succeeds without returning a value has the result `CommandResult::default()`.
+//! Each transaction, and each command outside one, takes the next *revision*, even if it fails. A
+//! key keeps the revision of its last write.
 
+use crate::support::batches::batch_status::APPLIED;
+use crate::support::batches::command_status::{CONDITION_FAILED, NOT_A_NUMBER, OVER_LIMIT};
 use crate::support::batches::{Batch, CommandResult, Entry};
 use crate::support::stores::TestStore;
 
-const CONDITION_FAILED: u8 = 1;
-const NOT_A_NUMBER: u8 = 2;
-const OVER_LIMIT: u8 = 3;
+const REVISION_OF_ABSENT_KEY: u64 = 0;
 
-/// Returns the result of a transaction in which `count` conditions failed. In a reply, one
-/// `failed_condition` for each of them follows it.
-fn conditions_failed(count: u16) -> CommandResult {
+/// The first result of a transaction whose conditions have failed. One more result follows it for
+/// each failed condition.
+fn failed_condition_count(count: u16) -> CommandResult {
     CommandResult {
         count,
         ..CommandResult::status(CONDITION_FAILED)
     }
 }
 
-/// Returns the result of a transaction whose operation at `position` failed with `status`.
-fn operation_failed(position: i64, status: u8) -> CommandResult {
+fn condition_failed_at(index: u16, current_entry: Option<Entry>) -> CommandResult {
     CommandResult {
-        number: position,
-        ..CommandResult::status(status)
-    }
-}
-
-/// Returns the result for the condition at `position` in its transaction. `entry` is the current
-/// revision and value of its key.
-fn failed_condition(position: u16, entry: Option<Entry>) -> CommandResult {
-    CommandResult {
-        status: CONDITION_FAILED,
-        count: position,
         is_condition: true,
-        entry,
-        ..CommandResult::default()
+        count: index, // In a condition's result, this field holds its position in the transaction.
+        entry: current_entry,
+        ..CommandResult::status(CONDITION_FAILED)
     }
 }
 
 #[test]
 fn a_failed_compare_and_swap_returns_the_current_entry() {
     let mut db = TestStore::new();
-    let swap = |revision| {
-        Batch::new()
-            .transact(2)
-            .revision_is(b"k", revision)
-            .put(b"k", b"v")
-    };
+    let put_if_revision_is =
+        |revision| Batch::new().transaction(|t| t.if_revision_is(b"k", revision).put(b"k", b"v"));
+    let failure_with = |entry| [failed_condition_count(1), condition_failed_at(0, entry)];
     assert_eq!(
-        db.apply_one(swap(1)).results,
-        [conditions_failed(1), failed_condition(0, None)]
+        db.apply_for_results(put_if_revision_is(1)),
+        failure_with(None)
     );
-    let reply = db.apply_one(swap(0));
-    // The transaction counts as one command, and the failed attempt has consumed revision 1.
-    assert_eq!((reply.status, reply.first_revision, reply.count), (0, 2, 1));
-    assert_eq!(reply.results, [CommandResult::default()]);
+
+    let created = db.apply(put_if_revision_is(REVISION_OF_ABSENT_KEY));
+    assert_eq!(created.status, APPLIED);
+    assert_eq!(created.first_revision, 2);
+    assert_eq!(created.count, 1, "a transaction counts as one command");
+    assert_eq!(created.results, [CommandResult::ok()]);
+
+    let current = Entry::with_value(b"v").at_revision(2);
+    let results = db.apply_for_results(put_if_revision_is(REVISION_OF_ABSENT_KEY));
+    assert_eq!(results, failure_with(Some(current)));
     assert_eq!(
-        db.apply_one(swap(0)).results,
-        [
-            conditions_failed(1),
-            failed_condition(0, Entry::some(2, b"v"))
-        ]
+        db.apply_for_results(put_if_revision_is(2)),
+        [CommandResult::ok()]
     );
-    assert_eq!(db.apply_one(swap(2)).results, [CommandResult::default()]);
-    assert_eq!(db.get(b"k"), Some((4, b"v".to_vec())));
+    assert_eq!(db.describe_entries(), ["k=v (revision 4)"]);
 }
 
 #[test]
 fn every_failed_condition_is_reported() {
     let mut db = TestStore::new();
-    db.apply_one(Batch::new().put(b"a", b"1"));
+    db.apply(Batch::new().put(b"a", b"1"));
     let batch = Batch::new()
         .put(b"b", b"2")
-        .transact(7)
-        .exists(b"a")
-        .absent(b"a")
-        .value_is(b"b", b"2")
-        .value_is(b"b", b"x")
-        .value_is(b"c", b"")
-        .exists(b"c")
-        .put(b"d", b"never")
+        .transaction(|t| {
+            t.if_exists(b"a")
+                .if_absent(b"a")
+                .if_value_is(b"b", b"2")
+                .if_value_is(b"b", b"x")
+                .if_value_is(b"c", b"")
+                .if_exists(b"c")
+                .put(b"d", b"never")
+        })
         .put(b"e", b"3");
-    let results = db.apply_one(batch).results;
     let expected = [
-        CommandResult::default(),
-        conditions_failed(4),
-        failed_condition(1, Entry::some(1, b"1")),
-        failed_condition(3, Entry::some(2, b"2")),
-        failed_condition(4, None),
-        failed_condition(5, None),
-        CommandResult::default(),
+        CommandResult::ok(),
+        failed_condition_count(4),
+        condition_failed_at(1, Some(Entry::with_value(b"1").at_revision(1))),
+        condition_failed_at(3, Some(Entry::with_value(b"2").at_revision(2))),
+        condition_failed_at(4, None),
+        condition_failed_at(5, None),
+        CommandResult::ok(),
     ];
-    assert_eq!(results, expected);
-    assert_eq!(db.get(b"d"), None);
-    let (revision, _value) = db.get(b"e").unwrap();
-    assert_eq!(revision, 4);
+    assert_eq!(db.apply_for_results(batch), expected);
+    assert_eq!(db.value(b"d"), None);
+    assert_eq!(db.revision_of(b"e"), Some(4));
 }
 
 #[test]
 fn operations_of_a_transaction_see_each_other_and_share_a_revision() {
     let mut db = TestStore::new();
-    let batch = Batch::new()
-        .transact(6)
-        .absent(b"n")
-        .increment(b"n", 2)
-        .increment(b"n", 3)
-        .append(b"s", b"a")
-        .append(b"s", b"b")
-        .delete(b"x");
-    assert_eq!(db.apply_one(batch).results, [CommandResult::default()]);
+    let batch = Batch::new().transaction(|t| {
+        t.if_absent(b"n")
+            .increment(b"n", 2)
+            .increment(b"n", 3)
+            .append(b"s", b"a")
+            .append(b"s", b"b")
+            .delete(b"x")
+    });
+    assert_eq!(db.apply_for_results(batch), [CommandResult::ok()]);
     assert_eq!(
-        db.entries(),
-        [
-            (b"n".to_vec(), 1, b"5".to_vec()),
-            (b"s".to_vec(), 1, b"ab".to_vec())
-        ]
+        db.describe_entries(),
+        ["n=5 (revision 1)", "s=ab (revision 1)"]
     );
 }
 
 #[test]
 fn a_failing_operation_undoes_the_whole_transaction() {
     let mut db = TestStore::new();
-    db.apply_one(Batch::new().put(b"s", b"text").append(b"t", b"12"));
-    // The transaction fails at its increment. The appends before and after it succeed, and return
-    // the value's new length.
+    db.apply(Batch::new().put(b"s", b"text").append(b"t", b"12"));
     let batch = Batch::new()
         .append(b"t", b"34")
-        .transact(5)
-        .append(b"t", b"lost")
-        .put(b"u", b"lost")
-        .delete(b"s")
-        .put(b"s", b"again")
-        .increment(b"s", 1)
+        .transaction(|t| {
+            t.append(b"t", b"lost")
+                .put(b"u", b"lost")
+                .delete(b"s")
+                .put(b"s", b"not a number")
+                .increment(b"s", 1)
+        })
         .append(b"t", b"56");
-    let results = db.apply_one(batch).results;
+    let new_length = CommandResult::number;
+    let increment_index = 4;
+    let failure = CommandResult::transaction_failed_at(increment_index, NOT_A_NUMBER);
     assert_eq!(
-        results,
-        [
-            CommandResult::number(4),
-            operation_failed(4, NOT_A_NUMBER),
-            CommandResult::number(6)
-        ]
+        db.apply_for_results(batch),
+        [new_length(4), failure, new_length(6)]
     );
-    assert_eq!(db.value(b"t"), Some(b"123456".to_vec()));
-    assert_eq!(db.get(b"u"), None);
-    assert_eq!(db.get(b"s"), Some((1, b"text".to_vec())));
-    // The value is 2^53 - 1, the largest that an increment may produce.
-    let overflowing = Batch::new()
-        .transact(2)
-        .put(b"n", b"9007199254740991")
-        .increment(b"n", 1);
     assert_eq!(
-        db.apply_one(overflowing).results,
-        [operation_failed(1, OVER_LIMIT)]
+        db.describe_entries(),
+        ["s=text (revision 1)", "t=123456 (revision 5)"]
     );
-    assert_eq!(db.get(b"n"), None);
+}
+
+#[test]
+fn an_overflowing_increment_undoes_the_whole_transaction() {
+    let mut db = TestStore::new();
+    let counter_max = ((1u64 << 53) - 1).to_string();
+    let batch =
+        Batch::new().transaction(|t| t.put(b"n", counter_max.as_bytes()).increment(b"n", 1));
+    let increment_index = 1;
+    let failure = CommandResult::transaction_failed_at(increment_index, OVER_LIMIT);
+    assert_eq!(db.apply_for_results(batch), [failure]);
+    assert_eq!(db.value(b"n"), None);
 }

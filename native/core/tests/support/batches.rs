@@ -1,36 +1,82 @@
-//! Builds command batches, reads and scans, encoded as a client encodes them, and the log records
-//! that hold the batches. `replies.rs` decodes the responses.
+//! Builds client requests, and the Raft log records that hold them.
+//!
+//! A *batch* holds the commands of one write request. A *session* numbers a client's batches, so
+//! that a retry is applied only once. Each command gets a sequential number, its *revision*.
 
-use eraft_core::command::{flag, kind, push_batch};
-use eraft_core::generated::command::eraft::command as fbs;
+use eraft_core::command::{Split, flag, kind, push_batch};
+use eraft_core::generated::command::eraft::command as wire;
 use eraft_core::record::{self, Header, KIND_COMMANDS, RecordView};
+use eraft_core::store::AppliedPosition;
 use flatbuffers::FlatBufferBuilder;
 
 pub use super::replies::*;
 
-/// Each log record carries a timestamp, its *log time*. Record n has `START_TIME + n`, in ms.
+/// The log record with index n has the timestamp `START_TIME + n`, in milliseconds.
 pub const START_TIME: u64 = 1_000;
 /// The Raft group that tests use by default.
 pub const GROUP: u32 = 1;
-/// The default session secret: a value that a client picks when it registers a session and repeats
-/// in every batch, so that other clients cannot use the session.
+/// The number that a client picks when it opens a session, to keep other clients from using it.
 pub const SECRET: u64 = 0x0807_0605_0403_0201;
+/// The start or end of a key range that is open on that side.
+pub const UNBOUNDED: &[u8] = b"";
 
-/// A builder for a `CommandBatch`. It does not validate, so it can build batches that the store
-/// rejects.
+/// A builder for any command, for the cases that `Batch` has no method for.
+#[derive(Clone, Copy, Default)]
+pub struct Command<'a> {
+    kind: u8,
+    flags: u8,
+    sub_commands: u16,
+    key: &'a [u8],
+    value: &'a [u8],
+    operand: i64,
+}
+
+impl<'a> Command<'a> {
+    pub fn new(kind: u8) -> Self {
+        Command {
+            kind,
+            ..Command::default()
+        }
+    }
+
+    pub fn flags(self, flags: u8) -> Self {
+        Command { flags, ..self }
+    }
+
+    /// Declares how many of the following commands are nested in this one.
+    pub fn sub_commands(self, sub_commands: u16) -> Self {
+        Command {
+            sub_commands,
+            ..self
+        }
+    }
+
+    pub fn key(self, key: &'a [u8]) -> Self {
+        Command { key, ..self }
+    }
+
+    pub fn value(self, value: &'a [u8]) -> Self {
+        Command { value, ..self }
+    }
+
+    /// Sets the numeric argument, such as the amount of an increment or the TTL of a put.
+    pub fn operand(self, operand: i64) -> Self {
+        Command { operand, ..self }
+    }
+}
+
+/// A builder for a batch. It does not validate, so it can build batches that the store rejects.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// The session that deduplicates retried batches, or 0 for none.
+    /// The session id, or 0 for none.
     pub session: u64,
-    /// The number of this batch within its session, from 1.
     pub sequence: u64,
-    /// The store may discard its saved results up to this sequence number.
+    /// The last sequence number whose reply the client has received.
     pub acknowledged: u64,
     pub secret: u64,
-    /// Whether the batch addresses cluster metadata instead of client keys.
-    pub system: bool,
+    pub is_for_cluster_metadata: bool,
     /// One header per command. `data` holds their keys and values in the same order.
-    pub headers: Vec<fbs::CommandHeader>,
+    pub headers: Vec<wire::CommandHeader>,
     pub data: Vec<u8>,
 }
 
@@ -39,139 +85,182 @@ impl Batch {
         Batch::default()
     }
 
-    pub fn in_session(session: u64, sequence: u64, acknowledged: u64) -> Batch {
+    /// Builds a batch by calling `add` for each item.
+    pub fn each<T>(
+        items: impl IntoIterator<Item = T>,
+        add: impl FnMut(Batch, T) -> Batch,
+    ) -> Batch {
+        items.into_iter().fold(Batch::new(), add)
+    }
+
+    pub fn open_session() -> Batch {
+        const OPEN_SESSION: u8 = kind::REGISTER;
+        Batch::new()
+            .command(Command::new(OPEN_SESSION))
+            .with_secret(SECRET)
+    }
+
+    pub fn in_session(session_id: u64) -> Batch {
         Batch {
-            session,
-            sequence,
-            acknowledged,
-            secret: if session == 0 { 0 } else { SECRET },
+            session: session_id,
+            secret: if session_id == 0 { 0 } else { SECRET },
             ..Batch::default()
         }
     }
 
-    /// Returns a batch that creates a session.
-    pub fn register() -> Batch {
-        Batch::new()
-            .command(kind::REGISTER, 0, 0, b"", b"", 0)
-            .with_secret(SECRET)
+    /// Sets the number of this batch within its session. The first batch has number 1.
+    pub fn sequence(self, sequence: u64) -> Batch {
+        Batch { sequence, ..self }
     }
 
-    pub fn with_secret(mut self, secret: u64) -> Batch {
-        self.secret = secret;
-        self
+    /// Tells the store that the client has received the replies up to this sequence number.
+    pub fn acknowledging(self, acknowledged: u64) -> Batch {
+        Batch {
+            acknowledged,
+            ..self
+        }
     }
 
-    /// Adds a command. `parts` is the number of following commands that belong to it, as in a
-    /// transaction. The meaning of `number` depends on `kind`: for example, an increment's amount
-    /// or a put's TTL in ms.
-    pub fn command(
-        mut self,
-        kind: u8,
-        flags: u8,
-        parts: u16,
-        key: &[u8],
-        value: &[u8],
-        number: i64,
-    ) -> Batch {
-        let header = fbs::CommandHeader::new(
-            kind,
-            flags,
-            parts,
-            key.len() as u32,
-            value.len() as u32,
-            /* reserved */ 0,
-            number,
-        );
+    pub fn for_cluster_metadata(self) -> Batch {
+        Batch {
+            is_for_cluster_metadata: true,
+            ..self
+        }
+    }
+
+    pub fn with_secret(self, secret: u64) -> Batch {
+        Batch { secret, ..self }
+    }
+
+    pub fn command(mut self, command: Command) -> Batch {
+        let mut header = wire::CommandHeader::default();
+        header.set_kind(command.kind);
+        header.set_flags(command.flags);
+        header.set_parts(command.sub_commands);
+        header.set_key_length(command.key.len() as u32);
+        header.set_value_length(command.value.len() as u32);
+        header.set_number(command.operand);
         self.headers.push(header);
-        self.data.extend_from_slice(key);
-        self.data.extend_from_slice(value);
+        self.data.extend_from_slice(command.key);
+        self.data.extend_from_slice(command.value);
         self
     }
 
     pub fn put(self, key: &[u8], value: &[u8]) -> Batch {
-        self.command(kind::PUT, 0, 0, key, value, 0)
+        self.command(Command::new(kind::PUT).key(key).value(value))
     }
 
-    /// Adds a put that returns the key's previous entry.
-    pub fn put_previous(self, key: &[u8], value: &[u8]) -> Batch {
-        self.command(kind::PUT, flag::PREVIOUS, 0, key, value, 0)
+    pub fn put_returning_previous(self, key: &[u8], value: &[u8]) -> Batch {
+        self.put(key, value).flag_last_command(flag::PREVIOUS)
     }
 
     pub fn append(self, key: &[u8], suffix: &[u8]) -> Batch {
-        self.command(kind::APPEND, 0, 0, key, suffix, 0)
+        self.command(Command::new(kind::APPEND).key(key).value(suffix))
     }
 
     pub fn delete(self, key: &[u8]) -> Batch {
-        self.command(kind::DELETE, 0, 0, key, b"", 0)
+        self.command(Command::new(kind::DELETE).key(key))
     }
 
-    /// Adds a delete that returns the key's previous entry.
-    pub fn delete_previous(self, key: &[u8]) -> Batch {
-        self.command(kind::DELETE, flag::PREVIOUS, 0, key, b"", 0)
+    pub fn delete_returning_previous(self, key: &[u8]) -> Batch {
+        self.delete(key).flag_last_command(flag::PREVIOUS)
     }
 
     pub fn increment(self, key: &[u8], by: i64) -> Batch {
-        self.command(kind::INCREMENT, 0, 0, key, b"", by)
+        self.command(Command::new(kind::INCREMENT).key(key).operand(by))
     }
 
-    /// Adds a command that deletes up to `limit` keys in `[first, end)`, or all if `limit` is -1.
-    /// With `from_end`, it deletes the highest keys first.
-    pub fn delete_range(self, first: &[u8], end: &[u8], limit: i64, from_end: bool) -> Batch {
-        let flags = if from_end { flag::FROM_END } else { 0 };
-        self.command(kind::DELETE_RANGE, flags, 0, first, end, limit)
+    /// Deletes the keys in `[first, end)`.
+    pub fn delete_range(self, first: &[u8], end: &[u8]) -> Batch {
+        const NO_LIMIT: i64 = -1;
+        let command = Command::new(kind::DELETE_RANGE).key(first).value(end);
+        self.command(command.operand(NO_LIMIT))
     }
 
-    /// Starts a transaction. The next `parts` commands are its conditions and operations.
-    pub fn transact(self, parts: u16) -> Batch {
-        self.command(kind::TRANSACT, 0, parts, b"", b"", 0)
+    pub fn delete_all(self) -> Batch {
+        self.delete_range(UNBOUNDED, UNBOUNDED)
     }
 
-    /// Adds the condition that `key` was last written at `revision`, or is absent if that is 0.
-    pub fn revision_is(self, key: &[u8], revision: u64) -> Batch {
-        self.command(kind::REVISION_IS, 0, 0, key, b"", revision as i64)
+    /// Makes the preceding range deletion stop after `keys` keys.
+    pub fn limit(mut self, keys: i64) -> Batch {
+        self.headers.last_mut().unwrap().set_number(keys);
+        self
     }
 
-    pub fn value_is(self, key: &[u8], value: &[u8]) -> Batch {
-        self.command(kind::VALUE_IS, 0, 0, key, value, 0)
+    /// Makes the preceding range deletion start at the end of its range.
+    pub fn highest_first(self) -> Batch {
+        self.flag_last_command(flag::FROM_END)
     }
 
-    pub fn exists(self, key: &[u8]) -> Batch {
-        self.command(kind::EXISTS, 0, 0, key, b"", 0)
+    fn flag_last_command(mut self, flags: u8) -> Batch {
+        self.headers.last_mut().unwrap().set_flags(flags);
+        self
     }
 
-    pub fn absent(self, key: &[u8]) -> Batch {
-        self.command(kind::ABSENT, 0, 0, key, b"", 0)
+    /// Adds a transaction: `if_...` conditions, then the writes that run if all of them hold.
+    pub fn transaction(self, build: impl FnOnce(Batch) -> Batch) -> Batch {
+        let body = build(Batch::new());
+        let start = Command::new(kind::TRANSACT).sub_commands(body.headers.len() as u16);
+        self.command(start).extend(body)
+    }
+
+    /// Adds all commands of `other`.
+    pub fn extend(mut self, other: Batch) -> Batch {
+        self.headers.extend(other.headers);
+        self.data.extend(other.data);
+        self
+    }
+
+    /// Holds if `key` was last written at `revision`. An absent key has revision 0.
+    pub fn if_revision_is(self, key: &[u8], revision: u64) -> Batch {
+        self.command(
+            Command::new(kind::REVISION_IS)
+                .key(key)
+                .operand(revision as i64),
+        )
+    }
+
+    pub fn if_value_is(self, key: &[u8], value: &[u8]) -> Batch {
+        self.command(Command::new(kind::VALUE_IS).key(key).value(value))
+    }
+
+    pub fn if_exists(self, key: &[u8]) -> Batch {
+        self.command(Command::new(kind::EXISTS).key(key))
+    }
+
+    pub fn if_absent(self, key: &[u8]) -> Batch {
+        self.command(Command::new(kind::ABSENT).key(key))
     }
 
     pub fn encode(&self) -> Vec<u8> {
         let mut builder = FlatBufferBuilder::new();
         let data = builder.create_vector(&self.data);
         let commands = builder.create_vector(&self.headers);
-        let arguments = fbs::CommandBatchArgs {
+        let arguments = wire::CommandBatchArgs {
             session: self.session,
             sequence: self.sequence,
             acknowledged: self.acknowledged,
             secret: self.secret,
-            system: self.system,
+            system: self.is_for_cluster_metadata,
             commands: Some(commands),
             data: Some(data),
         };
-        let batch = fbs::CommandBatch::create(&mut builder, &arguments);
+        let batch = wire::CommandBatch::create(&mut builder, &arguments);
         builder.finish(batch, None);
         builder.finished_data().to_vec()
     }
 
-    /// Returns the number of commands, counting a transaction as one. Each command uses one
-    /// *revision*, the next value of the group's command counter.
+    /// Returns the number of commands, counting a transaction as one.
     pub fn command_count(&self) -> u32 {
-        let mut remaining_parts = 0;
+        let mut nested_remaining = 0;
         let mut count = 0;
         for header in &self.headers {
-            if remaining_parts > 0 {
-                remaining_parts -= 1;
+            if nested_remaining > 0 {
+                nested_remaining -= 1;
                 continue;
             }
-            remaining_parts = header.parts();
+            let sub_command_count = header.parts();
+            nested_remaining = sub_command_count;
             count += 1;
         }
         count
@@ -201,14 +290,28 @@ impl Default for LogBuilder {
 }
 
 impl LogBuilder {
+    pub fn starting_after(group: u32, position: AppliedPosition) -> LogBuilder {
+        LogBuilder {
+            group,
+            index: position.index,
+            term: position.term,
+            next_revision: position.revision + 1,
+        }
+    }
+
+    pub fn record_without_commands(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
+        self.raw_record(kind, payload, /* command_count */ 0)
+    }
+
+    pub fn record_of_unknown_kind(&mut self) -> Vec<u8> {
+        const UNKNOWN_KIND: u8 = 99;
+        self.record_without_commands(UNKNOWN_KIND, b"")
+    }
+
     /// Builds the next record from `batches`.
     pub fn record(&mut self, batches: &[Batch]) -> Vec<u8> {
-        let mut payload = Vec::new();
-        for batch in batches {
-            push_batch(&mut payload, &batch.encode());
-        }
         let count = batches.iter().map(Batch::command_count).sum();
-        self.raw_record(KIND_COMMANDS, &payload, count)
+        self.raw_record(KIND_COMMANDS, &encode_payload(batches), count)
     }
 
     /// Builds the next record from an arbitrary kind and payload. It uses `count` revisions.
@@ -228,30 +331,62 @@ impl LogBuilder {
     }
 }
 
+pub fn encode_payload(batches: &[Batch]) -> Vec<u8> {
+    let mut payload = Vec::new();
+    for batch in batches {
+        push_batch(&mut payload, &batch.encode());
+    }
+    payload
+}
+
+/// The Raft configuration of a group that a split creates. The store treats it as opaque bytes.
+pub const CHILD_CONFIGURATION: &[u8] = b"members";
+
+/// Returns a shard split that moves the keys from `key` upwards to the group `child`.
+pub fn split_at(key: &[u8], child: u32) -> Split {
+    Split {
+        group: child,
+        key: key.to_vec(),
+        conf: CHILD_CONFIGURATION.to_vec(),
+    }
+}
+
 /// Iterates over the records in `bytes`. Panics if one is invalid.
 pub fn parse_records(bytes: &[u8]) -> impl Iterator<Item = RecordView<'_>> {
     record::records(bytes).map(|record| record.expect("a valid record"))
 }
 
-pub fn encode_read_batch(keys: &[&[u8]], omit_values: bool) -> Vec<u8> {
+pub fn encode_read_batch(keys: &[&[u8]]) -> Vec<u8> {
+    encode_read(keys, /* flags */ 0)
+}
+
+pub fn encode_read_without_values(keys: &[&[u8]]) -> Vec<u8> {
+    const OMIT_VALUES: u8 = 1;
+    encode_read(keys, OMIT_VALUES)
+}
+
+fn encode_read(keys: &[&[u8]], flags: u8) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     let data = builder.create_vector(&keys.concat());
     let lengths: Vec<u32> = keys.iter().map(|key| key.len() as u32).collect();
     let key_lengths = builder.create_vector(&lengths);
-    let arguments = fbs::ReadBatchArgs {
-        // Bit 0 asks for revisions only.
-        flags: u8::from(omit_values),
+    let arguments = wire::ReadBatchArgs {
+        flags,
         key_lengths: Some(key_lengths),
         data: Some(data),
         ..Default::default()
     };
-    let batch = fbs::ReadBatch::create(&mut builder, &arguments);
+    let batch = wire::ReadBatch::create(&mut builder, &arguments);
     builder.finish(batch, None);
     builder.finished_data().to_vec()
 }
 
-/// A builder for a scan request. By default it scans all client keys in ascending order. With
-/// `system`, it scans cluster metadata instead.
+/// Makes a scan read the current state.
+pub const NO_SNAPSHOT: u64 = 0;
+/// Makes a scan keep a RocksDB snapshot open for its later pages.
+pub const PIN_NEW_SNAPSHOT: u64 = 1;
+
+/// A builder for a scan request. By default it scans all client keys in ascending order.
 #[derive(Clone, Debug)]
 pub struct ScanRequest {
     /// The range is `[first, end)`. An empty `end` means no upper bound.
@@ -259,12 +394,14 @@ pub struct ScanRequest {
     pub end: Vec<u8>,
     pub reverse: bool,
     pub keys_only: bool,
+    /// The maximum number of entries in one page.
     pub limit: u32,
+    /// The maximum size of one page.
     pub page_bytes: u32,
-    /// 0 reads the current state, 1 opens a read snapshot, and any other value is the id of an open
-    /// one.
+    /// `NO_SNAPSHOT`, `PIN_NEW_SNAPSHOT`, or the id of the snapshot that an earlier page has
+    /// pinned.
     pub snapshot: u64,
-    pub system: bool,
+    pub is_for_cluster_metadata: bool,
 }
 
 impl Default for ScanRequest {
@@ -276,18 +413,34 @@ impl Default for ScanRequest {
             keys_only: false,
             limit: 1000,
             page_bytes: 1 << 20,
-            snapshot: 0,
-            system: false,
+            snapshot: NO_SNAPSHOT,
+            is_for_cluster_metadata: false,
         }
     }
 }
 
 impl ScanRequest {
+    pub fn all_keys() -> ScanRequest {
+        ScanRequest::default()
+    }
+
+    pub fn limit(self, limit: u32) -> ScanRequest {
+        ScanRequest { limit, ..self }
+    }
+
+    pub fn pinning_snapshot(self) -> ScanRequest {
+        self.in_snapshot(PIN_NEW_SNAPSHOT)
+    }
+
+    pub fn in_snapshot(self, snapshot: u64) -> ScanRequest {
+        ScanRequest { snapshot, ..self }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let mut builder = FlatBufferBuilder::new();
         let first = builder.create_vector(&self.first);
         let end = builder.create_vector(&self.end);
-        let arguments = fbs::ScanRequestArgs {
+        let arguments = wire::ScanRequestArgs {
             first: Some(first),
             end: Some(end),
             reverse: self.reverse,
@@ -295,10 +448,10 @@ impl ScanRequest {
             limit: self.limit,
             page_bytes: self.page_bytes,
             snapshot: self.snapshot,
-            system: self.system,
+            system: self.is_for_cluster_metadata,
             ..Default::default()
         };
-        let request = fbs::ScanRequest::create(&mut builder, &arguments);
+        let request = wire::ScanRequest::create(&mut builder, &arguments);
         builder.finish(request, None);
         builder.finished_data().to_vec()
     }

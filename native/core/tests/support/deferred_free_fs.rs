@@ -18,8 +18,8 @@ pub struct DeferredFreeFs {
 
 #[derive(Default)]
 struct OpenFiles {
-    /// The most recently opened handle of each path. The reference is dead once that handle is
-    /// closed.
+    /// The most recently opened handle of each path. Dropping a handle closes it, and its `Weak`
+    /// then no longer upgrades.
     open: BTreeMap<PathBuf, Weak<dyn File>>,
     /// Files that were still open when they were removed.
     removed: Vec<Weak<dyn File>>,
@@ -35,7 +35,7 @@ impl DeferredFreeFs {
     }
 
     /// Returns the total size of the files that are removed but still open.
-    pub fn unlinked_bytes(&self) -> u64 {
+    pub fn removed_but_open_bytes(&self) -> u64 {
         let files = self.files.lock().unwrap();
         let open = files.removed.iter().filter_map(Weak::upgrade);
         open.map(|file| file.len().unwrap()).sum()
@@ -44,7 +44,7 @@ impl DeferredFreeFs {
     /// Lowers the capacity of `inner` by the size of the removed but open files, which `inner` no
     /// longer counts.
     fn update_capacity(&self) {
-        let available = self.capacity.saturating_sub(self.unlinked_bytes());
+        let available = self.capacity.saturating_sub(self.removed_but_open_bytes());
         self.inner.set_capacity(Some(available));
     }
 }

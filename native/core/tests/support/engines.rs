@@ -1,23 +1,16 @@
-//! Helpers that open a storage engine (a node's WAL and RocksDB store) on an in-memory disk, and
-//! use it as the TypeScript Raft code does.
+//! Default options and basic calls for a storage engine, which is a node's WAL and RocksDB store.
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::mpsc::{Receiver, channel};
 
 use eraft_core::engine::{
-    Cause, Compression, Engine, EngineError, EngineHandle, ErrorCode, Notify, Options,
-    RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES, ReadOutcome,
+    Cause, Compression, EngineError, EngineHandle, ErrorCode, Options, RESPONSE_HEADER_BYTES,
 };
-use eraft_core::wal::HardState;
-
-use super::batches::{
-    Batch, Entry, GROUP, LogBuilder, Reply, decode_read_result, decode_reply, encode_read_batch,
-};
-use super::waiting::HANG_TIMEOUT;
 
 pub const MIB: usize = 1 << 20;
+/// Only nodes with the same bootstrap id can form a cluster, like etcd's initial cluster token.
+pub const BOOTSTRAP_ID: [u8; 16] = [7; 16];
+const GENERATE_A_RANDOM_ID: u64 = 0;
 
 /// Returns options with small sizes for a *stepped* engine: it has no background threads, and works
 /// only when the test calls `step`. `memory` names an in-memory disk; without it the engine uses
@@ -26,23 +19,25 @@ pub fn options(dir: &Path, memory: Option<&str>) -> Options {
     Options {
         dir: dir.to_path_buf(),
         node_id: 1,
-        // 0 derives the data directory's id from `entropy`.
-        directory_id: 0,
-        // Only nodes with the same bootstrap id can form a cluster.
-        bootstrap_id: Some([7; 16]),
+        directory_id: GENERATE_A_RANDOM_ID,
+        bootstrap_id: Some(BOOTSTRAP_ID),
         // Stands in for random bytes, so that runs are repeatable.
         entropy: [3; 32],
         stepped: true,
         memory_disk: memory.map(str::to_owned),
         must_exist: false,
-        // Only a cluster needs this, to notice a directory that was restored from an old copy.
+        // If true, the engine records an id for each start. Peers can then detect that the
+        // directory was replaced by an older copy.
         track_incarnations: false,
+        // If true, a corrupted WAL is truncated instead of rejected.
         repair: false,
         segment_bytes: 64 * 1024,
         // The size of the WAL's cache of recent entries.
         tail_bytes: 64 * 1024,
+        // The maximum size of one WAL write.
         frame_bytes_max: 16 * 1024,
         direct_io: false,
+        // How long the WAL thread spins before it sleeps.
         poll_micros: 0,
         cache_bytes: MIB,
         memtable_bytes: 4 * MIB,
@@ -51,11 +46,15 @@ pub fn options(dir: &Path, memory: Option<&str>) -> Options {
         read_threads: 1,
         // RocksDB writes up to this size run on the calling thread.
         inline_bytes_max: 4096,
+        // The limit for WAL writes that are not yet durable.
         queue_bytes_max: MIB as u64,
+        // The limit for replies to applied commands that the caller has not taken yet.
         results_bytes_max: MIB,
+        // The same limit for responses to background requests, such as reads from disk.
         responses_bytes_max: MIB,
         // RocksDB is flushed each time this many bytes of entries have been applied.
         flush_log_bytes: MIB as u64,
+        // Scans may keep this many RocksDB snapshots open.
         read_snapshots_max: 8,
         read_snapshot_idle_ms: 1_000,
     }
@@ -69,11 +68,6 @@ pub fn disk_name(test: &str) -> String {
 
 pub fn memory_options(name: &str) -> Options {
     options(&PathBuf::from("/data"), Some(name))
-}
-
-/// Opens an engine without a `notify` callback, so the test must poll for completed work.
-pub fn open(options: Options) -> Result<EngineHandle, EngineError> {
-    EngineHandle::new(Engine::open(options)?, /* notify */ None)
 }
 
 /// Returns the error code of `outcome`. Panics if it is `Ok`.
@@ -90,155 +84,32 @@ pub fn assert_error(error: &EngineError, code: ErrorCode, cause: Cause) {
     assert_eq!((error.code, &error.cause), (code, &Some(cause)), "{error}");
 }
 
-/// Returns `GROUP`'s Raft hard state, as the list that `EngineHandle::submit` takes.
-pub fn hard_state(term: u64, vote: u64, commit: u64) -> Vec<(u32, HardState)> {
-    vec![(GROUP, HardState { term, vote, commit })]
-}
-
-/// Submits `batches` to the WAL as the next entry of `log`. Returns the number by which the WAL
-/// will report this submission as durable, and the entry's log index.
-pub fn submit(
-    handle: &EngineHandle,
-    log: &mut LogBuilder,
-    batches: &[Batch],
-) -> Result<(u64, u64), EngineError> {
-    let record = log.record(batches);
-    Ok((
-        handle.submit(&record, /* hard_states */ Vec::new())?,
-        log.index,
-    ))
-}
-
 /// Steps the engine until it has no work left.
 pub fn run_until_idle(handle: &EngineHandle) {
     while handle.step().expect("an open engine") {}
 }
 
-/// Returns a batch that sets `key-<key>` to `value-<value>`.
-pub fn put(key: u64, value: u64) -> Batch {
-    Batch::new().put(
-        format!("key-{key:04}").as_bytes(),
-        format!("value-{value}").as_bytes(),
-    )
+pub fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(*bytes[offset..].first_chunk().unwrap())
 }
 
-/// Takes the queued results of all applied entries, as (log index, group, one reply per command
-/// batch).
-pub fn take_results(handle: &EngineHandle) -> Vec<(u64, u32, Vec<Reply>)> {
-    let mut buffer = vec![0; 4 * MIB];
-    let written = handle.take_results(&mut buffer);
-    assert!(written >= 0, "the results do not fit into 4 MiB");
-    let mut remaining = &buffer[..written as usize];
-    let mut found = Vec::new();
-    while !remaining.is_empty() {
-        let u64_at = |at: usize| u64::from_le_bytes(remaining[at..at + 8].try_into().unwrap());
-        let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
-        let (index, batch_count, group) = (u64_at(0), u32_at(16), u32_at(24));
-        let payload_bytes = u32_at(20) as usize;
-        let mut payload = &remaining[RESULT_HEADER_BYTES..RESULT_HEADER_BYTES + payload_bytes];
-        let mut replies = Vec::new();
-        // Each reply has an 8-byte prefix with its length, and is padded to a multiple of 8 bytes.
-        for _ in 0..batch_count {
-            let length = u32::from_le_bytes(payload[..4].try_into().unwrap()) as usize;
-            replies.push(decode_reply(&payload[8..8 + length]));
-            payload = &payload[8 + length.next_multiple_of(8)..];
-        }
-        assert!(payload.is_empty());
-        found.push((index, group, replies));
-        remaining = &remaining[RESULT_HEADER_BYTES + payload_bytes..];
-    }
-    found
-}
-
-/// Takes the queued responses to asynchronous requests, as (tag, status, bytes). A tag is the
-/// request id that the caller chose.
+/// Takes the queued responses to background requests, as (request id, status, body). A status of 0
+/// means success; any other is an error code.
 pub fn take_responses(handle: &EngineHandle) -> Vec<(u32, u32, Vec<u8>)> {
     let mut buffer = vec![0; 4 * MIB];
-    let written = handle.take_responses(&mut buffer);
-    assert!(written >= 0, "the responses do not fit into 4 MiB");
-    let mut remaining = &buffer[..written as usize];
-    let mut found = Vec::new();
+    let length = usize::try_from(handle.take_responses(&mut buffer)).expect("the responses fit");
+    let mut remaining = &buffer[..length];
+    let mut responses = Vec::new();
     while !remaining.is_empty() {
-        let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
-        let length = u32_at(0) as usize;
-        let bytes = remaining[RESPONSE_HEADER_BYTES..RESPONSE_HEADER_BYTES + length].to_vec();
-        let (tag, status) = (u32_at(4), u32_at(8));
-        found.push((tag, status, bytes));
-        remaining = &remaining[(RESPONSE_HEADER_BYTES + length).next_multiple_of(8)..];
+        let [body_length, request_id, status] = [0, 4, 8].map(|offset| u32_at(remaining, offset));
+        let end = RESPONSE_HEADER_BYTES + body_length as usize;
+        responses.push((
+            request_id,
+            status,
+            remaining[RESPONSE_HEADER_BYTES..end].to_vec(),
+        ));
+        // Each response is padded to a multiple of 8 bytes.
+        remaining = &remaining[end.next_multiple_of(8)..];
     }
-    found
-}
-
-/// Frames a request for `EngineHandle::read`: length, tag, bytes, and padding to a multiple of 8.
-pub fn frame(tag: u32, bytes: &[u8]) -> Vec<u8> {
-    let mut framed = Vec::new();
-    framed.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-    framed.extend_from_slice(&tag.to_le_bytes());
-    framed.extend_from_slice(bytes);
-    framed.resize(framed.len().next_multiple_of(8), 0);
-    framed
-}
-
-/// Reads keys from memory, and returns the revision and the entries. Panics if the read would need
-/// the disk.
-pub fn read(handle: &EngineHandle, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
-    let mut buffer = vec![0; MIB];
-    // An arbitrary request id, which the response must echo.
-    const TAG: u32 = 9;
-    let outcome = handle.read(
-        GROUP,
-        &frame(TAG, &encode_read_batch(keys, /* omit_values */ false)),
-        &mut buffer,
-    );
-    // `Written` counts the bytes put into `buffer`. It is 0 if the read went to the disk instead.
-    let Ok(ReadOutcome::Written(bytes)) = outcome else {
-        panic!("the read needs a larger buffer: {outcome:?}")
-    };
-    assert!(bytes > 0, "the keys are not cached");
-    let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
-    assert_eq!(u32::from_le_bytes(buffer[4..8].try_into().unwrap()), TAG);
-    decode_read_result(&buffer[8..8 + length])
-}
-
-/// Returns the value of the key that `put(key, _)` writes.
-pub fn value(handle: &EngineHandle, key: u64) -> Option<Vec<u8>> {
-    let (_, mut entries) = read(handle, &[format!("key-{key:04}").as_bytes()]);
-    entries.remove(0).and_then(|entry| entry.value)
-}
-
-/// Shuts the engine down cleanly: flushes RocksDB and releases the directory.
-pub fn close(handle: EngineHandle) {
-    handle.engine().close(/* flush */ true);
-}
-
-pub fn threaded_options(name: &str) -> Options {
-    Options {
-        stepped: false,
-        ..memory_options(name)
-    }
-}
-
-/// Returns a notification callback, and a channel that receives one message per call.
-pub fn notify_channel() -> (Notify, Receiver<()>) {
-    let (sender, receiver) = channel();
-    let sender = Mutex::new(sender);
-    let notify = move || {
-        let _ = sender.lock().unwrap().send(());
-    };
-    (Box::new(notify), receiver)
-}
-
-/// Waits until `done` returns true. It checks again only after each notification, so a missing
-/// notification fails the test.
-pub fn wait_notified(handle: &EngineHandle, notifications: &Receiver<()>, done: impl Fn() -> bool) {
-    loop {
-        // After a notification, the engine sends no further one until it is polled.
-        handle.poll();
-        if done() {
-            return;
-        }
-        notifications
-            .recv_timeout(HANG_TIMEOUT)
-            .expect("a notification before the timeout");
-    }
+    responses
 }

@@ -1,98 +1,174 @@
-//! Fixtures for snapshot installation: a leader that creates a snapshot, and a follower that
-//! receives it.
+//! Moves Raft snapshots between storage engines, and provides a leader and a follower to do it
+//! with. A snapshot file is sent in numbered *parts*, after an *announcement* that describes it.
 
-use eraft_core::engine::{EngineHandle, Options, SnapshotInfo};
+use eraft_core::engine::{EngineError, SnapshotInfo};
+use eraft_core::snapshot::Announcement;
+use eraft_core::wal::HardState;
 
-use super::batches::{self, Batch, GROUP, LogBuilder};
-use super::engines::*;
-use super::snapshots::*;
+use super::batches::{Batch, GROUP, Reply};
+use super::data_dirs::DataDir;
+use super::engines::u32_at;
+use super::snapshots::{announcement, create_snapshot_of, read_parts};
+use super::test_engine::{TestEngine, key, put, value};
 
-/// Writes `batches` to the WAL as the next log entry, applies it, and returns one reply per batch.
-pub fn submit_and_apply(
-    handle: &EngineHandle,
-    log: &mut LogBuilder,
-    batches: &[Batch],
-) -> Vec<batches::Reply> {
-    let (_, index) = submit(handle, log, batches).unwrap();
-    run_until_idle(handle);
-    // Applies the log up to `index`, as Raft does once that entry is committed.
-    handle.apply(GROUP, index, /* want_results */ true).unwrap();
-    run_until_idle(handle);
-    let (_index, _group, replies) = take_results(handle).pop().expect("applied");
-    replies
-}
+pub const LEADER_TERM: u64 = 3;
+pub const LEADER_LAST_INDEX: u64 = 20;
+/// A session's id is the number of the command that opened it, counted from 1.
+pub const LEADER_SESSION_ID: u64 = 18;
+pub const LEADER_CONF_INDEX: u64 = 5;
+/// The engine does not interpret a Raft configuration.
+pub const LEADER_CONF: &[u8] = b"members";
+pub const KEY_ONLY_ON_LEADER: &str = "only on the leader";
 
-/// Returns a leader of term 3 with 20 applied entries: puts of keys 0 to 16, the registration of a
-/// client session, and two increments in that session. `name` identifies its in-memory disk.
-pub fn leader(name: &str) -> (EngineHandle, LogBuilder) {
-    let handle = open(memory_options(name)).unwrap();
-    let mut log = LogBuilder {
-        term: 3,
-        ..LogBuilder::default()
-    };
-    // Writes only the Raft hard state to the WAL, without log entries.
-    handle
-        .submit(
-            /* records */ &[],
-            hard_state(/* term */ 3, /* vote */ 1, /* commit */ 0),
-        )
-        .unwrap();
-    for n in 0..17 {
-        submit_and_apply(&handle, &mut log, &[put(n, n)]);
+pub const FOLLOWER_TERM: u64 = 4;
+pub const FOLLOWER_LAST_INDEX: u64 = 6;
+pub const KEY_ONLY_ON_FOLLOWER: &str = "a key only on the follower";
+
+/// Returns a leader that has applied 17 puts, opened a client session, and then incremented
+/// "counter" twice in that session.
+pub fn leader() -> TestEngine {
+    let mut leader = TestEngine::in_memory();
+    leader.submit_vote_in_term(LEADER_TERM).unwrap();
+    leader.append_and_apply(put(KEY_ONLY_ON_LEADER, "new"));
+    for n in 1..=16 {
+        leader.append_and_apply(put(key(n), value(n)));
     }
-    let session = submit_and_apply(&handle, &mut log, &[Batch::register()])[0].first_revision;
-    // A session's id is the revision of its registration, which is the 18th command.
-    assert_eq!(session, 18);
+    let session_id = leader.append_and_apply_for_replies(Batch::open_session())[0].session_id();
+    assert_eq!(session_id, LEADER_SESSION_ID);
     for sequence in 1..=2 {
-        submit_and_apply(
-            &handle,
-            &mut log,
-            &[Batch::in_session(session, sequence, /* acknowledged */ 0).increment(b"counter", 1)],
+        leader.append_and_apply(
+            Batch::in_session(session_id)
+                .sequence(sequence)
+                .increment(b"counter", 1),
         );
     }
-    // The Raft configuration as of index 5. The engine treats it as opaque bytes.
-    handle.save_conf(GROUP, 5, b"members").unwrap();
-    run_until_idle(&handle);
-    (handle, log)
-}
-
-pub fn follower_options(name: &str) -> Options {
-    Options {
-        node_id: 2,
-        ..memory_options(name)
-    }
-}
-
-/// Returns a follower whose log differs from the leader's. `entries` is the number of entries that
-/// it has applied, and `term` is the term of those entries. They are puts of other keys, except
-/// that the third registers a session. The follower's current term is always 4.
-pub fn follower(name: &str, entries: u64, term: u64) -> (EngineHandle, LogBuilder) {
-    let handle = open(follower_options(name)).unwrap();
-    let mut log = LogBuilder {
-        term,
-        ..LogBuilder::default()
-    };
-    handle
-        .submit(
-            /* records */ &[],
-            hard_state(/* term */ 4, /* vote */ 0, /* commit */ 0),
-        )
+    leader
+        .save_conf(GROUP, LEADER_CONF_INDEX, LEADER_CONF)
         .unwrap();
-    for n in 0..entries {
-        let batch = match n {
-            2 => Batch::register(),
-            _ => put(100 + n, n),
-        };
-        submit_and_apply(&handle, &mut log, &[batch]);
-    }
-    (handle, log)
+    leader.run_until_idle();
+    leader
 }
 
-/// Creates a snapshot on `from` and sends it to `to`, without installing it.
-pub fn transfer_snapshot(from: &EngineHandle, to: &EngineHandle) -> SnapshotInfo {
-    let info = create_snapshot(from);
-    // A snapshot is transferred in several parts. This reads all of them.
-    let snapshot_contents = read_parts(from, &info);
-    send_snapshot(&snapshot_contents, &info, to);
-    info
+pub fn empty_follower() -> TestEngine {
+    DataDir::in_memory().with_node_id(2).open()
+}
+
+/// Returns a follower whose keys and client session differ from the leader's. Its current term is
+/// `FOLLOWER_TERM`, whatever the term of its entries.
+pub fn follower_with_entries_of_term(term: u64) -> TestEngine {
+    let mut follower = empty_follower();
+    let hard_state = HardState {
+        term: FOLLOWER_TERM,
+        ..HardState::default()
+    };
+    follower.submit_hard_state(GROUP, hard_state).unwrap();
+    follower.set_term_of_new_entries(term);
+    follower.append_and_apply(put(KEY_ONLY_ON_FOLLOWER, "old"));
+    follower.append_and_apply(Batch::open_session());
+    while follower.last_log_index() < FOLLOWER_LAST_INDEX {
+        follower.append_and_apply(put(key(100 + follower.last_log_index()), "old"));
+    }
+    follower
+}
+
+pub fn outdated_follower() -> TestEngine {
+    follower_with_entries_of_term(LEADER_TERM - 1)
+}
+
+#[derive(Clone)]
+pub struct Snapshot {
+    pub info: SnapshotInfo,
+    pub parts: Vec<Vec<u8>>,
+}
+
+impl Snapshot {
+    pub fn announcement(&self) -> Announcement {
+        announcement(&self.info)
+    }
+
+    pub fn file_bytes(&self) -> Vec<u8> {
+        self.parts.concat()
+    }
+}
+
+impl TestEngine {
+    /// Appends and applies one entry, and returns one reply per batch of commands.
+    pub fn append_and_apply_for_replies(&mut self, batches: impl AsRef<[Batch]>) -> Vec<Reply> {
+        let index = self.append_durably(batches);
+        self.start_apply_with_results_up_to(index).unwrap();
+        self.run_until_idle();
+        self.take_entry_results().pop().expect("applied").replies
+    }
+
+    /// Returns the request id, for `await_response`.
+    pub fn start_snapshot_creation(&self) -> u32 {
+        self.start_request(|request_id| self.create_snapshot(GROUP, request_id))
+    }
+
+    pub fn create_snapshot_and_wait(&self) -> SnapshotInfo {
+        create_snapshot_of(self, GROUP)
+    }
+
+    /// Creates a snapshot, and reads all of its parts.
+    pub fn export_snapshot(&self) -> Snapshot {
+        self.export_snapshot_of(GROUP)
+    }
+
+    pub fn export_snapshot_of(&self, group: u32) -> Snapshot {
+        let info = create_snapshot_of(self, group);
+        Snapshot {
+            parts: read_parts(self, &info),
+            info,
+        }
+    }
+
+    /// Returns the number of the part that this engine needs next.
+    pub fn receive_announcement(&self, snapshot: &Snapshot) -> Result<u32, EngineError> {
+        let response = self.request_and_wait(|request_id| {
+            self.receive_snapshot(snapshot.info.group, snapshot.announcement(), request_id)
+        })?;
+        Ok(u32_at(&response, 0))
+    }
+
+    /// Returns the number of the part that this engine needs next.
+    pub fn receive_one_part(&self, snapshot: &Snapshot, number: u32) -> Result<u32, EngineError> {
+        let part = &snapshot.parts[number as usize];
+        let response = self.request_and_wait(|request_id| {
+            self.receive_part(snapshot.info.group, number, part, request_id)
+        })?;
+        Ok(u32_at(&response, 0))
+    }
+
+    /// Receives all missing parts, without installing the snapshot. Returns the number of the first
+    /// part that was missing.
+    pub fn receive_whole_snapshot(&self, snapshot: &Snapshot) -> u32 {
+        let first_missing = self.receive_announcement(snapshot).unwrap();
+        for number in first_missing..snapshot.info.part_count {
+            assert_eq!(self.receive_one_part(snapshot, number), Ok(number + 1));
+        }
+        first_missing
+    }
+
+    /// Returns the request id, for `await_response`.
+    pub fn start_install(&self, snapshot: &Snapshot) -> u32 {
+        let SnapshotInfo {
+            group, index, term, ..
+        } = snapshot.info;
+        // `None` keeps the Raft configuration that is in the snapshot.
+        let replacement_conf = None;
+        self.start_request(|request_id| {
+            self.install_snapshot(group, index, term, replacement_conf, request_id)
+        })
+    }
+
+    pub fn install(&self, snapshot: &Snapshot) -> Result<(), EngineError> {
+        let response = self.await_response(self.start_install(snapshot))?;
+        assert!(response.is_empty());
+        Ok(())
+    }
+
+    pub fn receive_and_install(&self, snapshot: &Snapshot) {
+        self.receive_whole_snapshot(snapshot);
+        self.install(snapshot).unwrap();
+    }
 }

@@ -1,20 +1,30 @@
 //! Builders, reference models and drivers that the tests share.
 
 pub mod batches;
+pub mod data_dirs;
 pub mod deferred_free_fs;
+pub mod disks;
+pub mod engine_requests;
 pub mod engines;
 pub mod install_fixtures;
+pub mod lock_commands;
 pub mod model;
 mod replies;
 pub mod seeds;
 pub mod shards;
+pub mod snapshot_files;
 pub mod snapshots;
 pub mod split_scenario;
+mod store_helpers;
 pub mod stores;
 pub mod strategies;
+pub mod test_engine;
 pub mod time_and_watch;
 pub mod waiting;
 mod wal_actions;
+mod wal_batches;
 pub mod wal_corruption;
 pub mod wal_driver;
+pub mod wal_history;
+mod wal_model;
 pub mod wals;

@@ -1,5 +1,5 @@
 //! A simple, unoptimized implementation of the key-value state machine. The tests compare the real
-//! store with it. proto/command.fbs specifies the commands and their results.
+//! store with it. A `Batch` holds the commands of one client request.
 //!
 //! Each command gets a revision, a number that increases by one per command. A transaction counts
 //! as one command.
@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use eraft_core::command::{flag, kind};
+use eraft_core::generated::command::eraft::command::CommandHeader;
 use eraft_core::store::StoreLimits;
 
+use super::batches::batch_status::{APPLIED, RESULTS_DISCARDED, SEQUENCE_GAP, UNKNOWN_SESSION};
+use super::batches::command_status::{CONDITION_FAILED, NOT_A_NUMBER, OK, OVER_LIMIT};
 use super::batches::{Batch, CommandResult, Entry, Reply};
 
-// The statuses of a command.
-const SUCCESS: u8 = 0;
-const CONDITION_FAILED: u8 = 1;
-const NOT_A_NUMBER: u8 = 2;
-const LIMIT_EXCEEDED: u8 = 3;
+const NO_SESSION: u64 = 0;
+const NO_LIMIT: i64 = -1;
 
 /// Maps each key to its (revision, value).
 pub type Entries = BTreeMap<Vec<u8>, (u64, Vec<u8>)>;
@@ -46,17 +46,19 @@ struct Command {
     kind: u8,
     flags: u8,
     /// The number of sub-commands that follow a transaction: its conditions, then its operations.
-    parts: u16,
+    sub_command_count: u16,
     key: Vec<u8>,
     value: Vec<u8>,
-    /// The numeric argument: an increment, an expected revision, or a limit (-1 for none).
-    number: i64,
+    /// The numeric argument: an increment, an expected revision, or a limit.
+    operand: i64,
 }
 
 impl Command {
     fn is_condition(&self) -> bool {
-        // The kinds are numbered so that conditions come after operations.
-        self.kind >= kind::REVISION_IS
+        matches!(
+            self.kind,
+            kind::REVISION_IS | kind::VALUE_IS | kind::EXISTS | kind::ABSENT
+        )
     }
 }
 
@@ -64,7 +66,7 @@ impl Model {
     /// Applies a batch whose first command has `revision`.
     pub fn apply_batch(&mut self, batch: &Batch, revision: u64) -> Reply {
         let success = Reply {
-            status: SUCCESS,
+            status: APPLIED,
             first_revision: revision,
             count: batch.command_count(),
             last_sequence: 0,
@@ -78,24 +80,24 @@ impl Model {
             last_sequence,
             ..success.clone()
         };
-        if batch.headers[0].kind() == kind::REGISTER {
-            self.register(revision);
+        let opens_session = batch.headers[0].kind() == kind::REGISTER;
+        if opens_session {
+            self.open_session(revision);
             return success;
         }
-        // Session 0 means that the batch has no session.
-        if batch.session == 0 {
+        if batch.session == NO_SESSION {
             return Reply {
                 results: self.execute_commands(batch, revision),
                 ..success
             };
         }
         let Some(session) = self.sessions.get_mut(&batch.session) else {
-            return rejected(/* status: unknown session */ 1, 0);
+            return rejected(UNKNOWN_SESSION, 0);
         };
         session.last_used = revision;
         let last_sequence = session.sequence;
         if batch.sequence <= session.acknowledged {
-            return rejected(/* status: already acknowledged */ 3, last_sequence);
+            return rejected(RESULTS_DISCARDED, last_sequence);
         }
         if batch.sequence <= last_sequence {
             // A retry gets the original reply.
@@ -105,7 +107,7 @@ impl Model {
             };
         }
         if batch.sequence > last_sequence + 1 {
-            return rejected(/* status: sequence gap */ 2, last_sequence);
+            return rejected(SEQUENCE_GAP, last_sequence);
         }
         let reply = Reply {
             last_sequence: batch.sequence,
@@ -119,15 +121,13 @@ impl Model {
         reply
     }
 
-    /// Creates a session. Its id is the revision of the register command.
-    fn register(&mut self, id: u64) {
+    /// A session's id is the revision of the command that opens it.
+    fn open_session(&mut self, id: u64) {
         while self.sessions.len() >= self.limits.sessions_max {
-            let oldest = *self
-                .sessions
-                .iter()
+            let sessions = self.sessions.iter();
+            let (&oldest, _) = sessions
                 .min_by_key(|(_, session)| session.last_used)
-                .unwrap()
-                .0;
+                .unwrap();
             self.sessions.remove(&oldest);
         }
         self.sessions.insert(
@@ -140,17 +140,18 @@ impl Model {
     }
 
     /// Executes the batch and returns its command results. A batch has no results if it consists
-    /// only of puts and deletes without flags.
+    /// only of puts and deletes that do not ask for the previous entry.
     fn execute_commands(&mut self, batch: &Batch, first_revision: u64) -> Vec<CommandResult> {
         let commands = decode(batch);
         let mut results = Vec::new();
         let mut revision = first_revision;
         let mut offset = 0;
         while let Some(command) = commands.get(offset) {
-            let parts = &commands[offset + 1..offset + 1 + command.parts as usize];
-            offset += 1 + parts.len();
+            let sub_commands =
+                &commands[offset + 1..offset + 1 + command.sub_command_count as usize];
+            offset += 1 + sub_commands.len();
             match command.kind {
-                kind::TRANSACT => results.extend(self.transact(parts, revision)),
+                kind::TRANSACT => results.extend(self.transact(sub_commands, revision)),
                 kind::DELETE_RANGE => results.push(self.delete_range(command)),
                 _ => {
                     let previous_entry = entry(&self.entries, &command.key);
@@ -173,9 +174,12 @@ impl Model {
     }
 
     /// Returns the transaction's result, followed by one result for each failed condition.
-    fn transact(&mut self, parts: &[Command], revision: u64) -> Vec<CommandResult> {
-        let condition_count = parts.iter().filter(|part| part.is_condition()).count();
-        let (conditions, operations) = parts.split_at(condition_count);
+    fn transact(&mut self, sub_commands: &[Command], revision: u64) -> Vec<CommandResult> {
+        let condition_count = sub_commands
+            .iter()
+            .filter(|command| command.is_condition())
+            .count();
+        let (conditions, operations) = sub_commands.split_at(condition_count);
         let failed: Vec<CommandResult> = conditions
             .iter()
             .enumerate()
@@ -199,30 +203,28 @@ impl Model {
         let mut updated_entries = self.entries.clone();
         for (position, operation) in operations.iter().enumerate() {
             let result = execute_operation(&mut updated_entries, operation, revision);
-            if result.status != SUCCESS {
-                return vec![CommandResult {
-                    // Says which operation failed.
-                    number: position as i64,
-                    ..CommandResult::status(result.status)
-                }];
+            if result.status != OK {
+                return vec![CommandResult::transaction_failed_at(
+                    position as i64,
+                    result.status,
+                )];
             }
         }
         self.entries = updated_entries;
-        vec![CommandResult::default()]
+        vec![CommandResult::ok()]
     }
 
     fn delete_range(&mut self, command: &Command) -> CommandResult {
         // The command's key and value are the start and end of the range.
         let mut keys = keys_in_range(&self.entries, &command.key, &command.value);
-        // A command without a limit of its own (-1) fails if it would delete too many keys.
-        if command.number == -1 && keys.len() > self.limits.delete_range_keys_max {
-            return CommandResult::status(LIMIT_EXCEEDED);
+        if command.operand == NO_LIMIT && keys.len() > self.limits.delete_range_keys_max {
+            return CommandResult::status(OVER_LIMIT);
         }
         // With a limit, `FROM_END` deletes the last keys of the range instead of the first.
         if command.flags & flag::FROM_END != 0 {
             keys.reverse();
         }
-        keys.truncate(usize::try_from(command.number).unwrap_or(usize::MAX));
+        keys.truncate(usize::try_from(command.operand).unwrap_or(usize::MAX));
         for key in &keys {
             self.entries.remove(key);
         }
@@ -242,24 +244,24 @@ pub fn keys_in_range(entries: &Entries, first: &[u8], end: &[u8]) -> Vec<Vec<u8>
 fn entry(entries: &Entries, key: &[u8]) -> Option<Entry> {
     entries
         .get(key)
-        .and_then(|(revision, value)| Entry::some(*revision, value))
+        .map(|(revision, value)| Entry::with_value(value).at_revision(*revision))
 }
 
 fn condition_holds(entries: &Entries, condition: &Command) -> bool {
     let found = entries.get(&condition.key);
     match condition.kind {
         // A missing key has revision 0.
-        kind::REVISION_IS => found.map_or(0, |(revision, _)| *revision) as i64 == condition.number,
+        kind::REVISION_IS => found.map_or(0, |(revision, _)| *revision) as i64 == condition.operand,
         kind::VALUE_IS => found.is_some_and(|(_, value)| *value == condition.value),
         kind::EXISTS => found.is_some(),
-        // The condition that the key is absent.
-        _ => found.is_none(),
+        kind::ABSENT => found.is_none(),
+        other => panic!("{other} is not a condition"),
     }
 }
 
 fn execute_operation(entries: &mut Entries, command: &Command, revision: u64) -> CommandResult {
     let old = entries.get(&command.key).map(|(_, value)| value.clone());
-    let (value, number) = match command.kind {
+    let (value, numeric_result) = match command.kind {
         kind::PUT => (command.value.clone(), 0),
         kind::APPEND => {
             let value = [old.unwrap_or_default(), command.value.clone()].concat();
@@ -276,21 +278,21 @@ fn execute_operation(entries: &mut Entries, command: &Command, revision: u64) ->
             else {
                 return CommandResult::status(NOT_A_NUMBER);
             };
-            let sum = i128::from(number) + i128::from(command.number);
+            let sum = i128::from(number) + i128::from(command.operand);
             // The sum must be a safe integer in JavaScript.
             if sum.abs() >= 1 << 53 {
-                return CommandResult::status(LIMIT_EXCEEDED);
+                return CommandResult::status(OVER_LIMIT);
             }
             (sum.to_string().into_bytes(), sum as i64)
         }
-        // A delete.
-        _ => {
+        kind::DELETE => {
             entries.remove(&command.key);
-            return CommandResult::default();
+            return CommandResult::ok();
         }
+        other => panic!("{other} is not an operation"),
     };
     entries.insert(command.key.clone(), (revision, value));
-    CommandResult::number(number)
+    CommandResult::number(numeric_result)
 }
 
 fn decode(batch: &Batch) -> Vec<Command> {
@@ -300,14 +302,13 @@ fn decode(batch: &Batch) -> Vec<Command> {
         data = rest;
         taken.to_vec()
     };
-    let command =
-        |header: &eraft_core::generated::command::eraft::command::CommandHeader| Command {
-            kind: header.kind(),
-            flags: header.flags(),
-            parts: header.parts(),
-            key: take(header.key_length()),
-            value: take(header.value_length()),
-            number: header.number(),
-        };
+    let command = |header: &CommandHeader| Command {
+        kind: header.kind(),
+        flags: header.flags(),
+        sub_command_count: header.parts(),
+        key: take(header.key_length()),
+        value: take(header.value_length()),
+        operand: header.number(),
+    };
     batch.headers.iter().map(command).collect()
 }

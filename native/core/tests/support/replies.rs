@@ -1,6 +1,32 @@
-//! Decodes the store's responses to batches, reads and scans.
+//! Decodes the store's responses to writes, reads and scans.
+//!
+//! A *batch* holds the commands of one write request. A *session* numbers a client's batches, so
+//! that a retry is applied only once. Each command gets a sequential number, its *revision*.
 
-use eraft_core::generated::command::eraft::command as fbs;
+use eraft_core::generated::command::eraft::command as wire;
+
+pub mod batch_status {
+    /// The batch was applied, now or by an earlier attempt.
+    pub const APPLIED: u8 = 0;
+    pub const UNKNOWN_SESSION: u8 = 1;
+    /// The session has not applied the batch with the preceding sequence number.
+    pub const SEQUENCE_GAP: u8 = 2;
+    /// The batch was applied earlier, but the session no longer has its results.
+    pub const RESULTS_DISCARDED: u8 = 3;
+    pub const WRONG_SECRET: u8 = 4;
+    pub const WRONG_SHARD: u8 = 5;
+    /// A cross-shard transaction has locked one of the keys.
+    pub const KEY_LOCKED: u8 = 6;
+}
+
+pub mod command_status {
+    pub const OK: u8 = 0;
+    pub const CONDITION_FAILED: u8 = 1;
+    pub const NOT_A_NUMBER: u8 = 2;
+    pub const OVER_LIMIT: u8 = 3;
+    /// The command was not executed, because its log entry had already caused too much work.
+    pub const RETRY_LATER: u8 = 4;
+}
 
 // Flags of a command's result.
 const RESULT_HAS_ENTRY: u32 = 1;
@@ -12,12 +38,11 @@ const ENTRY_KEY_LENGTH_MASK: u32 = (1 << 30) - 1;
 const ENTRY_VALUE_OMITTED: u32 = 1 << 30;
 const ENTRY_PRESENT: u32 = 1 << 31;
 
-/// The decoded response to one batch of commands. `ResultBatch` and the other `fbs` types are
-/// defined in command.fbs, which also lists the status codes. Status 0 means success.
+/// The response to one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     pub status: u8,
-    /// Commands are numbered consecutively by *revision*. This is that of the batch's first one.
+    /// The revision of the batch's first command.
     pub first_revision: u64,
     /// The number of commands in the batch.
     pub count: u32,
@@ -26,16 +51,27 @@ pub struct Reply {
     pub results: Vec<CommandResult>,
 }
 
+impl Reply {
+    /// Returns the id of the session that the batch has opened, which is that command's revision.
+    pub fn session_id(&self) -> u64 {
+        self.first_revision
+    }
+
+    pub fn command_statuses(&self) -> Vec<u8> {
+        self.results.iter().map(|result| result.status).collect()
+    }
+}
+
 /// The decoded result of one command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandResult {
     pub status: u8,
-    /// For a failed transaction: how many conditions failed. One result for each of them follows.
-    /// For such a condition: its position in the transaction.
+    /// The number of failed conditions of a transaction. If `is_condition` is set, the position of
+    /// that condition instead.
     pub count: u16,
     /// The numeric result, such as the new value after an increment.
     pub number: i64,
-    /// True if this is a failed condition of the preceding transaction.
+    /// A transaction's result is followed by one extra result for each condition that failed.
     pub is_condition: bool,
     pub entry: Option<Entry>,
 }
@@ -50,17 +86,37 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Returns a present entry without a key, as point reads and commands return it.
-    pub fn some(revision: u64, value: &[u8]) -> Option<Entry> {
-        Some(Entry {
+    /// Returns an entry without a key, as point reads and commands return it.
+    pub fn with_value(value: &[u8]) -> Entry {
+        Entry {
             key: Vec::new(),
-            revision,
+            revision: 0,
             value: Some(value.to_vec()),
-        })
+        }
+    }
+
+    pub fn at_revision(self, revision: u64) -> Entry {
+        Entry { revision, ..self }
+    }
+
+    pub fn key_text(&self) -> String {
+        self.key.escape_ascii().to_string()
     }
 }
 
 impl CommandResult {
+    /// The result of a command that succeeds and returns nothing.
+    pub fn ok() -> CommandResult {
+        CommandResult::default()
+    }
+
+    pub fn transaction_failed_at(operation_index: i64, status: u8) -> CommandResult {
+        CommandResult {
+            number: operation_index,
+            ..CommandResult::status(status)
+        }
+    }
+
     pub fn number(number: i64) -> CommandResult {
         CommandResult {
             number,
@@ -75,16 +131,16 @@ impl CommandResult {
         }
     }
 
-    pub fn entry(entry: Option<Entry>) -> CommandResult {
+    pub fn entry(entry: Entry) -> CommandResult {
         CommandResult {
-            entry,
+            entry: Some(entry),
             ..CommandResult::default()
         }
     }
 }
 
 pub fn decode_reply(bytes: &[u8]) -> Reply {
-    let batch = flatbuffers::root::<fbs::ResultBatch>(bytes).expect("a ResultBatch");
+    let batch = flatbuffers::root::<wire::ResultBatch>(bytes).expect("a ResultBatch");
     let mut data = batch.data().map_or(&[][..], |data| data.bytes());
     let results = batch
         .results()
@@ -102,7 +158,7 @@ pub fn decode_reply(bytes: &[u8]) -> Reply {
     }
 }
 
-fn decode_command_result(result: &fbs::CommandResult, data: &mut &[u8]) -> CommandResult {
+fn decode_command_result(result: &wire::CommandResult, data: &mut &[u8]) -> CommandResult {
     let flags = u32::from(result.flags());
     let present = flags & RESULT_HAS_ENTRY != 0;
     let value_omitted = flags & RESULT_VALUE_OMITTED != 0;
@@ -133,37 +189,39 @@ fn take(data: &mut &[u8], length: u32) -> Vec<u8> {
     taken.to_vec()
 }
 
-/// Decodes the output of `Store::apply` into the index and the replies of each log record. A
-/// record's output is a 24-byte header and then `bytes` bytes, with one reply per batch:
+/// Decodes the index and the replies of each applied log entry. An entry's output is a header,
+/// followed by one reply per batch:
 ///
 /// ```text
-/// header | index u64 | term u64 | batches u32 | bytes u32 |
+/// header | index u64 | term u64 | reply count u32 | total bytes of the replies u32 |
 /// reply  | length u32 | zero u32 | ResultBatch, padded to a multiple of 8 bytes |
 /// ```
 pub fn decode_replies(mut remaining: &[u8]) -> Vec<(u64, Vec<Reply>)> {
-    let mut records = Vec::new();
+    let u32_from = |bytes: &mut &[u8]| u32::from_le_bytes(take(bytes, 4).try_into().unwrap());
+    let u64_from = |bytes: &mut &[u8]| u64::from_le_bytes(take(bytes, 8).try_into().unwrap());
+    let mut entries = Vec::new();
     while !remaining.is_empty() {
-        let u64_at = |at: usize| u64::from_le_bytes(remaining[at..at + 8].try_into().unwrap());
-        let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
-        let (index, batches, bytes) = (u64_at(0), u32_at(16), u32_at(20) as usize);
-        let mut payload = &remaining[24..24 + bytes];
+        let index = u64_from(&mut remaining);
+        let _term = u64_from(&mut remaining);
+        let reply_count = u32_from(&mut remaining);
+        let total_bytes = u32_from(&mut remaining);
+        let mut body = &take(&mut remaining, total_bytes)[..];
         let mut replies = Vec::new();
-        for _ in 0..batches {
-            let length = u32::from_le_bytes(payload[..4].try_into().unwrap()) as usize;
-            assert_eq!(payload[4..8], [0; 4]);
-            replies.push(decode_reply(&payload[8..8 + length]));
-            payload = &payload[8 + length.next_multiple_of(8)..];
+        for _ in 0..reply_count {
+            let length = u32_from(&mut body);
+            assert_eq!(u32_from(&mut body), 0);
+            let padded = take(&mut body, length.next_multiple_of(8));
+            replies.push(decode_reply(&padded[..length as usize]));
         }
-        assert!(payload.is_empty());
-        records.push((index, replies));
-        remaining = &remaining[24 + bytes..];
+        assert!(body.is_empty());
+        entries.push((index, replies));
     }
-    records
+    entries
 }
 
 /// Returns the revision of the read, and the entry of each key.
 pub fn decode_read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
-    let result = flatbuffers::root::<fbs::ReadResult>(bytes).expect("a ReadResult");
+    let result = flatbuffers::root::<wire::ReadResult>(bytes).expect("a ReadResult");
     let mut data = result.data().map_or(&[][..], |data| data.bytes());
     let entries = result
         .entries()
@@ -175,7 +233,7 @@ pub fn decode_read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
     (result.revision(), entries)
 }
 
-fn decode_entry(entry: &fbs::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
+fn decode_entry(entry: &wire::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
     let flags = entry.key_length_and_flags();
     let value_omitted = flags & ENTRY_VALUE_OMITTED != 0;
     let key = take(data, flags & ENTRY_KEY_LENGTH_MASK);
@@ -199,9 +257,9 @@ fn decode_entry(entry: &fbs::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
 pub struct Page {
     pub revision: u64,
     /// True if the range has further keys after this page.
-    pub more: bool,
-    /// The id of the read snapshot from which the scan continues, or 0 if there is none.
-    pub snapshot: u64,
+    pub has_more: bool,
+    /// The id of the RocksDB snapshot that is kept for the next page, or 0 if there is none.
+    pub snapshot_id: u64,
     pub entries: Vec<Entry>,
 }
 
@@ -212,7 +270,7 @@ impl Page {
 }
 
 pub fn decode_scan_page(bytes: &[u8]) -> Page {
-    let page = flatbuffers::root::<fbs::ScanPage>(bytes).expect("a ScanPage");
+    let page = flatbuffers::root::<wire::ScanPage>(bytes).expect("a ScanPage");
     let mut data = page.data().map_or(&[][..], |data| data.bytes());
     let entries = page
         .entries()
@@ -223,8 +281,8 @@ pub fn decode_scan_page(bytes: &[u8]) -> Page {
     assert!(data.is_empty(), "unexpected data after the last entry");
     Page {
         revision: page.revision(),
-        more: page.more(),
-        snapshot: page.snapshot(),
+        has_more: page.more(),
+        snapshot_id: page.snapshot(),
         entries,
     }
 }

@@ -1,64 +1,41 @@
-//! Helpers that create Raft snapshots and move them between storage engines. The engines have no
-//! threads, and work only when `step` is called.
+//! Creates and transfers Raft snapshots with storage engines that have no threads, and work only
+//! when `step` is called. A snapshot file is sent in numbered *parts*, after an *announcement* that
+//! describes it.
 
-use eraft_core::engine::{EngineError, EngineHandle, ErrorCode, SnapshotInfo};
+use eraft_core::engine::{EngineError, SnapshotInfo};
 use eraft_core::snapshot::Announcement;
 
-use super::batches::{GROUP, LogBuilder};
-use super::engines::*;
+use super::engines::u32_at;
+use super::install_fixtures::Snapshot;
+use super::test_engine::{TestEngine, incompressible_bytes, key, put, value};
 
-// An asynchronous request takes a tag, an arbitrary id that its response repeats.
-const CREATE_TAG: u32 = 1000;
-const READ_PART_TAG: u32 = 1001;
-const ANNOUNCE_TAG: u32 = 1002;
-const SEND_PART_TAG: u32 = 1003;
-const INSTALL_TAG: u32 = 1004;
-
-/// Steps the engine until it is idle, and returns the status and bytes of the response with `tag`.
-/// The status is 0 or an error code.
-pub fn await_response(handle: &EngineHandle, tag: u32) -> (u32, Vec<u8>) {
-    run_until_idle(handle);
-    let found = take_responses(handle)
-        .into_iter()
-        .find(|(id, _, _)| *id == tag);
-    let (_, status, bytes) =
-        found.unwrap_or_else(|| panic!("no response with tag {tag}: {:?}", handle.failure()));
-    (status, bytes)
+/// Log entries that each write one short value and one value of `value_bytes` bytes.
+pub struct Workload {
+    pub entries: u64,
+    pub value_bytes: usize,
 }
 
-/// Returns the bytes of the response with `tag`. Panics if it is an error.
-pub fn expect_ok(handle: &EngineHandle, tag: u32) -> Vec<u8> {
-    let (status, bytes) = await_response(handle, tag);
-    assert_eq!(status, 0, "{}", String::from_utf8_lossy(&bytes));
-    bytes
+impl Workload {
+    pub fn apply_to(&self, engine: &mut TestEngine) {
+        for _ in 0..self.entries {
+            let index = engine.last_log_index() + 1;
+            let large_key = format!("large-{index}");
+            let large_value = incompressible_bytes(self.value_bytes, /* seed */ index);
+            let two_puts = put(key(index), value(index)).put(large_key.as_bytes(), &large_value);
+            engine.append_durably(two_puts);
+        }
+        engine.apply_whole_log();
+    }
 }
 
-/// Returns the error code of the response with `tag`. Panics if it is a success.
-pub fn expect_error(handle: &EngineHandle, tag: u32) -> ErrorCode {
-    let (status, _) = await_response(handle, tag);
-    assert_ne!(status, 0, "expected an error");
-    ErrorCode::from_wire_code(status as u16)
+/// Creates a snapshot of the group's applied state.
+pub fn create_snapshot_of(engine: &TestEngine, group: u32) -> SnapshotInfo {
+    // `request` supplies a request id, runs the engine, and returns the body of the response.
+    let response = engine.request_and_wait(|id| engine.create_snapshot(group, id));
+    assert!(response.unwrap().is_empty());
+    engine.latest_snapshot(group).unwrap().expect("created")
 }
 
-pub fn decode_u32(bytes: &[u8]) -> u32 {
-    u32::from_le_bytes(bytes.try_into().expect("a number"))
-}
-
-/// Creates a snapshot of the applied state of `GROUP`, the tests' default Raft group.
-pub fn create_snapshot(handle: &EngineHandle) -> SnapshotInfo {
-    create_snapshot_of(handle, GROUP)
-}
-
-pub fn create_snapshot_of(handle: &EngineHandle, group: u32) -> SnapshotInfo {
-    handle.create_snapshot(group, CREATE_TAG).unwrap();
-    assert!(expect_ok(handle, CREATE_TAG).is_empty());
-    handle
-        .latest_snapshot(group)
-        .unwrap()
-        .expect("a snapshot was created")
-}
-
-/// Returns the description that a sender gives the receiver before the snapshot's parts (chunks).
 pub fn announcement(info: &SnapshotInfo) -> Announcement {
     Announcement {
         index: info.index,
@@ -69,90 +46,62 @@ pub fn announcement(info: &SnapshotInfo) -> Announcement {
     }
 }
 
-pub fn read_part(handle: &EngineHandle, info: &SnapshotInfo, part_number: u32) -> Vec<u8> {
-    handle
-        .read_snapshot_part(&info.id, part_number, READ_PART_TAG)
-        .unwrap();
-    expect_ok(handle, READ_PART_TAG)
-}
-
-pub fn read_parts(handle: &EngineHandle, info: &SnapshotInfo) -> Vec<Vec<u8>> {
+pub fn read_parts(engine: &TestEngine, info: &SnapshotInfo) -> Vec<Vec<u8>> {
+    let read_part =
+        |number| engine.request_and_wait(|id| engine.read_snapshot_part(&info.id, number, id));
     (0..info.part_count)
-        .map(|i| read_part(handle, info, i))
+        .map(|number| read_part(number).unwrap())
         .collect()
 }
 
-/// Announces the snapshot to `to`, and sends all parts that it does not have yet.
-pub fn send_snapshot(parts: &[Vec<u8>], info: &SnapshotInfo, to: &EngineHandle) {
-    to.receive_snapshot(info.group, announcement(info), ANNOUNCE_TAG)
-        .unwrap();
-    // Each response is the number of the part that the receiver needs next.
-    let mut next = decode_u32(&expect_ok(to, ANNOUNCE_TAG));
-    while next < info.part_count {
-        to.receive_part(info.group, next, &parts[next as usize], SEND_PART_TAG)
-            .unwrap();
-        let requested = decode_u32(&expect_ok(to, SEND_PART_TAG));
-        assert_eq!(requested, next + 1);
-        next = requested;
+/// Runs the engine, and returns the body of the response to a request. Returns an error if either
+/// the request or the whole engine has failed.
+pub fn try_await_response(engine: &TestEngine, request_id: u32) -> Result<Vec<u8>, EngineError> {
+    // A full disk makes the engine pause a task and report that it is idle. It retries the task at
+    // its next step.
+    const ATTEMPTS: usize = 3;
+    let mut responses = Vec::new();
+    for _ in 0..ATTEMPTS {
+        while engine.step()? {}
+        responses.extend(engine.take_all_responses());
     }
-}
-
-pub fn install_snapshot(handle: &EngineHandle, info: &SnapshotInfo) {
-    handle
-        .install_snapshot(
-            info.group,
-            info.index,
-            info.term,
-            /* override for the snapshot's Raft configuration */ None,
-            INSTALL_TAG,
-        )
-        .unwrap();
-    assert!(expect_ok(handle, INSTALL_TAG).is_empty());
-}
-
-/// Returns the applied index and a digest of the group's state. The digest is equal on all replicas
-/// at that index.
-pub fn digest(handle: &EngineHandle) -> (u64, String) {
-    handle.digest(GROUP).unwrap()
-}
-
-/// Appends `entries` entries to the log and applies them. Each writes one small value and one value
-/// of `bytes` bytes, under keys that are numbered from `first`.
-pub fn fill(handle: &EngineHandle, log: &mut LogBuilder, first: u64, entries: u64, bytes: usize) {
-    for n in first..first + entries {
-        // Arbitrary but deterministic bytes.
-        let noise: Vec<u8> = (0..bytes)
-            .map(|i| (n * 31 + i as u64 * i as u64 / 7) as u8)
-            .collect();
-        // `put` builds a batch with one write. The `put` method then adds a second write to it.
-        let small_write = put(/* key number */ n, /* value number */ n);
-        let batch = small_write.put(format!("large-{n}").as_bytes(), &noise);
-        submit(handle, log, &[batch]).unwrap();
-        run_until_idle(handle);
-    }
-    handle
-        .apply(GROUP, log.index, /* want_results */ false)
-        .unwrap();
-    run_until_idle(handle);
-}
-
-/// Like `expect_ok`, but returns an error response or an engine failure as `Err`.
-pub fn try_await_response(handle: &EngineHandle, tag: u32) -> Result<Vec<u8>, EngineError> {
-    // A task that hit resource exhaustion, such as a full disk, pauses and resumes when the engine
-    // is stepped again. So run the engine until it is idle several times.
-    let mut found = None;
-    for _ in 0..3 {
-        while handle.step()? {}
-        let responses = take_responses(handle);
-        found = found.or(responses.into_iter().find(|(id, _, _)| *id == tag));
-    }
-    match (found, handle.failure()) {
-        (Some((_, /* status: success */ 0, bytes)), _) => Ok(bytes),
-        (_, Some(failure)) => Err(failure),
-        (Some((_, status, bytes)), None) => {
-            let code = ErrorCode::from_wire_code(status as u16);
-            Err(EngineError::new(code, String::from_utf8_lossy(&bytes)))
-        }
+    let response = responses
+        .into_iter()
+        .find(|response| response.request_id == request_id);
+    match (response.map(|response| response.outcome), engine.failure()) {
+        (Some(Ok(body)), _) => Ok(body),
+        (_, Some(engine_failure)) => Err(engine_failure),
+        (Some(Err(request_error)), None) => Err(request_error),
         (None, None) => panic!("neither a response nor an engine failure"),
     }
+}
+
+/// Sends the snapshot to `engine` and installs it. Stops at the first error.
+pub fn try_receive_and_install(
+    engine: &TestEngine,
+    snapshot: &Snapshot,
+) -> Result<(), EngineError> {
+    const REQUEST_ID: u32 = 1;
+    let SnapshotInfo {
+        group,
+        index,
+        term,
+        part_count,
+        ..
+    } = snapshot.info;
+    // Each response starts with the number of the part that the engine needs next.
+    let await_next_part_number =
+        || try_await_response(engine, REQUEST_ID).map(|body| u32_at(&body, 0));
+
+    engine.receive_snapshot(group, snapshot.announcement(), REQUEST_ID)?;
+    let mut next = await_next_part_number()?;
+    while next < part_count {
+        engine.receive_part(group, next, &snapshot.parts[next as usize], REQUEST_ID)?;
+        next = await_next_part_number()?;
+    }
+
+    // The engine uses the Raft membership configuration in the snapshot.
+    let replacement_raft_conf = None;
+    engine.install_snapshot(group, index, term, replacement_raft_conf, REQUEST_ID)?;
+    try_await_response(engine, REQUEST_ID).map(drop)
 }

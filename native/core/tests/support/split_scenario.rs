@@ -1,13 +1,13 @@
-//! A scenario with two shard splits, which result in three Raft groups. It holds the log records of
-//! each group, and the digest (a hash of the state) that the group had after each record.
+//! A scenario with two shard splits, which result in three Raft groups. It runs on an *engine*: a
+//! node's write-ahead log (WAL) together with its RocksDB store. A *record* is an encoded log
+//! entry, and a *digest* is a hash of a group's state.
 
 use std::collections::BTreeMap;
 
-use eraft_core::command::Split;
 use eraft_core::engine::{EngineError, EngineHandle, Options};
 use eraft_core::record::KIND_SPLIT;
 
-use super::batches::{Batch, LogBuilder};
+use super::batches::{Batch, LogBuilder, split_at};
 use super::engines::*;
 
 /// The last log index of groups 1, 2 and 3. A new group continues from the index of its split
@@ -17,7 +17,8 @@ pub const LAST_INDEXES: [u64; 3] = [10, 13, 15];
 pub struct SplitScenario {
     /// Keyed by group and log index.
     records: BTreeMap<(u32, u64), Vec<u8>>,
-    /// Keyed like `records`. Filled in the first time that an index is reached.
+    /// The digest that each group had when it first reached each index. Later visits to the index,
+    /// such as after a crash, must produce the same digest.
     digests: BTreeMap<(u32, u64), String>,
     /// If true, the scenario flushes the store and compacts the log after every third entry.
     pub flushes: bool,
@@ -36,60 +37,52 @@ pub fn small_options(name: &str) -> Options {
     }
 }
 
-fn put(key: &str) -> Batch {
-    Batch::new().put(key.as_bytes(), &[7; 300])
-}
-
 impl SplitScenario {
     /// Builds the scenario. Group 1 splits at `h` into group 2, which then splits at `p` into group
     /// 3.
     pub fn new(flushes: bool) -> SplitScenario {
-        let mut records = BTreeMap::new();
-        let mut write = |log: &mut LogBuilder, keys: &[&str]| {
-            for key in keys {
-                let record = log.record(&[put(key)]);
-                records.insert((log.group, log.index), record);
-            }
-        };
-        // Appends a split entry to `log`. Returns a builder for the log of the new `group`, and the
-        // entry's record.
-        let split = |log: &mut LogBuilder, group: u32, key: &str| {
-            let payload = Split {
-                group,
-                key: key.into(),
-                // The new group's Raft configuration, which the engine does not interpret.
-                conf: b"members".to_vec(),
-            };
-            // A split entry holds no client commands.
-            let record = log.raw_record(KIND_SPLIT, &payload.encode(), /* command count */ 0);
-            // The new group's log continues at the same index and term.
-            (LogBuilder { group, ..*log }, record)
-        };
-        let mut log1 = LogBuilder::default();
-        write(&mut log1, &["a", "h", "p", "b", "i", "q"]);
-        let (mut log2, first_split) = split(&mut log1, 2, "h");
-        write(&mut log1, &["a", "c", "d"]);
-        write(&mut log2, &["p", "j", "h"]);
-        let (mut log3, second_split) = split(&mut log2, 3, "p");
-        write(&mut log2, &["h", "k"]);
-        write(&mut log3, &["p", "r", "s", "q"]);
-        // The splits are entry 7 of group 1 and entry 11 of group 2.
-        records.extend([((1, 7), first_split), ((2, 11), second_split)]);
-        let scenario = SplitScenario {
-            records,
+        let mut scenario = SplitScenario {
+            records: BTreeMap::new(),
             digests: BTreeMap::new(),
             flushes,
         };
+        let mut log1 = LogBuilder::default();
+        scenario.add_puts(&mut log1, &["a", "h", "p", "b", "i", "q"]);
+        let mut log2 = scenario.add_split(&mut log1, "h");
+        scenario.add_puts(&mut log1, &["a", "c", "d"]);
+        scenario.add_puts(&mut log2, &["p", "j", "h"]);
+        let mut log3 = scenario.add_split(&mut log2, "p");
+        scenario.add_puts(&mut log2, &["h", "k"]);
+        scenario.add_puts(&mut log3, &["p", "r", "s", "q"]);
         assert_eq!([log1.index, log2.index, log3.index], LAST_INDEXES);
         scenario
     }
 
-    /// Runs the scenario from the engine's current state to the end. Stores in `acknowledged` the
+    fn add_puts(&mut self, log: &mut LogBuilder, keys: &[&str]) {
+        for key in keys {
+            let record = log.record(&[Batch::new().put(key.as_bytes(), &[7; 300])]);
+            self.records.insert((log.group, log.index), record);
+        }
+    }
+
+    /// Appends a split entry to the parent's log, and returns the log of the new group.
+    fn add_split(&mut self, parent: &mut LogBuilder, key: &str) -> LogBuilder {
+        let child = parent.group + 1;
+        let split = split_at(key.as_bytes(), child);
+        let record = parent.record_without_commands(KIND_SPLIT, &split.encode());
+        self.records.insert((parent.group, parent.index), record);
+        LogBuilder {
+            group: child,
+            ..*parent
+        }
+    }
+
+    /// Runs the scenario from the engine's current state to the end. Sets `durable_indexes` to the
     /// last index of each group that the WAL has reported as durable.
     pub fn run(
         &mut self,
         handle: &EngineHandle,
-        acknowledged: &mut BTreeMap<u32, u64>,
+        durable_indexes: &mut BTreeMap<u32, u64>,
     ) -> Result<(), EngineError> {
         loop {
             let mut is_done = true;
@@ -97,7 +90,7 @@ impl SplitScenario {
                 // Groups 2 and 3 exist only once their split entry has been applied. Until then,
                 // the engine has no key range for them.
                 if group == 1 || handle.key_range_and_size(group)?.is_some() {
-                    let has_advanced = self.advance(handle, group, acknowledged)?;
+                    let has_advanced = self.advance(handle, group, durable_indexes)?;
                     is_done &= !has_advanced;
                 }
             }
@@ -107,12 +100,12 @@ impl SplitScenario {
         }
     }
 
-    /// Submits and applies the group's next record. Returns false if no record is left.
+    /// Logs and applies the group's next record. Returns false if no record is left.
     pub fn advance(
         &mut self,
         handle: &EngineHandle,
         group: u32,
-        acknowledged: &mut BTreeMap<u32, u64>,
+        durable_indexes: &mut BTreeMap<u32, u64>,
     ) -> Result<bool, EngineError> {
         let index = handle.applied(group)? + 1;
         let Some(record) = self.records.get(&(group, index)) else {
@@ -120,15 +113,14 @@ impl SplitScenario {
         };
         // After a restart, the record may already be in the log.
         if handle.durable_log(group)?.last_index < index {
-            handle.submit(record, /* Raft hard states to save */ Vec::new())?;
-            // `submit` only queues the record. `start_wal_write` wakes the WAL's writer thread, if
-            // there is one. Without threads, `run_until_idle` does the write.
+            let no_hard_state_changes = Vec::new();
+            handle.submit(record, no_hard_state_changes)?;
             handle.start_wal_write()?;
             run_until_idle(handle);
             if let Some(failure) = handle.failure() {
                 return Err(failure);
             }
-            acknowledged.insert(group, index);
+            durable_indexes.insert(group, index);
         }
         handle.apply(group, index, /* want_results */ false)?;
         run_until_idle(handle);
@@ -141,7 +133,7 @@ impl SplitScenario {
         if self.flushes && index.is_multiple_of(3) {
             handle.flush()?;
             run_until_idle(handle);
-            handle.allow_compaction(group, index)?;
+            handle.allow_compaction(group, index)?; // Compacts the Raft log up to `index`.
             run_until_idle(handle);
         }
         Ok(true)
@@ -154,5 +146,13 @@ impl SplitScenario {
         let expected = self.digests.entry((group, index)).or_insert(digest.clone());
         assert_eq!(*expected, digest, "group {group} after entry {index}");
         Ok(())
+    }
+
+    pub fn with_flushes() -> SplitScenario {
+        SplitScenario::new(/* flushes */ true)
+    }
+
+    pub fn without_flushes() -> SplitScenario {
+        SplitScenario::new(/* flushes */ false)
     }
 }

@@ -1,189 +1,195 @@
 //! A store (the RocksDB state machine) on an in-memory disk, with a log for replay after a crash.
 //!
-//! A `Batch` holds the commands of one client request, and a record is an encoded log entry with
+//! A `Batch` holds the commands of one client request, and a *record* is an encoded log entry with
 //! one or more batches. Each command gets a sequential number, its *revision*.
 
 use std::path::Path;
 
+use eraft_core::command::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use eraft_core::store::{
-    AppliedPosition, ApplyMode, MemoryDisk, ReadTier, Store, StoreError, StoreLimits, StoreOptions,
+    AppliedPosition, MemoryDisk, ReadSnapshot, Store, StoreError, StoreLimits, StoreOptions,
 };
 
-use super::batches::{
-    Batch, Entry, GROUP, LogBuilder, Page, Reply, ScanRequest, decode_read_result, decode_replies,
-    decode_scan_page, encode_read_batch, parse_records,
-};
+use super::batches::{Batch, CommandResult, Entry, GROUP, LogBuilder, Page, Reply, ScanRequest};
+pub use super::store_helpers::*;
 
-pub const PATH: &str = "/store";
-/// Identifies the owner of a store. The store treats it as opaque bytes.
+/// Opaque bytes that a store saves when it is created, and that must match at each later open.
 pub const IDENTITY: &[u8] = b"a cluster and a replica";
-/// Applies records and returns the replies to their batches. Waits if RocksDB stalls writes.
-pub const WITH_RESULTS: ApplyMode = ApplyMode {
-    wants_results: true,
-    no_slowdown: false,
-};
-/// Like `WITH_RESULTS`, but returns no replies.
-pub const WITHOUT_RESULTS: ApplyMode = ApplyMode {
-    wants_results: false,
-    no_slowdown: false,
-};
 
-/// Returns options with small caches and the given limits.
-pub fn options(disk: &MemoryDisk, limits: StoreLimits) -> StoreOptions {
-    StoreOptions {
+pub fn open_in_memory(disk: &MemoryDisk, options: StoreOptions) -> Store {
+    let options = StoreOptions {
         cache_bytes: 1 << 20,
         memtable_bytes: 4 << 20,
         memory_disk: Some(disk.clone()),
-        limits,
-        ..StoreOptions::default()
-    }
+        ..options
+    };
+    Store::open(Path::new("/store"), IDENTITY, options).unwrap()
 }
 
-/// A store that can simulate a crash: flushed state survives, and the remaining records are
-/// replayed from the log.
 pub struct TestStore {
     pub disk: MemoryDisk,
-    pub limits: StoreLimits,
-    /// `None` only during `reopen`.
-    pub store: Option<Store>,
+    options: StoreOptions,
+    /// `None` only during `crash_and_reopen`.
+    store: Option<Store>,
     /// Builds the next record, and tracks its index and revision.
     pub log: LogBuilder,
-    /// All records of the log.
+    /// The records to replay after a crash. `append_to_log` adds to them, but `log` does not.
     pub records: Vec<Vec<u8>>,
+}
+
+impl StoreHelpers for TestStore {
+    fn store(&self) -> &Store {
+        self.store.as_ref().unwrap()
+    }
 }
 
 impl TestStore {
     pub fn new() -> TestStore {
-        TestStore::with_limits(StoreLimits::default())
+        TestStore::with_options(StoreOptions::default())
     }
 
     pub fn with_limits(limits: StoreLimits) -> TestStore {
-        let disk = MemoryDisk::new().unwrap();
-        let store = Store::open(Path::new(PATH), IDENTITY, options(&disk, limits)).unwrap();
-        TestStore {
-            disk,
+        TestStore::with_options(StoreOptions {
             limits,
-            store: Some(store),
+            ..StoreOptions::default()
+        })
+    }
+
+    pub fn with_options(options: StoreOptions) -> TestStore {
+        let disk = MemoryDisk::new().unwrap();
+        TestStore {
+            store: Some(open_in_memory(&disk, options.clone())),
+            disk,
+            options,
             log: LogBuilder::default(),
             records: Vec::new(),
         }
     }
 
-    pub fn store(&self) -> &Store {
-        self.store.as_ref().unwrap()
-    }
-
-    /// Applies one record with these batches, and returns their replies.
-    pub fn apply(&mut self, batches: &[Batch]) -> Vec<Reply> {
+    /// Appends a record to the log without applying it, and returns the record.
+    pub fn append_to_log(&mut self, batches: &[Batch]) -> Vec<u8> {
         let record = self.log.record(batches);
-        self.records.push(record);
-        let mut applied = self.apply_from(self.records.len() - 1);
-        let (_index, replies) = applied.pop().expect("one record");
-        replies
+        self.records.push(record.clone());
+        record
     }
 
-    /// Applies a record with a single batch, and returns its reply.
-    pub fn apply_one(&mut self, batch: Batch) -> Reply {
-        self.apply(&[batch]).pop().unwrap()
+    pub fn apply_in_one_record(&mut self, batches: &[Batch]) -> Vec<Reply> {
+        let record = self.append_to_log(batches);
+        self.apply_to_end_of_log(&record).remove(0)
     }
 
-    /// Applies `records[position..]` in one write. Returns each record's log index and replies.
-    pub fn apply_from(&mut self, position: usize) -> Vec<(u64, Vec<Reply>)> {
-        let mut results = Vec::new();
-        let bytes = self.records[position..].concat();
-        let applied = self
-            .store()
-            .apply(
-                GROUP,
-                &mut parse_records(&bytes),
-                WITH_RESULTS,
-                &mut results,
-            )
-            .unwrap();
-        assert_eq!(applied.index, self.log.index);
-        assert_eq!(applied, self.store().applied(GROUP));
-        decode_replies(&results)
+    pub fn apply(&mut self, batch: Batch) -> Reply {
+        self.apply_in_one_record(&[batch]).remove(0)
     }
 
-    /// Closes the store without a flush and reopens it, as after a crash.
-    pub fn reopen(&mut self) {
+    pub fn apply_for_results(&mut self, batch: Batch) -> Vec<CommandResult> {
+        self.apply(batch).results
+    }
+
+    fn apply_to_end_of_log(&self, records: &[u8]) -> Vec<Vec<Reply>> {
+        let executed = self.try_apply_records(records, WITH_RESULTS).unwrap();
+        assert_eq!(executed.position.index, self.log.index);
+        assert_eq!(executed.position, self.applied());
+        executed.replies_by_record
+    }
+
+    pub fn applied(&self) -> AppliedPosition {
+        self.store().applied(GROUP)
+    }
+
+    pub fn flush(&self) {
+        self.store().flush().unwrap();
+    }
+
+    /// Reopens the store. It loses all changes since the last flush.
+    pub fn crash_and_reopen(&mut self) {
         drop(self.store.take());
-        let store =
-            Store::open(Path::new(PATH), IDENTITY, options(&self.disk, self.limits)).unwrap();
-        assert_eq!(store.applied(GROUP).index, store.flushed_index(GROUP));
-        self.store = Some(store);
+        self.store = Some(open_in_memory(&self.disk, self.options.clone()));
+        assert_eq!(self.applied().index, self.store().flushed_index(GROUP));
     }
 
-    /// Simulates a crash, and replays the lost records in one write.
+    pub fn flush_and_restart(&mut self) {
+        self.flush();
+        self.crash_and_reopen();
+    }
+
     pub fn crash_and_replay(&mut self) {
-        self.reopen();
-        let applied = self.applied();
-        if applied.index < self.log.index {
-            // Log indexes start at 1, so this is the position of the first unapplied record.
-            self.apply_from(applied.index as usize);
+        self.crash_and_reopen();
+        let lost_records = &self.records[self.applied().index as usize..];
+        if !lost_records.is_empty() {
+            self.apply_to_end_of_log(&lost_records.concat());
         }
     }
 
-    /// Returns the key's revision and value.
-    pub fn get(&self, key: &[u8]) -> Option<(u64, Vec<u8>)> {
-        let (_, mut entries) = self.read(&[key]);
-        entries
-            .pop()
-            .unwrap()
-            .map(|entry| (entry.revision, entry.value.unwrap()))
+    pub fn snapshot(&self) -> ReadSnapshot {
+        self.store().read_snapshot(GROUP).unwrap()
+    }
+
+    /// Reads the current state. As a node does, it tries memory first, and then the disk.
+    pub fn read_latest(&self, keys: &[impl AsRef<[u8]>]) -> ReadResult {
+        let snapshot = self.snapshot();
+        self.read_in_snapshot_memory_only(&snapshot, keys)
+            .unwrap_or_else(|| self.read_in_snapshot(&snapshot, keys))
     }
 
     pub fn value(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.get(key).map(|(_, value)| value)
+        let entry = self.read_latest(&[key]).entries.remove(0)?;
+        Some(entry.value.unwrap())
     }
 
-    /// Returns the store's revision and each key's entry. Tries RocksDB's caches first, then the
-    /// disk.
-    pub fn read(&self, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
-        let mut out = Vec::new();
-        let snapshot = self.store().read_snapshot(GROUP).unwrap();
-        let batch = encode_read_batch(keys, /* omit_values */ false);
-        let mut read_from = |tier| {
-            self.store()
-                .read(&snapshot, &batch, tier, &mut out)
-                .unwrap()
-        };
-        // `read` returns false if it would have to go to disk and `tier` does not allow that.
-        assert!(read_from(ReadTier::Memory) || read_from(ReadTier::All));
-        decode_read_result(&out)
+    pub fn revision_of(&self, key: &[u8]) -> Option<u64> {
+        Some(self.read_latest(&[key]).entries.remove(0)?.revision)
     }
 
     /// Returns one page of a scan. The page is empty if the store has applied nothing.
     pub fn scan(&self, scan: &ScanRequest) -> Page {
         match self.applied().index {
             0 => Page::default(),
-            _ => self.try_scan(scan, /* now_ms */ 0).unwrap(),
+            _ => self.try_scan(scan).unwrap(),
         }
     }
 
-    /// Like `scan`, but returns errors. A scan keeps a RocksDB snapshot between its pages, and the
-    /// store uses the current time, `now_ms`, to expire that snapshot.
-    pub fn try_scan(&self, scan: &ScanRequest, now_ms: u64) -> Result<Page, StoreError> {
-        let mut out = Vec::new();
-        self.store().scan(GROUP, &scan.encode(), now_ms, &mut out)?;
-        Ok(decode_scan_page(&out))
+    pub fn try_scan(&self, scan: &ScanRequest) -> Result<Page, StoreError> {
+        self.scan_group(GROUP, scan)
     }
 
-    /// Returns all entries in key order, as (key, revision, value).
-    pub fn entries(&self) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
+    pub fn entries(&self) -> Vec<Entry> {
         let page = self.scan(&ScanRequest {
-            limit: 16_384,
-            page_bytes: 4 << 20,
+            limit: SCAN_PAGE_ENTRIES_MAX as u32,
+            page_bytes: SCAN_PAGE_BYTES_MAX as u32,
             ..ScanRequest::default()
         });
-        assert!(!page.more);
+        assert!(!page.has_more);
         page.entries
-            .into_iter()
-            .map(|entry| (entry.key, entry.revision, entry.value.unwrap()))
-            .collect()
     }
 
-    pub fn applied(&self) -> AppliedPosition {
-        self.store().applied(GROUP)
+    pub fn keys(&self) -> Vec<String> {
+        self.entries().iter().map(Entry::key_text).collect()
     }
+
+    /// Formats each entry as "key=value (revision n)".
+    pub fn describe_entries(&self) -> Vec<String> {
+        let format = |entry: &Entry| {
+            let value = entry.value.as_ref().unwrap().escape_ascii();
+            format!("{}={value} (revision {})", entry.key_text(), entry.revision)
+        };
+        self.entries().iter().map(format).collect()
+    }
+
+    pub fn session_count(&self) -> u64 {
+        self.store().status().sessions.unwrap()
+    }
+}
+
+/// Returns pseudo-random bytes that depend only on `seed`.
+pub fn incompressible_bytes(seed: u64, length: usize) -> Vec<u8> {
+    let mut state = seed + 1;
+    let next_byte = || {
+        // A linear congruential generator.
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        (state >> 56) as u8
+    };
+    std::iter::repeat_with(next_byte).take(length).collect()
 }

@@ -1,15 +1,20 @@
 //! Proptest strategies for scans and for batches with every kind of command.
+//!
+//! A *batch* holds the commands of one client request. A *session* numbers a client's batches, so
+//! that a retry is applied only once.
 
 use proptest::prelude::*;
 
 use super::batches::{Batch, ScanRequest};
 
+type Key = Vec<u8>;
+type Value = Vec<u8>;
+
 #[derive(Clone, Debug)]
 pub enum BatchSpec {
-    /// Registers a client session, which numbers its batches so that a retry is applied only once.
-    Register,
+    OpenSession,
     Commands {
-        /// Selects one of the registered sessions.
+        /// Selects a session: 0 is the newest, 1 the one before it, and so on. `None` uses none.
         session: Option<usize>,
         /// Added to the session's next sequence number: negative for a retry, positive for a gap.
         sequence_offset: i64,
@@ -22,26 +27,29 @@ pub enum BatchSpec {
 /// One command of a batch.
 #[derive(Clone, Debug)]
 pub enum CommandSpec {
-    /// Key, value, and whether to return the previous value.
-    Put(Vec<u8>, Vec<u8>, bool),
-    Append(Vec<u8>, Vec<u8>),
-    /// Key, and whether to return the previous value.
-    Delete(Vec<u8>, bool),
-    Increment(Vec<u8>, i64),
-    /// First key, exclusive end, maximum number of keys (-1 for no limit), and whether to delete
-    /// from the end of the range.
-    DeleteRange(Vec<u8>, Vec<u8>, i64, bool),
+    Put(Key, Value),
+    PutReturningPrevious(Key, Value),
+    Append(Key, Value),
+    Delete(Key),
+    DeleteReturningPrevious(Key),
+    Increment(Key, i64),
+    DeleteRange {
+        first: Key,
+        end: Key,
+        limit: Option<i64>,
+        highest_first: bool,
+    },
     /// Runs the commands if all conditions hold.
-    Transact(Vec<Condition>, Vec<CommandSpec>),
+    Transaction(Vec<Condition>, Vec<CommandSpec>),
 }
 
 #[derive(Clone, Debug)]
 pub enum Condition {
-    /// The key was last written by the command with this revision (sequential number).
-    RevisionIs(Vec<u8>, u64),
-    ValueIs(Vec<u8>, Vec<u8>),
-    Exists(Vec<u8>),
-    Absent(Vec<u8>),
+    /// Commands are numbered with revisions. Holds if this one wrote the key last.
+    RevisionIs(Key, u64),
+    ValueIs(Key, Value),
+    Exists(Key),
+    Absent(Key),
 }
 
 /// Keys come from a small set, so that commands often touch the same key.
@@ -61,9 +69,9 @@ pub fn value() -> impl Strategy<Value = Vec<u8>> {
 /// A command that may also appear inside a transaction.
 pub fn simple_command() -> impl Strategy<Value = CommandSpec> {
     prop_oneof![
-        4 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, /* return previous value */ false)),
+        4 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value)),
         2 => (key(), value()).prop_map(|(key, value)| CommandSpec::Append(key, value)),
-        2 => key().prop_map(|key| CommandSpec::Delete(key, false)),
+        2 => key().prop_map(CommandSpec::Delete),
         2 => (key(), -5i64..5).prop_map(|(key, by)| CommandSpec::Increment(key, by)),
     ]
 }
@@ -77,36 +85,50 @@ pub fn condition() -> impl Strategy<Value = Condition> {
     ]
 }
 
-/// Any command.
-pub fn command_spec() -> impl Strategy<Value = CommandSpec> {
-    let transaction_parts = (
-        prop::collection::vec(condition(), 0..2),
-        prop::collection::vec(simple_command(), 1..4),
-    );
+fn range_deletion() -> impl Strategy<Value = CommandSpec> {
+    let limit = prop::option::weighted(0.8, 0i64..4);
+    (range_bound(), range_bound(), limit, any::<bool>()).prop_map(
+        |(first, end, limit, highest_first)| CommandSpec::DeleteRange {
+            first,
+            end,
+            limit,
+            highest_first,
+        },
+    )
+}
+
+fn transaction() -> impl Strategy<Value = CommandSpec> {
+    let conditions = prop::collection::vec(condition(), 0..2);
+    let operations = prop::collection::vec(simple_command(), 1..4);
+    (conditions, operations)
+        .prop_map(|(conditions, operations)| CommandSpec::Transaction(conditions, operations))
+}
+
+fn any_command() -> impl Strategy<Value = CommandSpec> {
     prop_oneof![
         8 => simple_command(),
-        1 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value, true)),
-        1 => key().prop_map(|key| CommandSpec::Delete(key, true)),
-        1 => (range_bound(), range_bound(), -1i64..4, any::<bool>()).prop_map(|(first, end, limit, from_end)| {
-            // The direction matters only if there is a limit.
-            CommandSpec::DeleteRange(first, end, limit, from_end && limit >= 0)
-        }),
-        3 => transaction_parts.prop_map(|(conditions, operations)| CommandSpec::Transact(conditions, operations)),
+        1 => (key(), value())
+            .prop_map(|(key, value)| CommandSpec::PutReturningPrevious(key, value)),
+        1 => key().prop_map(CommandSpec::DeleteReturningPrevious),
+        1 => range_deletion(),
+        3 => transaction(),
     ]
 }
 
 pub fn batch_spec() -> impl Strategy<Value = BatchSpec> {
-    let commands = prop::collection::vec(command_spec(), 1..6);
-    let fields = (
-        prop::option::weighted(0.7, 0usize..5),
-        prop_oneof![8 => Just(0i64), 3 => -3i64..0, 1 => Just(1i64)],
-        0u64..4,
-        commands,
+    let session = prop::option::weighted(0.7, 0usize..5);
+    let sequence_offset = prop_oneof![8 => Just(0i64), 3 => -3i64..0, 1 => Just(1i64)];
+    let unacknowledged = 0u64..4;
+    let commands = prop::collection::vec(any_command(), 1..6);
+    let with_commands = (session, sequence_offset, unacknowledged, commands).prop_map(
+        |(session, sequence_offset, unacknowledged, commands)| BatchSpec::Commands {
+            session,
+            sequence_offset,
+            unacknowledged,
+            commands,
+        },
     );
-    prop_oneof![
-        1 => Just(BatchSpec::Register),
-        6 => fields.prop_map(|(session, sequence_offset, unacknowledged, commands)| BatchSpec::Commands { session, sequence_offset, unacknowledged, commands }),
-    ]
+    prop_oneof![1 => Just(BatchSpec::OpenSession), 6 => with_commands]
 }
 
 pub fn scan() -> impl Strategy<Value = ScanRequest> {
@@ -129,29 +151,38 @@ pub fn scan() -> impl Strategy<Value = ScanRequest> {
 
 pub fn add_command(batch: Batch, command_spec: &CommandSpec) -> Batch {
     match command_spec {
-        CommandSpec::Put(key, value, false) => batch.put(key, value),
-        CommandSpec::Put(key, value, true) => batch.put_previous(key, value),
+        CommandSpec::Put(key, value) => batch.put(key, value),
+        CommandSpec::PutReturningPrevious(key, value) => batch.put_returning_previous(key, value),
         CommandSpec::Append(key, value) => batch.append(key, value),
-        CommandSpec::Delete(key, false) => batch.delete(key),
-        CommandSpec::Delete(key, true) => batch.delete_previous(key),
+        CommandSpec::Delete(key) => batch.delete(key),
+        CommandSpec::DeleteReturningPrevious(key) => batch.delete_returning_previous(key),
         CommandSpec::Increment(key, by) => batch.increment(key, *by),
-        CommandSpec::DeleteRange(first, end, limit, from_end) => {
-            batch.delete_range(first, end, *limit, *from_end)
+        CommandSpec::DeleteRange {
+            first,
+            end,
+            limit,
+            highest_first,
+        } => {
+            let batch = batch.delete_range(first, end);
+            match *limit {
+                Some(limit) if *highest_first => batch.limit(limit).highest_first(),
+                Some(limit) => batch.limit(limit),
+                None => batch,
+            }
         }
-        CommandSpec::Transact(conditions, operations) => {
-            // A transaction starts with the number of its parts, which are added after it.
-            let batch = batch.transact((conditions.len() + operations.len()) as u16);
-            let batch =
-                conditions
-                    .iter()
-                    .fold(batch, |batch, condition_spec| match condition_spec {
-                        Condition::RevisionIs(key, revision) => batch.revision_is(key, *revision),
-                        Condition::ValueIs(key, value) => batch.value_is(key, value),
-                        Condition::Exists(key) => batch.exists(key),
-                        Condition::Absent(key) => batch.absent(key),
-                    });
-            operations.iter().fold(batch, add_command)
-        }
+        CommandSpec::Transaction(conditions, operations) => batch.transaction(|t| {
+            let t = conditions.iter().fold(t, add_condition);
+            operations.iter().fold(t, add_command)
+        }),
+    }
+}
+
+fn add_condition(batch: Batch, condition: &Condition) -> Batch {
+    match condition {
+        Condition::RevisionIs(key, revision) => batch.if_revision_is(key, *revision),
+        Condition::ValueIs(key, value) => batch.if_value_is(key, value),
+        Condition::Exists(key) => batch.if_exists(key),
+        Condition::Absent(key) => batch.if_absent(key),
     }
 }
 

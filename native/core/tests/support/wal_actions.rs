@@ -1,56 +1,52 @@
-//! The actions that the test driver performs on a WAL, and a seeded generator for them.
+//! The actions that a randomized test performs on a WAL, and generators for them.
 
-/// One action of a WAL test. `group` is a Raft group from 1 to 3, and `back` counts entries from
-/// the end of its log. The driver clamps the numbers to values that are valid when the action runs.
+use proptest::prelude::*;
+
+/// One action on a WAL that Raft groups 1 to 3 share. `WalDriver` clamps each count and offset
+/// to what is valid for the log when it performs the action.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Appends `count` entries with a payload of `bytes` bytes each.
     Append {
         group: u32,
         count: u64,
-        bytes: usize,
+        payload_bytes: usize,
     },
-    /// Replaces the last `back` entries with `count` entries of a newer term.
-    Replace {
+    /// Replaces the last entries of the log with entries of a newer term.
+    ReplaceSuffix {
         group: u32,
-        back: u64,
-        count: u64,
+        removed_count: u64,
+        appended_count: u64,
     },
-    /// Votes in a new term.
-    Vote {
+    VoteInNewTerm {
         group: u32,
     },
-    /// Raises the commit index to `back` entries before the last one.
     Commit {
         group: u32,
-        back: u64,
+        entries_left_uncommitted: u64,
     },
-    /// Saves a Raft configuration of `bytes` bytes.
-    Conf {
+    SaveConfiguration {
         group: u32,
         bytes: usize,
     },
-    /// Submits log entries, hard states and a configuration of several groups in one batch. `bytes`
-    /// sets the payload size of the entries.
-    Mixed {
-        bytes: usize,
+    /// Submits entries, hard states and a configuration of several groups in one batch.
+    MultiGroupBatch {
+        payload_bytes: usize,
     },
-    /// Compacts the log up to `back` entries before the last durable one.
     Compact {
         group: u32,
-        back: u64,
+        durable_entries_kept: u64,
     },
-    /// Installs a snapshot: the log then starts after the snapshot's index.
-    Rebase {
+    /// Makes the log start after the snapshot's index, which is the log's last index plus the
+    /// offset.
+    InstallSnapshot {
         group: u32,
-        /// The snapshot's index, relative to the log's last index.
-        offset: i64,
-        /// If true and the log has an entry at that index, the snapshot gets that entry's term, so
-        /// later entries are kept. Otherwise the whole log is discarded.
-        keep: bool,
+        offset_from_last_index: i64,
+        /// Whether the snapshot has the term of the log's entry at its index. If so, the later
+        /// entries are kept. Otherwise the whole log is discarded.
+        matches_log: bool,
     },
-    /// Removes the group from the WAL. Later actions may create it again.
-    Forget {
+    /// Later actions may create the group again.
+    RemoveGroup {
         group: u32,
     },
     /// Performs `count` units of the WAL's background work, such as one write and its sync.
@@ -58,21 +54,46 @@ pub enum Action {
         count: u8,
     },
     RunUntilIdle,
-    /// Closes the WAL cleanly and reopens it.
-    Reopen,
-    /// Kills the process. The machine keeps running, so unsynced writes survive.
-    Kill,
-    /// Cuts the power. Unsynced writes may be lost or torn.
+    CloseAndReopen,
+    /// Kills only the process, so unsynced writes survive.
+    KillAndReopen,
+    /// Cuts the power and reopens the WAL. The seed decides which unsynced writes survive.
     PowerLoss {
-        /// Decides which writes survive.
         seed: u64,
     },
 }
 
+pub fn any_group() -> impl Strategy<Value = u32> {
+    1u32..=3
+}
+
+pub fn any_restart() -> impl Strategy<Value = Action> {
+    prop_oneof![
+        any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
+        Just(Action::KillAndReopen),
+        Just(Action::CloseAndReopen),
+    ]
+}
+
+pub fn any_snapshot_install() -> impl Strategy<Value = Action> {
+    let fields = (any_group(), -20i64..20, any::<bool>());
+    fields.prop_map(
+        |(group, offset_from_last_index, matches_log)| Action::InstallSnapshot {
+            group,
+            offset_from_last_index,
+            matches_log,
+        },
+    )
+}
+
 /// A SplitMix64 generator. The same seed produces the same actions.
-pub struct Prng(pub u64);
+pub struct Prng(u64);
 
 impl Prng {
+    pub fn from_seed(seed: u64) -> Self {
+        Self(seed)
+    }
+
     /// Returns a number in `0..bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -82,71 +103,75 @@ impl Prng {
         (mixed ^ (mixed >> 31)) % bound
     }
 
-    /// Like `action`, but occasionally returns a `Rebase`.
-    pub fn action_or_rebase(&mut self) -> Action {
-        if self.below(8) > 0 {
-            return self.action();
-        }
-        Action::Rebase {
-            group: 1 + self.below(3) as u32,
-            offset: self.below(24) as i64 - 16,
-            keep: self.below(3) > 0,
-        }
+    fn one_in(&mut self, n: u64) -> bool {
+        self.below(n) == 0
     }
 
-    /// Like `action_or_rebase`, but occasionally returns a `Forget`.
-    pub fn action_including_removals(&mut self) -> Action {
-        if self.below(12) > 0 {
-            return self.action_or_rebase();
-        }
-        Action::Forget {
-            group: 1 + self.below(3) as u32,
-        }
+    fn group(&mut self) -> u32 {
+        1 + self.below(3) as u32
     }
 
-    /// Returns a random action that does not restart the WAL.
-    pub fn action(&mut self) -> Action {
-        let group = 1 + self.below(3) as u32;
+    /// Returns any action except a snapshot install, a group removal or a restart.
+    pub fn basic_action(&mut self) -> Action {
+        let group = self.group();
         match self.below(16) {
-            0..=4 => {
-                let (count, bytes) = (1 + self.below(6), self.below(300) as usize);
-                Action::Append {
-                    group,
-                    count,
-                    bytes,
-                }
-            }
-            // A long run of entries, which needs several writes.
+            0..=4 => Action::Append {
+                group,
+                count: 1 + self.below(6),
+                payload_bytes: self.below(300) as usize,
+            },
+            // So many entries that the WAL needs several writes.
             5 => Action::Append {
                 group,
                 count: 20,
-                bytes: 60,
+                payload_bytes: 60,
             },
-            6 => Action::Replace {
+            6 => Action::ReplaceSuffix {
                 group,
-                back: self.below(9),
-                count: 1 + self.below(6),
+                removed_count: self.below(9),
+                appended_count: 1 + self.below(6),
             },
-            7 => Action::Vote { group },
+            7 => Action::VoteInNewTerm { group },
             8 => Action::Commit {
                 group,
-                back: self.below(20),
+                entries_left_uncommitted: self.below(20),
             },
-            9 => Action::Conf {
+            9 => Action::SaveConfiguration {
                 group,
                 bytes: self.below(60) as usize,
             },
-            10 => Action::Mixed {
-                bytes: self.below(200) as usize,
+            10 => Action::MultiGroupBatch {
+                payload_bytes: self.below(200) as usize,
             },
             11 => Action::Compact {
                 group,
-                back: self.below(15),
+                durable_entries_kept: self.below(15),
             },
             12 | 13 => Action::Step {
                 count: 1 + self.below(3) as u8,
             },
             _ => Action::RunUntilIdle,
+        }
+    }
+
+    pub fn action_including_snapshots(&mut self) -> Action {
+        if !self.one_in(8) {
+            return self.basic_action();
+        }
+        Action::InstallSnapshot {
+            group: self.group(),
+            // From -16 to 7, so most snapshots end inside the log.
+            offset_from_last_index: self.below(24) as i64 - 16,
+            matches_log: !self.one_in(3),
+        }
+    }
+
+    pub fn action_including_snapshots_and_removals(&mut self) -> Action {
+        if !self.one_in(12) {
+            return self.action_including_snapshots();
+        }
+        Action::RemoveGroup {
+            group: self.group(),
         }
     }
 }

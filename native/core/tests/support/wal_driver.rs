@@ -1,426 +1,399 @@
-//! Runs actions on a WAL, crashes it, and checks the recovered state against a model.
+//! Performs actions on a WAL, crashes it, and checks the recovered state against a model.
 //!
-//! The recovered state must be a prefix of the submitted records (encoded log entries), and contain
-//! everything that was *acknowledged*, that is, reported as durable. Votes may be newer than that
-//! prefix, because the WAL writes them before queued records.
-//!
-//! A *rebase* makes a group's log start after a *base*, the last entry that a snapshot covers.
+//! The recovered state must be a prefix of what was submitted, and contain everything that was
+//! *acknowledged*, that is, reported as durable. Votes may be newer than that prefix, because the
+//! WAL writes them ahead of queued entries. The WAL gives each submission a sequence number, `seq`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use eraft_core::record;
 use eraft_core::sys::{Fault, MemoryFileSystem};
-use eraft_core::wal::{Base, Batch, GroupState, HardState, Wal, WalError};
+use eraft_core::wal::{Base, Batch, HardState, WalError};
 
 pub use super::wal_actions::*;
-
-use super::wals::{self, Model};
+use super::wals::*;
 
 pub struct WalDriver {
-    pub fs: MemoryFileSystem,
-    pub wal: Option<Wal>,
-    /// The states that recovery may produce: the acknowledged state, then one for each record or
-    /// batch submitted since.
-    history: VecDeque<Model>,
-    /// The WAL sequence number and the position in `history` of each unacknowledged submission.
-    pending_seqs: VecDeque<(u64, usize)>,
-    /// Like `pending_seqs`, for the submissions whose votes are unacknowledged.
-    pending_vote_seqs: VecDeque<(u64, usize)>,
-    /// The last position in `history` whose votes are acknowledged.
-    acked_votes_position: usize,
+    pub disk: MemoryFileSystem,
+    wal: Option<TestWal>,
+    /// The states that recovery may produce, from the acknowledged one to the latest one.
+    allowed_states: VecDeque<AllowedState>,
+    /// The sequence number of the latest submission whose votes are acknowledged.
+    acknowledged_votes_seq: u64,
     /// For each group, the highest index up to which compaction was requested.
-    compacted_up_to: BTreeMap<u32, u64>,
-    /// Differs for each `open`, so that the WAL can tell new data from stale bytes in a reused
-    /// file.
-    salt: u64,
+    compacted_through: BTreeMap<u32, u64>,
+}
+
+#[derive(Default)]
+struct AllowedState {
+    model: Model,
+    /// The sequence number of the submission that ends in this state. `None` if the state has only
+    /// a part of a submission.
+    seq: Option<u64>,
 }
 
 impl WalDriver {
-    pub fn new(fs: MemoryFileSystem) -> Self {
+    pub fn new(disk: &MemoryFileSystem) -> Self {
         Self {
-            fs,
+            disk: disk.clone(),
             wal: None,
-            history: [Model::default()].into(),
-            pending_seqs: VecDeque::new(),
-            pending_vote_seqs: VecDeque::new(),
-            acked_votes_position: 0,
-            compacted_up_to: BTreeMap::new(),
-            salt: 0,
+            allowed_states: [AllowedState::default()].into(),
+            acknowledged_votes_seq: 0,
+            compacted_through: BTreeMap::new(),
         }
     }
 
-    /// Opens the WAL and checks the recovered state. Returns the WAL's error if it cannot be
-    /// opened.
+    /// Returns a driver whose WAL has performed `actions` on a disk without faults.
+    pub fn after_performing(actions: &[Action]) -> Self {
+        let mut driver = Self::new(&MemoryFileSystem::new());
+        driver.open_and_perform(actions).unwrap();
+        driver
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.wal.is_some()
+    }
+
+    pub fn wal(&self) -> &TestWal {
+        self.wal.as_ref().expect("the WAL is open")
+    }
+
+    /// Drops the WAL without closing it.
+    pub fn kill(&mut self) {
+        self.wal = None;
+    }
+
+    /// Opens the WAL. Panics if the recovered state is not allowed.
     pub fn open(&mut self) -> Result<(), WalError> {
-        self.salt += 1;
-        let (wal, states) = wals::open(&self.fs, self.salt)?;
-        let recovered = self.find_recovered_model(&wal, &states);
-        self.history = [recovered].into();
-        self.pending_seqs.clear();
-        self.pending_vote_seqs.clear();
-        self.acked_votes_position = 0;
+        let wal = TestWal::open(&self.disk, default_options())?;
+        self.assert_no_unrequested_compaction(&wal);
+        let model = self.find_recovered_model(&wal);
+        self.allowed_states = [AllowedState { model, seq: None }].into();
+        self.acknowledged_votes_seq = 0;
         self.wal = Some(wal);
         Ok(())
     }
 
-    /// Returns the model that matches the recovered state. Panics if there is none.
-    fn find_recovered_model(&self, wal: &Wal, states: &[GroupState]) -> Model {
-        let mut reasons = Vec::new();
-        for state in states {
-            let base_indexes = self
-                .history
-                .iter()
-                .map(|model| model.latest_base_index(state.group));
-            // Only a compaction or a rebase may have removed entries from the start of the log.
-            let truncated = self.compacted_up_to.get(&state.group).copied();
-            let truncated = truncated.max(base_indexes.max()).unwrap_or(0);
-            assert!(
-                state.compacted_index <= truncated,
-                "{state:?}, but the log was truncated only up to {truncated}"
-            );
-        }
-        for (position, model) in self.history.iter().enumerate() {
-            if let Err(reason) = model.matches(wal, states) {
-                reasons.push(reason);
-                continue;
-            }
-            // The log matches this model, but the votes may come from a later one.
-            let mut later_models = self
-                .history
-                .iter()
-                .skip(position.max(self.acked_votes_position));
-            let vote_model = later_models
-                .find(|model| model.votes_match(states))
-                .expect("the recovered votes are not older than the acknowledged ones");
-            let mut model = model.clone();
-            for (group, state) in &vote_model.groups {
-                let HardState { term, vote, .. } = state.hard_state;
-                let hard_state = &mut model.groups.entry(*group).or_default().hard_state;
-                (hard_state.term, hard_state.vote) = (term, vote);
-            }
-            return model;
-        }
-        panic!("recovered data that was never submitted, or lost acknowledged data: {reasons:#?}");
+    fn restart_on(&mut self, disk: MemoryFileSystem) -> Result<(), WalError> {
+        self.kill();
+        self.disk = disk;
+        self.open()
     }
 
-    fn latest(&self) -> &Model {
-        self.history.back().expect("the history is never empty")
+    /// Restarts on a copy of the disk that has every write, and no injected faults.
+    pub fn restart_with_all_writes_synced(&mut self) -> Result<(), WalError> {
+        self.restart_on(self.disk.synced_copy())
     }
 
-    /// Returns the index of the last entry known to be durable.
-    fn durable_last(&self, group: u32) -> u64 {
-        let last_indexes = self.history.iter().map(|model| model.last(group));
-        last_indexes.min().expect("the history is never empty")
+    /// `seed` decides which unsynced writes survive.
+    pub fn restart_after_power_loss(&mut self, seed: u64) -> Result<(), WalError> {
+        self.restart_on(self.disk.after_power_loss_with_seed(seed))
     }
 
-    /// Drops the models that precede the acknowledged state, because recovery must no longer
-    /// produce them.
-    fn acknowledge(&mut self) {
-        let wal = self.wal.as_ref().expect("open");
-        let mut obsolete_count = 0;
-        while let Some(&(_, position)) = self
-            .pending_seqs
-            .front()
-            .filter(|(seq, _)| *seq <= wal.durable_seq())
-        {
-            obsolete_count = position;
-            self.pending_seqs.pop_front();
-        }
-        while let Some(&(_, position)) = self
-            .pending_vote_seqs
-            .front()
-            .filter(|(seq, _)| *seq <= wal.durable_votes_seq())
-        {
-            self.acked_votes_position = position;
-            self.pending_vote_seqs.pop_front();
-        }
-        self.history.drain(..obsolete_count);
-        self.acked_votes_position = self.acked_votes_position.saturating_sub(obsolete_count);
-        for (_, position) in self
-            .pending_seqs
-            .iter_mut()
-            .chain(&mut self.pending_vote_seqs)
-        {
-            *position = position.saturating_sub(obsolete_count);
-        }
+    /// Cuts the power, cuts it again early in the recovery, and then recovers twice. The last
+    /// recovery must not lose anything that the one before it reported.
+    pub fn restart_with_power_loss_during_recovery(&mut self, seed: u64) {
+        self.disk = self.disk.after_power_loss_with_seed(seed);
+        let early_operation = 1 + seed % 40;
+        self.disk
+            .fail_nth_next_operation(early_operation, Fault::PowerLoss);
+        let _interrupted_recovery = TestWal::open(&self.disk, default_options());
+        self.restart_after_power_loss(seed + 1).unwrap();
+        self.restart_after_power_loss(seed + 2).unwrap();
     }
 
-    /// Checks that reads from the open WAL return the latest submitted records, also those that
-    /// were evicted from memory.
-    fn check_reads(&self) {
-        let wal = self.wal.as_ref().expect("open");
-        if wal.failure().is_some() {
-            return;
-        }
-        for group in wal
-            .status()
-            .groups
-            .iter()
-            .filter(|group| group.first_index <= group.last_index)
-        {
-            let entries = &self.latest().groups[&group.group].entries;
-            let expected = entries[group.first_index as usize - 1..].concat();
-            // Reads to the end of the log, with no byte limit. An injected disk fault may fail the
-            // read.
-            match wal.read(group.group, group.first_index, u64::MAX, usize::MAX) {
-                Ok(read) => assert!(read == expected, "{group:?}"),
-                Err(error) => assert!(matches!(error, WalError::Io { .. }), "{group:?}: {error}"),
-            }
-        }
+    /// Stops at the first error.
+    pub fn open_and_perform(&mut self, actions: &[Action]) -> Result<(), WalError> {
+        self.open()?;
+        self.perform_all(actions)
     }
 
-    fn submit(&mut self, batch: Batch) -> Result<(), WalError> {
-        let mut model = self.latest().clone();
-        let mut models = Vec::new();
-        for record_view in record::records(&batch.records).map(Result::unwrap) {
-            model.push(record_view);
-            models.push(model.clone());
-        }
-        model.apply_hard_states_and_confs(&batch);
-        models.push(model);
-        let seq = self.wal.as_ref().expect("open").submit(batch)?;
-        self.history.extend(models);
-        self.pending_seqs.push_back((seq, self.history.len() - 1));
-        self.pending_vote_seqs
-            .push_back((seq, self.history.len() - 1));
-        Ok(())
+    pub fn perform_all(&mut self, actions: &[Action]) -> Result<(), WalError> {
+        actions.iter().try_for_each(|action| self.perform(action))
     }
 
-    fn term(&self, group: u32) -> u64 {
-        self.latest()
-            .groups
-            .get(&group)
-            .map_or(1, |group| group.hard_state.term.max(1))
-    }
-
-    fn hard_state(&self, group: u32) -> HardState {
-        self.latest()
-            .groups
-            .get(&group)
-            .map_or(HardState::default(), |group| group.hard_state)
-    }
-
-    fn records_batch(&self, group: u32, first: u64, count: u64, bytes: usize) -> Batch {
-        let term = self.term(group);
-        let records =
-            (first..first + count).flat_map(|index| wals::entry(group, index, term, bytes));
-        Batch {
-            records: records.collect(),
-            ..Batch::default()
-        }
-    }
-
-    /// Returns a batch with a vote in the next term, for one of nodes 1 to 3.
-    fn next_vote_batch(&self, group: u32) -> Batch {
-        let HardState { commit, .. } = self.hard_state(group);
-        let term = self.term(group) + 1;
-        wals::hard_state(group, term, /* voted for */ 1 + term % 3, commit)
-    }
-
-    /// Opens the WAL and performs the actions, stopping at the first failure.
-    pub fn run(&mut self, actions: &[Action]) {
-        if self.open().is_ok() {
-            let _ = actions.iter().try_for_each(|action| self.perform(action));
-        }
-    }
-
-    /// Performs one action and returns the WAL's error, if any. After an error, call `open` again
-    /// or stop.
     pub fn perform(&mut self, action: &Action) -> Result<(), WalError> {
         match *action {
             Action::Append {
                 group,
                 count,
-                bytes,
-            } => {
-                self.submit(self.records_batch(
-                    group,
-                    self.latest().last(group) + 1,
-                    count,
-                    bytes,
-                ))?;
-            }
-            Action::Replace { group, back, count } => self.replace(group, back, count)?,
-            Action::Vote { group } => self.submit(self.next_vote_batch(group))?,
-            Action::Commit { group, back } => {
-                let HardState { term, vote, commit } = self.hard_state(group);
-                let commit = commit.max(self.latest().last(group).saturating_sub(back));
-                self.submit(wals::hard_state(group, term, vote, commit))?;
-            }
-            Action::Conf { group, bytes } => {
-                // The group, the log index, and arbitrary bytes as the encoded configuration.
-                let conf = (group, self.latest().last(group), vec![7; bytes]);
-                self.submit(Batch {
-                    confs: vec![conf],
-                    ..Batch::default()
-                })?;
-            }
-            Action::Mixed { bytes } => self.submit_mixed_batch(bytes)?,
-            Action::Compact { group, back } => {
-                let index = self.durable_last(group).saturating_sub(back);
-                let compacted = self.compacted_up_to.entry(group).or_default();
-                *compacted = index.max(*compacted);
-                self.wal.as_ref().expect("open").compact(group, index);
-            }
-            Action::Rebase {
+                payload_bytes,
+            } => self.submit(self.next_entries(group, count).payload_bytes(payload_bytes))?,
+            Action::ReplaceSuffix {
                 group,
-                offset,
-                keep,
-            } => self.rebase(group, offset, keep)?,
-            Action::Forget { group } => self.remove_group(group)?,
-            Action::Step { count } => {
-                (0..count).for_each(|_| _ = self.wal.as_ref().expect("open").step())
+                removed_count,
+                appended_count,
+            } => self.replace_suffix(group, removed_count, appended_count)?,
+            Action::VoteInNewTerm { group } => self.submit(self.next_vote(group))?,
+            Action::Commit {
+                group,
+                entries_left_uncommitted,
+            } => self.commit(group, entries_left_uncommitted)?,
+            Action::SaveConfiguration { group, bytes } => {
+                self.submit(self.next_configuration(group, bytes))?
             }
+            Action::MultiGroupBatch { payload_bytes } => {
+                self.submit(self.multi_group_batch(payload_bytes))?
+            }
+            Action::Compact {
+                group,
+                durable_entries_kept,
+            } => self.compact(group, durable_entries_kept),
+            Action::InstallSnapshot {
+                group,
+                offset_from_last_index,
+                matches_log,
+            } => self.install_snapshot(group, offset_from_last_index, matches_log)?,
+            Action::RemoveGroup { group } => self.remove_group(group)?,
+            Action::Step { count } => (0..count).for_each(|_| _ = self.wal().step()),
             Action::RunUntilIdle => {
-                wals::run_until_idle(self.wal.as_ref().expect("open"));
-                self.check_reads();
+                self.wal().run_until_idle();
+                self.assert_reads_return_latest_entries();
             }
-            Action::Reopen => {
-                self.wal.as_ref().expect("open").close()?;
-                self.acknowledge();
-                self.restart(self.fs.clone())?;
+            Action::CloseAndReopen => {
+                self.wal().close()?;
+                self.disallow_states_before_acknowledged();
+                self.restart_on(self.disk.clone())?;
             }
-            Action::Kill => self.restart(self.fs.clone())?,
-            Action::PowerLoss { seed } => self.restart(self.fs.crash(seed))?,
+            Action::KillAndReopen => self.restart_on(self.disk.clone())?,
+            Action::PowerLoss { seed } => self.restart_after_power_loss(seed)?,
         }
-        self.acknowledge();
-        self.wal
-            .as_ref()
-            .expect("open")
-            .failure()
-            .map_or(Ok(()), Err)
+        self.disallow_states_before_acknowledged();
+        self.wal().failure().map_or(Ok(()), Err)
     }
 
-    /// Reopens the WAL on `fs`, which must contain everything acknowledged so far.
-    pub fn restart(&mut self, fs: MemoryFileSystem) -> Result<(), WalError> {
-        self.wal = None;
-        self.fs = fs;
-        self.open()
+    fn allowed_models(&self) -> impl Iterator<Item = &Model> {
+        self.allowed_states.iter().map(|state| &state.model)
     }
 
-    /// Cuts the power, cuts it again during recovery, and then recovers twice. The last recovery
-    /// must not lose anything that the one before it reported.
-    pub fn crash_while_recovering(&mut self, seed: u64) {
-        let fs = self.fs.crash(seed);
-        // The power fails at one of the first 40 disk operations of the recovery.
-        fs.fail_at(1 + seed % 40, Fault::PowerLoss);
-        // Bit 40 keeps this salt distinct from the small values of `self.salt`.
-        let _ = wals::open(&fs, seed | 1 << 40);
-        self.restart(fs.crash(seed + 1))
-            .expect("the second recovery succeeds");
-        self.restart(self.fs.crash(seed + 2))
-            .expect("the third recovery succeeds");
+    fn latest(&self) -> &Model {
+        &self.allowed_states.back().unwrap().model
     }
 
-    /// Replaces a suffix of the log with entries of a new term. Compacted and committed entries are
-    /// never replaced.
-    fn replace(&mut self, group: u32, back: u64, count: u64) -> Result<(), WalError> {
-        let compacted = self.compacted_up_to.get(&group).copied().unwrap_or(0);
-        let commit = self.hard_state(group).commit;
-        let compacted = compacted.max(self.latest().latest_base_index(group));
-        let first = (self.latest().last(group) + 1).saturating_sub(back);
-        let first = first.max(compacted.max(commit) + 1);
-        self.submit(self.next_vote_batch(group))?;
-        self.submit(self.records_batch(group, first, count, /* payload size */ 40))
+    /// Returns the position in `allowed_states` at which all submissions up to `seq` are complete.
+    fn position_after(&self, seq: u64) -> usize {
+        let is_at_or_before_seq =
+            |state: &AllowedState| state.seq.is_some_and(|state_seq| state_seq <= seq);
+        self.allowed_states
+            .iter()
+            .rposition(is_at_or_before_seq)
+            .unwrap_or(0)
     }
 
-    /// Performs `Action::Rebase`. The new base is `offset` entries from the end of the log. With
-    /// `keep`, it matches the entry at that index, if any, so the later entries are kept.
-    fn rebase(&mut self, group: u32, offset: i64, keep: bool) -> Result<(), WalError> {
-        let compacted = self.compacted_up_to.get(&group).copied().unwrap_or(0);
-        let lowest_index = compacted.max(self.latest().latest_base_index(group)).max(1);
-        let index = self.latest().last(group).saturating_add_signed(offset);
-        let model_group = self.latest().groups.get(&group);
-        let existing =
-            model_group.and_then(|model_group| model_group.base_at(index.max(lowest_index)));
-        let base = match existing.filter(|_| keep) {
-            Some(existing) => existing,
-            None => {
-                // A term newer than that of every stored entry makes the base conflict with the
-                // log.
-                let index = index.max(lowest_index.max(self.hard_state(group).commit) + 1);
-                self.submit(self.next_vote_batch(group))?;
-                let term = self.term(group);
-                // A base also has the timestamp of its entry and the next key-value revision.
-                // Use the values that `wals::entry` would give this entry.
-                let (time, next_revision) = (term * 1000 + index, index * 2 + 2);
-                Base {
-                    index,
-                    term,
-                    time,
-                    next_revision,
-                }
+    fn allow_state(&mut self, model: Model, seq: Option<u64>) {
+        self.allowed_states.push_back(AllowedState { model, seq });
+    }
+
+    fn disallow_states_before_acknowledged(&mut self) {
+        self.acknowledged_votes_seq = self.wal().durable_votes_seq();
+        let acknowledged = self.position_after(self.wal().durable_seq());
+        self.allowed_states.drain(..acknowledged);
+    }
+
+    /// Returns the index up to which a compaction or a snapshot lets the WAL discard entries.
+    fn discardable_through(&self, model: &Model, group: u32) -> u64 {
+        let compacted = self.compacted_through.get(&group).copied().unwrap_or(0);
+        compacted.max(model.group(group).last_snapshot_index)
+    }
+
+    fn assert_no_unrequested_compaction(&self, wal: &TestWal) {
+        for state in &wal.recovered_groups {
+            let permits_it =
+                |model| state.compacted_index <= self.discardable_through(model, state.group);
+            assert!(self.allowed_models().any(permits_it), "{state:?}");
+        }
+    }
+
+    fn find_recovered_model(&self, wal: &TestWal) -> Model {
+        let mut differences = Vec::new();
+        for (position, model) in self.allowed_models().enumerate() {
+            if let Err(difference) = model.compare_logs(wal, &wal.recovered_groups) {
+                differences.push(difference);
+                continue;
             }
-        };
-        // The WAL does not interpret a configuration, so its bytes are arbitrary.
-        let conf = Some((base.index, vec![5; base.index as usize % 40]));
-        let mut model = self.latest().clone();
-        model.rebase(group, base, conf.clone());
-        let Base {
-            index,
-            term,
-            time,
-            next_revision,
-        } = base;
-        let wal = self.wal.as_ref().expect("open");
-        let seq = wal.rebase(group, index, term, time, next_revision, conf)?;
-        self.history.push_back(model);
-        let position = self.history.len() - 1;
-        self.pending_seqs.push_back((seq, position));
-        self.pending_vote_seqs.push_back((seq, position));
+            // The logs match this model, but the votes may come from a later one.
+            let earliest_for_votes = position.max(self.position_after(self.acknowledged_votes_seq));
+            let model_with_votes = self
+                .allowed_models()
+                .skip(earliest_for_votes)
+                .find(|later| later.votes_match(&wal.recovered_groups))
+                .expect("the recovered votes are not older than the acknowledged ones");
+            let mut model = model.clone();
+            for (id, group) in &model_with_votes.groups {
+                let hard_state = &mut model.groups.entry(*id).or_default().hard_state;
+                (hard_state.term, hard_state.vote) = term_and_vote(group.hard_state);
+            }
+            return model;
+        }
+        panic!("recovery invented data, or lost acknowledged data: {differences:#?}");
+    }
+
+    fn assert_reads_return_latest_entries(&self) {
+        if self.wal().failure().is_some() {
+            return;
+        }
+        let logs = self.wal().status().groups;
+        for log in logs.iter().filter(|log| log.first_index <= log.last_index) {
+            let entries = &self.latest().group(log.group).entries;
+            let expected = entries[log.first_index as usize - 1..].concat();
+            match self
+                .wal()
+                .read_entries(log.group, log.first_index..=u64::MAX)
+            {
+                Ok(read) => assert!(read == expected, "{log:?}"),
+                Err(WalError::Io { .. }) => {} // The test has injected a disk fault.
+                Err(error) => panic!("{log:?}: {error}"),
+            }
+        }
+    }
+
+    fn submit(&mut self, batch: impl Into<Batch>) -> Result<(), WalError> {
+        let batch = batch.into();
+        // A crash can keep any number of a batch's first entries.
+        let mut partial_states = self.latest().states_while_applying(&batch);
+        let complete_state = partial_states.pop().unwrap();
+        let seq = self.wal().try_submit(batch)?;
+        for model in partial_states {
+            self.allow_state(model, None);
+        }
+        self.allow_state(complete_state, Some(seq));
         Ok(())
     }
 
-    /// Performs `Action::Forget`: removes the group while another group keeps writing. Waits until
-    /// the removal is durable, because the WAL accepts no submissions for the group before then.
+    fn term(&self, group: u32) -> u64 {
+        self.latest().group(group).hard_state.term.max(1)
+    }
+
+    fn commit_index(&self, group: u32) -> u64 {
+        self.latest().group(group).hard_state.commit
+    }
+
+    fn current_hard_state(&self, group: u32) -> GroupHardState {
+        let HardState { term, vote, commit } = self.latest().group(group).hard_state;
+        hard_state(group).term(term).vote_for(vote).commit(commit)
+    }
+
+    fn next_entries(&self, group: u32, count: u64) -> Entries {
+        let last = self.latest().last_index(group);
+        entries(group, last + 1..=last + count).term(self.term(group))
+    }
+
+    fn next_vote(&self, group: u32) -> GroupHardState {
+        let term = self.term(group) + 1;
+        let arbitrary_candidate = 1 + term % 3;
+        self.current_hard_state(group)
+            .term(term)
+            .vote_for(arbitrary_candidate)
+    }
+
+    fn next_configuration(&self, group: u32, bytes: usize) -> Configuration {
+        configuration(group, &vec![b'c'; bytes]).at_index(self.latest().last_index(group))
+    }
+
+    fn multi_group_batch(&self, payload_bytes: usize) -> Batch {
+        let group_1_entries = self.next_entries(GROUP_1, 2).payload_bytes(payload_bytes);
+        let group_2_entries = self.next_entries(GROUP_2, 3).payload_bytes(payload_bytes);
+        let arbitrary_conf_bytes = payload_bytes % 50;
+        let last_index = group_1_entries.last_position().index;
+        group_1_entries
+            .and(group_2_entries)
+            .and(self.next_vote(GROUP_3))
+            .and(self.current_hard_state(GROUP_1).commit(last_index))
+            .and(self.next_configuration(GROUP_2, arbitrary_conf_bytes))
+    }
+
+    fn commit(&mut self, group: u32, entries_left: u64) -> Result<(), WalError> {
+        let index = self.latest().last_index(group).saturating_sub(entries_left);
+        let index = index.max(self.commit_index(group));
+        self.submit(self.current_hard_state(group).commit(index))
+    }
+
+    fn compact(&mut self, group: u32, entries_kept: u64) {
+        let last_indexes = self.allowed_models().map(|model| model.last_index(group));
+        let last_durable_index = last_indexes.min().unwrap();
+        let index = last_durable_index.saturating_sub(entries_kept);
+        let highest = self.compacted_through.entry(group).or_default();
+        *highest = index.max(*highest);
+        self.wal().compact_through(group, index);
+    }
+
+    /// Compacted and committed entries are never replaced.
+    fn first_replaceable_index(&self, group: u32) -> u64 {
+        let discardable = self.discardable_through(self.latest(), group);
+        discardable.max(self.commit_index(group)) + 1
+    }
+
+    fn replace_suffix(&mut self, group: u32, removed: u64, appended: u64) -> Result<(), WalError> {
+        let first = (self.latest().last_index(group) + 1).saturating_sub(removed);
+        let first = first.max(self.first_replaceable_index(group));
+        self.submit(self.next_vote(group))?;
+        let replacement = entries(group, first..=first + appended - 1);
+        self.submit(replacement.term(self.term(group)).payload_bytes(40))
+    }
+
+    fn install_snapshot(
+        &mut self,
+        group: u32,
+        offset_from_last_index: i64,
+        matches_log: bool,
+    ) -> Result<(), WalError> {
+        let lowest_index = self.discardable_through(self.latest(), group).max(1);
+        let last_index = self.latest().last_index(group);
+        let index = last_index
+            .saturating_add_signed(offset_from_last_index)
+            .max(lowest_index);
+        match self.latest().group(group).position_at(index) {
+            Some(position) if matches_log => self.rebase(group, position),
+            _ => {
+                // A snapshot from a new term matches no entry of the log.
+                let index = index
+                    .max(lowest_index + 1)
+                    .max(self.first_replaceable_index(group));
+                self.submit(self.next_vote(group))?;
+                let position = entry(group, index).term(self.term(group)).last_position();
+                self.rebase(group, position)
+            }
+        }
+    }
+
+    /// Makes the log start after `position`, at which a snapshot ends.
+    fn rebase(&mut self, group: u32, position: Base) -> Result<(), WalError> {
+        let arbitrary_bytes = vec![b's'; position.index as usize % 40];
+        let conf = configuration(group, &arbitrary_bytes).at_index(position.index);
+        let seq = self.wal().rebase(group, position, Some(&conf))?;
+        let mut model = self.latest().clone();
+        model.rebase(group, position, Some(&conf));
+        self.allow_state(model, Some(seq));
+        Ok(())
+    }
+
+    /// Removes the group while another group keeps writing. Waits until the removal is durable,
+    /// because the WAL accepts no submissions for the group before then.
     fn remove_group(&mut self, group: u32) -> Result<(), WalError> {
+        let seq = self.wal().remove_group(group)?;
         let mut model = self.latest().clone();
         model.groups.remove(&group);
-        let seq = self.wal.as_ref().expect("open").remove_group(group)?;
-        self.history.push_back(model);
-        let position = self.history.len() - 1;
-        self.pending_seqs.push_back((seq, position));
-        self.pending_vote_seqs.push_back((seq, position));
-        // The next of groups 1 to 3.
-        let other = group % 3 + 1;
-        let first = self.latest().last(other) + 1;
-        self.submit(self.records_batch(other, first, /* count */ 2, /* bytes */ 50))?;
-        let wal = self.wal.as_ref().expect("open");
-        while wal.durable_seq() < seq {
-            if !wal.step() {
-                return wal.failure().map_or(Ok(()), Err);
+        self.allow_state(model, Some(seq));
+        let other_group = group % 3 + 1;
+        self.submit(self.next_entries(other_group, 2).payload_bytes(50))?;
+        while !self.wal().is_durable(seq) {
+            if !self.wal().step() {
+                return self.wal().failure().map_or(Ok(()), Err);
             }
         }
-        self.compacted_up_to.remove(&group);
+        self.compacted_through.remove(&group);
         Ok(())
-    }
-
-    /// Submits one batch with records of groups 1 and 2, a vote of group 3, a commit index of group
-    /// 1 and a configuration of group 2.
-    fn submit_mixed_batch(&mut self, bytes: usize) -> Result<(), WalError> {
-        let mut batch = self.records_batch(1, self.latest().last(1) + 1, 2, bytes);
-        let second = self.records_batch(2, self.latest().last(2) + 1, 3, bytes);
-        batch.records.extend(second.records);
-        batch.hard_states = self.next_vote_batch(3).hard_states;
-        let HardState { term, vote, .. } = self.hard_state(1);
-        let commit = self.latest().last(1) + 2;
-        batch
-            .hard_states
-            .push((1, HardState { term, vote, commit }));
-        batch.confs = vec![(2, self.latest().last(2), vec![9; bytes % 50])];
-        self.submit(batch)
     }
 }
 
-/// Runs `scenario` once for each disk operation in `1..=operations`, on a disk that loses power at
-/// that operation.
-pub fn power_loss_at_every_operation(operations: u64, scenario: impl Fn(&mut WalDriver, u64)) {
+/// Runs `scenario` once for each of the first `operations` file system calls, on a new disk that
+/// loses power at that call. Each run gets a different random seed.
+pub fn with_power_loss_at_each_operation(operations: u64, scenario: impl Fn(&mut WalDriver, u64)) {
     for operation in 1..=operations {
-        let fs = MemoryFileSystem::new();
-        fs.fail_at(operation, Fault::PowerLoss);
-        let mut driver = WalDriver::new(fs);
-        let outcome = catch_unwind(AssertUnwindSafe(|| scenario(&mut driver, operation)));
+        let mut driver = WalDriver::new(&MemoryFileSystem::new());
+        driver.disk.fail_at(operation, Fault::PowerLoss);
+        let seed = operation;
+        let outcome = catch_unwind(AssertUnwindSafe(|| scenario(&mut driver, seed)));
         assert!(outcome.is_ok(), "power loss at operation {operation}");
     }
 }

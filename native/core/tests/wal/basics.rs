@@ -1,440 +1,407 @@
-//! The WAL without faults: ordering, reads from memory and disk, segment rotation, truncation,
-//! multiple groups and status.
+//! The WAL without faults: durability, reads, suffix replacement, segment deletion and validation.
 //!
-//! A *record* is an encoded log entry; those from `entries` have 160 bytes each. The WAL writes
-//! records in *frames* of up to 1024 bytes, and caches the latest 2048 bytes in its *tail*.
+//! A `TestWal` has no threads, and writes only when the test runs it. `submit` queues a batch and
+//! returns its sequence number. A *frame* is one write to a segment file, followed by one sync.
+//! All Raft groups of a node share the WAL.
 
-use std::sync::Arc;
+use std::ops::RangeInclusive;
 
-use eraft_core::record::{self, records, records_without_checksum_check};
+use eraft_core::record::{self, RECORD_PAYLOAD_BYTES_MAX};
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
 
 use crate::support::wals::*;
 
-fn indexes(bytes: &[u8]) -> Vec<u64> {
-    records(bytes)
-        .map(|record| record.unwrap().header().index)
-        .collect()
+// By default, a test entry has term 1 and takes `ENTRY_BYTES` bytes.
+const ROOM_FOR_TWO_ENTRIES: usize = 3 * ENTRY_BYTES - 1;
+const ROOM_FOR_THREE_ENTRIES: usize = 4 * ENTRY_BYTES - 1;
+
+fn indexes_of(encoded_entries: &[u8]) -> Vec<u64> {
+    let entries = record::records(encoded_entries);
+    entries.map(|entry| entry.unwrap().header().index).collect()
+}
+
+/// Returns the indexes of the entries that a read of `GROUP_1` returns.
+fn read_with_limit(wal: &Wal, indexes: RangeInclusive<u64>, bytes_max: usize) -> Vec<u64> {
+    let (from, to) = indexes.into_inner();
+    indexes_of(&wal.read(GROUP_1, from, to, bytes_max).unwrap())
+}
+
+/// Reads from the WAL's cache of recent entries, which is called the tail.
+fn read_cache_from(wal: &Wal, group: u32, from: u64) -> TailRead {
+    wal.read_tail(group, from, u64::MAX, NO_BYTE_LIMIT, &mut Vec::new())
+}
+
+fn wal_with_60_entries() -> TestWal {
+    let wal = TestWal::new();
+    for index in 1..=60 {
+        wal.submit_and_run_until_idle(entry(GROUP_1, index));
+    }
+    wal
 }
 
 #[test]
-fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
-    let fs = MemoryFileSystem::new();
-    // Each open takes a new salt, which tells its frames from stale ones in a reused file.
-    let (wal, groups) = open(&fs, /* salt */ 1).unwrap();
-    assert_eq!(groups, []);
-    let mut batch = entries(/* group */ 1, 1..=3, /* term */ 2);
-    // The hard state of group 1.
-    batch.hard_states = vec![(
-        1,
-        HardState {
-            term: 2,
-            vote: 3,
-            commit: 2,
-        },
-    )];
-    batch.confs = vec![(
-        /* group */ 1,
-        /* log index of the Raft configuration */ 1,
-        b"three members".to_vec(),
-    )];
-    let seq = wal.submit(batch).unwrap();
-    assert_eq!(wal.durable_seq(), seq - 1);
-    run_until_idle(&wal);
-    // `durable_votes_seq` covers only terms and votes, which can be written ahead of records.
-    assert_eq!((wal.durable_seq(), wal.durable_votes_seq()), (seq, seq));
+fn a_new_wal_is_empty() {
+    assert_eq!(TestWal::new().recovered_groups, []);
+}
+
+#[test]
+fn a_closed_wal_rejects_submissions() {
+    let wal = TestWal::new();
     wal.close().unwrap();
-    assert_eq!(wal.submit(entries(1, 4..=4, 2)), Err(WalError::Closed));
-    drop(wal);
-    let (wal, groups) = open(&fs, 2).unwrap();
+    assert_eq!(wal.try_submit(entry(GROUP_1, 1)), Err(WalError::Closed));
+}
+
+#[test]
+fn a_batch_becomes_durable_and_is_recovered() {
+    let wal = TestWal::new();
+    let log = entries(GROUP_1, 1..=3).term(2);
+    let vote = hard_state(GROUP_1).term(2).vote_for(3).commit(2);
+    let members = configuration(GROUP_1, b"three members");
+
+    let seq = wal.submit(log.and(vote).and(members.clone()));
+    assert_eq!(wal.durable_seq(), seq - 1);
+    wal.run_until_idle();
+    assert_eq!(wal.durable_seq(), seq);
+    // The WAL reports votes separately, because it can write them ahead of queued entries.
+    assert!(wal.is_vote_durable(seq));
+
+    let wal = wal.close_and_reopen();
+    let entry_sizes = vec![ENTRY_BYTES as u32; 3];
     let expected = GroupState {
-        group: 1,
-        hard_state: HardState {
-            term: 2,
-            vote: 3,
-            commit: 2,
-        },
+        group: GROUP_1,
+        hard_state: vote.hard_state,
         last_index: 3,
-        // The first index and the term of each run of entries with the same term.
-        term_runs: vec![(1, 2)],
-        sizes: vec![160; 3],
-        // `entries` gives each entry the timestamp `term * 1000 + index`, and two commands with the
-        // revisions (sequential numbers) `index * 2` and `index * 2 + 1`.
-        last_time: 2003,
-        next_revision: 8,
-        conf: Some((1, b"three members".to_vec())),
+        term_runs: vec![term(2).starting_at_index(1)],
+        sizes: entry_sizes,
+        // Each entry carries a timestamp, and advances the store's revision (as in etcd).
+        last_time: log.last_position().time,
+        next_revision: log.last_position().next_revision,
+        conf: Some(members.index_and_bytes()),
         ..GroupState::default()
     };
-    assert_eq!(groups, [expected]);
+    assert_eq!(wal.recovered_groups, [expected]);
+    wal.assert_contains(log);
+}
+
+#[test]
+fn a_read_can_span_durable_and_queued_entries() {
+    let wal = TestWal::new();
+    wal.submit_and_run_until_idle(entries(GROUP_1, 1..=30));
+    wal.submit(entries(GROUP_1, 31..=33));
+
+    assert_eq!(read_cache_from(&wal, GROUP_1, 20), TailRead::Missing);
+    wal.assert_contains(entries(GROUP_1, 20..=33));
     assert_eq!(
-        indexes(
-            &wal.read(
-                /* group */ 1,
-                /* from */ 1,
-                /* to */ 3,
-                usize::MAX
-            )
-            .unwrap()
-        ),
-        [1, 2, 3]
+        read_with_limit(&wal, 29..=33, ROOM_FOR_THREE_ENTRIES),
+        [29, 30, 31]
     );
 }
 
 #[test]
-fn a_read_can_span_durable_and_queued_records() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    wal.submit(entries(1, 1..=30, 1)).unwrap();
-    run_until_idle(&wal);
-    wal.submit(entries(1, 31..=33, 1)).unwrap();
-    let mut out = Vec::new();
-    // `read_tail` reads only from memory, whereas `read` also reads from disk. The argument after
-    // the index range is the maximum number of bytes to return.
-    let first = wal.read_tail(
-        /* group */ 1,
-        /* from */ 20,
-        /* to */ 33,
-        usize::MAX,
-        &mut out,
-    );
-    assert_eq!(first, TailRead::Missing, "entry 20 was evicted from memory");
-    let expected: Vec<u64> = (20..=33).collect();
-    assert_eq!(indexes(&wal.read(1, 20, 33, usize::MAX).unwrap()), expected);
-    assert_eq!(indexes(&wal.read(1, 29, 33, 500).unwrap()), [29, 30, 31]);
-}
-
-#[test]
-fn records_are_readable_before_they_are_durable_and_after_eviction() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    let mut out = Vec::new();
+fn entries_are_readable_before_they_are_durable_and_after_eviction() {
+    let wal = TestWal::new();
     for index in 1..=60 {
-        wal.submit(entries(1, index..=index, 1)).unwrap();
-        out.clear();
-        let read = wal.read_tail(1, index, u64::MAX, usize::MAX, &mut out);
-        assert_eq!(read, TailRead::Read { last: index });
-        assert_eq!(indexes(&wal.read(1, 1, u64::MAX, 1).unwrap()), [1]);
-        run_until_idle(&wal);
-        assert!(wal.status().tail_bytes <= 2048);
+        wal.submit(entry(GROUP_1, index));
+        assert_eq!(
+            read_cache_from(&wal, GROUP_1, index),
+            TailRead::Read { last: index }
+        );
+        let one_byte = 1;
+        let at_least_one_entry = read_with_limit(&wal, 1..=u64::MAX, one_byte);
+        assert_eq!(at_least_one_entry, [1]);
+        wal.run_until_idle();
+        assert!(wal.status().tail_bytes <= CACHE_BYTES);
     }
+    assert_eq!(read_cache_from(&wal, GROUP_1, 1), TailRead::Missing);
+    wal.assert_contains(entries(GROUP_1, 1..=60));
+}
+
+#[test]
+fn a_read_ends_at_its_byte_limit_or_its_last_index() {
+    let wal = wal_with_60_entries();
     assert_eq!(
-        wal.read_tail(1, 1, 60, usize::MAX, &mut out),
-        TailRead::Missing
+        read_with_limit(&wal, 7..=60, ROOM_FOR_THREE_ENTRIES),
+        [7, 8, 9]
     );
-    assert_eq!(
-        wal.read_tail(1, 61, 61, usize::MAX, &mut out),
-        TailRead::Missing
-    );
-    assert_eq!(
-        wal.read_tail(2, 1, 1, usize::MAX, &mut out),
-        TailRead::Missing
-    );
-    let all: Vec<u64> = (1..=60).collect();
-    assert_eq!(indexes(&wal.read(1, 1, 60, usize::MAX).unwrap()), all);
-    assert_eq!(indexes(&wal.read(1, 7, 60, 500).unwrap()), [7, 8, 9]);
-    assert_eq!(indexes(&wal.read(1, 7, 8, 500).unwrap()), [7, 8]);
-    assert!(matches!(
-        wal.read(1, 61, 61, 1),
-        Err(WalError::OutOfRange { last_index: 60, .. })
-    ));
-    assert!(matches!(
-        wal.read(9, 1, 1, 1),
-        Err(WalError::OutOfRange { last_index: 0, .. })
-    ));
-    // `tail_chunks` reads from the tail without copying, and also returns the last index read. Only
-    // two records fit into 400 bytes.
-    let (chunks, last) = wal
-        .tail_chunks(
-            /* group */ 1, /* from */ 58, /* to */ 60, /* bytes_max */ 400,
-        )
+    assert_eq!(read_with_limit(&wal, 7..=8, ROOM_FOR_THREE_ENTRIES), [7, 8]);
+}
+
+#[test]
+fn a_zero_copy_read_of_the_cache_ends_at_its_byte_limit() {
+    let wal = wal_with_60_entries();
+    let (from, to) = (58, 60);
+
+    let (buffers, last_index) = wal
+        .tail_chunks(GROUP_1, from, to, ROOM_FOR_TWO_ENTRIES)
         .unwrap();
-    assert_eq!(last, 59);
-    let found: Vec<u64> = chunks
-        .iter()
-        .flat_map(|c| records_without_checksum_check(c).map(|r| r.unwrap().header().index))
-        .collect();
-    assert_eq!(found, [58, 59]);
+
+    assert_eq!(last_index, 59);
+    let indexes: Vec<u64> = buffers.iter().flat_map(|bytes| indexes_of(bytes)).collect();
+    assert_eq!(indexes, [58, 59]);
 }
 
 #[test]
-fn a_large_batch_takes_several_frames_but_one_sequence_number() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    run_until_idle(&wal);
-    let before = wal.status().sync_count;
-    let seq = wal.submit(entries(1, 1..=100, 1)).unwrap();
-    step_until_durable(&wal, seq);
-    let syncs = wal.status().sync_count - before;
-    assert!(
-        syncs >= 16,
-        "100 records of 160 bytes need at least 16 frames of 1024 bytes: {syncs}"
-    );
-    assert_eq!(
-        wal.read(1, 1, 100, usize::MAX).unwrap(),
-        entries(1, 1..=100, 1).records
-    );
-    // Several small submissions share one frame.
-    let before = wal.status().sync_count;
-    let seqs: Vec<u64> = (101..=106)
-        .map(|index| wal.submit(entries(1, index..=index, 1)).unwrap())
-        .collect();
-    step_until_durable(&wal, seqs[5]);
-    assert_eq!(wal.status().sync_count - before, 1);
+fn a_read_beyond_the_log_or_of_an_unknown_group_fails() {
+    let wal = wal_with_60_entries();
+    let log_ends_at = |group, last_index| Err(WalError::OutOfRange { group, last_index });
+    assert_eq!(wal.read_entries(GROUP_1, 61..=61), log_ends_at(GROUP_1, 60));
+    assert_eq!(wal.read_entries(GROUP_2, 1..=1), log_ends_at(GROUP_2, 0));
+    assert_eq!(read_cache_from(&wal, GROUP_1, 61), TailRead::Missing);
+    assert_eq!(read_cache_from(&wal, GROUP_2, 1), TailRead::Missing);
 }
 
 #[test]
-fn later_records_replace_a_suffix() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    // A reference copy of what the WAL should contain.
-    let mut model = Model::default();
-    for batch in [
-        entries(1, 1..=30, 1),
-        entries(1, 20..=22, 2),
-        entries(1, 22..=40, 3),
-    ] {
-        model.apply(&batch);
-        wal.submit(batch).unwrap(); // The second batch replaces records that are still queued.
+fn a_large_batch_takes_several_frames_and_small_batches_share_one() {
+    let wal = TestWal::new();
+    wal.run_until_idle();
+    let count_frames_until_durable = |seq| {
+        let syncs_before = wal.status().sync_count;
+        wal.run_until_durable(seq);
+        (wal.status().sync_count - syncs_before) as usize
+    };
+
+    let large = entries(GROUP_1, 1..=100);
+    let frames = count_frames_until_durable(wal.submit(large));
+    assert!(frames * FRAME_BYTES_MAX >= 100 * ENTRY_BYTES, "{frames}");
+    wal.assert_contains(large);
+
+    for index in 101..=105 {
+        wal.submit(entry(GROUP_1, index));
     }
-    run_until_idle(&wal);
-    let batch = entries(1, 10..=12, 4); // This batch replaces records that are on disk.
-    model.apply(&batch);
-    wal.submit(batch).unwrap();
+    let last_seq = wal.submit(entry(GROUP_1, 106));
+    assert_eq!(count_frames_until_durable(last_seq), 1);
+}
+
+#[test]
+fn later_entries_replace_a_queued_or_durable_suffix() {
+    let wal = TestWal::new();
+    let mut expected = Model::default(); // An in-memory model of the WAL's contents.
+    let mut submit = |entries: Entries| {
+        expected.apply(entries);
+        wal.submit(entries);
+    };
+    submit(entries(GROUP_1, 1..=30).term(1));
+    submit(entries(GROUP_1, 20..=22).term(2));
+    submit(entries(GROUP_1, 22..=40).term(3));
+    wal.run_until_idle();
+    submit(entries(GROUP_1, 10..=12).term(4));
+
+    let replaced = wal.read_entries(GROUP_1, 13..=13);
     assert!(matches!(
-        wal.read(1, 13, 13, 1),
+        replaced,
         Err(WalError::OutOfRange { last_index: 12, .. })
     ));
-    run_until_idle(&wal);
-    drop(wal);
-    let (wal, groups) = open(&fs, 2).unwrap();
-    model.matches(&wal, &groups).unwrap();
-    assert_eq!(groups[0].term_runs, [(1, 1), (10, 4)]);
+    wal.run_until_idle();
+    let wal = wal.kill_and_reopen();
+    wal.compare_with_model(&expected).unwrap();
+    let terms = [term(1).starting_at_index(1), term(4).starting_at_index(10)];
+    assert_eq!(wal.recovered(GROUP_1).term_runs, terms);
+}
+
+/// Returns a WAL in which groups 1 and 2 have 200 entries each, and a model of its contents.
+fn wal_with_interleaved_groups() -> (TestWal, Model) {
+    let wal = TestWal::new();
+    let mut model = Model::default();
+    for index in 1..=200 {
+        for group in [GROUP_1, GROUP_2] {
+            model.apply(entry(group, index));
+            wal.submit(entry(group, index));
+        }
+        wal.run_until_idle();
+    }
+    (wal, model)
 }
 
 #[test]
 fn a_segment_is_deleted_only_when_no_group_needs_it() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    let mut model = Model::default();
-    for index in 1..=200 {
-        for batch in [entries(1, index..=index, 1), entries(2, index..=index, 1)] {
-            model.apply(&batch);
-            wal.submit(batch).unwrap();
-        }
-        run_until_idle(&wal);
-    }
-    let full = wal.status();
-    assert!(full.segments > 8);
-    wal.compact(/* group */ 1, /* up to index */ 150);
-    run_until_idle(&wal);
-    assert_eq!(
-        wal.status().segments,
-        full.segments,
-        "group 2 still needs every segment"
-    );
-    wal.compact(2, 100);
-    run_until_idle(&wal);
-    let status = wal.status();
-    assert!(status.segments < full.segments && status.bytes < full.bytes);
-    let first = status.groups[1].first_index;
-    assert!(first > 1 && first <= 101, "{first}");
+    let (wal, model) = wal_with_interleaved_groups();
+    let before = wal.status();
+    assert!(before.segments > 8);
+
+    wal.compact_through(GROUP_1, 150);
+    wal.run_until_idle();
+    assert_eq!(wal.status().segments, before.segments);
+
+    wal.compact_through(GROUP_2, 100);
+    wal.run_until_idle();
+    assert!(wal.status().segments < before.segments && wal.status().bytes < before.bytes);
+
+    // Only whole segments are deleted, so some compacted entries may remain.
+    let first = wal.group(GROUP_2).unwrap().first_index;
+    assert!((2..=101).contains(&first), "{first}");
+    wal.assert_contains(entries(GROUP_2, first..=200));
+    let read_of_deleted = wal.read_entries(GROUP_2, 1..=1);
+    assert!(matches!(read_of_deleted, Err(WalError::Compacted { .. })));
+    // The two groups' entries share segments, so group 1 has also lost entry `first - 1`.
+    let overwrite_of_deleted = wal.try_submit(entries(GROUP_1, first - 1..=first));
     assert!(matches!(
-        wal.read(2, 1, 1, 1),
-        Err(WalError::Compacted { .. })
-    ));
-    assert_eq!(
-        wal.read(2, first, 200, usize::MAX).unwrap(),
-        entries(2, first..=200, 1).records
-    );
-    assert!(matches!(
-        wal.submit(entries(1, first - 1..=first, 1)),
+        overwrite_of_deleted,
         Err(WalError::InvalidBatch { .. })
     ));
-    drop(wal);
-    let (wal, groups) = open(&fs, 2).unwrap();
-    model.matches(&wal, &groups).unwrap();
-    assert_eq!(groups[1].compacted_index + 1, first);
-    assert_eq!(groups[1].compacted_term, 1);
-    // All segments but the last can be deleted, and an idle group's vote survives that.
-    wal.submit(hard_state(
-        /* group */ 2, /* term */ 7, /* vote */ 3, /* commit */ 200,
-    ))
-    .unwrap();
-    run_until_idle(&wal);
+
+    let wal = wal.kill_and_reopen();
+    wal.compare_with_model(&model).unwrap();
+    assert_eq!(wal.recovered(GROUP_2).compacted_index, first - 1);
+    assert_eq!(wal.recovered(GROUP_2).compacted_term, 1);
+}
+
+#[test]
+fn an_idle_group_keeps_its_state_when_all_of_its_segments_are_deleted() {
+    let (wal, _) = wal_with_interleaved_groups();
+    let wal = wal.kill_and_reopen();
+    let vote = hard_state(GROUP_2).term(7).vote_for(3).commit(200);
+    wal.submit_and_run_until_idle(vote);
+
     for index in 201..=400 {
-        wal.submit(entries(1, index..=index, 1)).unwrap();
-        wal.compact(1, index - 1);
-        wal.compact(2, 200);
-        run_until_idle(&wal);
-        assert!(wal.status().segments <= 3 && files(&fs).len() <= 4);
+        wal.submit(entry(GROUP_1, index));
+        wal.compact_through(GROUP_1, index - 1);
+        wal.compact_through(GROUP_2, 200);
+        wal.run_until_idle();
+        assert!(wal.status().segments <= 3);
+        let files_including_preallocated = wal_files(&wal.disk).len();
+        assert!(files_including_preallocated <= 4);
     }
-    drop(wal);
-    let (_, groups) = open(&fs, 3).unwrap();
+
+    let wal = wal.kill_and_reopen();
+    wal.assert_recovered_hard_state(vote);
+    let idle = wal.recovered(GROUP_2);
+    let last = entry(GROUP_2, 200).last_position();
     assert_eq!(
-        groups[1].hard_state,
-        HardState {
-            term: 7,
-            vote: 3,
-            commit: 200
-        }
+        (idle.compacted_index, idle.compacted_term),
+        (last.index, last.term)
     );
     assert_eq!(
-        (groups[1].compacted_index, groups[1].compacted_term),
-        (200, 1)
+        (idle.last_index, idle.next_revision),
+        (last.index, last.next_revision)
     );
-    assert_eq!((groups[1].last_index, groups[1].next_revision), (200, 402));
 }
 
 #[test]
 fn an_invalid_batch_is_rejected_entirely() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    wal.submit(entries(1, 1..=5, 3)).unwrap();
-    wal.submit(hard_state(1, 3, 2, 4)).unwrap();
-    run_until_idle(&wal);
-    let gap = [
-        entry(
-            /* group */ 1, /* index */ 6, /* term */ 3, /* payload_bytes */ 8,
-        ),
-        entry(1, 8, 3, 8),
-    ]
-    .concat();
-    let mut truncated = entry(1, 6, 3, 8);
+    let wal = TestWal::new();
+    let current_hard_state = hard_state(GROUP_1).term(3).vote_for(2).commit(4);
+    wal.submit(entries(GROUP_1, 1..=5).term(3));
+    let seq = wal.submit_and_run_until_idle(current_hard_state);
+    let entry_6 = entry(GROUP_1, 6).term(3);
+    let mut truncated = entry_6.encode();
     truncated.pop();
-    let with_hard_states = |first: Batch, second: Batch| Batch {
-        hard_states: second.hard_states,
-        ..first
-    };
-    let invalid = [
-        entries(1, 7..=7, 3), // A gap after the log.
-        entries(2, 2..=2, 1), // A new group that skips index 1.
-        entries(1, 0..=0, 3), // Index 0.
-        entries(1, 6..=6, 2), // A decreasing term.
-        Batch {
-            records: gap,
-            ..Batch::default()
-        },
-        Batch {
-            records: truncated,
-            ..Batch::default()
-        },
-        Batch {
-            // Larger than half a segment.
-            records: entry(1, 6, 3, 5000),
-            ..Batch::default()
-        },
-        // A decreasing term, a changed vote, and a commit index beyond the log.
-        hard_state(1, 2, 2, 4),
-        hard_state(1, 3, 1, 4),
-        with_hard_states(entries(1, 6..=6, 3), hard_state(1, 3, 2, 7)),
-        Batch {
-            // Too large: all groups' metadata together may take only an eighth of a segment.
-            confs: vec![(1, 1, vec![0; 1024])],
-            ..Batch::default()
-        },
+
+    let invalid_batches: [(&str, Batch); 11] = [
+        ("gap after the log", entry(GROUP_1, 7).term(3).into()),
+        ("gap in the batch", entry_6.and(entry(GROUP_1, 8).term(3))),
+        ("new group without index 1", entry(GROUP_2, 2).into()),
+        ("index 0", entry(GROUP_1, 0).term(3).into()),
+        ("entry of an older term", entry_6.term(2).into()),
+        ("truncated entry", batch_of_encoded_entries(truncated)),
+        (
+            "entry over half a segment",
+            entry_6.payload_bytes(5000).into(),
+        ),
+        ("older term", current_hard_state.term(2).into()),
+        (
+            "second vote in a term",
+            current_hard_state.vote_for(1).into(),
+        ),
+        (
+            "commit index beyond the log",
+            entry_6.and(current_hard_state.commit(7)),
+        ),
+        (
+            "oversized configuration",
+            configuration(GROUP_1, &[0; 1024]).into(),
+        ),
     ];
-    for (case, batch) in invalid.into_iter().enumerate() {
-        let outcome = wal.submit(batch);
+    for (case, batch) in invalid_batches {
+        let outcome = wal.try_submit(batch);
         assert!(
             matches!(outcome, Err(WalError::InvalidBatch { .. })),
             "{case}: {outcome:?}"
         );
     }
-    assert!(!wal.step(), "nothing was queued");
-    let seq = wal.submit(Batch::default()).unwrap();
+
+    wal.assert_no_work_left();
+    // Neither a rejected nor an empty batch uses up a sequence number.
+    assert_eq!(wal.submit(Batch::default()), wal.durable_seq());
     assert_eq!(
-        seq,
-        wal.durable_seq(),
-        "an empty batch returns the previous sequence number"
-    );
-    assert_eq!(
-        wal.submit(with_hard_states(
-            entries(1, 6..=6, 3),
-            hard_state(1, 3, 2, 6)
-        )),
-        Ok(seq + 1)
+        wal.submit(entry_6.and(current_hard_state.commit(6))),
+        seq + 1
     );
 }
 
 #[test]
-fn invalid_options_are_rejected() {
-    let fs = MemoryFileSystem::new();
-    // Segments that are empty, not a multiple of 4 KiB or too large, and frames that are empty.
-    for (segment_bytes, frame_bytes_max) in [(0, 1), (5000, 1), (2 << 30, 1), (8192, 0)] {
-        let options = WalOptions {
-            segment_bytes,
-            frame_bytes_max,
-            ..options(1)
-        };
-        assert!(matches!(
-            open_with(&fs, options),
-            Err(WalError::InvalidOptions { .. })
-        ));
+fn invalid_options_are_rejected_without_accessing_the_disk() {
+    let disk = MemoryFileSystem::new();
+    let empty_frames = WalOptions {
+        frame_bytes_max: 0,
+        ..default_options()
+    };
+    for (case, options) in [
+        ("empty segments", options_with_segment_bytes(0)),
+        ("not a multiple of 4 KiB", options_with_segment_bytes(5000)),
+        ("segments over 1 GiB", options_with_segment_bytes(2 << 30)),
+        ("empty frames", empty_frames),
+    ] {
+        let outcome = TestWal::open(&disk, options);
+        assert!(
+            matches!(outcome, Err(WalError::InvalidOptions { .. })),
+            "{case}"
+        );
     }
-    assert!(fs.operation_count() == 0, "the disk was not accessed");
+    assert_eq!(disk.operation_count(), 0);
 }
 
 #[test]
 fn the_segment_size_can_change_between_restarts() {
-    let fs = MemoryFileSystem::new();
-    let mut model = Model::default();
-    for (run, segment_bytes) in [8192, 4096, 16384, 8192].into_iter().enumerate() {
-        let options = WalOptions {
-            segment_bytes,
-            ..options(run as u64)
-        };
-        let (wal, groups) = open_with(&fs, options).unwrap();
-        model.matches(&wal, &groups).unwrap();
-        let first = model.last(1) + 1;
-        let batch = entries(1, first..=first + 90, 1);
-        model.apply(&batch);
-        wal.submit(batch).unwrap();
-        run_until_idle(&wal);
+    let disk = MemoryFileSystem::new();
+    let mut expected = Model::default();
+    for segment_bytes in [8192, 4096, 16384, 8192] {
+        let wal = TestWal::open(&disk, options_with_segment_bytes(segment_bytes)).unwrap();
+        wal.compare_with_model(&expected).unwrap();
+        let first = expected.last_index(GROUP_1) + 1;
+        let new_entries = entries(GROUP_1, first..=first + 90);
+        expected.apply(new_entries);
+        wal.submit_and_run_until_idle(new_entries);
     }
-    let (wal, groups) = open(&fs, 9).unwrap();
-    model.matches(&wal, &groups).unwrap();
+    let wal = TestWal::open(&disk, default_options()).unwrap();
+    wal.compare_with_model(&expected).unwrap();
 }
 
 #[test]
-fn records_of_the_maximum_size_are_written_and_recovered() {
-    let fs = MemoryFileSystem::new();
-    let options = WalOptions {
-        segment_bytes: 16 << 20,
+fn entries_of_the_maximum_size_are_written_and_recovered() {
+    let wal = TestWal::new_with(WalOptions {
         frame_bytes_max: 1 << 20,
-        ..options(1)
-    };
-    let (wal, _) = open_with(&fs, options.clone()).unwrap();
-    let mut records = Vec::new();
-    for index in 1..=5 {
-        records.extend(entry(1, index, 1, record::RECORD_PAYLOAD_BYTES_MAX));
-    }
-    let seq = wal
-        .submit(Batch {
-            records: records.clone(),
-            ..Batch::default()
-        })
-        .unwrap();
-    step_until_durable(&wal, seq);
-    drop(wal);
-    let (wal, _) = open_with(&fs, options).unwrap();
-    assert!(wal.read(1, 1, 5, usize::MAX).unwrap() == records);
+        ..options_with_segment_bytes(16 << 20)
+    });
+    let largest = entries(GROUP_1, 1..=5)
+        .payload_bytes(RECORD_PAYLOAD_BYTES_MAX)
+        .encode();
+
+    wal.write_durably(batch_of_encoded_entries(largest.clone()));
+
+    assert!(wal.kill_and_reopen().read_entries(GROUP_1, 1..=5) == Ok(largest));
 }
 
-/// The sync mark is an empty frame that the WAL appends when it becomes idle. It proves to
-/// recovery that the previous frame was synced.
 #[test]
-fn an_idle_wal_writes_its_sync_mark_only_once() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    wal.submit(entries(1, 1..=1, 1)).unwrap();
-    run_until_idle(&wal);
+fn an_idle_wal_stops_syncing_and_reports_nothing_pending() {
+    let wal = TestWal::new();
+    wal.submit_and_run_until_idle(entry(GROUP_1, 1));
     let syncs = wal.status().sync_count;
-    assert!(!wal.step() && !wal.step());
-    assert_eq!(wal.status().sync_count, syncs);
-    // The histogram of sync durations counts every sync, and no sync is in progress.
-    assert_eq!(wal.status().sync_buckets.iter().sum::<u64>(), syncs);
-    assert_eq!(wal.status().sync_pending_micros, 0);
-    assert_eq!(wal.status().queued_bytes, 0);
-    let _: Arc<dyn Send> = Arc::new(wal); // Checks at compile time that `Wal` is thread-safe.
+
+    for _ in 0..2 {
+        wal.assert_no_work_left();
+    }
+
+    let status = wal.status();
+    assert_eq!(status.sync_count, syncs);
+    let sync_latency_histogram = status.sync_buckets;
+    assert_eq!(sync_latency_histogram.iter().sum::<u64>(), syncs);
+    let age_of_running_sync = status.sync_pending_micros;
+    assert_eq!((age_of_running_sync, status.queued_bytes), (0, 0));
+}
+
+#[test]
+fn a_wal_can_be_shared_between_threads() {
+    fn assert_send_and_sync<T: Send + Sync>() {}
+    assert_send_and_sync::<Wal>();
 }

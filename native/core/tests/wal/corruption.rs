@@ -1,240 +1,147 @@
-//! Flips a bit in every byte of a small WAL, and truncates it at every byte. The WAL must either
-//! open with its original contents, or fail with an error that names the location.
+//! Corrupts the segment files of a small WAL. The WAL must either open with its original contents,
+//! or fail with an error that names the location.
 //!
-//! A segment file is a series of *frames*, each of which is one write. A frame carries a *salt*, a
-//! value that is chosen at each open and tells it from stale data. A *sync mark* is an empty frame
-//! that proves that the frame before it was durable.
+//! A segment is a series of *frames*, each of which is one checksummed write. A *sync mark* is an
+//! empty frame, written when the WAL is idle or closes, which proves that the earlier frames were
+//! synced.
 
-use std::io::IoSlice;
-use std::path::{Path, PathBuf};
+use eraft_core::record::RECORD_HEADER_BYTES;
+use eraft_core::sys::FileSystem;
+use eraft_core::wal::WalError;
+use eraft_core::wal::layout::*;
 
-use eraft_core::sys::{FileSystem, MemoryFileSystem, OpenMode};
-use eraft_core::wal::*;
-
+use crate::support::wal_history::OpenOutcome::{CorruptionDetected, Intact};
+use crate::support::wal_history::*;
 use crate::support::wals::*;
 
-const FRAME_HEADER_BYTES: usize = 80;
-/// An offset within a test record that lies in its payload.
-const PAYLOAD_BYTE: usize = 60;
-
-/// Returns a WAL with three groups in several segments, some of them recycled. The WAL was closed
-/// cleanly, so a sync mark follows its last frame.
-fn small_wal() -> (MemoryFileSystem, Model) {
-    let fs = MemoryFileSystem::new();
-    // A reference copy of what the WAL should contain.
-    let mut model = Model::default();
-    let options = || WalOptions {
-        segment_bytes: 4096,
-        ..options(/* salt */ 77)
-    };
-    let (wal, _) = open_with(&fs, options()).unwrap();
-    let mut submit = |batch: Batch| {
-        model.apply(&batch);
-        let seq = wal.submit(batch).unwrap();
-        step_until_durable(&wal, seq);
-    };
+/// Returns the disk and the expected contents of a WAL with three groups in several segments.
+fn closed_wal() -> WalHistory {
+    let mut recorder = RecordingWal::new();
     for index in 1..=40 {
-        submit(entries(
-            /* group */ 1,
-            index..=index,
-            /* term */ 1,
-        ));
-        // Keeps the last 20 entries, so that older segments are recycled.
-        wal.compact(/* group */ 1, index.saturating_sub(20));
+        recorder.write(entry(GROUP_1, index));
+        recorder.compact_through(GROUP_1, index.saturating_sub(20));
     }
-    submit(entries(2, 1..=4, 3));
-    submit(entries(2, 3..=5, 4));
-    submit(hard_state(
-        /* group */ 2, /* term */ 5, /* vote */ 2, /* commit */ 4,
-    ));
-    submit(Batch {
-        // Group, log index and encoded configuration.
-        confs: vec![(1, 9, b"configuration".to_vec())],
-        ..Batch::default()
-    });
-    submit(entries(3, 1..=6, 1));
-    submit(entries(1, 41..=43, 2));
-    run_until_idle(&wal);
-    assert!(
-        wal.status().groups[0].first_index > 1,
-        "segments were recycled"
-    );
-    wal.close().unwrap();
-    (fs, model)
-}
-
-fn segment_files(fs: &MemoryFileSystem) -> Vec<(PathBuf, usize)> {
-    let segment_entries = files(fs)
-        .into_iter()
-        .filter(|(name, _)| name.ends_with(".log"));
-    segment_entries
-        .map(|(name, bytes)| (Path::new(DIR).join(name), bytes.len()))
-        .collect()
-}
-
-fn flip(fs: &MemoryFileSystem, path: &Path, position: usize, mask: u8) {
-    let file = fs.open(path, OpenMode::Write).unwrap();
-    let mut byte = [0];
-    file.read_at(position as u64, &mut byte).unwrap();
-    file.write_at(position as u64, &[IoSlice::new(&[byte[0] ^ mask])])
-        .unwrap();
-}
-
-/// Returns true if the WAL opens with the model's contents, and false if it reports corruption.
-/// Panics on any other outcome.
-fn opens_intact(fs: &MemoryFileSystem, model: &Model, context: &str) -> bool {
-    let options = WalOptions {
-        segment_bytes: 4096,
-        ..options(78)
-    };
-    match open_with(fs, options) {
-        Ok((wal, groups)) => {
-            model
-                .matches(&wal, &groups)
-                .unwrap_or_else(|reason| panic!("{context}: {reason}"));
-            assert!(model.votes_match(&groups), "{context}: {groups:?}");
-            true
-        }
-        Err(WalError::Corrupted { file, .. }) => {
-            assert!(file.starts_with(DIR), "{context}");
-            false
-        }
-        Err(error) => panic!("{context}: {error}"),
-    }
+    recorder.write(entries(GROUP_2, 1..=4).term(3));
+    recorder.write(entries(GROUP_2, 3..=5).term(4));
+    recorder.write(hard_state(GROUP_2).term(5).vote_for(2).commit(4));
+    recorder.write(configuration(GROUP_1, b"configuration").at_index(9));
+    recorder.write(entries(GROUP_3, 1..=6));
+    recorder.write(entries(GROUP_1, 41..=43).term(2));
+    recorder.wal.run_until_idle();
+    let first_index = recorder.wal.group(GROUP_1).unwrap().first_index;
+    assert!(first_index > 1, "an old segment must have been freed");
+    recorder.close()
 }
 
 #[test]
 fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
-    let (fs, model) = small_wal();
-    let (mut intact, mut rejected) = (0, 0);
-    for (path, length) in segment_files(&fs) {
-        for position in 0..length {
-            // `clean_copy` copies the disk, with all writes durable.
-            let corrupted = fs.clean_copy();
-            flip(&corrupted, &path, position, 1 << (position % 8));
-            let context = format!("{} byte {position}", path.display());
-            match opens_intact(&corrupted, &model, &context) {
-                true => intact += 1,
-                false => rejected += 1,
-            }
-        }
-    }
-    assert!(
-        rejected > 8000 && intact > 100,
-        "{rejected} flips detected, {intact} in unused bytes"
-    );
+    let flips = closed_wal().assert_each_bit_flip_is_detected_or_harmless();
+    // A flip is harmless in bytes that hold no data, such as the unused end of a segment.
+    assert!(flips.detected > 8000 && flips.harmless > 100, "{flips:?}");
 }
 
 #[test]
 fn a_segment_truncated_at_any_byte_is_detected_or_harmless() {
-    let (fs, model) = small_wal();
-    let segments = segment_files(&fs);
-    let last = segments.last().unwrap().0.clone();
-    for (path, length) in segments {
-        for new_length in 0..length {
-            let corrupted = fs.clean_copy();
-            corrupted
-                .open(&path, OpenMode::Write)
-                .unwrap()
-                .set_len(new_length as u64)
-                .unwrap();
-            let context = format!("{} truncated to {new_length} bytes", path.display());
-            let intact = opens_intact(&corrupted, &model, &context);
-            assert!(
-                !intact || path != last,
-                "{context}: truncation of the newest segment must be detected"
+    let original = closed_wal();
+    let newest = newest_segment(&original.disk);
+    for Segment { path, bytes } in segments(&original.disk) {
+        for length in 0..bytes.len() {
+            let corrupted = original.disk.synced_copy();
+            corrupted.truncate_file(&path, length);
+
+            let context = format!("{} truncated to {length} bytes", path.display());
+            let outcome = original.outcome_of_opening(&corrupted, &context);
+            // Only an older segment can be truncated harmlessly, by losing its unused end.
+            if path == newest.path {
+                assert_eq!(outcome, CorruptionDetected, "{context}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_missing_segment_is_detected() {
+    let original = closed_wal();
+    for Segment { path, .. } in segments(&original.disk) {
+        let corrupted = original.disk.synced_copy();
+        corrupted.remove(&path).unwrap();
+        let context = format!("without {}", path.display());
+        assert_eq!(
+            original.outcome_of_opening(&corrupted, &context),
+            CorruptionDetected
+        );
+    }
+}
+
+#[test]
+fn swapped_segments_are_detected() {
+    let original = closed_wal();
+    let segments = segments(&original.disk);
+    for (left, right) in [(0, 1), (1, 2), (0, segments.len() - 1)] {
+        let corrupted = original.disk.synced_copy();
+        corrupted.swap_files(&segments[left].path, &segments[right].path);
+        assert_eq!(
+            original.outcome_of_opening(&corrupted, "swapped"),
+            CorruptionDetected
+        );
+    }
+}
+
+#[test]
+fn a_segment_of_another_wal_is_detected() {
+    let original = closed_wal();
+    let other_wal = TestWal::new_with(options_with_small_segments());
+    other_wal.submit_and_run_until_idle(entries(GROUP_1, 1..=60));
+    for foreign in segments(&other_wal.disk) {
+        if original.disk.paths().contains(&foreign.path) {
+            let corrupted = original.disk.synced_copy();
+            corrupted.overwrite_at(&foreign.path, 0, &foreign.bytes);
+            assert_eq!(
+                original.outcome_of_opening(&corrupted, "foreign"),
+                CorruptionDetected
             );
         }
     }
 }
 
+/// A *spare* is a file that the WAL has prepared for use as a later segment.
 #[test]
-fn a_missing_swapped_or_foreign_segment_is_detected() {
-    let (fs, model) = small_wal();
-    let segments = segment_files(&fs);
-    assert!(segments.len() >= 3);
-    for (path, _) in &segments {
-        let corrupted = fs.clean_copy();
-        corrupted.remove(path).unwrap();
-        assert!(!opens_intact(
-            &corrupted,
-            &model,
-            &format!("without {}", path.display())
-        ));
-    }
-    for (left, right) in [(0, 1), (1, 2), (0, segments.len() - 1)] {
-        let corrupted = fs.clean_copy();
-        let temporary = Path::new(DIR).join("aside");
-        corrupted.rename(&segments[left].0, &temporary).unwrap();
-        corrupted
-            .rename(&segments[right].0, &segments[left].0)
-            .unwrap();
-        corrupted.rename(&temporary, &segments[right].0).unwrap();
-        assert!(!opens_intact(&corrupted, &model, "two segments swapped"));
-    }
-    // Substitutes a valid segment with the same number from another WAL.
-    let (other, _) = {
-        let fs = MemoryFileSystem::new();
-        let (wal, groups) = open_with(
-            &fs,
-            WalOptions {
-                segment_bytes: 4096,
-                ..options(99)
-            },
-        )
-        .unwrap();
-        wal.submit(entries(1, 1..=60, 1)).unwrap();
-        run_until_idle(&wal);
-        (fs, groups)
-    };
-    for (path, _) in segment_files(&other)
+fn the_loss_of_preallocated_spare_files_is_harmless() {
+    let original = closed_wal();
+    let disk = original.disk.synced_copy();
+    for path in disk
+        .paths()
         .iter()
-        .filter(|(path, _)| segments.iter().any(|(own_path, _)| own_path == path))
+        .filter(|path| has_extension(path, "spare"))
     {
-        let corrupted = fs.clean_copy();
-        let foreign = eraft_core::sys::read_file(&other, path).unwrap();
-        let file = corrupted.open(path, OpenMode::Write).unwrap();
-        file.write_at(0, &[IoSlice::new(&foreign)]).unwrap();
-        assert!(!opens_intact(&corrupted, &model, "a foreign segment"));
+        disk.remove(path).unwrap();
     }
-    // A `.spare` file is a preallocated segment that is not in use yet, so its loss is harmless.
-    let without_spares = fs.clean_copy();
-    for name in files(&fs).keys().filter(|name| name.ends_with(".spare")) {
-        without_spares.remove(&Path::new(DIR).join(name)).unwrap();
+    assert_eq!(original.outcome_of_opening(&disk, "without spares"), Intact);
+}
+
+/// Writes entries 1 and 2 in one frame, then 3 and 4, and so on up to 18.
+fn wal_with_two_entries_per_frame() -> TestWal {
+    let wal = TestWal::new();
+    for first in (1..=17).step_by(2) {
+        wal.write_durably(entries(GROUP_1, first..=first + 1));
     }
-    assert!(opens_intact(
-        &without_spares,
-        &model,
-        "without preallocated segments"
-    ));
+    wal
 }
 
 #[test]
-fn a_corruption_error_reports_the_file_offset_and_entries() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, /* salt */ 1).unwrap();
-    for index in 1..=9 {
-        let seq = wal
-            .submit(entries(1, index * 2 - 1..=index * 2, 4))
-            .unwrap();
-        step_until_durable(&wal, seq);
-    }
-    drop(wal);
-    let (path, _) = segment_files(&fs).remove(0);
-    let bytes = eraft_core::sys::read_file(&fs, &path).unwrap();
-    let record = entry(
-        /* group */ 1, /* index */ 7, /* term */ 4, /* payload_bytes */ 100,
-    );
-    let record_offset = bytes
-        .windows(record.len())
-        .position(|window| window == record)
-        .unwrap();
-    // Entry 7 is the first record of a frame with entries 7 and 8. Whether its payload or the frame
-    // header is corrupted, the error names the whole frame.
-    let frame_offset = record_offset - FRAME_HEADER_BYTES;
-    for position in [record_offset + PAYLOAD_BYTE, frame_offset] {
-        let corrupted = fs.clean_copy();
-        flip(&corrupted, &path, position, /* XOR mask */ 4);
+fn a_corruption_error_at_open_names_the_frame_and_its_entries() {
+    let disk = wal_with_two_entries_per_frame().kill();
+    let segment = newest_segment(&disk);
+    let entry_7_offset = segment.offset_of(&entry(GROUP_1, 7).encode());
+    // Entry 7 is the first of its frame. A *record* is an encoded entry.
+    let frame_offset = entry_7_offset - FRAME_HEADER_BYTES;
+    let payload_offset = entry_7_offset + RECORD_HEADER_BYTES;
+
+    for flipped_offset in [payload_offset, frame_offset] {
+        let corrupted = disk.synced_copy();
+        corrupted.flip_bit_in_byte(&segment.path, flipped_offset);
+
+        let outcome = TestWal::open(&corrupted, default_options());
         let Err(WalError::Corrupted {
             file,
             offset,
@@ -242,128 +149,126 @@ fn a_corruption_error_reports_the_file_offset_and_entries() {
             first_index,
             last_index,
             ..
-        }) = open(&corrupted, 2).map(|_| ())
+        }) = outcome
         else {
-            panic!("byte {position}")
+            panic!("the flip in byte {flipped_offset} was not detected")
         };
-        assert_eq!((file, offset), (path.clone(), frame_offset as u64));
-        assert_eq!((group, first_index, last_index), (Some(1), 7, Some(8)));
+        assert_eq!((&file, offset), (&segment.path, frame_offset as u64));
+        assert_eq!(
+            (group, first_index, last_index),
+            (Some(GROUP_1), 7, Some(8))
+        );
     }
-    // Corruption that occurs while the WAL is open is detected by the read of that record.
-    let (wal, _) = open(&fs, 2).unwrap();
-    flip(&fs, &path, record_offset + PAYLOAD_BYTE, 4);
-    let found = wal.read(
-        /* group */ 1,
-        /* from */ 5,
-        /* to */ 9,
-        usize::MAX,
+}
+
+#[test]
+fn corruption_while_the_wal_is_open_fails_only_the_reads_of_that_entry() {
+    let wal = wal_with_two_entries_per_frame();
+    let segment = newest_segment(&wal.disk);
+    let entry_7_offset = segment.offset_of(&entry(GROUP_1, 7).encode());
+    let wal = wal.kill_and_reopen();
+
+    wal.disk
+        .flip_bit_in_byte(&segment.path, entry_7_offset + RECORD_HEADER_BYTES);
+
+    let outcome = wal.read_entries(GROUP_1, 5..=9);
+    let Err(WalError::Corrupted {
+        offset,
+        group,
+        first_index,
+        last_index,
+        ..
+    }) = outcome
+    else {
+        panic!("the flip was not detected: {outcome:?}")
+    };
+    assert_eq!(offset, entry_7_offset as u64);
+    assert_eq!(
+        (group, first_index, last_index),
+        (Some(GROUP_1), 7, Some(7))
     );
-    assert!(
-        matches!(found, Err(WalError::Corrupted { offset, group: Some(1), first_index: 7, last_index: Some(7), .. })
-            if offset == record_offset as u64),
-        "{found:?}"
-    );
-    assert!(wal.read(1, 8, 18, usize::MAX).is_ok());
+    wal.assert_contains(entries(GROUP_1, 8..=18));
     assert_eq!(wal.failure(), None);
 }
 
-/// Without a sync mark after it, corruption in the last frame is indistinguishable from a torn
-/// write.
+/// A killed process writes no sync mark, so a corrupted last frame looks like a torn write.
 #[test]
 fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
-    let fs = MemoryFileSystem::new();
-    let mut models = vec![Model::default()];
-    let (wal, _) = open(&fs, 1).unwrap();
+    let wal = TestWal::new();
     for index in 1..=5 {
-        let batch = entries(1, index..=index, 1);
-        let mut model = models.last().unwrap().clone();
-        model.apply(&batch);
-        models.push(model);
-        let seq = wal.submit(batch).unwrap();
-        step_until_durable(&wal, seq);
+        wal.write_durably(entry(GROUP_1, index));
     }
-    drop(wal); // As if the process was killed, so no sync mark is written.
-    let (path, length) = segment_files(&fs).remove(0);
-    let mut torn = 0;
-    for position in 0..length {
-        let corrupted = fs.clean_copy();
-        flip(&corrupted, &path, position, 1 << (position % 8));
-        match open(&corrupted, 2) {
-            Ok((wal, groups)) if models[5].matches(&wal, &groups).is_ok() => {}
-            Ok((wal, groups)) => {
-                models[4].matches(&wal, &groups).unwrap();
-                torn += 1;
+    let disk = wal.kill();
+    let (mut complete, mut without_last_frame) = (Model::default(), Model::default());
+    complete.apply(entries(GROUP_1, 1..=5));
+    without_last_frame.apply(entries(GROUP_1, 1..=4));
+
+    let segment = newest_segment(&disk);
+    let mut flips_taken_for_torn_write = 0;
+    for offset in 0..segment.bytes.len() {
+        let corrupted = disk.synced_copy();
+        corrupted.flip_bit_in_byte(&segment.path, offset);
+        match TestWal::open(&corrupted, default_options()) {
+            Ok(wal) if wal.compare_with_model(&complete).is_ok() => {}
+            Ok(wal) => {
+                wal.compare_with_model(&without_last_frame).unwrap();
+                flips_taken_for_torn_write += 1;
             }
             Err(WalError::Corrupted { .. }) => {}
-            Err(error) => panic!("byte {position}: {error}"),
+            Err(error) => panic!("byte {offset}: {error}"),
         }
     }
-    // Only flips in the last frame lose an entry. It has a header, one record and a trailer.
-    assert_eq!(torn, 80 + 160 + 8, "the size of one frame");
+    let last_frame_bytes = FRAME_HEADER_BYTES + ENTRY_BYTES + FRAME_TRAILER_BYTES;
+    assert_eq!(flips_taken_for_torn_write, last_frame_bytes);
 }
 
 #[test]
 fn a_newer_format_is_rejected_without_changing_any_file() {
-    let (fs, _) = small_wal();
-    let (path, _) = segment_files(&fs).pop().unwrap();
-    let mut header = eraft_core::sys::read_file(&fs, &path).unwrap()[..64].to_vec();
-    // A segment header has its checksum at byte 0 and its format version at byte 8.
-    header[8] = layout::FORMAT_VERSION as u8 + 1;
-    let checksum = crc32c::crc32c(&header[4..]);
-    header[..4].copy_from_slice(&checksum.to_le_bytes());
-    fs.open(&path, OpenMode::Write)
-        .unwrap()
-        .write_at(0, &[IoSlice::new(&header)])
-        .unwrap();
-    let before = files(&fs);
-    assert!(matches!(
-        open(&fs, 5).map(|_| ()),
-        Err(WalError::UnsupportedFormat { found, .. }) if found > layout::FORMAT_VERSION
-    ));
-    assert!(files(&fs) == before);
+    let disk = closed_wal().disk;
+    set_format_version(&disk, FORMAT_VERSION + 1);
+    let files_before = wal_files(&disk);
+
+    let outcome = TestWal::open(&disk, default_options());
+
+    assert!(
+        matches!(outcome, Err(WalError::UnsupportedFormat { found, .. }) if found > FORMAT_VERSION)
+    );
+    assert!(wal_files(&disk) == files_before);
 }
 
-/// A value can contain the bytes of a frame header, but cannot know the salt. So it cannot make a
-/// torn tail look like corruption.
+/// Recovery treats an invalid frame as corruption, not as a torn write, if it finds a sync mark
+/// later in the file. Bytes in a client's value must not pass for such a mark, so real frames carry
+/// a random number, the salt, which a client cannot know.
 #[test]
-fn a_frame_header_forged_inside_a_value_is_ignored() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 0xdead).unwrap();
-    wal.submit(entries(1, 1..=3, 1)).unwrap();
-    run_until_idle(&wal);
-    // A sync mark that claims that all frames up to number 999 were synced. Its salt is wrong.
-    let forged = layout::FrameHeader {
-        salt: 0xbeef,
+fn a_sync_mark_forged_inside_a_client_value_is_ignored() {
+    let wal = TestWal::new();
+    wal.submit_and_run_until_idle(entries(GROUP_1, 1..=3));
+    let wrong_salt = wal.options.salt + 0xbeef;
+    let forged_sync_mark = FrameHeader {
+        kind: FrameKind::Mark,
+        salt: wrong_salt,
         segment: 1,
+        // Claims to be frame number 1000, written after frame 999 was synced.
         sequence: 1000,
         synced_sequence: 999,
+        // A sync mark has no contents.
         first_index: 0,
         last_index: 0,
         group: 0,
         body_bytes: 0,
         items_bytes: 0,
         previous_checksum: 0,
-        kind: layout::FrameKind::Mark,
     };
-    // The forged header is the payload of entry 4 of group 1.
-    let record = eraft_core::record::build(&forged.encode(), &header(1, 4, 1));
-    let seq = wal
-        .submit(Batch {
-            records: record.clone(),
-            ..Batch::default()
-        })
-        .unwrap();
-    step_until_durable(&wal, seq);
-    drop(wal);
-    let (path, _) = segment_files(&fs).remove(0);
-    let bytes = eraft_core::sys::read_file(&fs, &path).unwrap();
-    let record_offset = bytes
-        .windows(record.len())
-        .position(|window| window == record)
-        .unwrap();
-    // Corrupts the enclosing frame's header, as a torn write would.
-    flip(&fs, &path, record_offset - 1, 1);
-    flip(&fs, &path, record_offset - FRAME_HEADER_BYTES, 1);
-    let (_, groups) = open(&fs, 2).unwrap();
-    assert_eq!(groups[0].last_index, 3);
+    let entry_4 = entry(GROUP_1, 4).encode_with_payload(&forged_sync_mark.encode());
+    wal.write_durably(batch_of_encoded_entries(entry_4.clone()));
+    let disk = wal.kill();
+
+    // Simulates a torn write of entry 4, by corrupting the header of its frame.
+    let segment = newest_segment(&disk);
+    let header_end = segment.offset_of(&entry_4);
+    disk.flip_bit_in_byte(&segment.path, header_end - FRAME_HEADER_BYTES);
+    disk.flip_bit_in_byte(&segment.path, header_end - 1);
+
+    let wal = TestWal::open(&disk, default_options()).unwrap();
+    assert_eq!(wal.recovered(GROUP_1).last_index, 3);
 }

@@ -1,204 +1,246 @@
 //! Builds a WAL segment file by hand from the specification, docs/log-format.md. Checks that the
 //! WAL can open it, and that the WAL itself writes exactly the same bytes.
+//!
+//! A segment is a header and a series of *frames*, each of which is one write. The body of a frame
+//! holds *items* (metadata, such as a hard state), and then *records* (encoded log entries).
 
-use std::io::IoSlice;
 use std::path::Path;
 
 use eraft_core::record::{RECORD_HEADER_BYTES, RECORD_PAYLOAD_BYTES_MAX};
-use eraft_core::sys::{FileSystem, MemoryFileSystem, OpenMode};
-use eraft_core::wal::{GroupState, HardState, layout};
+use eraft_core::sys::{FileSystem, MemoryFileSystem};
+use eraft_core::wal::{GroupState, HardState, WalOptions, layout};
 
 use crate::support::wals::*;
 
-/// Each frame (one write) carries a salt, which tells it from stale data in a reused file. In
-/// production, it is chosen at random whenever the WAL opens.
-const SALT: u64 = 0x5a17;
 const FORMAT_VERSION: u8 = 4;
 const SEGMENT_NUMBER: u64 = 1;
+/// Frames are numbered consecutively.
+const FIRST_FRAME_SEQUENCE: u64 = 1;
+/// Normally a random number, which distinguishes new frames from stale ones in a reused file.
+const SALT: u64 = 0x5a17;
 
-// The kinds of frame.
-const BATCH: u8 = 1;
-const CHECKPOINT: u8 = 2;
-const SYNC_MARK: u8 = 3;
+// The contents of the segment.
+const GROUP: u32 = 6;
+const TERM: u64 = 9;
+const VOTE: u64 = 3;
+const COMMIT: u64 = 1;
+const CONFIGURATION: &[u8] = b"conf!";
+const CONFIGURATION_INDEX: u64 = 2;
 
-// The kinds of *item*: the pieces of metadata that precede the records in a frame.
-const HARD_STATE_ITEM: u8 = 1;
-const CONF_ITEM: u8 = 2;
-const OLDEST_NEEDED_SEGMENT_ITEM: u8 = 4;
+fn log_entries() -> [Entries; 2] {
+    [
+        entry(GROUP, 1).term(8).payload_bytes(10),
+        entry(GROUP, 2).term(9).payload_bytes(20),
+    ]
+}
 
-/// The group, first index and last index in the header of a frame without records.
-const NO_RECORDS: (u32, u64, u64) = (0, 0, 0);
+#[derive(Clone, Copy, Default)]
+enum FrameKind {
+    /// Holds what the caller submitted.
+    #[default]
+    Batch = 1,
+    /// The first frame of a segment. It repeats the state of every Raft group (none in this test),
+    /// and names the oldest segment that recovery must read.
+    Checkpoint = 2,
+    /// An empty frame which shows that the earlier frames were synced.
+    SyncMark = 3,
+}
+
+enum ItemKind {
+    HardState = 1,
+    Configuration = 2,
+    OldestNeededSegment = 4,
+}
+
+#[derive(Default)]
+struct Frame {
+    kind: FrameKind,
+    items: Vec<u8>,
+    records: Vec<Vec<u8>>,
+    // These three describe the records, and are zero if there are none.
+    group: u32,
+    first_index: u64,
+    last_index: u64,
+}
 
 /// Builds a structure field by field, at the offsets that the specification lists.
-struct BytesBuilder(Vec<u8>);
+struct Bytes(Vec<u8>);
 
-impl BytesBuilder {
-    fn new(length: usize) -> Self {
+impl Bytes {
+    fn zeroed(length: usize) -> Self {
         Self(vec![0; length])
     }
-    fn put(mut self, offset: usize, bytes: impl AsRef<[u8]>) -> Self {
-        let bytes = bytes.as_ref();
+    fn bytes_at(mut self, offset: usize, bytes: &[u8]) -> Self {
         self.0[offset..offset + bytes.len()].copy_from_slice(bytes);
         self
     }
-    fn u32(self, offset: usize, value: u32) -> Self {
-        self.put(offset, value.to_le_bytes())
+    fn u32_at(self, offset: usize, value: u32) -> Self {
+        self.bytes_at(offset, &value.to_le_bytes())
     }
-    fn u64(self, offset: usize, value: u64) -> Self {
-        self.put(offset, value.to_le_bytes())
+    fn u64_at(self, offset: usize, value: u64) -> Self {
+        self.bytes_at(offset, &value.to_le_bytes())
     }
-    fn with_checksum(self) -> Vec<u8> {
+    fn build(self) -> Vec<u8> {
+        self.0
+    }
+    fn build_with_leading_checksum(self) -> Vec<u8> {
         let checksum = crc32c::crc32c(&self.0[4..]);
-        self.u32(0, checksum).0
+        self.u32_at(0, checksum).build()
     }
 }
 
-/// Returns a frame, and the checksum in its trailer, which is the `previous_checksum` of the next
-/// frame.
-fn frame(
-    kind: u8,
-    sequence: u64,
-    previous_checksum: u32,
-    items: &[u8],
-    records: &[Vec<u8>],
-    (group, first_index, last_index): (u32, u64, u64),
-) -> (Vec<u8>, u32) {
-    let body = [items, &records.concat()].concat();
-    let last_synced_sequence = sequence - 1;
-    let header = BytesBuilder::new(80)
-        .put(4, b"eFRM")
-        .u64(8, SALT)
-        .u64(16, SEGMENT_NUMBER)
-        .u64(24, sequence)
-        .u64(32, last_synced_sequence)
-        .u64(40, first_index)
-        .u64(48, last_index)
-        .u32(56, group)
-        .u32(60, body.len() as u32)
-        .u32(64, items.len() as u32)
-        .u32(68, previous_checksum)
-        .put(72, [kind, FORMAT_VERSION])
-        .with_checksum();
-    let record_checksums: Vec<u8> = records
-        .iter()
-        .flat_map(|record| record[..4].to_vec())
-        .collect();
-    let trailer_checksum = crc32c::crc32c(&[&header, items, &record_checksums].concat());
-    let trailer = BytesBuilder::new(8)
-        .u32(0, trailer_checksum)
-        .put(4, b"eEND")
-        .0;
-    ([header, body, trailer].concat(), trailer_checksum)
+fn encode_segment(frames: &[Frame]) -> Vec<u8> {
+    let mut segment = Bytes::zeroed(64)
+        .bytes_at(4, b"eSEG")
+        .u32_at(8, u32::from(FORMAT_VERSION))
+        .u64_at(16, SEGMENT_NUMBER)
+        .u64_at(24, SALT)
+        .u64_at(32, SEGMENT_BYTES)
+        .u64_at(40, FIRST_FRAME_SEQUENCE)
+        .build_with_leading_checksum();
+    let mut previous_frame_checksum = 0;
+    for (sequence, frame) in (FIRST_FRAME_SEQUENCE..).zip(frames) {
+        let body = [&frame.items[..], &frame.records.concat()].concat();
+        let last_synced_sequence = sequence - 1;
+        let header = Bytes::zeroed(80)
+            .bytes_at(4, b"eFRM")
+            .u64_at(8, SALT)
+            .u64_at(16, SEGMENT_NUMBER)
+            .u64_at(24, sequence)
+            .u64_at(32, last_synced_sequence)
+            .u64_at(40, frame.first_index)
+            .u64_at(48, frame.last_index)
+            .u32_at(56, frame.group)
+            .u32_at(60, body.len() as u32)
+            .u32_at(64, frame.items.len() as u32)
+            .u32_at(68, previous_frame_checksum)
+            .bytes_at(72, &[frame.kind as u8, FORMAT_VERSION])
+            .build_with_leading_checksum();
+        // The frame's checksum covers each record only through the record's own checksum.
+        let mut checksummed = [&header[..], &frame.items].concat();
+        for record in &frame.records {
+            let record_checksum = &record[..4];
+            checksummed.extend(record_checksum);
+        }
+        let frame_checksum = crc32c::crc32c(&checksummed);
+        let trailer = Bytes::zeroed(8)
+            .u32_at(0, frame_checksum)
+            .bytes_at(4, b"eEND");
+        segment.extend([header, body, trailer.build()].concat());
+        previous_frame_checksum = frame_checksum;
+    }
+    segment.resize(SEGMENT_BYTES as usize, 0);
+    segment
 }
 
-/// Builds segment 1 from three frames. The checkpoint lists the state of every group, and there is
-/// none yet. The batch has a hard state, a configuration and two records of group 6. The sync mark
-/// is an empty frame which shows that the batch was synced.
 fn reference_segment() -> Vec<u8> {
-    let header = BytesBuilder::new(64)
-        .put(4, b"eSEG")
-        .u32(8, u32::from(FORMAT_VERSION))
-        .u64(16, SEGMENT_NUMBER)
-        .u64(24, SALT)
-        .u64(32, SEGMENT_BYTES)
-        .u64(40, /* sequence number of the first frame */ 1)
-        .with_checksum();
-    let oldest = BytesBuilder::new(16)
-        .put(0, [OLDEST_NEEDED_SEGMENT_ITEM])
-        .u64(8, SEGMENT_NUMBER)
-        .0;
-    let (sequence, checksum) = (1, 0);
-    let (checkpoint, checksum) = frame(CHECKPOINT, sequence, checksum, &oldest, &[], NO_RECORDS);
-    let hard_state = BytesBuilder::new(32)
-        .put(0, [HARD_STATE_ITEM])
-        .u32(4, /* group */ 6)
-        .u64(8, /* term */ 9)
-        .u64(16, /* commit */ 1)
-        .u32(24, /* vote */ 3)
-        .0;
-    let conf = BytesBuilder::new(32)
-        .put(0, [CONF_ITEM])
-        .u32(4, /* group */ 6)
-        .u64(8, /* log index */ 2)
-        .u32(16, /* length of "conf!" */ 5)
-        .put(24, b"conf!")
-        .0;
-    // The arguments are the group, index, term and payload size.
-    let records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)];
-    let items = [hard_state, conf].concat();
-    // The tuple is the group, first index and last index of the records.
-    let (batch, checksum) = frame(BATCH, sequence + 1, checksum, &items, &records, (6, 1, 2));
-    let (mark, _) = frame(SYNC_MARK, sequence + 2, checksum, &[], &[], NO_RECORDS);
-    let mut bytes = [header, checkpoint, batch, mark].concat();
-    bytes.resize(SEGMENT_BYTES as usize, 0);
-    bytes
+    let oldest_needed_segment = Bytes::zeroed(16)
+        .bytes_at(0, &[ItemKind::OldestNeededSegment as u8])
+        .u64_at(8, SEGMENT_NUMBER);
+    let hard_state = Bytes::zeroed(32)
+        .bytes_at(0, &[ItemKind::HardState as u8])
+        .u32_at(4, GROUP)
+        .u64_at(8, TERM)
+        .u64_at(16, COMMIT)
+        .u32_at(24, VOTE as u32);
+    let configuration = Bytes::zeroed(32)
+        .bytes_at(0, &[ItemKind::Configuration as u8])
+        .u32_at(4, GROUP)
+        .u64_at(8, CONFIGURATION_INDEX)
+        .u32_at(16, CONFIGURATION.len() as u32)
+        .bytes_at(24, CONFIGURATION);
+    encode_segment(&[
+        Frame {
+            kind: FrameKind::Checkpoint,
+            items: oldest_needed_segment.build(),
+            ..Frame::default()
+        },
+        Frame {
+            kind: FrameKind::Batch,
+            items: [hard_state.build(), configuration.build()].concat(),
+            records: log_entries().map(Entries::encode).to_vec(),
+            group: GROUP,
+            first_index: 1,
+            last_index: 2,
+        },
+        Frame {
+            kind: FrameKind::SyncMark,
+            ..Frame::default()
+        },
+    ])
 }
 
 #[test]
 fn a_segment_built_from_the_specification_opens() {
-    let fs = MemoryFileSystem::new();
-    fs.create_dir(Path::new(DIR)).unwrap();
-    let path = Path::new(DIR).join("0000000000000001.log");
-    let file = fs.open(&path, OpenMode::Create).unwrap();
-    file.write_at(0, &[IoSlice::new(&reference_segment())])
-        .unwrap();
-    let (_, groups) = open(&fs, /* salt */ 1).unwrap();
+    let disk = MemoryFileSystem::new();
+    disk.create_dir(Path::new(WAL_DIR)).unwrap();
+    disk.create_file(segment_path(SEGMENT_NUMBER), &reference_segment());
+
+    let wal = TestWal::open(&disk, default_options()).unwrap();
+
+    let [_, last_entry] = log_entries();
+    // A record has a 56-byte header, and is padded to a multiple of 8 bytes.
+    let padded_record_sizes = vec![72, 80];
     let expected = GroupState {
-        group: 6,
+        group: GROUP,
         hard_state: HardState {
-            term: 9,
-            vote: 3,
-            commit: 1,
+            term: TERM,
+            vote: VOTE,
+            commit: COMMIT,
         },
         last_index: 2,
-        // The first index and the term of each run of entries with the same term.
-        term_runs: vec![(1, 8), (2, 9)],
-        // The size of each record in bytes.
-        sizes: vec![72, 80],
-        // `entry` gives each entry the timestamp `term * 1000 + index`, and two commands with the
-        // revisions (sequential numbers) `index * 2` and `index * 2 + 1`.
-        last_time: 9002,
-        next_revision: 6,
-        conf: Some((2, b"conf!".to_vec())),
+        term_runs: vec![term(8).starting_at_index(1), term(9).starting_at_index(2)],
+        sizes: padded_record_sizes,
+        // Each entry carries a timestamp, and advances the store's revision (as in etcd).
+        last_time: last_entry.last_position().time,
+        next_revision: last_entry.last_position().next_revision,
+        conf: Some((CONFIGURATION_INDEX, CONFIGURATION.to_vec())),
         ..GroupState::default()
     };
-    assert_eq!(groups, [expected]);
+    assert_eq!(wal.recovered_groups, [expected]);
 }
 
 #[test]
 fn the_wal_writes_exactly_the_specified_bytes() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, SALT).unwrap();
-    // The same contents as in `reference_segment`.
-    let mut batch = hard_state(
-        /* group */ 6, /* term */ 9, /* vote */ 3, /* commit */ 1,
-    );
-    batch.confs = vec![(6, 2, b"conf!".to_vec())];
-    batch.records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)].concat();
-    wal.submit(batch).unwrap();
+    let wal = TestWal::new_with(WalOptions {
+        salt: SALT,
+        ..default_options()
+    });
+    let [first_entry, second_entry] = log_entries();
+    let batch = first_entry
+        .and(second_entry)
+        .and(hard_state(GROUP).term(TERM).vote_for(VOTE).commit(COMMIT))
+        .and(configuration(GROUP, CONFIGURATION).at_index(CONFIGURATION_INDEX));
+
+    wal.submit(batch);
+    wal.close().unwrap(); // Writes the batch, and then a sync mark.
+
+    assert!(wal.disk.read_file(segment_path(SEGMENT_NUMBER)) == reference_segment());
+}
+
+#[test]
+fn a_segment_of_format_version_1_opens() {
+    let wal = TestWal::new();
+    wal.submit(entries(GROUP, 1..=3));
     wal.close().unwrap();
-    assert!(files(&fs)["0000000000000001.log"] == reference_segment());
+
+    set_format_version(&wal.disk, 1);
+
+    let wal = TestWal::open(&wal.disk, default_options()).unwrap();
+    assert_eq!(wal.recovered(GROUP).last_index, 3);
 }
 
 #[test]
 fn the_documented_sizes_match_the_code() {
-    let text = include_str!("../../../../docs/log-format.md");
-    let assert_documented = |line: String| {
-        assert!(
-            text.contains(&line),
-            "docs/log-format.md does not contain: {line}"
-        )
-    };
-    assert_documented(format!(
-        "| segment header | {} |",
-        layout::SEGMENT_HEADER_BYTES
-    ));
-    assert_documented(format!("take {} bytes", layout::FRAME_OVERHEAD_BYTES));
-    assert_documented(format!(
-        "{} items, then records",
-        layout::FRAME_HEADER_BYTES
-    ));
-    assert_documented(format!("{RECORD_HEADER_BYTES} payload, then zeros"));
-    assert_documented(format!("at most {} MiB", RECORD_PAYLOAD_BYTES_MAX >> 20));
-    assert_documented(format!("version u32         {}", layout::FORMAT_VERSION));
+    let specification = include_str!("../../../../docs/log-format.md");
+    for excerpt in [
+        format!("| segment header | {} |", layout::SEGMENT_HEADER_BYTES),
+        format!("take {} bytes", layout::FRAME_OVERHEAD_BYTES),
+        format!("{} items, then records", layout::FRAME_HEADER_BYTES),
+        format!("{RECORD_HEADER_BYTES} payload, then zeros"),
+        format!("at most {} MiB", RECORD_PAYLOAD_BYTES_MAX >> 20),
+        format!("version u32         {}", layout::FORMAT_VERSION),
+    ] {
+        assert!(specification.contains(&excerpt), "missing: {excerpt}");
+    }
 }

@@ -4,6 +4,7 @@ mod basics;
 mod corruption;
 mod crash;
 mod disk_full;
+mod file_systems;
 mod format;
 mod raft_engine_cases;
 mod rebase;

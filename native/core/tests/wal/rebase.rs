@@ -1,404 +1,275 @@
-//! Rebasing a group's log onto a snapshot: which entries are kept, also after crashes and
-//! corruption. A rebase makes the log start after the *base*, the last entry that the snapshot
-//! covers.
+//! When a Raft group installs a snapshot, the WAL *rebases* its log: the log then starts after the
+//! *base*, the last entry that the snapshot covers. Tests which entries are kept, also after
+//! crashes and corruption.
 //!
-//! Besides its index and term, a base has a timestamp (`time`), the next key-value revision, and a
-//! Raft configuration (`conf`) with its log index.
+//! A `TestWal` has no threads. `submit` and `rebase` only queue a write, until the test runs the
+//! WAL.
 
-use std::io::IoSlice;
-use std::path::Path;
-
-use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem, OpenMode};
+use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::*;
 use proptest::prelude::*;
 
 use crate::support::seeds;
-use crate::support::wal_driver::{Action, Prng, WalDriver, power_loss_at_every_operation};
+use crate::support::wal_driver::*;
+use crate::support::wal_history::RecordingWal;
 use crate::support::wals::*;
 
-/// Returns actions for a `WalDriver`, which performs them on a WAL and checks it against a model.
-fn random_actions(seed: u64, length: usize) -> Vec<Action> {
-    let mut prng = Prng(seed);
-    (0..length).map(|_| prng.action_or_rebase()).collect()
+/// `last_position` returns an entry's index and term, its timestamp, and the next revision of the
+/// key-value store (as in etcd).
+fn rebase_onto(wal: &TestWal, base: Entries) -> Result<u64, WalError> {
+    let no_configuration = None;
+    wal.rebase(base.group, base.last_position(), no_configuration)
 }
 
-fn state_of(states: &[GroupState], group: u32) -> &GroupState {
-    let found = states.iter().find(|state| state.group == group);
-    found.expect("the group was recovered")
-}
-
-#[test]
-fn rebases_survive_a_power_loss_at_any_operation() {
-    let actions = random_actions(/* seed */ 5, /* action count */ 160);
-    let fault_free = MemoryFileSystem::new();
-    WalDriver::new(fault_free.clone()).run(&actions);
-    let operations = fault_free.operation_count();
-    assert!(operations > 400, "{operations}");
-    power_loss_at_every_operation(operations, |driver, operation| {
-        driver.run(&actions);
-        // Cuts the power, cuts it again during recovery, and then recovers. `operation` is reused
-        // as a random seed.
-        driver.crash_while_recovering(operation);
-        for action in random_actions(operation, 8) {
-            driver.perform(&action).unwrap();
-        }
-        driver
-            .perform(&Action::PowerLoss { seed: operation })
-            .unwrap();
-    });
-}
-
-fn any_action() -> impl Strategy<Value = Action> {
-    // `offset` places the base relative to the last index. With `keep`, the base matches the log's
-    // entry there, if there is one.
-    let rebase = (1u32..4, -20i64..20, any::<bool>());
-    prop_oneof![
-        8 => any::<u64>().prop_map(|seed| Prng(seed).action()),
-        3 => rebase.prop_map(|(group, offset, keep)| Action::Rebase { group, offset, keep }),
-        1 => any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
-        // `Kill` is a process crash without power loss, and `Reopen` follows a clean close.
-        1 => Just(Action::Kill),
-        1 => Just(Action::Reopen),
-    ]
-}
-
-proptest! {
-    #![proptest_config(seeds::config(300))]
-
-    /// Proptest prints the smallest failing list of actions.
-    #[test]
-    fn random_actions_with_rebases_match_the_model(actions in prop::collection::vec(any_action(), 1..60)) {
-        let mut driver = WalDriver::new(MemoryFileSystem::new());
-        driver.open().unwrap();
-        for action in &actions {
-            driver.perform(action).unwrap();
-        }
-        driver.perform(&Action::Reopen).unwrap();
-        // A second recovery gives the same result.
-        driver.perform(&Action::Reopen).unwrap();
-        driver.perform(&Action::Kill).unwrap();
-    }
-}
-
-/// Returns the disk and the expected contents of a WAL with three groups. Group 1 is rebased twice,
-/// the first time keeping the entries after the base. The WAL was closed cleanly, which marks all
-/// its data as synced, so damage at its end is not taken for a torn write.
-fn small_log() -> (MemoryFileSystem, Model) {
-    let fs = MemoryFileSystem::new();
-    let mut model = Model::default();
-    let options = WalOptions {
-        segment_bytes: 4096,
-        ..options(/* salt */ 77)
-    };
-    // Each open takes a new salt, which tells its writes from stale ones in a reused file.
-    let (wal, _) = open_with(&fs, options).unwrap();
-    let submit = |model: &mut Model, batch: Batch| {
-        model.apply(&batch);
-        let seq = wal.submit(batch).unwrap();
-        step_until_durable(&wal, seq);
-    };
-    let rebase = |model: &mut Model, group: u32, index: u64, term: u64| {
-        // The values that `entries` would give an entry with this index and term.
-        let (time, next_revision) = (term * 1000 + index, index * 2 + 2);
-        let base = Base {
-            index,
-            term,
-            time,
-            next_revision,
-        };
-        let conf = Some((index, b"conf".to_vec()));
-        model.rebase(group, base, conf.clone());
-        let seq = wal
-            .rebase(group, index, term, time, next_revision, conf)
-            .unwrap();
-        step_until_durable(&wal, seq);
-    };
-    for index in 1..=12 {
-        submit(
-            &mut model,
-            entries(/* group */ 1, index..=index, /* term */ 1),
-        );
-        submit(&mut model, entries(2, index..=index, 2));
-    }
-    submit(
-        &mut model,
-        hard_state(
-            /* group */ 1, /* term */ 5, /* vote */ 2, /* commit */ 4,
-        ),
-    );
-    rebase(
-        &mut model, /* group */ 1, /* index */ 8, /* term */ 1,
-    );
-    submit(&mut model, entries(1, 13..=14, 5));
-    rebase(&mut model, 1, 20, 5);
-    rebase(&mut model, 3, 7, 4);
-    submit(&mut model, entries(1, 21..=23, 5));
-    submit(&mut model, entries(2, 13..=15, 2));
-    run_until_idle(&wal);
-    wal.close().unwrap();
-    (fs, model)
-}
-
-#[test]
-fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
-    let (fs, model) = small_log();
-    let (mut intact, mut rejected) = (0, 0);
-    for (name, bytes) in files(&fs).iter().filter(|(name, _)| name.ends_with(".log")) {
-        let path = Path::new(DIR).join(name);
-        for position in 0..bytes.len() {
-            // `clean_copy` copies the disk, with all writes durable.
-            let corrupted = fs.clean_copy();
-            corrupted.flip_bits(&path, position as u64, 1 << (position % 8));
-            let options = WalOptions {
-                segment_bytes: 4096,
-                ..options(78)
-            };
-            match open_with(&corrupted, options) {
-                Ok((wal, groups)) => {
-                    model.matches(&wal, &groups).unwrap();
-                    assert!(model.votes_match(&groups), "{name} {position}");
-                    intact += 1;
-                }
-                Err(WalError::Corrupted { .. }) => rejected += 1,
-                Err(error) => panic!("{name} {position}: {error}"),
-            }
-        }
-    }
-    assert!(
-        rejected > 2000 && intact > 100,
-        "{rejected} flips detected, {intact} harmless"
-    );
-}
-
-/// Entries, a rebase that discards them, and later entries are all queued before the first write.
 #[test]
 fn a_rebase_keeps_its_order_among_queued_entries() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, /* salt */ 1).unwrap();
-    wal.submit(entries(1, 1..=6, 1)).unwrap();
-    wal.submit(entries(2, 1..=6, 1)).unwrap();
-    wal.submit(hard_state(1, 4, 3, 2)).unwrap();
-    wal.rebase(
-        /* group */ 1,
-        /* index */ 9,
-        /* term */ 3,
-        /* time */ 500,
-        /* next_revision */ 70,
-        Some((9, b"conf".to_vec())),
-    )
-    .unwrap();
+    let wal = TestWal::new();
+    let base = entry(GROUP_1, 9).term(3).last_position();
+    let snapshot_conf = configuration(GROUP_1, b"conf").at_index(9);
+    let later_entries = entries(GROUP_1, 10..=11).term(4);
+
+    wal.submit(entries(GROUP_1, 1..=6));
+    wal.submit(entries(GROUP_2, 1..=6));
+    wal.submit(hard_state(GROUP_1).term(4).vote_for(3).commit(2));
+    wal.rebase(GROUP_1, base, Some(&snapshot_conf)).unwrap();
+    let discarded = wal.read_entries(GROUP_1, 6..=6);
     assert!(matches!(
-        wal.read(
-            /* group */ 1, /* from */ 6, /* to */ 6, /* bytes_max */ 1000
-        ),
+        discarded,
         Err(WalError::Compacted {
             first_index: 10,
             ..
         })
     ));
-    wal.submit(entries(1, 10..=11, 4)).unwrap();
-    // Raft may not know about the rebase yet, and so submit a commit index below the base.
-    wal.submit(hard_state(1, 5, 0, 2)).unwrap();
-    assert_eq!(
-        wal.read(1, 10, 11, 1000).unwrap(),
-        entries(1, 10..=11, 4).records
-    );
-    run_until_idle(&wal);
-    // The bounds of the part of group 1's log that is on disk.
-    let durable = wal.durable_group(1).unwrap();
-    assert_eq!(
-        (durable.first_index, durable.last_index, durable.last_term),
-        (10, 11, 4)
-    );
-    // Recovers after a process crash, and after a power loss.
-    for fs in [fs.clone(), fs.crash(/* seed */ 1)] {
-        let (wal, states) = open(&fs, 2).unwrap();
-        let group = state_of(&states, 1);
-        assert_eq!((group.compacted_index, group.compacted_term), (9, 3));
-        // One run of entries with the same term, as (first index, term).
-        assert_eq!(group.term_runs, [(10, 4)]);
+    wal.submit(later_entries);
+    // Raft may not know about the rebase yet. The WAL raises this commit index to the base.
+    wal.submit(hard_state(GROUP_1).term(5).commit(2));
+    wal.assert_contains(later_entries);
+    wal.run_until_idle();
+
+    let durable = wal.durable_group(GROUP_1).unwrap();
+    assert_eq!((durable.first_index, durable.last_index), (10, 11));
+    assert_eq!(durable.last_term, 4);
+    for wal in [wal.open_copy_after_power_loss(), wal.kill_and_reopen()] {
+        let log = wal.recovered(GROUP_1);
         assert_eq!(
-            group.hard_state,
-            HardState {
-                term: 5,
-                vote: 0,
-                commit: 9
-            }
+            (log.compacted_index, log.compacted_term),
+            (base.index, base.term)
         );
-        assert_eq!(group.conf, Some((9, b"conf".to_vec())));
-        // `sizes` has one element per retained entry.
-        assert_eq!(state_of(&states, 2).sizes.len(), 6);
-        assert_eq!(
-            wal.read(1, 10, 11, 1000).unwrap(),
-            entries(1, 10..=11, 4).records
-        );
+        assert_eq!(log.term_runs, [term(4).starting_at_index(10)]);
+        assert_eq!(log.conf, Some(snapshot_conf.index_and_bytes()));
+        wal.assert_recovered_hard_state(hard_state(GROUP_1).term(5).commit(base.index));
+        wal.assert_contains(later_entries);
+        wal.assert_contains(entries(GROUP_2, 1..=6));
     }
 }
 
 #[test]
 fn a_rebase_keeps_the_suffix_only_if_the_log_contains_the_base() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    wal.submit(entries(1, 1..=10, 2)).unwrap();
-    wal.submit(Batch {
-        confs: vec![(1, 8, b"later".to_vec())],
-        ..Batch::default()
-    })
-    .unwrap();
-    // Rebases group 1 onto index 6 with term 2, an entry that is in the log. The base's time and
-    // next revision (both 0) do not matter here.
-    wal.rebase(1, 6, 2, 0, 0, Some((6, b"older".to_vec())))
-        .unwrap();
-    run_until_idle(&wal);
-    let (_, states) = open(&fs, 2).unwrap();
-    let group = state_of(&states, 1);
-    // Entry 10 is kept, with the time that `entries` gave it: `term * 1000 + index`.
-    assert_eq!(
-        (group.compacted_index, group.last_index, group.last_time),
-        (6, 10, 2010)
-    );
-    assert_eq!(
-        group.conf,
-        Some((8, b"later".to_vec())),
-        "the configuration of the kept entries wins"
-    );
-    assert_eq!(group.hard_state.commit, 6);
+    let wal = TestWal::new();
+    let log_entries = entries(GROUP_1, 1..=10).term(2);
+    let log_conf = configuration(GROUP_1, b"from the log").at_index(8);
+    let snapshot_conf =
+        |base: Base| configuration(GROUP_1, b"from a snapshot").at_index(base.index);
+    wal.submit(log_entries);
+    wal.submit(log_conf.clone());
 
-    // With a different term at the base index, the whole log is discarded.
-    let (wal, _) = open(&fs, 3).unwrap();
-    wal.rebase(1, 7, 3, 44, 99, Some((7, b"newer".to_vec())))
+    let matching = entry(GROUP_1, 6).term(2).last_position();
+    wal.rebase(GROUP_1, matching, Some(&snapshot_conf(matching)))
         .unwrap();
-    run_until_idle(&wal);
-    let (_, states) = open(&fs, 4).unwrap();
-    let group = state_of(&states, 1);
-    assert_eq!(
-        (
-            group.compacted_index,
-            group.compacted_term,
-            group.last_index
-        ),
-        (7, 3, 7)
-    );
-    assert_eq!((group.last_time, group.next_revision), (44, 99));
-    assert_eq!(group.conf, Some((7, b"newer".to_vec())));
+    wal.run_until_idle();
+
+    let wal = wal.kill_and_reopen();
+    let log = wal.recovered(GROUP_1);
+    assert_eq!((log.compacted_index, log.last_index), (6, 10));
+    assert_eq!(log.last_time, log_entries.last_position().time);
+    // The configuration at index 8 is newer than the snapshot's.
+    assert_eq!(log.conf, Some(log_conf.index_and_bytes()));
+    assert_eq!(log.hard_state.commit, 6);
+
+    let conflicting = Base {
+        index: 7,
+        term: 3,
+        time: 44,
+        next_revision: 99,
+    };
+    wal.rebase(GROUP_1, conflicting, Some(&snapshot_conf(conflicting)))
+        .unwrap();
+    wal.run_until_idle();
+
+    let wal = wal.kill_and_reopen();
+    let log = wal.recovered(GROUP_1);
+    assert_eq!((log.compacted_index, log.last_index), (7, 7));
+    assert_eq!(log.compacted_term, 3);
+    assert_eq!((log.last_time, log.next_revision), (44, 99));
+    assert_eq!(log.conf, Some(snapshot_conf(conflicting).index_and_bytes()));
 }
 
 #[test]
 fn an_invalid_rebase_is_rejected_without_effect() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    wal.submit(entries(1, 1..=10, 2)).unwrap();
-    wal.submit(hard_state(1, 2, 0, 8)).unwrap();
-    run_until_idle(&wal);
-    wal.compact(/* group */ 1, /* up to index */ 5);
-    let assert_rejected = |index, term| {
-        let outcome = wal.rebase(1, index, term, 0, 0, None);
+    let wal = TestWal::new();
+    wal.submit(entries(GROUP_1, 1..=10).term(2));
+    wal.submit_and_run_until_idle(hard_state(GROUP_1).term(2).commit(8));
+    wal.compact_through(GROUP_1, 5);
+    let assert_rejected = |case: &str, base| {
+        let outcome = rebase_onto(&wal, base);
         assert!(
             matches!(outcome, Err(WalError::InvalidBatch { .. })),
-            "{index}, {term}: {outcome:?}"
+            "{case}: {outcome:?}"
         );
     };
-    assert_rejected(0, 0); // Index 0 is not an entry.
-    assert_rejected(4, 2); // Below the compacted index.
-    assert_rejected(5, 1); // At the compacted index, with a different term.
-    assert_rejected(8, 3); // Conflicts with a committed entry.
-    assert_eq!(wal.status().groups[0].last_index, 10);
-    wal.rebase(1, 9, 2, 0, 0, None).unwrap();
-    wal.rebase(1, 9, 2, 0, 0, None)
-        .expect("repeating a rebase succeeds");
-    assert_rejected(8, 2); // Below the new base.
-    run_until_idle(&wal);
-    assert_eq!(
-        wal.durable_group(1).map(|group| group.first_index),
-        Some(10)
-    );
+
+    assert_rejected("index 0", entry(GROUP_1, 0).term(0));
+    assert_rejected("below the compacted index", entry(GROUP_1, 4).term(2));
+    assert_rejected("conflict at the compacted index", entry(GROUP_1, 5).term(1));
+    assert_rejected("conflict with a committed entry", entry(GROUP_1, 8).term(3));
+    assert_eq!(wal.group(GROUP_1).unwrap().last_index, 10);
+
+    let valid_base = entry(GROUP_1, 9).term(2);
+    rebase_onto(&wal, valid_base).unwrap();
+    rebase_onto(&wal, valid_base).expect("a rebase can be repeated");
+    assert_rejected("below the previous base", entry(GROUP_1, 8).term(2));
+    wal.run_until_idle();
+    assert_eq!(wal.durable_group(GROUP_1).unwrap().first_index, 10);
 }
 
-/// A rebase raises the commit index to the base. A later hard state must not lower it again.
 #[test]
-fn a_later_hard_state_keeps_the_commit_index_of_the_base() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    wal.submit(entries(1, 1..=6, 1)).unwrap();
-    wal.rebase(1, 9, 3, 0, 0, None).unwrap();
-    run_until_idle(&wal);
-    wal.submit(hard_state(1, 5, 2, 4)).unwrap();
-    run_until_idle(&wal);
-    let (_, states) = open(&fs, 2).unwrap();
-    let expected = HardState {
-        term: 5,
-        vote: 2,
-        commit: 9,
-    };
-    assert_eq!(states[0].hard_state, expected);
+fn a_later_hard_state_cannot_lower_the_commit_index_below_the_base() {
+    let wal = TestWal::new();
+    wal.submit(entries(GROUP_1, 1..=6));
+    rebase_onto(&wal, entry(GROUP_1, 9).term(3)).unwrap();
+    wal.run_until_idle();
+
+    let vote = hard_state(GROUP_1).term(5).vote_for(2);
+    wal.submit_and_run_until_idle(vote.commit(4));
+
+    wal.kill_and_reopen()
+        .assert_recovered_hard_state(vote.commit(9));
 }
 
-/// Compaction deletes old segments, and new ones are started, while a rebase waits in the write
-/// queue behind some entries.
 #[test]
-fn truncation_with_a_queued_rebase_survives_a_power_loss_at_any_operation() {
-    let run = |fs: &MemoryFileSystem| -> Option<()> {
-        let (wal, _) = open(fs, 1).ok()?;
-        let seq = wal.submit(entries(1, 1..=150, 1)).ok()?;
-        // Runs the WAL until the entries are durable or the power fails.
-        while wal.durable_seq() < seq && wal.step() {}
-        wal.compact(1, 140);
-        wal.submit(entries(1, 151..=300, 1)).ok()?;
-        // The base is index 400 with term 2. Its time (7) and next revision (9) are arbitrary.
-        wal.rebase(1, 400, 2, 7, 9, None).ok()?;
-        run_until_idle(&wal);
-        wal.failure().is_none().then_some(())
-    };
+fn entries_discarded_by_a_rebase_use_no_space() {
+    let wal = TestWal::new();
+    wal.write_durably(entries(GROUP_1, 1..=400).term(1));
+    assert!(wal.status().segments > 5, "{:?}", wal.status());
+
+    let conflicting_base = entry(GROUP_1, 50).term(2);
+    rebase_onto(&wal, conflicting_base).unwrap();
+    wal.run_until_idle();
+    wal.submit_and_run_until_idle(entries(GROUP_1, 51..=52).term(2));
+
+    assert!(wal.status().segments <= 2, "{:?}", wal.status());
+    let wal = wal.open_copy_after_power_loss();
+    let log = wal.recovered(GROUP_1);
+    assert_eq!((log.compacted_index, log.last_index), (50, 52));
+}
+
+/// Queues a compaction, more entries and a rebase together. The WAL therefore deletes old segments
+/// and starts new ones before it writes the rebase.
+fn compact_then_append_then_rebase(disk: &MemoryFileSystem) -> Result<(), WalError> {
+    let wal = TestWal::open(disk, default_options())?;
+    let seq = wal.try_submit(entries(GROUP_1, 1..=150))?;
+    while !wal.is_durable(seq) && wal.failure().is_none() {
+        wal.step();
+    }
+    wal.compact_through(GROUP_1, 140);
+    wal.try_submit(entries(GROUP_1, 151..=300))?;
+    rebase_onto(&wal, entry(GROUP_1, 400).term(2))?;
+    wal.run_until_idle();
+    wal.failure().map_or(Ok(()), Err)
+}
+
+#[test]
+fn compaction_with_a_queued_rebase_survives_a_power_loss_at_any_disk_operation() {
     let fault_free = MemoryFileSystem::new();
-    run(&fault_free).expect("the run without faults succeeds");
+    compact_then_append_then_rebase(&fault_free).unwrap();
     for operation in 1..=fault_free.operation_count() {
-        let fs = MemoryFileSystem::new();
-        fs.fail_at(operation, Fault::PowerLoss);
-        assert_eq!(run(&fs), None);
-        let (_, states) = open(&fs.crash(operation), 2).unwrap();
-        let Some(group) = states.first() else {
-            continue;
-        };
-        match group.compacted_index {
-            400 => assert_eq!((group.last_index, group.compacted_term), (400, 2)),
-            compacted => assert!(compacted <= 140 && group.last_index <= 300, "{group:?}"),
+        let disk = MemoryFileSystem::new();
+        disk.fail_at(operation, Fault::PowerLoss);
+        compact_then_append_then_rebase(&disk).unwrap_err();
+
+        let disk = disk.after_power_loss_with_seed(/* seed */ operation);
+        let wal = TestWal::open(&disk, default_options()).unwrap();
+        for log in &wal.recovered_groups {
+            let is_rebased = log.compacted_index == 400;
+            if is_rebased {
+                assert_eq!((log.last_index, log.compacted_term), (400, 2));
+            } else {
+                assert!(
+                    log.compacted_index <= 140 && log.last_index <= 300,
+                    "{log:?}"
+                );
+            }
         }
     }
 }
 
-/// The base conflicts with the log, so even the segments with entries after the base are deleted.
+/// A `RecordingWal` remembers what was written. A flip is harmless if all of that is recovered.
 #[test]
-fn entries_discarded_by_a_rebase_use_no_space() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    let seq = wal.submit(entries(1, 1..=400, 1)).unwrap();
-    step_until_durable(&wal, seq);
-    let before = wal.status().segments;
-    assert!(before > 5, "{before}");
-    wal.rebase(1, 50, 2, 0, 0, None).unwrap();
-    run_until_idle(&wal);
-    let seq = wal.submit(entries(1, 51..=52, 2)).unwrap();
-    step_until_durable(&wal, seq);
-    run_until_idle(&wal);
-    assert!(wal.status().segments <= 2, "{}", wal.status().segments);
-    let (_, states) = open(&fs.crash(3), 2).unwrap();
-    assert_eq!((states[0].compacted_index, states[0].last_index), (50, 52));
+fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
+    let conf = |group, index| Some(configuration(group, b"conf").at_index(index));
+    let mut recorder = RecordingWal::new();
+    for index in 1..=12 {
+        recorder.write(entry(GROUP_1, index).term(1));
+        recorder.write(entry(GROUP_2, index).term(2));
+    }
+    recorder.write(hard_state(GROUP_1).term(5).vote_for(2).commit(4));
+    recorder.rebase_onto(entry(GROUP_1, 8).term(1), conf(GROUP_1, 8));
+    recorder.write(entries(GROUP_1, 13..=14).term(5));
+    recorder.rebase_onto(entry(GROUP_1, 20).term(5), conf(GROUP_1, 20));
+    recorder.rebase_onto(entry(GROUP_3, 7).term(4), conf(GROUP_3, 7));
+    recorder.write(entries(GROUP_1, 21..=23).term(5));
+    recorder.write(entries(GROUP_2, 13..=15).term(2));
+    recorder.wal.run_until_idle();
+
+    let flips = recorder
+        .close()
+        .assert_each_bit_flip_is_detected_or_harmless();
+
+    assert!(flips.detected > 2000 && flips.harmless > 100, "{flips:?}");
+}
+
+/// Returns actions for a `WalDriver`, which checks the WAL against a model at each restart.
+fn random_actions(mut prng: Prng, count: usize) -> Vec<Action> {
+    (0..count)
+        .map(|_| prng.action_including_snapshots())
+        .collect()
 }
 
 #[test]
-fn a_segment_of_format_version_1_opens() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, 1).unwrap();
-    wal.submit(entries(1, 1..=3, 1)).unwrap();
-    wal.close().unwrap();
-    let path = Path::new(DIR).join("0000000000000001.log");
-    let mut header = eraft_core::sys::read_file(&fs, &path).unwrap()[..64].to_vec();
-    // The 64-byte segment header has its checksum at byte 0, and the format version at byte 8.
-    header[8] = 1;
-    let checksum = crc32c::crc32c(&header[4..]);
-    header[..4].copy_from_slice(&checksum.to_le_bytes());
-    let file = fs.open(&path, OpenMode::Write).unwrap();
-    file.write_at(0, &[IoSlice::new(&header)]).unwrap();
-    let (_, states) = open(&fs, 2).unwrap();
-    assert_eq!(states[0].last_index, 3);
+fn rebases_survive_a_power_loss_at_any_disk_operation() {
+    let actions = random_actions(Prng::from_seed(5), 160);
+    let operations = WalDriver::after_performing(&actions).disk.operation_count();
+    assert!(operations > 400, "the workload is too short");
+
+    // `seed` decides which unsynced writes survive, and selects the actions after the restart.
+    with_power_loss_at_each_operation(operations, |driver, seed| {
+        let _interrupted = driver.open_and_perform(&actions);
+        driver.restart_with_power_loss_during_recovery(seed);
+        driver
+            .perform_all(&random_actions(Prng::from_seed(seed), 8))
+            .unwrap();
+        driver.restart_after_power_loss(seed).unwrap();
+    });
+}
+
+fn any_actions() -> impl Strategy<Value = Vec<Action>> {
+    let action = prop_oneof![
+        8 => any::<u64>().prop_map(|seed| Prng::from_seed(seed).basic_action()),
+        3 => any_snapshot_install(),
+        3 => any_restart(),
+    ];
+    prop::collection::vec(action, 1..60)
+}
+
+proptest! {
+    #![proptest_config(seeds::config(/* cases */ 300))]
+
+    #[test]
+    fn random_actions_with_rebases_match_the_model(actions in any_actions()) {
+        let mut driver = WalDriver::after_performing(&actions);
+        driver.perform(&Action::CloseAndReopen).unwrap();
+        // Further recoveries give the same result.
+        driver.perform(&Action::CloseAndReopen).unwrap();
+        driver.perform(&Action::KillAndReopen).unwrap();
+    }
 }

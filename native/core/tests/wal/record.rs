@@ -1,10 +1,11 @@
 //! The encoding of a record (one Raft log entry): it parses back unchanged, and corrupted bytes are
 //! always rejected. A record is a 56-byte header and a payload, padded to a multiple of 8 bytes.
-//! Its `count` commands are numbered consecutively from `first_revision`.
+//! The payload holds `count` client commands. Each command takes the next *revision* (a counter, as
+//! in etcd), starting at `first_revision`.
 
 use eraft_core::record::*;
 
-fn header(index: u64) -> Header {
+fn header_at_index(index: u64) -> Header {
     Header {
         kind: KIND_COMMANDS,
         group: 1,
@@ -20,14 +21,22 @@ fn header(index: u64) -> Header {
 fn a_built_record_parses_to_the_same_header_and_payload() {
     for length in [0, 1, 7, 8, 9, 63, 4096] {
         let payload: Vec<u8> = (0..length).map(|i| i as u8).collect();
-        let mut bytes = build(&payload, &header(9));
+        let mut bytes = build(&payload, &header_at_index(9));
         assert_eq!(bytes.len(), padded_size(length));
         bytes.extend_from_slice(b"what follows");
         let parsed = parse(&bytes).unwrap();
-        assert_eq!(parsed.header(), header(9));
+        assert_eq!(parsed.header(), header_at_index(9));
         assert_eq!(parsed.payload(), payload);
         assert_eq!(parsed.bytes().len(), padded_size(length));
-        assert_eq!(parsed.header().next_revision(), 90 + 4);
+        let Header {
+            first_revision,
+            count,
+            ..
+        } = header_at_index(9);
+        assert_eq!(
+            parsed.header().next_revision(),
+            first_revision + u64::from(count)
+        );
     }
 }
 
@@ -36,7 +45,7 @@ fn the_byte_layout_is_unchanged() {
     let bytes = build(
         b"abc",
         &Header {
-            kind: 2,
+            kind: 2, // Each field has an arbitrary value.
             group: 1,
             index: 2,
             term: 3,
@@ -62,7 +71,7 @@ fn the_byte_layout_is_unchanged() {
 
 #[test]
 fn any_flipped_bit_or_truncation_is_rejected() {
-    let bytes = build(b"thirteen byte", &header(1));
+    let bytes = build(b"thirteen byte", &header_at_index(1));
     for position in 0..bytes.len() * 8 {
         let mut corrupted = bytes.clone();
         corrupted[position / 8] ^= 1 << (position % 8);
@@ -78,7 +87,7 @@ fn any_flipped_bit_or_truncation_is_rejected() {
 
 #[test]
 fn a_newer_version_is_distinguished_from_corruption() {
-    let mut bytes = build(b"", &header(1));
+    let mut bytes = build(b"", &header_at_index(1));
     // Byte 8 is the format version.
     bytes[8] = 2;
     // The new version counts as corruption until the checksum is updated to match.
@@ -95,15 +104,15 @@ fn a_newer_version_is_distinguished_from_corruption() {
 #[test]
 fn iteration_stops_after_the_first_invalid_record() {
     let mut bytes = [
-        build(b"a", &header(1)),
-        build(b"b", &header(2)),
-        build(b"c", &header(3)),
+        build(b"a", &header_at_index(1)),
+        build(b"b", &header_at_index(2)),
+        build(b"c", &header_at_index(3)),
     ]
     .concat();
     let indexes: Vec<u64> = records(&bytes).map(|r| r.unwrap().header().index).collect();
     assert_eq!(indexes, [1, 2, 3]);
-    // Corrupts the payload of the second record. Each record here has 64 bytes.
-    bytes[64 + 56] ^= 1;
+    let second_payload_offset = padded_size(b"a".len()) + RECORD_HEADER_BYTES;
+    bytes[second_payload_offset] ^= 1;
     let found: Vec<bool> = records(&bytes).map(|r| r.is_ok()).collect();
     assert_eq!(found, [true, false]);
     assert_eq!(records_without_checksum_check(&bytes).count(), 3);

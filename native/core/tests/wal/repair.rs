@@ -1,302 +1,235 @@
-//! Opening a corrupted WAL in repair mode, which keeps the data before the corruption and sets
-//! `damage` in the state of each Raft group.
+//! In *repair mode*, a corrupted WAL opens with the data before the corruption. Each Raft group
+//! then has a *damage report*, which says what it may have lost. Raft calls `set_repaired` to clear
+//! the report, once the group has received the lost entries again.
 //!
-//! `check_repair` opens a corrupted disk. It asserts that the recovered state is one that the WAL
-//! once had, that losses are reported, and that no segment file is destroyed.
-//!
-//! Batches are built by `entries(group, indexes, term)` and `hard_state(group, term, vote,
-//! commit)`.
+//! A disk is *repairable* if the WAL recovers a state that it once had, reports any loss, and
+//! destroys no segment file.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem, OpenMode, read_file};
+use eraft_core::record::RECORD_HEADER_BYTES;
+use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem};
+use eraft_core::wal::layout::SEGMENT_HEADER_BYTES;
 use eraft_core::wal::*;
 
 use crate::support::wal_corruption::*;
+use crate::support::wal_history::{RecordingWal, WalHistory};
 use crate::support::wals::*;
 
-// The results of `check_repair`: `None` without a loss, or else whether its extent is known.
-const NO_LOSS: Option<bool> = None;
-/// Data was lost, but intact later writes show how far each log and each vote had advanced.
-const KNOWN_LOSS: Option<bool> = Some(true);
-/// Data was lost, and recovery cannot tell how much.
-const UNKNOWN_LOSS: Option<bool> = Some(false);
-
-/// Options that make a corrupted WAL fail to open. The WAL stamps `salt` on its writes, to tell
-/// them from stale bytes in a reused segment file, so each open of a disk needs a new salt.
-fn normal_mode(salt: u64) -> WalOptions {
-    small_options(salt, /* groups to repair */ &[])
-}
-
-/// Options that repair all three groups of a corrupted WAL.
-fn repair_mode(salt: u64) -> WalOptions {
-    small_options(salt, /* groups to repair */ &GROUPS)
-}
-
-/// Returns a cleanly closed WAL with three groups in several segment files, and a model of every
-/// state that it went through.
-fn wal_with_history() -> RecordedWal {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, normal_mode(/* salt */ 77)).unwrap();
-    let mut recorded = RecordedWal {
-        fs: fs.clone(),
-        history: vec![Model::default()],
-        // The index up to which each group's log is compacted.
-        compacted: BTreeMap::new(),
-        // A rewrite copies entries out of an old segment to free it. This workload causes none.
-        has_rewrites: false,
-    };
+/// Returns the disk and the past states of a WAL with three groups in several segments.
+fn closed_wal() -> WalHistory {
+    let mut recorder = RecordingWal::new();
     for index in 1..=30u64 {
         let term = 1 + index / 8;
-        let mut batch = entries(1, index..=index, term);
-        // Once in each term, the batch also has a vote and a commit index.
-        if index % 8 == 3 {
-            batch.hard_states = hard_state(1, term, 2, index - 1).hard_states;
+        let new_entry = entry(GROUP_1, index).term(term);
+        let vote = hard_state(GROUP_1).term(term).vote_for(2).commit(index - 1);
+        let is_this_terms_vote_due = index % 8 == 3;
+        if is_this_terms_vote_due {
+            recorder.write(new_entry.and(vote));
+        } else {
+            recorder.write(new_entry);
         }
-        // Writes the batch durably, and adds the resulting states to `history`.
-        recorded.submit(&wal, batch);
-        // Keeps 14 entries, so that old segment files are freed and reused.
-        wal.compact(1, index.saturating_sub(14));
-        recorded.compacted.insert(1, index.saturating_sub(14));
+        recorder.compact_through(GROUP_1, index.saturating_sub(14));
     }
-    recorded.submit(&wal, entries(2, 1..=4, 3));
-    recorded.submit(&wal, entries(2, 3..=5, 4));
-    recorded.submit(&wal, hard_state(2, 5, 2, 4));
-    // The group, the log index and the encoded Raft membership configuration.
-    let conf = (1, 9, b"configuration".to_vec());
-    recorded.submit(
-        &wal,
-        Batch {
-            confs: vec![conf],
-            ..Batch::default()
-        },
-    );
-    recorded.submit(&wal, entries(3, 1..=6, 1));
-    // Group 3 installs a snapshot: `rebase` makes its log start after `base`, the snapshot's last
-    // entry. The entry's timestamp and key-value revision are arbitrary here.
-    let base = Base {
-        index: 8,
-        term: 2,
-        time: 5,
-        next_revision: 90,
-    };
-    let mut model = recorded.latest().clone();
-    model.rebase(3, base, /* Raft configuration */ None);
-    recorded.history.push(model);
-    let Base {
-        index,
-        term,
-        time,
-        next_revision,
-    } = base;
-    let seq = wal.rebase(
-        3,
-        index,
-        term,
-        time,
-        next_revision,
-        /* Raft configuration */ None,
-    );
-    // This WAL has no threads, so the test runs its work.
-    step_until_durable(&wal, seq.unwrap());
-    recorded.submit(&wal, entries(1, 31..=33, 9));
-    recorded.submit(&wal, hard_state(1, 11, 3, 31));
-    recorded.submit(&wal, entries(1, 33..=34, 11));
-    run_until_idle(&wal);
-    let status = wal.status();
-    assert!(status.segments >= 3 && status.groups[0].first_index > 1);
-    wal.close().unwrap();
-    recorded
+    recorder.write(entries(GROUP_2, 1..=4).term(3));
+    recorder.write(entries(GROUP_2, 3..=5).term(4));
+    recorder.write(hard_state(GROUP_2).term(5).vote_for(2).commit(4));
+    recorder.write(configuration(GROUP_1, b"configuration").at_index(9));
+    recorder.write(entries(GROUP_3, 1..=6));
+    // A snapshot replaces the log of group 3.
+    recorder.rebase_onto(entry(GROUP_3, 8).term(2), /* configuration */ None);
+    recorder.write(entries(GROUP_1, 31..=33).term(9));
+    recorder.write(hard_state(GROUP_1).term(11).vote_for(3).commit(31));
+    recorder.write(entries(GROUP_1, 33..=34).term(11));
+    recorder.wal.run_until_idle();
+    assert!(recorder.wal.status().segments >= 3);
+    assert!(recorder.wal.group(GROUP_1).unwrap().first_index > 1);
+    recorder.close()
 }
 
+/// The *extent* of a loss is known if intact data after the corruption shows each group's last
+/// index and latest vote.
 #[test]
 fn a_flipped_bit_in_any_byte_is_repairable() {
-    let recorded = wal_with_history();
-    // Runs `check_repair` with one bit flipped in each byte in turn, and counts the results.
-    let counts = flip_every_byte(&recorded);
-    let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
-    println!("{counts:?}");
-    // The bounds only show that these outcomes are common.
-    assert!(count(NO_LOSS) > 100, "{counts:?}");
-    assert!(count(KNOWN_LOSS) > 3000, "{counts:?}");
-    assert!(count(UNKNOWN_LOSS) < count(KNOWN_LOSS), "{counts:?}");
+    let flips_by_loss = assert_each_bit_flip_is_repairable(&closed_wal());
+    assert!(flips_by_loss.nothing > 100, "{flips_by_loss:?}");
+    assert!(flips_by_loss.known_extent > 3000, "{flips_by_loss:?}");
+    assert!(
+        flips_by_loss.unknown_extent < flips_by_loss.known_extent,
+        "{flips_by_loss:?}"
+    );
 }
 
 #[test]
 fn a_segment_truncated_at_any_byte_is_repairable() {
-    let recorded = wal_with_history();
-    for (name, length) in segment_files(&recorded.fs) {
-        for new_length in 0..length {
-            // Copies the disk, with all writes durable.
-            let corrupted = recorded.fs.clean_copy();
-            let file = corrupted
-                .open(&Path::new(DIR).join(&name), OpenMode::Write)
-                .unwrap();
-            file.set_len(new_length as u64).unwrap();
-            file.sync().unwrap();
-            check_repair(
-                &recorded,
-                &corrupted,
-                &format!("{name} truncated to {new_length} bytes"),
-            );
+    let history = closed_wal();
+    for Segment { path, bytes } in segments(&history.disk) {
+        for length in 0..bytes.len() {
+            let corrupted = history.disk.synced_copy();
+            corrupted.truncate_file(&path, length);
+            let context = format!("{} truncated to {length} bytes", path.display());
+            assert_repairable(&history, &corrupted, &context);
         }
     }
 }
 
 #[test]
-fn a_missing_or_swapped_segment_is_repairable() {
-    let recorded = wal_with_history();
-    let segments = segment_files(&recorded.fs);
-    let path = |i: usize| {
-        let (name, _length) = &segments[i];
-        Path::new(DIR).join(name)
+fn the_extent_of_a_missing_segment_is_known_if_a_later_segment_survives() {
+    let history = closed_wal();
+    let loss_without = |segment: &Segment| {
+        let corrupted = history.disk.synced_copy();
+        corrupted.remove(&segment.path).unwrap();
+        corrupted.sync_dir(Path::new(WAL_DIR)).unwrap();
+        let context = format!("without {}", segment.path.display());
+        assert_repairable(&history, &corrupted, &context)
     };
-    for missing in 0..segments.len() {
-        let corrupted = recorded.fs.clean_copy();
-        corrupted.remove(&path(missing)).unwrap();
-        corrupted.sync_dir(Path::new(DIR)).unwrap();
-        // The loss is known exactly only if a later segment survives.
-        let is_last = missing + 1 == segments.len();
-        let expected = if is_last { UNKNOWN_LOSS } else { KNOWN_LOSS };
-        let context = format!("without segment {missing}");
-        let outcome = check_repair(&recorded, &corrupted, &context);
-        assert_eq!(outcome, expected, "{context}");
+    let segments = segments(&history.disk);
+    let (newest, older) = segments.split_last().unwrap();
+
+    for segment in older {
+        assert_eq!(loss_without(segment), Loss::KnownExtent);
     }
-    for other in 1..segments.len() {
-        let corrupted = recorded.fs.clean_copy();
-        let temporary = Path::new(DIR).join("aside");
-        corrupted.rename(&path(0), &temporary).unwrap();
-        corrupted.rename(&path(other), &path(0)).unwrap();
-        corrupted.rename(&temporary, &path(other)).unwrap();
-        corrupted.sync_dir(Path::new(DIR)).unwrap();
-        check_repair(
-            &recorded,
-            &corrupted,
-            &format!("segment {other} swapped with segment 0"),
-        );
+    assert_eq!(loss_without(newest), Loss::UnknownExtent);
+}
+
+#[test]
+fn swapped_segments_are_repairable() {
+    let history = closed_wal();
+    let segments = segments(&history.disk);
+    let (oldest, newer) = segments.split_first().unwrap();
+    for other in newer {
+        let corrupted = history.disk.synced_copy();
+        corrupted.swap_files(&oldest.path, &other.path);
+        let context = format!("swapped with {}", other.path.display());
+        assert_repairable(&history, &corrupted, &context);
     }
 }
 
-/// The power fails during the open in repair mode, or during one of the `set_repaired` calls, which
-/// durably clear a group's `damage` mark.
-#[test]
-fn a_repair_survives_a_power_loss_at_any_operation() {
-    let recorded = wal_with_history();
-    let segments = segment_files(&recorded.fs);
-    let locations = segments.iter().flat_map(|(name, length)| {
-        // A sample of the bytes after the 64-byte segment header.
-        let positions = (70..*length as u64).step_by(411);
-        positions.map(move |position| (Path::new(DIR).join(name), position))
-    });
-    for (path, position) in locations {
-        let corrupted = recorded.fs.clean_copy();
-        corrupted.flip_bits(&path, position, /* XOR mask */ 2);
-        let repair = |fs: &MemoryFileSystem, salt| {
-            let (wal, states) = open_with(fs, repair_mode(salt))?;
-            let repaired = GROUPS.map(|group| wal.set_repaired(group));
-            repaired.into_iter().collect::<Result<Vec<()>, _>>()?;
-            Ok::<_, WalError>(states)
-        };
-        let fault_free = corrupted.clean_copy();
-        let expected = repair(&fault_free, /* salt */ 79).unwrap();
-        if expected.iter().all(|state| state.damage.is_none()) {
-            continue; // The flip was harmless, so there is no repair to interrupt.
-        }
-        for operation in 1..=fault_free.operation_count() {
-            let context = format!("{} byte {position}, operation {operation}", path.display());
-            let fs = corrupted.clean_copy();
-            fs.fail_at(operation, Fault::PowerLoss);
-            let was_interrupted = repair(&fs, /* salt */ 80).is_err();
-            let is_last_operation = operation == fault_free.operation_count();
-            assert!(was_interrupted || is_last_operation, "{context}");
-            // The disk after the power loss. The seed decides which unsynced writes survive.
-            let fs = fs.crash(/* seed */ operation);
-            let (wal, states) = open_with(&fs, repair_mode(/* salt */ 81))
-                .unwrap_or_else(|e| panic!("{context}: {e}"));
-            assert_eq!(
-                with_damage_cleared(&states),
-                with_damage_cleared(&expected),
-                "{context}"
-            );
-            if states.iter().any(|state| state.damage.is_none()) {
-                continue; // A `set_repaired` call became durable.
-            }
-            assert_eq!(states, expected, "{context}");
-            // The recovered state must be one that the WAL once had. `readable_records` returns the
-            // log entries that precede the corruption.
-            check_recovery(
-                &recorded,
-                &readable_records(&corrupted),
-                (&wal, &states),
-                &context,
-            );
-            // Each segment file must be unchanged, although it may have been renamed.
-            assert_segments_preserved(&files(&corrupted), &fs, &context);
+/// Returns the states that the open in repair mode recovered.
+fn open_and_set_repaired(disk: &MemoryFileSystem) -> Result<Vec<GroupState>, WalError> {
+    let wal = TestWal::open(disk, repair_mode())?;
+    for group in ALL_GROUPS {
+        wal.set_repaired(group)?;
+    }
+    Ok(wal.recovered_groups)
+}
+
+fn assert_repair_survives_power_losses(
+    history: &WalHistory,
+    corrupted: &MemoryFileSystem,
+    context: &str,
+) {
+    let fault_free = corrupted.synced_copy();
+    let expected = open_and_set_repaired(&fault_free).unwrap();
+    let needs_repair = expected.iter().any(|state| state.damage.is_some());
+    if !needs_repair {
+        return;
+    }
+    let last_operation = fault_free.operation_count();
+    for operation in 1..=last_operation {
+        let context = format!("{context}, operation {operation}");
+        let disk = corrupted.synced_copy();
+        disk.fail_at(operation, Fault::PowerLoss);
+        let was_interrupted = open_and_set_repaired(&disk).is_err();
+        // The repair can report success even if the power fails at its last operation.
+        assert!(was_interrupted || operation == last_operation, "{context}");
+
+        let disk = disk.after_power_loss_with_seed(/* seed */ operation);
+        let wal = TestWal::open(&disk, repair_mode()).expect(&context);
+
+        let recovered = &wal.recovered_groups;
+        assert_eq!(
+            ignoring_damage_reports(recovered),
+            ignoring_damage_reports(&expected),
+            "{context}"
+        );
+        let no_group_is_repaired_yet = recovered.iter().all(|state| state.damage.is_some());
+        if no_group_is_repaired_yet {
+            assert_eq!(*recovered, expected, "{context}");
+            assert_recovered_a_past_state(history, corrupted, &wal, &context);
+            assert_segments_preserved(&wal_files(corrupted), &disk, &context);
         }
     }
+}
+
+#[test]
+fn a_repair_survives_a_power_loss_at_any_disk_operation() {
+    let history = closed_wal();
+    for Segment { path, bytes } in segments(&history.disk) {
+        // An arbitrary sample of the bytes, to save time.
+        let sample_of_offsets = (SEGMENT_HEADER_BYTES + 6..bytes.len()).step_by(411);
+        for offset in sample_of_offsets {
+            let corrupted = history.disk.synced_copy();
+            corrupted.flip_bit_in_byte(&path, offset);
+            let context = format!("{} byte {offset}", path.display());
+            assert_repair_survives_power_losses(&history, &corrupted, &context);
+        }
+    }
+}
+
+/// Opens a WAL with a flipped bit in its second segment, and finishes the repair of group 3 only.
+fn partly_repaired_wal() -> TestWal {
+    let disk = closed_wal().disk.synced_copy();
+    let middle_of_segment = 2000;
+    disk.flip_bit_in_byte(&segments(&disk)[1].path, middle_of_segment);
+    let wal = TestWal::open(&disk, repair_mode()).unwrap();
+    wal.set_repaired(GROUP_3).unwrap();
+    wal
+}
+
+/// Once an open in repair mode has removed the corruption, the WAL opens in normal mode again.
+#[test]
+fn each_group_keeps_its_damage_report_until_its_own_repair() {
+    let disk = partly_repaired_wal().disk.after_power_loss();
+
+    let wal = TestWal::open(&disk, normal_mode()).unwrap();
+
+    assert!(wal.recovered(GROUP_1).damage.is_some());
+    assert!(wal.recovered(GROUP_2).damage.is_some());
+    assert!(wal.recovered(GROUP_3).damage.is_none());
 }
 
 #[test]
 fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
-    let recorded = wal_with_history();
-    let (name, _length) = &segment_files(&recorded.fs)[1];
-    let fs = recorded.fs.clean_copy();
-    fs.flip_bits(&Path::new(DIR).join(name), 2000, /* XOR mask */ 1);
-    let (wal, first_states) = open_with(&fs, repair_mode(/* salt */ 79)).unwrap();
-    // Only group 3 finishes its repair. Groups 1 and 2 stay marked as damaged.
-    wal.set_repaired(3).unwrap();
-    drop(wal);
-    // The `damage` marks are durable: even a normal open after a power loss reports them.
-    let crashed_copy = fs.crash(/* seed */ 4);
-    let (wal, states) = open_with(&crashed_copy, normal_mode(/* salt */ 82)).unwrap();
-    let is_damaged: Vec<bool> = states.iter().map(|state| state.damage.is_some()).collect();
-    assert_eq!(
-        is_damaged,
-        [true, true, false],
-        "each group has its own repair state"
-    );
-    drop(wal);
-    let (wal, _) = open_with(&fs, normal_mode(/* salt */ 83)).unwrap();
-    let last = first_states[0].last_index;
-    let seq = wal.submit(entries(1, last + 1..=last + 1, 20)).unwrap();
-    step_until_durable(&wal, seq);
-    let seq = wal.submit(hard_state(1, 21, 1, 0)).unwrap();
-    step_until_durable(&wal, seq);
-    run_until_idle(&wal);
+    let wal = partly_repaired_wal();
+    let first_report = wal.recovered(GROUP_1).damage.clone().unwrap();
+    let new_index = wal.recovered(GROUP_1).last_index + 1;
+    let new_term = 20;
+    let new_entry = entry(GROUP_1, new_index).term(new_term);
+    let later_vote = hard_state(GROUP_1).term(new_term + 1).vote_for(1);
+    let disk = wal.kill();
+    let wal = TestWal::open(&disk, normal_mode()).unwrap();
+    wal.write_durably(new_entry);
+    wal.write_durably(later_vote);
+    wal.run_until_idle();
     wal.close().unwrap();
-    let (newest, _length) = segment_files(&fs).pop().unwrap();
-    let bytes = read_file(&fs, &Path::new(DIR).join(&newest)).unwrap();
-    // The second corruption hits the entry that was just appended, 70 bytes into its encoding.
-    let record = entry(1, last + 1, 20, /* payload_bytes */ 100);
-    let record_offset = bytes
-        .windows(record.len())
-        .position(|window| window == record);
-    fs.flip_bits(
-        &Path::new(DIR).join(newest),
-        record_offset.unwrap() as u64 + 70,
-        /* XOR mask */ 1,
+
+    let segment = newest_segment(&disk);
+    let payload_offset = segment.offset_of(&new_entry.encode()) + RECORD_HEADER_BYTES;
+    disk.flip_bit_in_byte(&segment.path, payload_offset);
+
+    let normal_open = TestWal::open(&disk, normal_mode());
+    assert!(matches!(normal_open, Err(WalError::Corrupted { .. })));
+    let wal = TestWal::open(&disk, repair_mode()).unwrap();
+    let log = wal.recovered(GROUP_1);
+    assert_eq!(log.last_index, new_index - 1, "the new entry is lost");
+    // Repair salvages votes even from the data after the corruption.
+    assert_eq!(
+        term_and_vote(log.hard_state),
+        term_and_vote(later_vote.hard_state)
     );
-    assert!(matches!(
-        open_with(&fs, normal_mode(/* salt */ 80)),
-        Err(WalError::Corrupted { .. })
-    ));
-    let (_, second_states) = open_with(&fs, repair_mode(/* salt */ 81)).unwrap();
-    // The states of group 1 after the first and the second corruption.
-    let (first, second) = (&first_states[0], &second_states[0]);
-    assert_eq!(second.last_index, last);
-    // The vote was written after the corrupted entry, and is recovered nevertheless.
-    assert_eq!(term_and_vote(second.hard_state), (21, 1));
-    let (before, after) = (
-        first.damage.as_ref().unwrap(),
-        second.damage.as_ref().unwrap(),
+    // A report has the highest index that the log is known to have reached.
+    let report = log.damage.as_ref().unwrap();
+    assert_eq!(
+        report.highest_index,
+        first_report.highest_index.max(new_index)
     );
-    // The appended entry is lost, but recovery still reports that its index once existed.
-    assert_eq!(after.highest_index, before.highest_index.max(last + 1));
-    assert!(after.description.contains(&before.description), "{after:?}");
-    // Repair keeps a corrupted segment by renaming it to `*.damaged`.
-    let quarantined = files(&fs)
-        .into_keys()
-        .filter(|name| name.ends_with(".damaged"));
-    assert!(quarantined.count() >= 2);
+    assert!(
+        report.description.contains(&first_report.description),
+        "{report:?}"
+    );
+    // Each repair keeps the corrupted segments, renamed to `*.damaged`.
+    let paths = disk.paths();
+    let segments_set_aside = paths.iter().filter(|path| has_extension(path, "damaged"));
+    assert!(segments_set_aside.count() >= 2);
 }

@@ -1,306 +1,265 @@
-//! All Raft groups of a node share the WAL's segment files. The WAL copies live (not yet compacted)
-//! entries from old segments to the newest one, so that the old segments can be deleted. This is
-//! called a *rewrite*. A *record* is an encoded entry, and a *frame* is one checksummed write.
-//!
-//! Batches are built by `entries(group, indexes, term)` and `hard_state(group, term, vote,
-//! commit)`. `entry(group, index, term, payload_bytes)` builds one record. The WAL has no threads
-//! here: `step_until_durable` and `run_until_idle` do its work.
+//! All Raft groups of a node share the WAL's segment files. So that an idle group does not keep an
+//! old segment from being deleted, the WAL *rewrites* its uncompacted entries: it copies them to
+//! the newest segment. A *frame* is one checksummed write to a segment.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
+use eraft_core::record::RECORD_HEADER_BYTES;
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::layout::{FRAME_HEADER_BYTES, FrameKind};
 use eraft_core::wal::*;
 use proptest::prelude::*;
 
 use crate::support::seeds;
-use crate::support::wal_corruption::{RecordedWal, flip_every_byte, small_options};
-use crate::support::wal_driver::{Action, Prng, WalDriver, power_loss_at_every_operation};
+use crate::support::wal_corruption::*;
+use crate::support::wal_driver::*;
+use crate::support::wal_history::{RecordingWal, WalHistory};
 use crate::support::wals::*;
 
-const NO_BYTE_LIMIT: usize = usize::MAX;
-
-/// Options with small segments. `salt` must differ for each open of a disk, so that stale bytes in
-/// a reused segment file are not taken for new data.
-fn normal_mode(salt: u64) -> WalOptions {
-    small_options(salt, /* groups to repair */ &[])
+fn frames_on(disk: &MemoryFileSystem) -> Vec<FrameLocation> {
+    durable_frames(disk, Path::new(WAL_DIR)).unwrap()
 }
 
-/// Options that open a corrupted WAL instead of failing, and keep the data before the corruption.
-fn repair_mode(salt: u64) -> WalOptions {
-    small_options(salt, /* groups to repair */ &[1, 2, 3])
+fn is_rewrite(frame: &FrameLocation) -> bool {
+    frame.header.kind == FrameKind::Rewrite
 }
 
-fn count_rewrite_frames(fs: &MemoryFileSystem) -> usize {
-    // Parses the segment files, and lists the frames that are known to have been synced.
-    let frames = durable_frames(fs, Path::new(DIR)).unwrap();
-    let rewrites = frames
-        .iter()
-        .filter(|frame| frame.header.kind == FrameKind::Rewrite);
-    rewrites.count()
+/// Appends an entry to group 1, and compacts all but its last 4 entries.
+fn append_and_compact(wal: &TestWal, index: u64) {
+    wal.write_durably(entry(GROUP_1, index));
+    wal.compact_through(GROUP_1, index.saturating_sub(4));
 }
 
-/// Returns a WAL, with a model of every state that it went through. Groups 2 and 3 have a few
-/// entries and are mostly idle, while group 1 is written and compacted continuously.
-fn wal_with_idle_groups() -> RecordedWal {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, normal_mode(/* salt */ 77)).unwrap();
-    let mut recorded = RecordedWal {
-        fs: fs.clone(),
-        history: vec![Model::default()],
-        compacted: BTreeMap::new(),
-        has_rewrites: true,
-    };
-    // `submit` writes a batch durably, and adds the resulting states to `history`.
-    recorded.submit(&wal, entries(2, 1..=5, 1));
-    recorded.submit(&wal, entries(2, 4..=6, 2));
-    recorded.submit(&wal, hard_state(2, 2, 1, 3));
-    // Discards group 2's log up to index 2, and tells the model so.
-    wal.compact(2, 2);
-    recorded.compacted.insert(2, 2);
-    recorded.submit(&wal, entries(3, 1..=2, 1));
-    recorded.submit(&wal, hard_state(3, 3, 2, 1));
-    for index in 1..=130u64 {
-        recorded.submit(&wal, entries(1, index..=index, 1 + index / 50));
-        let compacted_index = index.saturating_sub(4);
-        wal.compact(1, compacted_index);
-        recorded.compacted.insert(1, compacted_index);
-        if index == 95 {
-            wal.compact(2, 3);
-            recorded.compacted.insert(2, 3);
+/// Returns the disk and the past states of a WAL. Groups 2 and 3 are mostly idle, while group 1 is
+/// written and compacted continuously.
+fn wal_with_idle_groups() -> WalHistory {
+    let keep_group_1_busy = |recorder: &mut RecordingWal,
+                             indexes: std::ops::RangeInclusive<u64>| {
+        for index in indexes {
+            recorder.write(entry(GROUP_1, index).term(1 + index / 50));
+            recorder.compact_through(GROUP_1, index.saturating_sub(4));
         }
+    };
+    let mut recorder = RecordingWal::new();
+    recorder.write(entries(GROUP_2, 1..=5).term(1));
+    recorder.write(entries(GROUP_2, 4..=6).term(2));
+    recorder.write(hard_state(GROUP_2).term(2).vote_for(1).commit(3));
+    recorder.compact_through(GROUP_2, 2);
+    recorder.write(entries(GROUP_3, 1..=2).term(1));
+    recorder.write(hard_state(GROUP_3).term(3).vote_for(2).commit(1));
+    keep_group_1_busy(&mut recorder, 1..=95);
+    recorder.compact_through(GROUP_2, 3);
+    keep_group_1_busy(&mut recorder, 96..=130);
+    recorder.wal.run_until_idle();
+    recorder.write(entry(GROUP_2, 7).term(2));
+    recorder.write(entry(GROUP_3, 2).term(4));
+    recorder.wal.run_until_idle();
+    WalHistory {
+        // Tells the corruption checks that old entries may now lie after a corrupted byte.
+        has_rewritten_entries: true,
+        ..recorder.close()
     }
-    run_until_idle(&wal);
-    recorded.submit(&wal, entries(2, 7..=7, 2));
-    recorded.submit(&wal, entries(3, 2..=2, 4));
-    run_until_idle(&wal);
-    wal.close().unwrap();
-    recorded
 }
 
 #[test]
 fn idle_groups_do_not_prevent_segment_deletion() {
-    let recorded = wal_with_idle_groups();
-    assert!(count_rewrite_frames(&recorded.fs) > 0);
-    let (wal, states) = open_with(&recorded.fs, normal_mode(/* salt */ 78)).unwrap();
-    // The recovered `states`, of groups 1 to 3, must equal an in-memory model of what was written.
-    recorded.latest().matches(&wal, &states).unwrap();
-    let compacted_indexes: Vec<u64> = states.iter().map(|state| state.compacted_index).collect();
-    assert!(
-        compacted_indexes[0] > 100 && compacted_indexes[1..] == [3, 0],
-        "{compacted_indexes:?}"
-    );
+    let history = wal_with_idle_groups();
+    assert!(frames_on(&history.disk).iter().any(is_rewrite));
+
+    let wal = TestWal::open(&history.disk, normal_mode()).unwrap();
+
+    wal.compare_with_model(history.latest()).unwrap();
+    assert!(wal.recovered(GROUP_1).compacted_index > 100);
+    assert_eq!(wal.recovered(GROUP_2).compacted_index, 3);
+    assert_eq!(wal.recovered(GROUP_3).compacted_index, 0);
     assert!(wal.status().segments <= 5, "{:?}", wal.status());
 }
 
-/// Frames are limited to 1,024 bytes here. A larger record gets a frame of its own, as it did when
-/// it was first written.
 #[test]
-fn a_record_larger_than_a_frame_is_rewritten() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, /* salt */ 1).unwrap();
-    let mut records = entry(2, 1, 1, 100);
-    records.extend(entry(2, 2, 1, 1100));
-    // With its 56-byte header, this record is half a segment, the largest size allowed.
-    records.extend(entry(2, 3, 1, SEGMENT_BYTES as usize / 2 - 56));
-    records.extend(entry(3, 1, 1, 100));
-    let batch = Batch {
-        records: records.clone(),
-        ..Batch::default()
-    };
-    let seq = wal.submit(batch).unwrap();
-    step_until_durable(&wal, seq);
+fn an_entry_over_the_frame_size_limit_is_rewritten() {
+    let wal = TestWal::new();
+    let larger_than_a_frame = FRAME_BYTES_MAX + 76;
+    // An encoded entry (a *record*) may fill at most half a segment.
+    let largest_allowed_payload = SEGMENT_BYTES as usize / 2 - RECORD_HEADER_BYTES;
+    let idle_entries = [
+        entry(GROUP_2, 1),
+        entry(GROUP_2, 2).payload_bytes(larger_than_a_frame),
+        entry(GROUP_2, 3).payload_bytes(largest_allowed_payload),
+        entry(GROUP_3, 1),
+    ];
+    wal.write_durably(batch_of_encoded_entries(
+        idle_entries.map(Entries::encode).concat(),
+    ));
+
     for index in 1..=1000 {
-        let seq = wal.submit(entries(1, index..=index, 1)).unwrap();
-        step_until_durable(&wal, seq);
-        wal.compact(1, index.saturating_sub(4));
-        run_until_idle(&wal);
+        append_and_compact(&wal, index);
+        wal.run_until_idle();
         assert!(wal.status().segments <= 8, "{:?}", wal.status());
     }
-    // Reads a group's whole log, from index 1.
-    let read = |group| wal.read(group, 1, u64::MAX, NO_BYTE_LIMIT).unwrap();
-    assert!([read(2), read(3)].concat() == records);
+
+    for idle_entry in idle_entries {
+        wal.assert_contains(idle_entry);
+    }
 }
 
-/// Segments that are mostly live, or that compaction will free anyway, are not rewritten.
 #[test]
-fn the_records_of_a_single_active_group_are_not_rewritten() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open(&fs, /* salt */ 1).unwrap();
-    for index in 1..=400u64 {
-        let seq = wal.submit(entries(1, index..=index, 1)).unwrap();
-        step_until_durable(&wal, seq);
-        wal.compact(1, index.saturating_sub(100));
+fn the_entries_of_a_single_active_group_are_not_rewritten() {
+    let wal = TestWal::new();
+    for index in 1..=400 {
+        wal.write_durably(entry(GROUP_1, index));
+        wal.compact_through(GROUP_1, index.saturating_sub(100));
     }
-    run_until_idle(&wal);
+    wal.run_until_idle();
     wal.close().unwrap();
-    assert_eq!(count_rewrite_frames(&fs), 0);
+
+    assert!(!frames_on(&wal.disk).iter().any(is_rewrite));
 }
 
-/// Corrupts, in turn, each ordinary (`Batch`) frame that follows the last rewrite. The rewritten
-/// records of idle group 2 are still recovered, although its entries 1 to 3 were compacted.
+/// In repair mode, a corrupted WAL opens with the data before the corruption.
 #[test]
-fn corruption_after_a_rewrite_loses_no_rewritten_record() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, normal_mode(/* salt */ 77)).unwrap();
-    let submit_durably = |batch| step_until_durable(&wal, wal.submit(batch).unwrap());
-    submit_durably(entries(2, 1..=8, 1));
-    for index in 1..=240u64 {
-        submit_durably(entries(1, index..=index, 1));
-        wal.compact(1, index.saturating_sub(4));
-        if index == 200 {
-            wal.compact(2, 3);
-        }
-    }
+fn corruption_in_a_later_frame_loses_no_rewritten_entry() {
+    let wal = TestWal::new_with(normal_mode());
+    wal.write_durably(entries(GROUP_2, 1..=8));
+    (1..=200).for_each(|index| append_and_compact(&wal, index));
+    wal.compact_through(GROUP_2, 3);
+    (201..=240).for_each(|index| append_and_compact(&wal, index));
     wal.close().unwrap();
-    let frames = durable_frames(&fs, Path::new(DIR)).unwrap();
-    let is_rewrite = |frame: &FrameLocation| frame.header.kind == FrameKind::Rewrite;
+    let mut frames = frames_on(&wal.disk);
     let last_rewrite = frames.iter().rposition(is_rewrite).unwrap();
-    let later_frames = frames[last_rewrite..].iter();
-    let batches = later_frames.filter(|frame| frame.header.kind == FrameKind::Batch);
-    assert!(batches.clone().count() > 2);
-    for frame in batches {
-        // Copies the disk as a clean shutdown would leave it, and flips one bit of the copy.
-        let corrupted = fs.clean_copy();
-        let body_start = frame.bytes.start + FRAME_HEADER_BYTES as u64;
-        corrupted.flip_bits(&frame.file, body_start + 10, /* XOR mask */ 4);
-        let (wal, states) = open_with(&corrupted, repair_mode(/* salt */ 79)).unwrap();
-        assert_eq!((states[1].group, states[1].last_index), (2, 8), "{frame:?}");
-        let first_index = states[1].compacted_index + 1;
-        assert!(first_index <= 4);
-        let expected = entries(2, first_index..=8, 1).records;
-        assert!(wal.read(2, first_index, 8, NO_BYTE_LIMIT) == Ok(expected));
-        drop(wal);
-        // The repair is durable: a normal open after a power loss finds the same state.
-        let after_power_loss = corrupted.crash(/* seed */ 1);
-        let (_, reopened) = open_with(&after_power_loss, normal_mode(/* salt */ 80)).unwrap();
-        assert_eq!(reopened, states, "{frame:?}");
+    let mut later_appends = frames.split_off(last_rewrite);
+    let holds_submitted_batches = |frame: &FrameLocation| frame.header.kind == FrameKind::Batch;
+    later_appends.retain(holds_submitted_batches);
+    assert!(later_appends.len() > 2);
+
+    for frame in later_appends {
+        let corrupted = wal.disk.synced_copy();
+        let body_offset = frame.bytes.start as usize + FRAME_HEADER_BYTES;
+        corrupted.flip_bit_in_byte(&frame.file, body_offset);
+
+        let repaired = TestWal::open(&corrupted, repair_mode()).unwrap();
+
+        let idle_log = repaired.recovered(GROUP_2);
+        assert_eq!(idle_log.last_index, 8, "{frame:?}");
+        assert!(idle_log.compacted_index <= 3, "{frame:?}");
+        repaired.assert_contains(entries(GROUP_2, idle_log.compacted_index + 1..=8));
+        let reopened = TestWal::open(&corrupted.after_power_loss(), normal_mode()).unwrap();
+        assert_eq!(reopened.recovered_groups, repaired.recovered_groups);
     }
 }
 
+/// *Repairable* means that the WAL recovers one of its past states and reports any loss. For most
+/// flips, it can also tell the extent of the loss: each group's last index and latest vote.
 #[test]
 fn a_wal_with_rewrites_is_repairable_after_a_flipped_bit_in_any_byte() {
-    // Asserts that each flip is repairable, and counts the flips by their outcome.
-    let counts = flip_every_byte(&wal_with_idle_groups());
-    let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
-    println!("{counts:?}");
-    // An outcome is `None` if no data was lost, or else whether recovery knows how much was lost.
-    let harmless_flips = count(None);
-    let flips_with_loss_of_known_extent = count(Some(true));
-    // The bounds only show that both outcomes are common.
-    assert!(harmless_flips > 100, "{counts:?}");
-    assert!(flips_with_loss_of_known_extent > 3000, "{counts:?}");
+    let flips_by_loss = assert_each_bit_flip_is_repairable(&wal_with_idle_groups());
+    assert!(flips_by_loss.nothing > 100, "{flips_by_loss:?}");
+    assert!(flips_by_loss.known_extent > 3000, "{flips_by_loss:?}");
 }
 
-/// Returns a random action. Groups 1 and 2 are written and compacted often, and group 3 rarely, so
-/// that its records need rewrites.
-fn skewed_action(seed: u64) -> Action {
-    let mut prng = Prng(seed);
+/// Returns an action for a `WalDriver`, which checks the WAL against a model at each restart. Group
+/// 3 is rarely written or compacted, so that its entries need rewrites.
+fn random_action(seed: u64) -> Action {
+    let mut prng = Prng::from_seed(seed);
     let group = match prng.below(24) {
-        0 => 3,
-        n => 1 + n as u32 % 2,
+        0 => GROUP_3,
+        n if n % 2 == 0 => GROUP_1,
+        _ => GROUP_2,
     };
-    // The width of each range sets how likely the action is.
+    // Either of the two busy groups, but never group 3.
+    let group_to_compact = if group == GROUP_2 { GROUP_1 } else { GROUP_2 };
     match prng.below(16) {
         0..=6 => Action::Append {
             group,
             count: 1 + prng.below(6),
-            bytes: prng.below(300) as usize,
+            payload_bytes: prng.below(300) as usize,
         },
-        // Overwrites the last `back` entries, as a new leader would.
-        7 => Action::Replace {
+        7 => Action::ReplaceSuffix {
             group,
-            back: prng.below(4),
-            count: 1 + prng.below(3),
+            removed_count: prng.below(4),
+            appended_count: 1 + prng.below(3),
         },
-        // Compacts group 1 or 2, and keeps its last `back` durable entries.
         8..=12 => Action::Compact {
-            group: 1 + group % 2,
-            back: prng.below(4),
+            group: group_to_compact,
+            durable_entries_kept: prng.below(4),
         },
         13 => Action::RunUntilIdle,
-        // Any action that does not restart the WAL.
-        _ => prng.action(),
+        _ => prng.basic_action(),
     }
 }
 
 #[test]
-fn rewrites_survive_a_power_loss_at_any_operation() {
-    let actions: Vec<Action> = (0..260).map(skewed_action).collect();
-    let fault_free = MemoryFileSystem::new();
-    // `WalDriver` performs actions on a WAL. After each restart, it checks the WAL against an
-    // in-memory model of what was written.
-    WalDriver::new(fault_free.clone()).run(&actions);
-    assert!(count_rewrite_frames(&fault_free) > 0);
-    // Runs the closure once per file system call, on a new disk that loses power at that call.
-    power_loss_at_every_operation(fault_free.operation_count(), |driver, operation| {
-        driver.run(&actions);
-        // `crash` returns the disk after the power loss. The seed picks the writes that survive.
-        let seed = operation;
-        driver.restart(driver.fs.crash(seed)).unwrap();
-        for i in 0..8 {
-            driver.perform(&skewed_action(seed + i)).unwrap();
+fn rewrites_survive_a_power_loss_at_any_disk_operation() {
+    let actions: Vec<Action> = (0..260).map(random_action).collect();
+    let fault_free = WalDriver::after_performing(&actions).disk;
+    assert!(frames_on(&fault_free).iter().any(is_rewrite));
+
+    // `seed` decides which unsynced writes survive, and selects the actions after the restart.
+    with_power_loss_at_each_operation(fault_free.operation_count(), |driver, seed| {
+        let _interrupted = driver.open_and_perform(&actions);
+        driver.restart_after_power_loss(seed).unwrap();
+        for action in (seed..seed + 8).map(random_action) {
+            driver.perform(&action).unwrap();
         }
-        driver.perform(&Action::PowerLoss { seed }).unwrap();
+        driver.restart_after_power_loss(seed).unwrap();
     });
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
-    // `Rebase` installs a snapshot at the group's last index plus `offset`. If `keep` is set and
-    // the log has an entry there, the entries after it are kept. Otherwise the log is discarded.
-    let rebase = (1u32..4, -20i64..20, any::<bool>());
     prop_oneof![
-        40 => any::<u64>().prop_map(skewed_action),
-        1 => rebase.prop_map(|(group, offset, keep)| Action::Rebase { group, offset, keep }),
-        1 => any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
-        // A process crash. Unlike in a power loss, unsynced writes survive.
-        1 => Just(Action::Kill),
-        1 => Just(Action::Reopen),
+        40 => any::<u64>().prop_map(random_action),
+        1 => any_snapshot_install(),
+        3 => any_restart(),
+    ]
+}
+
+/// The disk's free space from the next action on.
+#[derive(Clone, Debug)]
+enum FreeSpace {
+    Unchanged,
+    Segments(u64),
+    Unlimited,
+}
+
+fn any_free_space() -> impl Strategy<Value = FreeSpace> {
+    prop_oneof![
+        55 => Just(FreeSpace::Unchanged),
+        4 => (0u64..4).prop_map(FreeSpace::Segments),
+        1 => Just(FreeSpace::Unlimited),
     ]
 }
 
 proptest! {
-    #![proptest_config(seeds::config(/* test cases to generate */ 200))]
+    #![proptest_config(seeds::config(/* cases */ 200))]
 
-    /// Proptest prints the smallest failing list of actions.
     #[test]
-    fn random_actions_with_rewrites_match_the_model(actions in prop::collection::vec(any_action(), 50..400)) {
-        let mut driver = WalDriver::new(MemoryFileSystem::new());
-        driver.open().unwrap();
-        for action in &actions {
-            driver.perform(action).unwrap();
-        }
-        // Checks against the model after a clean restart, and again after a process crash.
-        driver.perform(&Action::Reopen).unwrap();
-        driver.perform(&Action::Kill).unwrap();
+    fn random_actions_with_rewrites_match_the_model(
+        actions in prop::collection::vec(any_action(), 50..400),
+    ) {
+        let mut driver = WalDriver::after_performing(&actions);
+        driver.perform(&Action::CloseAndReopen).unwrap();
+        driver.perform(&Action::KillAndReopen).unwrap();
     }
 
-    /// Each action comes with a `dice_roll`. A roll of 0 to 3 first limits the disk's free space to
-    /// that many segments, and a roll of 4 lifts the limit.
     #[test]
     fn random_actions_on_a_full_disk_match_the_model(
-        actions in prop::collection::vec((any_action(), 0u64..60), 50..400),
+        steps in prop::collection::vec((any_free_space(), any_action()), 50..400),
     ) {
-        let mut driver = WalDriver::new(MemoryFileSystem::new());
+        let mut driver = WalDriver::new(&MemoryFileSystem::new());
         driver.open().unwrap();
-        for (action, dice_roll) in &actions {
-            match *dice_roll {
-                free_segments @ 0..4 => {
-                    let free_bytes = free_segments * SEGMENT_BYTES;
-                    driver.fs.set_capacity(Some(driver.fs.used_bytes() + free_bytes));
-                }
-                4 => driver.fs.set_capacity(None),
-                _ => {}
+        for (free_space, action) in steps {
+            match free_space {
+                FreeSpace::Unchanged => {}
+                FreeSpace::Segments(count) => driver.disk.limit_free_bytes(count * SEGMENT_BYTES),
+                FreeSpace::Unlimited => driver.disk.set_capacity(None),
             }
-            // `Reopen` is skipped, because closing fails while the disk is full.
-            if !matches!(action, Action::Reopen) {
-                driver.perform(action).unwrap();
+            // Closing would fail while the disk is full.
+            if !matches!(action, Action::CloseAndReopen) {
+                driver.perform(&action).unwrap();
             }
         }
-        driver.fs.set_capacity(None);
+        driver.disk.set_capacity(None);
         driver.perform(&Action::RunUntilIdle).unwrap();
-        driver.perform(&Action::Reopen).unwrap();
-        driver.perform(&Action::Kill).unwrap();
+        driver.perform(&Action::CloseAndReopen).unwrap();
+        driver.perform(&Action::KillAndReopen).unwrap();
     }
 }

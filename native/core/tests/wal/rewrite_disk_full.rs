@@ -1,183 +1,150 @@
-//! All Raft groups of a node share the WAL's segment files, so a few live (not yet compacted)
-//! entries of an idle group can keep an old segment from being freed. The WAL therefore *rewrites*
-//! them: it copies them to the newest segment. This must also work on a full disk, so the WAL
-//! reserves space for rewrites, and for votes.
-//!
-//! Batches are built by `entries(group, indexes, term)` and `hard_state(group, term, vote,
-//! commit)`. The WAL has no threads here: `step_until_durable` and `run_until_idle` do its work.
+//! All Raft groups of a node share the WAL's segment files. So that an idle group does not keep an
+//! old segment from being deleted, the WAL *rewrites* its uncompacted entries: it copies them to
+//! the newest segment. This must also work on a full disk, so the WAL reserves space for rewrites,
+//! and separately for votes.
 
 use eraft_core::sys::MemoryFileSystem;
-use eraft_core::wal::*;
+use eraft_core::wal::WalError;
 
-use crate::support::wal_driver::{Action, WalDriver, power_loss_at_every_operation};
+use crate::support::wal_driver::*;
 use crate::support::wals::*;
 
 const BUSY_GROUP: u32 = 1;
 const IDLE_GROUP: u32 = 2;
 
-fn new_wal(fs: &MemoryFileSystem) -> Wal {
-    // The WAL stamps the salt on its writes, to tell them from those of an earlier open.
-    let (wal, _recovered_groups) = open(fs, /* salt */ 1).unwrap();
+fn wal_on_small_disk(idle_entries: Entries) -> TestWal {
+    let wal = TestWal::new();
+    wal.submit_and_run_until_idle(idle_entries);
+    wal.disk.set_capacity(Some(10 * SEGMENT_BYTES));
     wal
 }
 
-/// Submits one entry of term 1, and returns the WAL sequence number of the write.
-fn submit_entry(wal: &Wal, group: u32, index: u64) -> u64 {
-    wal.submit(entries(group, index..=index, 1)).unwrap()
+struct Appended {
+    index: u64,
+    /// The sequence number by which the WAL reports the write as durable.
+    seq: u64,
 }
 
-/// Returns true if a submitted entry is waiting for disk space.
-fn is_blocked(wal: &Wal) -> bool {
-    wal.status().disk_full && wal.status().queued_bytes > 0
-}
-
-#[test]
-fn an_idle_group_does_not_keep_the_disk_full() {
-    for idle_entries in [1, 5] {
-        let fs = MemoryFileSystem::new();
-        let wal = new_wal(&fs);
-        let batch = entries(IDLE_GROUP, 1..=idle_entries, 1);
-        let seq = wal.submit(batch).unwrap();
-        step_until_durable(&wal, seq);
-        run_until_idle(&wal);
-        fs.set_capacity(Some(10 * SEGMENT_BYTES));
-        let (mut index, mut last_seq) = (0, 0);
-        // Each round fills the disk. Compacting the busy group must then unblock the last write.
-        for _ in 0..5 {
-            while !is_blocked(&wal) {
-                index += 1;
-                last_seq = submit_entry(&wal, BUSY_GROUP, index);
-                run_until_idle(&wal);
-            }
-            // Discards the entries before the blocked one.
-            wal.compact(BUSY_GROUP, index - 1);
-            run_until_idle(&wal);
-            assert_eq!(wal.durable_seq(), last_seq);
+/// Appends to the busy group until `is_done`, and returns the last entry.
+fn append_until(wal: &TestWal, is_done: impl Fn(&TestWal) -> bool) -> Appended {
+    loop {
+        let index = wal.group(BUSY_GROUP).map_or(1, |log| log.last_index + 1);
+        let seq = wal.submit_and_run_until_idle(entry(BUSY_GROUP, index));
+        if is_done(wal) {
+            return Appended { index, seq };
         }
     }
 }
 
-/// A queued write overwrites the end of the idle group's log, as a new leader would. The rewrite of
-/// that log has to wait for this write, which is itself waiting for space. To avoid a deadlock, the
-/// write may use the space that is reserved for rewrites.
+#[test]
+fn an_idle_group_does_not_keep_the_disk_full() {
+    for idle_entries in [entry(IDLE_GROUP, 1), entries(IDLE_GROUP, 1..=5)] {
+        let wal = wal_on_small_disk(idle_entries);
+        for _ in 0..5 {
+            let waiting = append_until(&wal, TestWal::has_write_waiting_for_space);
+
+            wal.compact_through(BUSY_GROUP, waiting.index - 1);
+            wal.run_until_idle();
+
+            assert!(wal.is_durable(waiting.seq));
+        }
+    }
+}
+
+/// A new leader's entry replaces the end of the idle group's log. This could deadlock: the entry
+/// waits for space, freeing space needs a rewrite, and the WAL does not rewrite a log while its
+/// replacement is queued. So the entry may use the space that is reserved for rewrites.
 #[test]
 fn a_queued_suffix_replacement_does_not_keep_the_disk_full() {
-    let fs = MemoryFileSystem::new();
-    let wal = new_wal(&fs);
-    wal.submit(entries(IDLE_GROUP, 1..=3, 1)).unwrap();
-    run_until_idle(&wal);
-    fs.set_capacity(Some(10 * SEGMENT_BYTES));
-    let mut index = 0;
-    while !is_blocked(&wal) {
-        index += 1;
-        submit_entry(&wal, BUSY_GROUP, index);
-        run_until_idle(&wal);
-    }
-    let last_seq = wal.submit(entries(IDLE_GROUP, 2..=2, 2)).unwrap();
-    wal.compact(BUSY_GROUP, index - 1);
-    run_until_idle(&wal);
-    assert_eq!(wal.durable_seq(), last_seq);
+    let wal = wal_on_small_disk(entries(IDLE_GROUP, 1..=3).term(1));
+    let waiting = append_until(&wal, TestWal::has_write_waiting_for_space);
+    let replacement_seq = wal.submit(entry(IDLE_GROUP, 2).term(2));
+
+    wal.compact_through(BUSY_GROUP, waiting.index - 1);
+    wal.run_until_idle();
+
+    assert!(wal.is_durable(replacement_seq));
 }
 
 /// Callers stop writing while the disk is reported as full, so no new write will trigger the
 /// cleanup.
 #[test]
 fn space_is_freed_even_if_no_write_is_queued() {
-    let fs = MemoryFileSystem::new();
-    let wal = new_wal(&fs);
-    submit_entry(&wal, IDLE_GROUP, 1);
-    run_until_idle(&wal);
-    fs.set_capacity(Some(10 * SEGMENT_BYTES));
-    let mut index = 0;
-    while !wal.status().disk_full {
-        index += 1;
-        submit_entry(&wal, BUSY_GROUP, index);
-        run_until_idle(&wal);
-    }
+    let wal = wal_on_small_disk(entry(IDLE_GROUP, 1));
+    let last = append_until(&wal, |wal| wal.status().disk_full);
+    // The WAL reports a full disk before any write has to wait.
     assert_eq!(wal.status().queued_bytes, 0);
-    // `step` returns false if the WAL has no work to do.
-    assert!(!wal.step());
-    wal.compact(BUSY_GROUP, index);
-    run_until_idle(&wal);
+    wal.assert_no_work_left();
+
+    wal.compact_through(BUSY_GROUP, last.index);
+    wal.run_until_idle();
+
     assert!(!wal.status().disk_full);
     assert!(wal.status().segments <= 2, "{:?}", wal.status());
 }
 
-/// The idle group has so many live entries that the full disk has no space for their copies. An
-/// attempt to rewrite them must not use the space that is reserved for votes.
 #[test]
 fn a_rewrite_does_not_use_the_space_reserved_for_votes() {
-    let fs = MemoryFileSystem::new();
-    let wal = new_wal(&fs);
-    let seq = wal.submit(entries(IDLE_GROUP, 1..=48, 1)).unwrap();
-    step_until_durable(&wal, seq);
-    run_until_idle(&wal);
+    let wal = TestWal::new();
+    // These entries fill most of a segment, so their rewrite could use up all remaining space.
+    let idle_entries = entries(IDLE_GROUP, 1..=48);
+    wal.submit_and_run_until_idle(idle_entries);
     for index in 1..=150 {
-        let seq = submit_entry(&wal, BUSY_GROUP, index);
-        step_until_durable(&wal, seq);
+        wal.write_durably(entry(BUSY_GROUP, index));
     }
-    run_until_idle(&wal);
-    // The disk is now full. Only the space inside the existing segment files is left.
-    fs.set_capacity(Some(fs.used_bytes()));
-    wal.compact(BUSY_GROUP, 149);
-    let mut index = 150;
-    while !is_blocked(&wal) {
-        index += 1;
-        submit_entry(&wal, BUSY_GROUP, index);
-        run_until_idle(&wal);
-    }
+    wal.run_until_idle();
+    wal.disk.limit_free_bytes(0);
+    wal.compact_through(BUSY_GROUP, 149);
+    append_until(&wal, TestWal::has_write_waiting_for_space);
+
     for term in 2..=6 {
-        let vote_seq = wal.submit(hard_state(BUSY_GROUP, term, 1, 0)).unwrap();
-        run_until_idle(&wal);
-        // The vote is durable, although the entry that was submitted before it is blocked.
-        assert!(wal.durable_votes_seq() >= vote_seq, "in term {term}");
+        let seq = wal.submit_and_run_until_idle(hard_state(BUSY_GROUP).term(term).vote_for(1));
+        assert!(wal.is_vote_durable(seq), "term {term}");
     }
 }
 
-#[test]
-fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_operation() {
-    // Appends 5 entries, each with a payload of 100 bytes.
-    let append = |group| Action::Append {
+fn append_five_entries(group: u32) -> Action {
+    Action::Append {
         group,
         count: 5,
-        bytes: 100,
-    };
-    // Fills the disk and compacts the log three times. Returns how often that unblocked the WAL.
-    // The driver performs actions on a WAL, and checks it against a model after each restart.
-    let run = |driver: &mut WalDriver| -> Result<usize, WalError> {
-        driver.open()?;
-        driver.perform(&append(IDLE_GROUP))?;
-        driver.perform(&Action::RunUntilIdle)?;
-        driver.fs.set_capacity(Some(4 * SEGMENT_BYTES));
-        let mut unblocked_count = 0;
-        for _ in 0..3 {
-            while !is_blocked(driver.wal.as_ref().unwrap()) {
-                driver.perform(&append(BUSY_GROUP))?;
-                driver.perform(&Action::RunUntilIdle)?;
-            }
-            // Compacts the log, and keeps only its last durable entry.
-            driver.perform(&Action::Compact {
-                group: BUSY_GROUP,
-                back: 1,
-            })?;
-            driver.perform(&Action::RunUntilIdle)?;
-            unblocked_count += usize::from(!is_blocked(driver.wal.as_ref().unwrap()));
+        payload_bytes: 100,
+    }
+}
+
+fn fill_and_compact_three_times(driver: &mut WalDriver) -> Result<(), WalError> {
+    driver.open_and_perform(&[append_five_entries(IDLE_GROUP), Action::RunUntilIdle])?;
+    driver.disk.set_capacity(Some(4 * SEGMENT_BYTES));
+    for _ in 0..3 {
+        while !driver.wal().has_write_waiting_for_space() {
+            driver.perform_all(&[append_five_entries(BUSY_GROUP), Action::RunUntilIdle])?;
         }
-        Ok(unblocked_count)
-    };
+        let compact = Action::Compact {
+            group: BUSY_GROUP,
+            durable_entries_kept: 1,
+        };
+        driver.perform_all(&[compact, Action::RunUntilIdle])?;
+        assert!(!driver.wal().has_write_waiting_for_space());
+    }
+    Ok(())
+}
+
+/// `WalDriver` checks the WAL against a model at each restart.
+#[test]
+fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_disk_operation() {
     let fault_free = MemoryFileSystem::new();
-    assert_eq!(run(&mut WalDriver::new(fault_free.clone())), Ok(3));
-    // Runs the closure once per file system call, on a new disk that loses power at that call.
-    power_loss_at_every_operation(fault_free.operation_count(), |driver, operation| {
-        // The power fails at file system call number `operation`, so an error is expected.
-        _ = run(driver);
-        // `crash` returns the disk after the power loss. The seed picks the writes that survive.
-        let seed = operation;
-        driver.restart(driver.fs.crash(seed)).unwrap();
-        driver.fs.set_capacity(None);
-        driver.perform(&append(BUSY_GROUP)).unwrap();
-        driver.perform(&append(IDLE_GROUP)).unwrap();
-        driver.perform(&Action::RunUntilIdle).unwrap();
-        driver.perform(&Action::PowerLoss { seed }).unwrap();
+    fill_and_compact_three_times(&mut WalDriver::new(&fault_free)).unwrap();
+
+    // `seed` decides which unsynced writes survive.
+    with_power_loss_at_each_operation(fault_free.operation_count(), |driver, seed| {
+        let _interrupted = fill_and_compact_three_times(driver);
+        driver.restart_after_power_loss(seed).unwrap();
+        driver.disk.set_capacity(None);
+        let more_writes = [
+            append_five_entries(BUSY_GROUP),
+            append_five_entries(IDLE_GROUP),
+            Action::RunUntilIdle,
+        ];
+        driver.perform_all(&more_writes).unwrap();
+        driver.restart_after_power_loss(seed).unwrap();
     });
 }

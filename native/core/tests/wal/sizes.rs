@@ -1,159 +1,129 @@
 //! The sizes of the WAL's segment files: a small WAL uses little space, and a full disk still has
-//! space for votes.
-//!
-//! Batches are built by `entries(group, indexes, term)` and `hard_state(group, term, vote,
-//! commit)`. `entry(group, index, term, payload_bytes)` encodes one log entry, a *record*.
-//!
-//! The WAL has no threads here: `step_until_durable` and `run_until_idle` do its work. `fs.crash`
-//! returns a copy of the disk after a power loss, in which a seed picks the writes that survive.
+//! space for votes. A `TestWal` has no threads, and writes only when the test runs it.
 
 use eraft_core::sys::MemoryFileSystem;
-use eraft_core::wal::*;
+use eraft_core::wal::WalOptions;
 
 use crate::support::wals::*;
 
 const KIB: u64 = 1024;
+const FIRST_SEGMENT_BYTES: u64 = 16 * KIB;
+const LARGEST_SEGMENT_BYTES: u64 = 2048 * KIB;
 const PAYLOAD_BYTES: u64 = 3000;
 
-/// Returns options with segments that grow from 16 KiB to 2 MiB. `salt` must differ for each open,
-/// so that stale bytes in a reused segment file are not taken for new data.
-fn growing_options(salt: u64) -> WalOptions {
+fn options_with_growing_segments() -> WalOptions {
     WalOptions {
-        segment_bytes: 2048 * KIB,
-        segment_bytes_first: Some(16 * KIB),
-        // A frame is one write to a segment. It takes no more records once it has this size.
+        segment_bytes_first: Some(FIRST_SEGMENT_BYTES),
+        // The size limit of one write.
         frame_bytes_max: 64 * KIB as usize,
-        ..options(salt)
+        ..options_with_segment_bytes(LARGEST_SEGMENT_BYTES)
     }
+}
+
+fn append(wal: &TestWal, index: u64) {
+    wal.write_durably(entry(GROUP_1, index).payload_bytes(PAYLOAD_BYTES as usize));
+    wal.run_until_idle();
 }
 
 #[test]
 fn segments_grow_with_the_log() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, growing_options(/* salt */ 1)).unwrap();
-    step_until_durable(&wal, wal.submit(entries(1, 1..=1, 1)).unwrap());
-    run_until_idle(&wal);
-    assert_eq!(fs.used_bytes(), 2 * 16 * KIB); // The active segment and one preallocated segment.
-    let mut index = 1;
-    while fs.used_bytes() < 8192 * KIB {
-        index += 1;
-        let records = entry(1, index, 1, PAYLOAD_BYTES as usize);
-        let seq = wal.submit(Batch {
-            records,
-            ..Batch::default()
-        });
-        step_until_durable(&wal, seq.unwrap());
-        run_until_idle(&wal);
-        let status = wal.status();
-        // The payloads, plus the two initial segments.
-        let written = PAYLOAD_BYTES * index + 32 * KIB;
-        // Preallocated space makes the files larger than `written`, but only by a limited amount.
-        assert!(fs.used_bytes() < 5 * written, "{status:?}");
-        assert!(fs.used_bytes() < written + 5000 * KIB, "{status:?}");
-    }
-    assert!(wal.status().segments < 12);
-    drop(wal);
-    let crashed = fs.crash(/* seed */ 1);
-    let (_, groups) = open_with(&crashed, growing_options(/* salt */ 2)).unwrap();
-    assert_eq!(groups[0].last_index, index);
-}
+    let wal = TestWal::new_with(options_with_growing_segments());
+    wal.submit_and_run_until_idle(entry(GROUP_1, 1));
+    // The active segment, and the next one, which is preallocated.
+    let initial_bytes = 2 * FIRST_SEGMENT_BYTES;
+    assert_eq!(wal.disk.used_bytes(), initial_bytes);
 
-/// Opening the WAL starts a new segment. That segment's size must depend on the bytes written so
-/// far, not on the bytes allocated.
-#[test]
-fn a_small_wal_stays_small_across_many_restarts() {
-    let mut fs = MemoryFileSystem::new();
-    for run in 1..=20 {
-        // `run` serves as the salt, the log index and the seed.
-        let (wal, _) = open_with(&fs, growing_options(run)).unwrap();
-        step_until_durable(&wal, wal.submit(entries(1, run..=run, 1)).unwrap());
-        run_until_idle(&wal);
-        wal.close().unwrap();
-        drop(wal);
-        fs = fs.crash(/* seed */ run);
+    let mut index = 1;
+    while wal.disk.used_bytes() < 4 * LARGEST_SEGMENT_BYTES {
+        index += 1;
+        append(&wal, index);
+        // The unused, preallocated space is small, both relative to the data and in absolute terms.
+        let needed = initial_bytes + index * PAYLOAD_BYTES;
+        let used = wal.disk.used_bytes();
+        assert!(used < 5 * needed, "{used} bytes for {needed}");
+        assert!(used < needed + 5000 * KIB, "{used} bytes for {needed}");
     }
-    assert!(
-        fs.used_bytes() < 1000 * KIB,
-        "{} KiB",
-        fs.used_bytes() / KIB
+
+    assert!(wal.status().segments < 12, "the segments did not grow");
+    assert_eq!(
+        wal.open_copy_after_power_loss()
+            .recovered(GROUP_1)
+            .last_index,
+        index
     );
 }
 
+/// Each open starts a new segment, and leaves the previous one almost empty. That unused space must
+/// not count as growth of the log, or each restart would make the next segment larger.
 #[test]
-fn a_large_record_immediately_gets_a_large_enough_segment() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, growing_options(/* salt */ 1)).unwrap();
-    run_until_idle(&wal);
-    let records = entry(1, 1, 1, 900 * KIB as usize);
-    let seq = wal.submit(Batch {
-        records: records.clone(),
-        ..Batch::default()
-    });
-    step_until_durable(&wal, seq.unwrap());
-    drop(wal);
-    let crashed = fs.crash(/* seed */ 1);
-    let (wal, _) = open_with(&crashed, growing_options(/* salt */ 2)).unwrap();
-    let (group, from, to, bytes_max) = (1, 1, 1, usize::MAX);
-    assert_eq!(wal.read(group, from, to, bytes_max).unwrap(), records);
+fn a_small_wal_stays_small_across_many_restarts() {
+    let mut disk = MemoryFileSystem::new();
+    for index in 1..=20 {
+        let wal = TestWal::open(&disk, options_with_growing_segments()).unwrap();
+        wal.submit_and_run_until_idle(entry(GROUP_1, index));
+        wal.close().unwrap();
+        disk = disk.after_power_loss_with_seed(/* seed */ index);
+    }
+    assert!(disk.used_bytes() < 1000 * KIB, "{}", disk.used_bytes());
 }
 
-/// On a full disk, the entries that a follower receives must not use the space that its next vote
-/// needs.
+#[test]
+fn a_large_entry_immediately_gets_a_large_enough_segment() {
+    let wal = TestWal::new_with(options_with_growing_segments());
+    wal.run_until_idle();
+    let large = entry(GROUP_1, 1).payload_bytes(900 * KIB as usize);
+
+    wal.write_durably(large);
+
+    wal.open_copy_after_power_loss().assert_contains(large);
+}
+
+/// Writes entries, each followed by three votes, until an entry has to wait for space. Returns the
+/// sequence number of that entry's submission.
+fn fill_disk_with_entries_and_votes(wal: &TestWal) -> u64 {
+    let mut terms = 1..;
+    for index in 1..=100 {
+        let entry_seq = wal.submit_and_run_until_idle(entry(GROUP_1, index));
+        for term in terms.by_ref().take(3) {
+            wal.submit_and_run_until_idle(hard_state(GROUP_1).term(term).vote_for(2));
+        }
+        if wal.status().disk_full && !wal.is_durable(entry_seq) {
+            return entry_seq;
+        }
+    }
+    panic!("the disk never became full");
+}
+
+/// The WAL reserves space for votes, and writes them ahead of entries that are waiting for space.
 #[test]
 fn votes_can_be_written_on_a_full_disk() {
-    let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, growing_options(/* salt */ 1)).unwrap();
-    run_until_idle(&wal);
-    fs.set_capacity(Some(fs.used_bytes()));
-    // `submit` returns a sequence number, and `durable_seq` is the latest one that is durable.
-    let mut last_entry_seq = 0;
-    for index in 1..=100 {
-        last_entry_seq = wal.submit(entries(1, index..=index, 1)).unwrap();
-        run_until_idle(&wal);
-        // Three votes follow each entry, in terms that keep rising.
-        for term in 10 * index..10 * index + 3 {
-            wal.submit(hard_state(1, term, 2, 0)).unwrap();
-            run_until_idle(&wal);
-        }
-        if wal.status().disk_full && wal.durable_seq() < last_entry_seq {
-            break;
-        }
+    let wal = TestWal::new_with(options_with_growing_segments());
+    wal.run_until_idle();
+    wal.disk.limit_free_bytes(0);
+    let waiting_entry_seq = fill_disk_with_entries_and_votes(&wal);
+    assert_eq!(wal.failure(), None);
+
+    let much_later_terms = 2000..=2009;
+    for term in much_later_terms {
+        let seq = wal.submit_and_run_until_idle(hard_state(GROUP_1).term(term).vote_for(3));
+        assert!(wal.is_vote_durable(seq), "term {term}");
     }
-    // The last entry is waiting for space, and votes must become durable ahead of it.
-    // `durable_votes_seq` is the sequence number up to which all votes are durable.
-    assert!(wal.durable_seq() < last_entry_seq && wal.failure().is_none());
-    for term in 2000..2010 {
-        let seq = wal.submit(hard_state(1, term, 3, 0)).unwrap();
-        run_until_idle(&wal);
-        assert!(wal.durable_votes_seq() >= seq, "term {term}");
-    }
-    // This copy of the disk, taken while it is still full, must have the last vote.
-    let crashed = fs.crash(/* seed */ 7);
-    // On the original disk, the waiting entry is written once there is space.
-    fs.set_capacity(None);
-    step_until_durable(&wal, last_entry_seq);
-    let (_, groups) = open_with(&crashed, growing_options(/* salt */ 2)).unwrap();
-    assert_eq!(groups[0].hard_state.term, 2009);
+
+    let after_power_loss = wal.open_copy_after_power_loss();
+    assert_eq!(after_power_loss.recovered(GROUP_1).hard_state.term, 2009);
+    wal.disk.set_capacity(None);
+    wal.run_until_durable(waiting_entry_seq);
 }
 
-/// Segments keep their initial size while the log is shorter than `growth_threshold_bytes` (the
-/// `short_log_bytes` of this test's name).
 #[test]
-fn a_log_below_short_log_bytes_uses_small_segments() {
-    let fs = MemoryFileSystem::new();
-    let options = WalOptions {
+fn segments_do_not_grow_while_the_log_is_below_the_growth_threshold() {
+    let wal = TestWal::new_with(WalOptions {
         growth_threshold_bytes: 256 * KIB,
-        ..growing_options(/* salt */ 1)
-    };
-    let (wal, _) = open_with(&fs, options).unwrap();
-    for index in 1..=40 {
-        let batch = Batch {
-            records: entry(1, index, 1, PAYLOAD_BYTES as usize),
-            ..Batch::default()
-        };
-        step_until_durable(&wal, wal.submit(batch).unwrap());
-        run_until_idle(&wal);
-    }
-    // 120 KB of payloads need this many segments only if each still has 16 KiB.
-    assert!(wal.status().segments >= 8);
+        ..options_with_growing_segments()
+    });
+
+    (1..=40).for_each(|index| append(&wal, index));
+
+    let small_segments_needed = (40 * PAYLOAD_BYTES).div_ceil(FIRST_SEGMENT_BYTES);
+    assert!(wal.status().segments as u64 >= small_segments_needed);
 }

@@ -1,284 +1,236 @@
-//! The WAL as it runs in production: with background threads, and on the real file system. Also
-//! tests the `FileSystem` implementations beneath it.
-//!
-//! `entries(group, indexes, term)` builds a batch of encoded log entries, or *records*, of one Raft
-//! group. Submitting it returns a sequence number, by which the WAL reports durability. A *frame*
-//! is one checksummed write.
+//! The WAL as it runs in production: with background threads, and on the real file system.
+//! Submitting a batch returns a sequence number, by which the WAL reports durability.
 
-use std::fs;
 use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
-use eraft_core::sys::{self, *};
+use eraft_core::sys::*;
 use eraft_core::wal::*;
 
 use crate::support::waiting::wait_until;
 use crate::support::wals::*;
 
-/// The size of the WAL's in-memory cache of recent records.
-const TAIL_BYTES: usize = 1 << 14;
+const RECENT_ENTRY_CACHE_BYTES: usize = 16 * 1024;
 
-/// Opens a WAL with threads, and returns it with the recovered state of its groups. The channel
-/// receives a message whenever the WAL reports progress or a failure. `salt` must differ for each
-/// open, so that stale bytes in a reused segment file are not taken for new data.
-fn start(
-    fs: Arc<dyn FileSystem>,
-    dir: &Path,
-    salt: u64,
-    direct_io: bool,
-) -> (Wal, Vec<GroupState>, Receiver<()>) {
-    let (sender, receiver) = channel();
+fn threaded_options() -> WalOptions {
     let started = Instant::now();
-    let options = WalOptions {
-        segment_bytes: 1 << 16,
-        // All segments have the full size, instead of starting small and growing.
-        segment_bytes_first: None,
-        // Ignored, because segments do not grow.
-        growth_threshold_bytes: 0,
-        tail_bytes: TAIL_BYTES,
-        frame_bytes_max: 1 << 14,
-        threads: true,
-        direct_io,
-        // How long the writer thread spins before it sleeps.
-        busy_poll: std::time::Duration::from_micros(500),
-        salt,
-        // No groups to repair, so a corrupted WAL fails to open.
-        repair_groups: Vec::new(),
+    WalOptions {
+        segment_bytes: 64 * 1024,
+        // The WAL calls this cache its *tail*.
+        tail_bytes: RECENT_ENTRY_CACHE_BYTES,
+        // The size limit of one write.
+        frame_bytes_max: 16 * 1024,
         clock_micros: Arc::new(move || started.elapsed().as_micros() as u64),
-    };
-    let notify = move || _ = sender.send(());
-    let (wal, groups) = Wal::open(fs, dir, options, Arc::new(notify)).unwrap();
-    (wal, groups, receiver)
-}
-
-/// Starts an empty WAL that writes through the page cache.
-fn start_empty(fs: Arc<dyn FileSystem>, dir: &Path) -> (Wal, Receiver<()>) {
-    let (salt, direct_io) = (1, false);
-    let (wal, _groups, notified) = start(fs, dir, salt, direct_io);
-    (wal, notified)
-}
-
-fn wait_until_durable(wal: &Wal, seq: u64, notified: &Receiver<()>) {
-    while wal.durable_seq() < seq {
-        assert_eq!(wal.failure(), None);
-        notified.recv().unwrap();
+        ..options_with_threads()
     }
+}
+
+struct ThreadedWal {
+    wal: Wal,
+    recovered_groups: Vec<GroupState>,
+    /// Receives a message whenever the WAL reports progress or a failure.
+    notifications: Receiver<()>,
+}
+
+impl ThreadedWal {
+    fn open(fs: impl FileSystem + 'static, dir: &Path, options: WalOptions) -> Self {
+        let (sender, notifications) = channel();
+        let notify = Arc::new(move || _ = sender.send(()));
+        let (wal, recovered_groups) = Wal::open(Arc::new(fs), dir, options, notify).unwrap();
+        Self {
+            wal,
+            recovered_groups,
+            notifications,
+        }
+    }
+
+    fn in_memory(disk: impl FileSystem + 'static) -> Self {
+        Self::open(disk, Path::new(WAL_DIR), threaded_options())
+    }
+
+    fn submit(&self, entries: Entries) -> Result<u64, WalError> {
+        self.wal.submit(entries.into())
+    }
+
+    fn wait_until_durable(&self, seq: u64) {
+        while self.wal.durable_seq() < seq {
+            assert_eq!(self.wal.failure(), None);
+            self.notifications.recv().unwrap();
+        }
+    }
+
+    fn sync_count(&self) -> u64 {
+        self.wal.status().sync_count
+    }
+
+    fn is_syncing(&self) -> bool {
+        let age_of_running_sync = self.wal.status().sync_pending_micros;
+        age_of_running_sync > 0
+    }
+}
+
+/// Appends 1,600 entries to Raft group 1 and 400 to group 2, and then compacts most of both logs.
+/// `expected` is an in-memory model of the WAL's contents, and gets the same entries.
+fn append_and_compact(threaded: &ThreadedWal, expected: &mut Model, term: u64) {
+    let mut last_seq = 0;
+    for _ in 0..400 {
+        for (group, count) in [(GROUP_1, 4), (GROUP_2, 1)] {
+            let last = expected.last_index(group);
+            let new_entries = entries(group, last + 1..=last + count).term(term);
+            expected.apply(new_entries);
+            last_seq = threaded.submit(new_entries).unwrap();
+        }
+    }
+    threaded.wait_until_durable(last_seq);
+
+    let last = expected.last_index(GROUP_1);
+    let last_100 = threaded
+        .wal
+        .read(GROUP_1, last - 99, last, NO_BYTE_LIMIT)
+        .unwrap();
+    assert_eq!(
+        last_100,
+        entries(GROUP_1, last - 99..=last).term(term).encode()
+    );
+    assert!(threaded.wal.status().tail_bytes <= RECENT_ENTRY_CACHE_BYTES);
+    threaded.wal.compact(GROUP_1, last - 200);
+    threaded
+        .wal
+        .compact(GROUP_2, expected.last_index(GROUP_2) - 50);
 }
 
 #[test]
 fn a_wal_on_real_files_survives_several_restarts() {
+    enum Shutdown {
+        Close,
+        Kill,
+    }
+    use Shutdown::{Close, Kill};
     for direct_io in [false, true] {
         let temp_dir = tempfile::tempdir().unwrap();
-        let dir = temp_dir.path().join("log");
-        // What the WAL should contain. `last(group)` is the group's last log index.
-        let mut model = Model::default();
-        // `run` also serves as the salt and as the term of the entries.
-        for run in 1..=4 {
-            let (wal, groups, notified) = start(Arc::new(RealFileSystem), &dir, run, direct_io);
-            // The recovered logs must equal the model.
-            model.matches(&wal, &groups).unwrap();
-            let mut seq = 0;
-            for _ in 0..400 {
-                let (next_1, next_2) = (model.last(1) + 1, model.last(2) + 1);
-                for batch in [
-                    entries(1, next_1..=next_1 + 3, run),
-                    entries(2, next_2..=next_2, run),
-                ] {
-                    model.apply(&batch);
-                    seq = wal.submit(batch).unwrap();
-                }
-            }
-            wait_until_durable(&wal, seq, &notified);
-            let last = model.last(1);
-            // Reads group 1's last 100 entries, with no limit on their bytes.
-            let read = wal.read(1, last - 99, last, usize::MAX).unwrap();
-            assert_eq!(read, entries(1, last - 99..=last, run).records);
-            assert!(wal.status().tail_bytes <= TAIL_BYTES);
-            // Lets the WAL discard all but the last 200 entries of group 1, and 50 of group 2.
-            wal.compact(1, last - 200);
-            wal.compact(2, model.last(2) - 50);
-            match run {
-                // One run ends without a clean close.
-                2 => drop(wal),
-                _ => wal.close().unwrap(),
+        let open_and_compare = |expected: &Model| {
+            let options = WalOptions {
+                direct_io,
+                ..threaded_options()
+            };
+            let threaded = ThreadedWal::open(RealFileSystem, &temp_dir.path().join("log"), options);
+            expected
+                .compare_logs(&threaded.wal, &threaded.recovered_groups)
+                .unwrap();
+            threaded
+        };
+
+        let mut expected = Model::default();
+        for (term, shutdown) in (1..).zip([Close, Kill, Close, Close]) {
+            let threaded = open_and_compare(&expected);
+            append_and_compact(&threaded, &mut expected, term);
+            match shutdown {
+                Close => threaded.wal.close().unwrap(),
+                Kill => drop(threaded),
             }
         }
-        let (wal, groups, _) = start(Arc::new(RealFileSystem), &dir, /* salt */ 9, direct_io);
-        model.matches(&wal, &groups).unwrap();
-        // Group 1 wrote 6,400 entries. Most must have been compacted, and their segments freed.
-        assert!(groups[0].compacted_index > 3000);
-        assert!(wal.status().segments < 12, "{:?}", wal.status());
+
+        let threaded = open_and_compare(&expected);
+        // Group 1 has received 6,400 entries. Compaction has deleted many of them from the disk.
+        assert!(threaded.wal.group(GROUP_1).unwrap().first_index > 3001);
+        assert!(
+            threaded.wal.status().segments < 12,
+            "{:?}",
+            threaded.wal.status()
+        );
     }
 }
 
-/// Group commit: many submissions need only a few syncs.
+/// When the WAL becomes idle, it writes and syncs a mark that says that all earlier data was
+/// synced. Without the mark, recovery would take a corrupted last entry for a torn write.
+#[test]
+fn corruption_of_the_last_entry_is_detected_once_the_wal_was_idle() {
+    let disk = MemoryFileSystem::new();
+    let threaded = ThreadedWal::in_memory(disk.clone());
+    let syncs_before = threaded.sync_count();
+    threaded.wait_until_durable(threaded.submit(entry(GROUP_1, 1)).unwrap());
+    // One sync for the entry, and one for the mark.
+    wait_until(|| threaded.sync_count() >= syncs_before + 2);
+    drop(threaded);
+
+    let segment = newest_segment(&disk);
+    let entry_offset = segment.offset_of(&entry(GROUP_1, 1).encode());
+    disk.overwrite_at(&segment.path, entry_offset, b"garbage!");
+
+    let outcome = TestWal::open(&disk, default_options());
+    assert!(matches!(outcome, Err(WalError::Corrupted { .. })));
+}
+
 #[test]
 fn submissions_during_a_sync_share_the_next_sync() {
-    let fs = GatedSyncDisk::default();
-    let (wal, notified) = start_empty(Arc::new(fs.clone()), Path::new(DIR));
-    let before = wal.status().sync_count;
-    // No sync can finish while the test holds this lock.
-    let gate = fs.gate.lock();
-    let mut seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
-    // `sync_pending_micros` is the age of the sync in progress, which the gate now blocks.
-    wait_until(|| wal.status().sync_pending_micros > 0);
-    for index in 2..=60 {
-        seq = wal.submit(entries(1, index..=index, 1)).unwrap();
-    }
-    assert_eq!(
-        wal.durable_seq(),
-        0,
-        "nothing is acknowledged while its sync runs"
-    );
-    drop(gate);
-    wait_until_durable(&wal, seq, &notified);
-    // One sync for the first submission, and one for all the others. The WAL may add a third when
-    // it becomes idle (see the next test).
-    assert!(wal.status().sync_count - before <= 3, "{:?}", wal.status());
-    wal.close().unwrap();
-}
+    let disk = GatedSyncDisk::default();
+    let threaded = ThreadedWal::in_memory(disk.clone());
+    let syncs_before = threaded.sync_count();
+    let syncs_blocked = disk.gate.lock();
+    let mut last_seq = threaded.submit(entry(GROUP_1, 1)).unwrap();
+    wait_until(|| threaded.is_syncing());
 
-/// A *sync mark* is an empty frame which shows that the previous frame was synced. Without it,
-/// recovery would take a corrupted last frame for a write that a crash interrupted, and drop it.
-#[test]
-fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
-    let fs = MemoryFileSystem::new();
-    let (wal, notified) = start_empty(Arc::new(fs.clone()), Path::new(DIR));
-    let syncs = wal.status().sync_count;
-    let seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
-    wait_until_durable(&wal, seq, &notified);
-    // One sync for the entry, and one for the sync mark.
-    wait_until(|| wal.status().sync_count >= syncs + 2);
-    drop(wal);
-    let path = Path::new(DIR).join("0000000000000001.log");
-    let bytes = sys::read_file(&fs, &path).unwrap();
-    // Overwrites the start of the submitted record with garbage.
-    let (group, index, term, payload_bytes) = (1, 1, 1, 100);
-    let record = entry(group, index, term, payload_bytes);
-    let record_offset = bytes
-        .windows(record.len())
-        .position(|window| window == record)
-        .unwrap();
-    fs.open(&path, OpenMode::Write)
-        .unwrap()
-        .write_at(record_offset as u64, &[IoSlice::new(&[9; 8])])
-        .unwrap();
-    assert!(matches!(
-        open(&fs, /* salt */ 2).map(|_| ()),
-        Err(WalError::Corrupted { .. })
-    ));
+    for index in 2..=60 {
+        last_seq = threaded.submit(entry(GROUP_1, index)).unwrap();
+    }
+    assert_eq!(threaded.wal.durable_seq(), 0);
+    drop(syncs_blocked);
+    threaded.wait_until_durable(last_seq);
+
+    // One sync for the first entry, one for all the others, and possibly one when the WAL is idle.
+    assert!(
+        threaded.sync_count() - syncs_before <= 3,
+        "{:?}",
+        threaded.wal.status()
+    );
+    threaded.wal.close().unwrap();
 }
 
 #[test]
 fn a_failure_in_a_background_thread_is_reported_to_all_callers() {
-    let fs = MemoryFileSystem::new();
-    let (wal, notified) = start_empty(Arc::new(fs.clone()), Path::new(DIR));
-    // Makes the next 199 file operations fail. Failing only one is not enough: it might belong to
-    // the thread that preallocates segments, and not to the writer thread.
-    (1..200).for_each(|next| fs.fail_at(fs.operation_count() + next, Fault::Error));
-    let _ = wal.submit(entries(1, 1..=1, 1));
-    while wal.failure().is_none() {
-        notified.recv().unwrap();
+    let disk = MemoryFileSystem::new();
+    let threaded = ThreadedWal::in_memory(disk.clone());
+    // Fails many file system calls in a row. A single fault might hit the thread that preallocates
+    // segments, and miss the writer thread.
+    for n in 1..200 {
+        disk.fail_nth_next_operation(n, Fault::Error);
     }
-    assert!(matches!(wal.failure(), Some(WalError::Io { .. })));
-    assert_eq!(
-        wal.submit(entries(1, 2..=2, 1)),
-        Err(wal.failure().unwrap())
-    );
-    assert_eq!(wal.close(), Err(wal.failure().unwrap()));
-    assert_eq!(wal.durable_seq(), 0);
+
+    let _may_fail = threaded.submit(entry(GROUP_1, 1));
+    while threaded.wal.failure().is_none() {
+        threaded.notifications.recv().unwrap();
+    }
+
+    let failure = threaded.wal.failure().unwrap();
+    assert!(matches!(failure, WalError::Io { .. }));
+    assert_eq!(threaded.submit(entry(GROUP_1, 2)), Err(failure.clone()));
+    assert_eq!(threaded.wal.close(), Err(failure));
+    assert_eq!(threaded.wal.durable_seq(), 0);
 }
 
+/// Unlike `submit`, `enqueue` does not wake the writer thread. The thread then finds the entry when
+/// its idle timeout expires.
 #[test]
-fn the_real_and_in_memory_file_systems_satisfy_the_same_contract() {
+fn enqueued_entries_are_written_with_or_without_a_wakeup() {
     let temp_dir = tempfile::tempdir().unwrap();
-    file_system_suite(&RealFileSystem, temp_dir.path());
-    let memory = MemoryFileSystem::new();
-    file_system_suite(&memory, Path::new("/somewhere"));
-    // The real file system also creates owner-only files, and does not follow symlinks.
-    use std::os::unix::fs::{PermissionsExt, symlink};
-    let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    // `file_system_suite` has left this directory behind, with the file `moved`.
-    let dir = temp_dir.path().join("a/b");
-    assert_eq!((mode(&dir), mode(&dir.join("moved"))), (0o700, 0o600));
-    symlink(dir.join("moved"), dir.join("link")).unwrap();
-    assert!(
-        RealFileSystem
-            .open(&dir.join("link"), OpenMode::Read)
-            .is_err()
+    let threaded = ThreadedWal::open(
+        RealFileSystem,
+        &temp_dir.path().join("log"),
+        threaded_options(),
     );
-    assert!(
-        !RealFileSystem
-            .list(&dir)
-            .unwrap()
-            .contains(&"link".to_owned())
-    );
-}
+    let enqueue = |index| threaded.wal.enqueue(entry(GROUP_1, index).into()).unwrap();
 
-/// Checks the behavior that every `FileSystem` must have.
-fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
-    let dir = root.join("a/b");
-    assert!(fs.list(&dir).is_err());
-    fs.create_dir(&dir).unwrap();
-    fs.create_dir(&dir).unwrap();
-    assert!(fs.list(&dir).unwrap().is_empty());
-    let path = dir.join("file");
-    assert!(fs.open(&path, OpenMode::Write).is_err());
-    let file = fs.open(&path, OpenMode::Create).unwrap();
-    assert!(file.is_empty().unwrap());
-    assert!(fs.open(&path, OpenMode::Create).is_err());
-    let mut slices = [
-        IoSlice::new(b""),
-        IoSlice::new(b"hello "),
-        IoSlice::new(b"world"),
-    ];
-    // Writes at offset 2, which leaves a gap of two zero bytes.
-    write_all_at(&*file, 2, &mut slices).unwrap();
-    file.sync().unwrap();
-    assert_eq!(read_file(fs, &path).unwrap(), b"\0\0hello world");
-    file.set_len(4).unwrap();
-    assert_eq!(file.len().unwrap(), 4);
-    file.allocate(6).unwrap(); // Extends the file like `fallocate`, or does nothing.
-    assert!([4, 6].contains(&file.len().unwrap()));
-    let mut buffer = [7; 3];
-    assert_eq!(
-        read_exact_at(&*file, 1 << 20, &mut buffer)
-            .unwrap_err()
-            .kind(),
-        std::io::ErrorKind::UnexpectedEof
-    );
-    read_exact_at(&*file, 1, &mut buffer).unwrap();
-    assert_eq!(&buffer, b"\0he");
-    fs.rename(&path, &dir.join("moved")).unwrap();
-    fs.sync_dir(&dir).unwrap();
-    assert_eq!(fs.list(&dir).unwrap(), ["moved"]);
-    let reader = fs.open(&dir.join("moved"), OpenMode::Read).unwrap();
-    assert!(write_all_at(&*reader, 0, &mut [IoSlice::new(b"x")]).is_err());
-    // More slices than one vectored write accepts (1,024 on Linux).
-    let many: Vec<Vec<u8>> = (0..3000u32).map(|i| i.to_le_bytes().to_vec()).collect();
-    let mut slices: Vec<IoSlice<'_>> = many.iter().map(|bytes| IoSlice::new(bytes)).collect();
-    write_all_at(&*file, 0, &mut slices).unwrap();
-    assert_eq!(read_file(fs, &dir.join("moved")).unwrap(), many.concat());
-    for text in [&b"first"[..], b"second, longer"] {
-        // Creates the file the first time, and replaces it the second time.
-        write_file_durably(fs, &dir.join("small"), text).unwrap();
-        assert_eq!(read_file(fs, &dir.join("small")).unwrap(), text);
+    for index in 1..=5 {
+        threaded.wait_until_durable(enqueue(index));
     }
-    fs.remove(&dir.join("small")).unwrap();
-    assert!(fs.remove(&dir.join("small")).is_err());
-    // The text is stored in the lock file, to identify its holder.
-    let lock = fs.lock(&dir.join("LOCK"), "pid 1").unwrap();
-    assert_eq!(
-        fs.lock(&dir.join("LOCK"), "pid 2").err().unwrap().kind(),
-        std::io::ErrorKind::WouldBlock
-    );
-    assert_eq!(read_file(fs, &dir.join("LOCK")).unwrap(), b"pid 1");
-    drop(lock);
-    drop(fs.lock(&dir.join("LOCK"), "pid 3").unwrap());
-    assert_eq!(read_file(fs, &dir.join("LOCK")).unwrap(), b"pid 3");
+
+    let seq = enqueue(6);
+    threaded.wal.wake_writer();
+    threaded.wait_until_durable(seq);
+    threaded.wal.close().unwrap();
 }
 
 /// An in-memory disk whose syncs block while `gate` is locked.
@@ -343,22 +295,4 @@ impl File for GatedSyncFile {
         let _gate = self.gate.lock();
         self.file.sync()
     }
-}
-
-#[test]
-fn queued_records_are_written_without_an_explicit_wakeup() {
-    let temp_dir = tempfile::tempdir().unwrap();
-    let dir = temp_dir.path().join("log");
-    let (wal, notified) = start_empty(Arc::new(RealFileSystem), &dir);
-    // Unlike `submit`, `enqueue` does not wake the writer thread, which finds the batch after its
-    // idle timeout.
-    for index in 1..=5 {
-        let seq = wal.enqueue(entries(1, index..=index, 1)).unwrap();
-        wait_until_durable(&wal, seq, &notified);
-    }
-    let seq = wal.enqueue(entries(1, 6..=6, 1)).unwrap();
-    // An explicit wakeup works too.
-    wal.wake_writer();
-    wait_until_durable(&wal, seq, &notified);
-    wal.close().unwrap();
 }

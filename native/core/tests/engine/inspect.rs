@@ -1,0 +1,119 @@
+//! `inspect_files` describes a Raft snapshot, a WAL or a whole data directory in JSON, without
+//! changing any file.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use eraft_core::engine::{ErrorCode, inspect_files};
+
+use crate::support::batches::{Batch, GROUP};
+use crate::support::data_dirs::DataDir;
+use crate::support::engines::error_code;
+use crate::support::test_engine::{key, put, value};
+
+/// Returns a closed directory and the path of its snapshot. Entries 1 to 9 are puts, and entry 10
+/// opens a client session. These are flushed and in the snapshot. Entry 11 is only in the WAL.
+fn closed_dir_with_snapshot() -> (DataDir, PathBuf) {
+    // All nodes of a cluster share the bootstrap id, like etcd's initial cluster token.
+    let dir =
+        DataDir::on_real_disk().with_options(|options| options.bootstrap_id = Some([0x07; 16]));
+    let mut engine = dir.open();
+    engine.submit_vote_in_term(3).unwrap();
+    for n in 1..=9 {
+        engine.submit_entry(put(key(n), value(n)));
+    }
+    engine.append_and_apply(Batch::open_session());
+    let (conf_index, raft_conf) = (4, [0x41, 0x42]);
+    engine.save_conf(GROUP, conf_index, &raft_conf).unwrap();
+    engine.run_until_idle();
+    let snapshot = dir.snapshot_path(&engine.create_snapshot_and_wait());
+    engine.flush_store_and_wait();
+    engine.append_durably(put("a", "1"));
+    engine.close_without_flush();
+    (dir, snapshot)
+}
+
+fn contents_of_all_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut contents = BTreeMap::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            contents.extend(contents_of_all_files(&path));
+        } else {
+            contents.insert(path.clone(), fs::read(path).unwrap());
+        }
+    }
+    contents
+}
+
+#[track_caller]
+fn assert_report_contains(path: &Path, fragments: &[&str]) {
+    let report = inspect_files(path).unwrap();
+    for fragment in fragments {
+        assert!(report.contains(fragment), "{fragment} in {report}");
+    }
+}
+
+#[test]
+fn inspect_reports_the_contents_without_changing_any_file() {
+    let (dir, snapshot) = closed_dir_with_snapshot();
+    let files_before = contents_of_all_files(dir.path());
+
+    assert_report_contains(
+        &snapshot,
+        &[
+            r#"{"kind":"snapshot","version":4,"#,
+            // No leader has assigned a cluster id yet.
+            r#""bootstrapId":"07070707070707070707070707070707","cluster":"","group":1,"#,
+            // The test gives entry n the timestamp 1000 + n. A revision numbers a command.
+            r#""index":10,"term":3,"time":1010,"revision":10,"nextRevision":11,"#,
+            r#""confIndex":4,"conf":"4142","#,
+            // A chunk is a block of RocksDB rows. Each key and each session is one row.
+            r#""chunks":1,"rows":10,"#,
+            r#""keys":9,"sessions":1,"#,
+        ],
+    );
+    assert_report_contains(
+        &dir.join("log"),
+        &[
+            r#"{"kind":"log","segments":"#,
+            r#""groups":[{"group":1,"term":3,"vote":1,"commit":0,"#,
+            r#""compactedIndex":0,"compactedTerm":0,"lastIndex":11,"lastTerm":3,"#,
+        ],
+    );
+    assert_report_contains(
+        dir.path(),
+        &[
+            r#"{"kind":"data","bootstrapId":"07070707070707070707070707070707","#,
+            r#""nodeId":1,"directoryId":""#,
+            r#","log":{"kind":"log","#,
+            r#""store":[{"group":1,"index":10,"term":3,"revision":10,"cluster":"","#,
+            // The group serves all keys, and is not the one that holds the cluster's metadata.
+            r#""start":"","end":"","system":false,"keys":9,"sessions":1,"#,
+            r#""snapshots":[{"kind":"snapshot","#,
+        ],
+    );
+    assert_eq!(contents_of_all_files(dir.path()), files_before);
+}
+
+#[test]
+fn inspect_rejects_damaged_foreign_and_missing_paths() {
+    let (dir, snapshot) = closed_dir_with_snapshot();
+    let mut corrupted = fs::read(&snapshot).unwrap();
+    let arbitrary_offset = 300;
+    corrupted[arbitrary_offset] ^= 1;
+    fs::write(&snapshot, corrupted).unwrap();
+    let not_a_data_dir = dir.path().parent().unwrap();
+
+    assert_eq!(error_code(inspect_files(&snapshot)), ErrorCode::DataDamaged);
+    assert_eq!(
+        error_code(inspect_files(dir.path())),
+        ErrorCode::DataDamaged
+    );
+    assert_eq!(error_code(inspect_files(not_a_data_dir)), ErrorCode::Config);
+    assert_eq!(
+        error_code(inspect_files(&dir.join("missing"))),
+        ErrorCode::Io
+    );
+}

@@ -1,0 +1,248 @@
+//! Data directories for tests of the storage engine, which is a node's WAL and RocksDB store.
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use eraft_core::engine::{self, Engine, EngineError, Options};
+use eraft_core::sys::{Fault, MemoryFileSystem};
+use eraft_core::wal::{Wal, WalOptions};
+use tempfile::TempDir;
+
+use super::engines::{MIB, disk_name, memory_options, options};
+use super::split_scenario::small_options;
+use super::test_engine::TestEngine;
+
+/// A data directory, and the options with which to open it. Clones refer to the same directory,
+/// which is deleted when the last clone is dropped.
+#[derive(Clone)]
+pub struct DataDir {
+    pub options: Options,
+    _cleanup: Rc<Cleanup>,
+}
+
+enum Cleanup {
+    MemoryDisk { name: String },
+    RealDisk { _deleted_on_drop: TempDir },
+}
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        if let Cleanup::MemoryDisk { name } = self {
+            engine::delete_memory_disk(name);
+        }
+    }
+}
+
+impl DataDir {
+    pub fn in_memory() -> DataDir {
+        let name = disk_name("engine");
+        DataDir {
+            options: memory_options(&name),
+            _cleanup: Rc::new(Cleanup::MemoryDisk { name }),
+        }
+    }
+
+    /// RocksDB flushes, and the WAL starts a new segment, after only a few writes.
+    pub fn in_memory_with_small_buffers() -> DataDir {
+        let mut dir = DataDir::in_memory();
+        dir.options = small_options(dir.disk_name());
+        dir
+    }
+
+    /// The directory does not exist until it is opened.
+    pub fn on_real_disk() -> DataDir {
+        let parent = tempfile::tempdir().unwrap();
+        DataDir {
+            options: options(&parent.path().join("data"), /* memory_disk */ None),
+            _cleanup: Rc::new(Cleanup::RealDisk {
+                _deleted_on_drop: parent,
+            }),
+        }
+    }
+
+    pub fn with_options(&self, change: impl FnOnce(&mut Options)) -> DataDir {
+        let mut changed = self.clone();
+        change(&mut changed.options);
+        changed
+    }
+
+    /// By default an engine has no threads, and works only when the test calls `step`.
+    pub fn with_threads(&self) -> DataDir {
+        self.with_options(|options| options.stepped = false)
+    }
+
+    /// Seeds the engine's random choices, such as the ids that it generates.
+    pub fn with_random_seed(&self, seed: u8) -> DataDir {
+        self.with_options(|options| options.entropy = [seed; 32])
+    }
+
+    pub fn with_node_id(&self, node_id: u32) -> DataDir {
+        self.with_options(|options| options.node_id = node_id)
+    }
+
+    /// Changes the bootstrap id, which all nodes of a cluster share.
+    pub fn in_another_cluster(&self) -> DataDir {
+        self.with_options(|options| options.bootstrap_id.as_mut().unwrap()[0] += 1)
+    }
+
+    /// By default, small entries are applied on the thread that asks for it.
+    pub fn applying_only_on_the_apply_thread(&self) -> DataDir {
+        self.with_background_store_writes_above_bytes(0)
+    }
+
+    /// RocksDB writes up to this size run on the calling thread, and larger ones on the apply
+    /// thread.
+    pub fn with_background_store_writes_above_bytes(&self, bytes: usize) -> DataDir {
+        self.with_options(|options| options.inline_bytes_max = bytes)
+    }
+
+    /// Also shrinks the WAL's cache of recent entries, and the maximum size of one WAL write.
+    pub fn with_small_wal_segments(&self) -> DataDir {
+        self.with_options(|options| {
+            options.segment_bytes = 8 * 1024;
+            options.tail_bytes = 4 * 1024;
+            options.frame_bytes_max = 4 * 1024;
+        })
+    }
+
+    pub fn with_large_wal_segments(&self) -> DataDir {
+        self.with_options(|options| {
+            options.segment_bytes = MIB as u64;
+            options.frame_bytes_max = MIB;
+        })
+    }
+
+    /// Uses the options of a node with peers: `open` accepts a corrupted WAL, which the peers can
+    /// repair, and records an id for each start (an *incarnation*).
+    pub fn in_repair_mode(&self) -> DataDir {
+        self.with_options(|options| {
+            options.repair = true;
+            options.track_incarnations = true;
+        })
+    }
+
+    pub fn try_open(&self) -> Result<TestEngine, EngineError> {
+        TestEngine::attach(Engine::open(self.options.clone())?, self)
+    }
+
+    #[track_caller]
+    pub fn open(&self) -> TestEngine {
+        self.try_open().unwrap()
+    }
+
+    /// A background thread calls `callback` when it notifies the caller of its progress.
+    pub fn open_with_notification_callback(
+        &self,
+        callback: impl Fn() + Send + Sync + 'static,
+    ) -> TestEngine {
+        let engine = Engine::open(self.options.clone()).unwrap();
+        TestEngine::attach_with_callback(engine, self, callback).unwrap()
+    }
+
+    /// Opens the directory, and durably records that the node may have voted.
+    pub fn open_as_cluster_member(&self) -> TestEngine {
+        let engine = self.open();
+        engine.mark_as_cluster_member().unwrap();
+        engine
+    }
+
+    #[track_caller]
+    pub fn open_error(&self) -> EngineError {
+        self.try_open().err().expect("opening fails")
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.options.dir
+    }
+
+    pub fn join(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.path().join(name)
+    }
+
+    pub fn disk_name(&self) -> &str {
+        self.options.memory_disk.as_ref().expect("in memory")
+    }
+
+    /// Returns the in-memory file system that holds everything except RocksDB's files.
+    pub fn file_system(&self) -> Arc<MemoryFileSystem> {
+        engine::memory_files(self.disk_name()).unwrap()
+    }
+
+    pub fn count_file_operations(&self, action: impl FnOnce()) -> u64 {
+        let before = self.file_system().operation_count();
+        action();
+        self.file_system().operation_count() - before
+    }
+
+    /// The next operation is number 1.
+    pub fn fail_nth_file_operation_from_now(&self, n: u64, fault: Fault) {
+        self.file_system()
+            .fail_at(self.file_system().operation_count() + n, fault);
+    }
+
+    pub fn fail_next_store_writes(&self, count: u32) {
+        engine::memory_store(self.disk_name())
+            .unwrap()
+            .fail_next_writes(count);
+    }
+
+    pub fn fail_next_store_flush(&self) {
+        engine::memory_store(self.disk_name())
+            .unwrap()
+            .fail_next_flushes(1);
+    }
+
+    /// Leaves no space for RocksDB. The WAL and the snapshots are not affected.
+    pub fn fill_store_disk(&self) {
+        engine::memory_store(self.disk_name())
+            .unwrap()
+            .set_capacity(Some(/* bytes */ 1));
+    }
+
+    pub fn free_store_disk(&self) {
+        engine::memory_store(self.disk_name())
+            .unwrap()
+            .set_capacity(None);
+    }
+
+    /// Simulates a power loss while no engine is open. `seed` selects the writes to lose.
+    pub fn lose_unsynced_writes(&self, seed: u64) {
+        engine::crash_memory_disk(self.disk_name(), seed).unwrap();
+    }
+
+    /// Damages the WAL at a place that `seed` selects. Returns a description of the damage.
+    pub fn corrupt_wal(&self, seed: u64) -> Result<String, EngineError> {
+        engine::inject_bit_rot(self.disk_name(), seed)
+    }
+
+    /// Bypasses the engine, and gives `group` an empty log, as if it had a snapshot at `index`.
+    pub fn forge_log_that_starts_after(&self, index: u64, group: u32) {
+        // Only the sizes must match those of the engine. The other values are arbitrary.
+        let options = WalOptions {
+            segment_bytes: self.options.segment_bytes,
+            tail_bytes: self.options.tail_bytes,
+            frame_bytes_max: self.options.frame_bytes_max,
+            segment_bytes_first: None,
+            growth_threshold_bytes: 0,
+            threads: false,
+            direct_io: false,
+            busy_poll: std::time::Duration::ZERO,
+            salt: 99,
+            repair_groups: Vec::new(),
+            clock_micros: Arc::new(|| 0),
+        };
+        let on_progress = Arc::new(|| ());
+        let (wal, _) =
+            Wal::open(self.file_system(), &self.join("log"), options, on_progress).unwrap();
+        let (term, time, next_revision, conf) = (1, 0, 1, None);
+        // `rebase` replaces the group's log with an empty one.
+        wal.rebase(group, index, term, time, next_revision, conf)
+            .unwrap();
+        wal.close().unwrap();
+    }
+
+    pub fn copy_to(&self, target: &DataDir) -> Result<(), EngineError> {
+        engine::copy_memory_disk(self.disk_name(), target.disk_name())
+    }
+}

@@ -1,0 +1,87 @@
+//! Faults and direct file access for the in-memory disk.
+
+use std::io::IoSlice;
+use std::path::Path;
+
+use eraft_core::sys::{self, Fault, FileSystem, MemoryFileSystem, OpenMode};
+
+pub trait TestDisk: Sized {
+    /// Returns a copy of the disk that has all synced writes, and only some of the others.
+    fn after_power_loss(&self) -> Self;
+    /// Like `after_power_loss`. The seed decides which unsynced writes survive.
+    fn after_power_loss_with_seed(&self, seed: u64) -> Self;
+    /// Returns a copy of the disk on which all writes are synced.
+    fn synced_copy(&self) -> Self;
+    /// Injects a fault into a later file system call. The next call is `n = 1`.
+    fn fail_nth_next_operation(&self, n: u64, fault: Fault);
+    /// Returns the number of file system calls that `work` makes.
+    fn count_operations(&self, work: impl FnOnce()) -> u64;
+    fn limit_free_bytes(&self, bytes: u64);
+    fn read_file(&self, path: impl AsRef<Path>) -> Vec<u8>;
+    fn create_file(&self, path: impl AsRef<Path>, bytes: &[u8]);
+    fn overwrite_at(&self, path: &Path, offset: usize, bytes: &[u8]);
+    fn flip_bit_in_byte(&self, path: &Path, offset: usize);
+    fn truncate_file(&self, path: &Path, length: usize);
+    fn swap_files(&self, first: &Path, second: &Path);
+}
+
+impl TestDisk for MemoryFileSystem {
+    fn after_power_loss(&self) -> Self {
+        self.after_power_loss_with_seed(1)
+    }
+
+    fn after_power_loss_with_seed(&self, seed: u64) -> Self {
+        self.crash(seed)
+    }
+
+    fn synced_copy(&self) -> Self {
+        self.clean_copy()
+    }
+
+    fn fail_nth_next_operation(&self, n: u64, fault: Fault) {
+        self.fail_at(self.operation_count() + n, fault);
+    }
+
+    fn count_operations(&self, work: impl FnOnce()) -> u64 {
+        let before = self.operation_count();
+        work();
+        self.operation_count() - before
+    }
+
+    fn limit_free_bytes(&self, bytes: u64) {
+        self.set_capacity(Some(self.used_bytes() + bytes));
+    }
+
+    fn read_file(&self, path: impl AsRef<Path>) -> Vec<u8> {
+        sys::read_file(self, path.as_ref()).unwrap()
+    }
+
+    fn create_file(&self, path: impl AsRef<Path>, bytes: &[u8]) {
+        let file = self.open(path.as_ref(), OpenMode::Create).unwrap();
+        sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
+    }
+
+    fn overwrite_at(&self, path: &Path, offset: usize, bytes: &[u8]) {
+        let file = self.open(path, OpenMode::Write).unwrap();
+        sys::write_all_at(&*file, offset as u64, &mut [IoSlice::new(bytes)]).unwrap();
+    }
+
+    fn flip_bit_in_byte(&self, path: &Path, offset: usize) {
+        let mask = 1 << (offset % 8);
+        self.flip_bits(path, offset as u64, mask);
+    }
+
+    fn truncate_file(&self, path: &Path, length: usize) {
+        let file = self.open(path, OpenMode::Write).unwrap();
+        file.set_len(length as u64).unwrap();
+        file.sync().unwrap();
+    }
+
+    fn swap_files(&self, first: &Path, second: &Path) {
+        let temporary = first.with_file_name("temporary");
+        self.rename(first, &temporary).unwrap();
+        self.rename(second, first).unwrap();
+        self.rename(&temporary, second).unwrap();
+        self.sync_dir(first.parent().unwrap()).unwrap();
+    }
+}

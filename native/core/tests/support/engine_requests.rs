@@ -1,0 +1,305 @@
+//! Sends requests to a storage engine, and decodes what it returns. The engine has two output
+//! queues: *results* hold the replies to the commands of applied log entries, and *responses*
+//! answer background requests, such as a read from disk.
+
+use std::ops::RangeInclusive;
+
+use eraft_core::engine::{EngineError, EngineHandle, ErrorCode, RESULT_HEADER_BYTES, ReadOutcome};
+
+use super::batches::{
+    Entry, GROUP, Page, Reply, ScanRequest, decode_read_result, decode_reply, decode_scan_page,
+    encode_read_batch,
+};
+use super::engines::{MIB, take_responses, u32_at};
+use super::test_engine::TestEngine;
+
+/// The engine answers every read at once, but without the values if it needs the disk. A read and
+/// its answer both start with two u32 fields: their length and the request id.
+pub const READ_HEADER_BYTES: usize = 8;
+const ALIGNMENT: usize = 8;
+/// The body of a response that only reports success.
+pub const EMPTY_BODY: Vec<u8> = Vec::new();
+
+pub struct EntryResult {
+    pub index: u64,
+    pub group: u32,
+    /// One reply for each batch of commands in the entry.
+    pub replies: Vec<Reply>,
+}
+
+pub struct Response {
+    pub request_id: u32,
+    pub outcome: Result<Vec<u8>, EngineError>,
+}
+
+pub struct ReadResult {
+    /// The number of commands that had been applied when the keys were read.
+    pub revision: u64,
+    /// The value and metadata of each requested key, or `None` if the key does not exist.
+    pub entries: Vec<Option<Entry>>,
+}
+
+impl ReadResult {
+    pub fn decode(bytes: &[u8]) -> ReadResult {
+        let (revision, entries) = decode_read_result(bytes);
+        ReadResult { revision, entries }
+    }
+
+    pub fn values(&self) -> Vec<Option<Vec<u8>>> {
+        self.entries
+            .iter()
+            .map(|entry| entry.clone()?.value)
+            .collect()
+    }
+
+    pub fn first_value(&self) -> Option<String> {
+        self.values()
+            .remove(0)
+            .map(|bytes| String::from_utf8(bytes).unwrap())
+    }
+}
+
+pub fn with_read_header(request_id: u32, body: &[u8]) -> Vec<u8> {
+    let length = body.len() as u32;
+    let mut request = [&length.to_le_bytes(), &request_id.to_le_bytes(), body].concat();
+    request.resize(request.len().next_multiple_of(ALIGNMENT), 0);
+    request
+}
+
+pub fn read_request(request_id: u32, keys: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let keys: Vec<&[u8]> = keys.iter().map(AsRef::as_ref).collect();
+    with_read_header(request_id, &encode_read_batch(&keys))
+}
+
+/// The engine's immediate answer to one read.
+pub struct ReadAnswer {
+    pub request_id: u32,
+    /// `None` if the result will come through the response queue.
+    pub result: Option<ReadResult>,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum CacheLookup {
+    Found(Vec<u8>),
+    Absent,
+    /// The key may be on disk, or a write to it may be pending.
+    CannotAnswerFromMemory,
+    NeedsBufferOf(usize),
+}
+
+#[derive(Clone, Copy)]
+pub enum ScanAt {
+    CurrentState,
+    /// Creates a RocksDB snapshot. The returned page has its id, for use in later scans.
+    NewRocksDbSnapshot,
+    RocksDbSnapshot(u64),
+}
+
+/// Decodes the first result in `bytes`, and advances `bytes` past it.
+fn take_entry_result(bytes: &mut &[u8]) -> EntryResult {
+    const BATCH_COUNT_OFFSET: usize = 16;
+    const PAYLOAD_LENGTH_OFFSET: usize = 20;
+    const GROUP_OFFSET: usize = 24;
+    const REPLY_HEADER_BYTES: usize = 8;
+    let (header, rest) = bytes.split_at(RESULT_HEADER_BYTES);
+    let (mut payload, rest) = rest.split_at(u32_at(header, PAYLOAD_LENGTH_OFFSET) as usize);
+    *bytes = rest;
+    let mut replies = Vec::new();
+    for _ in 0..u32_at(header, BATCH_COUNT_OFFSET) {
+        let length = u32_at(payload, 0) as usize;
+        replies.push(decode_reply(&payload[REPLY_HEADER_BYTES..][..length]));
+        payload = &payload[REPLY_HEADER_BYTES + length.next_multiple_of(ALIGNMENT)..];
+    }
+    assert!(payload.is_empty());
+    EntryResult {
+        index: u64::from_le_bytes(*header.first_chunk().unwrap()),
+        group: u32_at(header, GROUP_OFFSET),
+        replies,
+    }
+}
+
+pub fn decode_entry_results(mut bytes: &[u8]) -> Vec<EntryResult> {
+    let mut results = Vec::new();
+    while !bytes.is_empty() {
+        results.push(take_entry_result(&mut bytes));
+    }
+    results
+}
+
+/// Sends concatenated read requests, and returns one answer for each.
+pub fn send_reads(handle: &EngineHandle, group: u32, requests: &[u8]) -> Vec<ReadAnswer> {
+    let mut buffer = vec![0; 16 * 1024];
+    let ReadOutcome::Written(length) = handle.read(group, requests, &mut buffer).unwrap() else {
+        panic!("the buffer is too small")
+    };
+    let mut bytes = &buffer[..length];
+    let mut answers = Vec::new();
+    while !bytes.is_empty() {
+        let (length, request_id) = (u32_at(bytes, 0) as usize, u32_at(bytes, 4));
+        let body = &bytes[READ_HEADER_BYTES..][..length];
+        let result = (length > 0).then(|| ReadResult::decode(body));
+        answers.push(ReadAnswer { request_id, result });
+        bytes = &bytes[READ_HEADER_BYTES + length.next_multiple_of(ALIGNMENT)..];
+    }
+    answers
+}
+
+impl TestEngine {
+    pub fn take_entry_results(&self) -> Vec<EntryResult> {
+        let mut buffer = vec![0; 4 * MIB];
+        let length = usize::try_from(self.take_results(&mut buffer)).expect("the results fit");
+        decode_entry_results(&buffer[..length])
+    }
+
+    pub fn take_indexes_of_results(&self) -> Vec<u64> {
+        self.take_entry_results()
+            .iter()
+            .map(|result| result.index)
+            .collect()
+    }
+
+    /// Calls `send` with a new request id, and returns that id.
+    pub fn start_request(&self, send: impl FnOnce(u32) -> Result<(), EngineError>) -> u32 {
+        let request_id = self.next_request_id.get();
+        self.next_request_id.set(request_id + 1);
+        send(request_id).unwrap();
+        request_id
+    }
+
+    pub fn has_response(&self) -> bool {
+        self.poll().responses_bytes > 0
+    }
+
+    pub fn take_all_responses(&self) -> Vec<Response> {
+        let decode = |(request_id, status, bytes): (u32, u32, Vec<u8>)| {
+            let outcome = match status {
+                0 => Ok(bytes),
+                _ => Err(EngineError::new(
+                    ErrorCode::from_wire_code(status as u16),
+                    String::from_utf8_lossy(&bytes),
+                )),
+            };
+            Response {
+                request_id,
+                outcome,
+            }
+        };
+        take_responses(self).into_iter().map(decode).collect()
+    }
+
+    /// Returns the request id of each queued response, and whether the request succeeded.
+    pub fn take_request_outcomes(&self) -> Vec<(u32, Result<(), ErrorCode>)> {
+        let summarize =
+            |Response {
+                 request_id,
+                 outcome,
+             }| (request_id, outcome.map(drop).map_err(|error| error.code));
+        self.take_all_responses()
+            .into_iter()
+            .map(summarize)
+            .collect()
+    }
+
+    /// Waits for the response to one request, and discards all other responses.
+    pub fn await_response(&self, request_id: u32) -> Result<Vec<u8>, EngineError> {
+        self.run_or_wait_until(|| self.has_response());
+        let mut responses = self.take_all_responses().into_iter();
+        let response = responses.find(|response| response.request_id == request_id);
+        response
+            .unwrap_or_else(|| panic!("no response: {:?}", self.failure()))
+            .outcome
+    }
+
+    pub fn request_and_wait(
+        &self,
+        send: impl FnOnce(u32) -> Result<(), EngineError>,
+    ) -> Result<Vec<u8>, EngineError> {
+        self.await_response(self.start_request(send))
+    }
+
+    fn send_read(&self, group: u32, keys: &[impl AsRef<[u8]>]) -> ReadAnswer {
+        const REQUEST_ID: u32 = u32::MAX;
+        let answer = send_reads(self, group, &read_request(REQUEST_ID, keys)).remove(0);
+        assert_eq!(answer.request_id, REQUEST_ID);
+        answer
+    }
+
+    pub fn read_from_memory(&self, group: u32, keys: &[impl AsRef<[u8]>]) -> ReadResult {
+        self.send_read(group, keys)
+            .result
+            .expect("the keys are in memory")
+    }
+
+    pub fn read_from_memory_or_disk(&self, keys: &[impl AsRef<[u8]>]) -> ReadResult {
+        let ReadAnswer { request_id, result } = self.send_read(GROUP, keys);
+        result.unwrap_or_else(|| ReadResult::decode(&self.await_response(request_id).unwrap()))
+    }
+
+    /// Panics if the key would have to be read from disk.
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Option<String> {
+        self.read_from_memory(GROUP, &[key]).first_value()
+    }
+
+    pub fn get_from_memory_or_disk(&self, key: impl AsRef<[u8]>) -> Option<String> {
+        self.read_from_memory_or_disk(&[key]).first_value()
+    }
+
+    /// Reads one key from memory. Unlike a read, a lookup is never continued in the background.
+    pub fn look_up_in_cache(&self, key: impl AsRef<[u8]>) -> CacheLookup {
+        self.look_up_in_cache_with_buffer(key, &mut vec![0; MIB])
+    }
+
+    pub fn look_up_in_cache_with_buffer(
+        &self,
+        key: impl AsRef<[u8]>,
+        buffer: &mut [u8],
+    ) -> CacheLookup {
+        match self.get_cached(GROUP, key.as_ref(), buffer).unwrap() {
+            length @ 0.. => CacheLookup::Found(buffer[..length as usize].to_vec()),
+            -1 => CacheLookup::Absent,
+            -2 => CacheLookup::CannotAnswerFromMemory,
+            // The code -3 - n asks for a buffer of n bytes.
+            code => CacheLookup::NeedsBufferOf((-3 - code) as usize),
+        }
+    }
+
+    /// Requests the first two keys.
+    pub fn start_scan(&self, at: ScanAt) -> u32 {
+        // In a scan request, the snapshot ids 0 and 1 have special meanings.
+        let snapshot = match at {
+            ScanAt::CurrentState => 0,
+            ScanAt::NewRocksDbSnapshot => 1,
+            ScanAt::RocksDbSnapshot(id) => id,
+        };
+        let scan = ScanRequest {
+            limit: 2,
+            snapshot,
+            ..ScanRequest::default()
+        };
+        self.start_request(|id| self.scan(GROUP, id, &scan.encode()))
+    }
+
+    pub fn scan_first_two_keys(&self, at: ScanAt) -> Result<Page, EngineError> {
+        Ok(decode_scan_page(&self.await_response(self.start_scan(at))?))
+    }
+
+    /// Returns the encoded entries if the WAL has them in memory, and nothing otherwise.
+    pub fn cached_log_entries(&self, indexes: RangeInclusive<u64>) -> Vec<u8> {
+        let mut buffer = vec![0; MIB];
+        // The tail is the WAL's in-memory copy of its newest entries.
+        let length = self.read_tail(
+            GROUP,
+            *indexes.start(),
+            *indexes.end(),
+            buffer.len(),
+            &mut buffer,
+        );
+        buffer[..length.unwrap() as usize].to_vec()
+    }
+
+    /// Requests encoded entries from the WAL on disk.
+    pub fn start_log_fetch(&self, indexes: RangeInclusive<u64>, bytes_max: usize) -> u32 {
+        let (first, last) = indexes.into_inner();
+        self.start_request(|id| self.fetch_records(GROUP, first, last, bytes_max, id))
+    }
+}

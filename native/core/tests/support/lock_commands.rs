@@ -1,0 +1,39 @@
+//! Commands on one distributed lock. Clients are identified by name, and TTLs are in milliseconds.
+
+use eraft_core::command::{LOCK_REQUEST_ID_BYTES, kind};
+
+use super::batches::{Batch, Command, GROUP};
+use super::shards::{ShardedStore, StoreHelpers};
+
+pub const LOCK_KEY: &[u8] = b"lock";
+
+impl ShardedStore {
+    /// Returns the fencing token, or `None` if the client has to wait in the lock's queue.
+    pub fn lock_with_ttl(&mut self, client: &str, ttl_ms: i64) -> Option<i64> {
+        self.apply_lock_command(Command::new(kind::LOCK).operand(ttl_ms), client)
+    }
+
+    /// Returns the fencing token, or `None` if the client does not hold the lock.
+    pub fn renew_with_ttl(&mut self, client: &str, ttl_ms: i64) -> Option<i64> {
+        self.apply_lock_command(Command::new(kind::RENEW).operand(ttl_ms), client)
+    }
+
+    /// Returns true if the client held the lock.
+    pub fn unlock(&mut self, client: &str) -> bool {
+        let result = self.apply_lock_command(Command::new(kind::UNLOCK), client);
+        assert!(matches!(result, None | Some(1)));
+        result.is_some()
+    }
+
+    /// Returns the fencing token for a lock or renewal, and 1 for an unlock. Returns `None` if the
+    /// client does not hold the lock.
+    fn apply_lock_command(&mut self, command: Command, client: &str) -> Option<i64> {
+        // The command must go to the Raft group (shard) that owns the key. In these tests, a shard
+        // split always moves the key to the new group.
+        let newest_group = *self.store().groups().last().unwrap_or(&GROUP);
+        let request_id = format!("{client:LOCK_REQUEST_ID_BYTES$}");
+        let batch = Batch::new().command(command.key(LOCK_KEY).value(request_id.as_bytes()));
+        let number = self.apply(newest_group, batch).results[0].number;
+        (number != 0).then_some(number)
+    }
+}

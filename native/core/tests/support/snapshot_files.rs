@@ -1,0 +1,110 @@
+//! Finds, damages and parses Raft snapshot files, and makes a new cluster from a backup (which has
+//! the same format) or from the data of a surviving node.
+
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+
+use eraft_core::engine::{EngineError, SnapshotInfo, recover_data_dir, restore_data_dir};
+use eraft_core::snapshot::{Header, SnapshotId, snapshot_name, verify};
+use eraft_core::store::Deadlines;
+use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
+
+use super::data_dirs::DataDir;
+use super::test_engine::TestEngine;
+
+pub const BACKUP_PATH: &str = "/backup/file";
+/// The Raft configuration of a restored or recovered cluster. The engine does not interpret it.
+pub const NEW_RAFT_CONF: &[u8] = b"new members";
+
+pub fn snapshot_file_name(info: &SnapshotInfo) -> String {
+    snapshot_name((info.group, info.index, info.term))
+}
+
+impl DataDir {
+    pub fn snapshot_path(&self, info: &SnapshotInfo) -> PathBuf {
+        self.join("snapshots").join(snapshot_file_name(info))
+    }
+
+    pub fn snapshot_files(&self) -> Vec<String> {
+        self.file_system()
+            .list(&self.join("snapshots"))
+            .unwrap_or_default()
+    }
+
+    pub fn flip_bit(&self, path: &Path, byte_offset: usize) {
+        let mut bytes = sys::read_file(&*self.file_system(), path).unwrap();
+        bytes[byte_offset] ^= 1;
+        let file = self.file_system().open(path, OpenMode::Write).unwrap();
+        sys::write_all_at(&*file, 0, &mut [IoSlice::new(&bytes)]).unwrap();
+    }
+
+    /// Writes `backup` to `BACKUP_PATH`, on the same disk as the data directory.
+    pub fn save_backup_file(&self, backup: &[u8]) {
+        write_backup_file(&self.file_system(), backup);
+    }
+
+    pub fn restore_backup_file(&self) -> Result<(), EngineError> {
+        let conf = NEW_RAFT_CONF.to_vec();
+        restore_data_dir(
+            Path::new(BACKUP_PATH),
+            conf,
+            // Keys keep their expiry time, rather than their remaining TTL.
+            Deadlines::Absolute,
+            self.options.clone(),
+        )
+    }
+
+    pub fn restore(&self, backup: &[u8]) -> Result<(), EngineError> {
+        self.save_backup_file(backup);
+        self.restore_backup_file()
+    }
+}
+
+impl TestEngine {
+    /// Turns this node's data into a new cluster, which takes effect at the next start. Returns the
+    /// path at which the old data will be kept.
+    pub fn recover_unsafely(&self) -> Result<PathBuf, EngineError> {
+        self.recover_unsafely_using(&[])
+    }
+
+    /// Also uses these snapshots, which the node has received but not installed.
+    pub fn recover_unsafely_using(
+        &self,
+        received_snapshots: &[SnapshotId],
+    ) -> Result<PathBuf, EngineError> {
+        // A new seed gives the new cluster other ids than the old one.
+        let options = self.dir.with_random_seed(9).options;
+        recover_data_dir(
+            self.engine(),
+            received_snapshots,
+            NEW_RAFT_CONF.to_vec(),
+            options,
+        )
+    }
+}
+
+fn write_backup_file(fs: &MemoryFileSystem, bytes: &[u8]) {
+    let path = Path::new(BACKUP_PATH);
+    fs.create_dir(path.parent().unwrap()).unwrap();
+    sys::write_file_durably(fs, path, bytes).unwrap();
+}
+
+/// The header of a snapshot file, and its RocksDB keys and values.
+pub struct SnapshotContents {
+    pub header: Header,
+    pub rows: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// Panics if the file's structure or one of its checksums is wrong.
+pub fn parse_snapshot(file_bytes: &[u8]) -> SnapshotContents {
+    let fs = MemoryFileSystem::new();
+    write_backup_file(&fs, file_bytes);
+    let mut rows = Vec::new();
+    // `verify` passes each row to this callback, and fails if the callback returns false.
+    let mut collect_row = |(key, value): (&[u8], &[u8])| {
+        rows.push((key.to_vec(), value.to_vec()));
+        true
+    };
+    let (header, _summary) = verify(&fs, Path::new(BACKUP_PATH), &mut collect_row).unwrap();
+    SnapshotContents { header, rows }
+}

@@ -1,0 +1,263 @@
+//! Wrappers around `Store`, the RocksDB state machine, that encode requests and decode responses.
+//!
+//! A *record* is an encoded Raft log entry, and a *row* is a RocksDB key with its value. Methods
+//! that name no Raft group use the default one, `GROUP`.
+
+use eraft_core::store::{
+    AppliedPosition, ApplyMode, CachedRead, Export, KeyRange, ReadSnapshot, ReadTier, StagedState,
+    Store, StoreError,
+};
+
+use super::batches::{
+    Entry, GROUP, Page, Reply, ScanRequest, decode_read_result, decode_replies, decode_scan_page,
+    encode_read_batch, parse_records,
+};
+
+/// Makes the store return a reply to each client request in the records.
+pub const WITH_RESULTS: ApplyMode = ApplyMode {
+    wants_results: true,
+    no_slowdown: false,
+};
+pub const WITHOUT_RESULTS: ApplyMode = ApplyMode {
+    wants_results: false,
+    no_slowdown: false,
+};
+/// Returns `Busy` instead of waiting for a disk read or a RocksDB write stall.
+pub const NONBLOCKING: ApplyMode = ApplyMode {
+    wants_results: true,
+    no_slowdown: true,
+};
+
+pub type Row = (Vec<u8>, Vec<u8>);
+
+#[derive(Debug, PartialEq)]
+pub struct Executed {
+    /// The index, term and revision of the last record that was executed.
+    pub position: AppliedPosition,
+    pub replies_by_record: Vec<Vec<Reply>>,
+}
+
+#[derive(Debug, PartialEq)]
+pub struct ReadResult {
+    /// Each command takes the next revision. This is that of the last command that the read sees.
+    pub revision: u64,
+    pub entries: Vec<Option<Entry>>,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum MemoryRead {
+    Found(Vec<u8>),
+    Absent,
+    /// The answer is unknown without reading the disk, or the group does not own the key.
+    NotInMemory,
+}
+
+pub trait StoreHelpers {
+    fn store(&self) -> &Store;
+
+    /// Computes the replies to `records`, and buffers their changes in memory.
+    fn execute_records(&self, records: &[u8], mode: ApplyMode) -> Result<Executed, StoreError> {
+        let records = &mut parse_records(records);
+        decode_executed(|out| self.store().execute(GROUP, records, mode, out))
+    }
+
+    fn write_buffered_changes(&self) -> Result<AppliedPosition, StoreError> {
+        let fail_on_write_stall = false;
+        self.store().write(GROUP, fail_on_write_stall)
+    }
+
+    /// Executes `records`, and writes their changes to RocksDB in one atomic write.
+    fn try_apply_records(&self, records: &[u8], mode: ApplyMode) -> Result<Executed, StoreError> {
+        let records = &mut parse_records(records);
+        decode_executed(|out| self.store().apply(GROUP, records, mode, out))
+    }
+
+    fn apply_records(&self, records: &[u8]) -> AppliedPosition {
+        self.try_apply_records(records, WITHOUT_RESULTS)
+            .unwrap()
+            .position
+    }
+
+    /// Returns `None` if the read needs the disk, but `tier` allows only memory.
+    fn read_encoded(
+        &self,
+        snapshot: &ReadSnapshot,
+        request: &[u8],
+        tier: ReadTier,
+    ) -> Result<Option<ReadResult>, StoreError> {
+        let (outcome, output) =
+            capture_output(|out| self.store().read(snapshot, request, tier, out));
+        if outcome != Ok(true) {
+            assert!(output.is_empty(), "an incomplete read must write no output");
+            return outcome.map(|_| None);
+        }
+        let (revision, entries) = decode_read_result(&output);
+        Ok(Some(ReadResult { revision, entries }))
+    }
+
+    /// Returns `None` if the read needs the disk.
+    fn read_in_snapshot_memory_only(
+        &self,
+        snapshot: &ReadSnapshot,
+        keys: &[impl AsRef<[u8]>],
+    ) -> Option<ReadResult> {
+        let request = encode_read_batch(&as_slices(keys));
+        self.read_encoded(snapshot, &request, ReadTier::Memory)
+            .unwrap()
+    }
+
+    fn read_in_snapshot(&self, snapshot: &ReadSnapshot, keys: &[impl AsRef<[u8]>]) -> ReadResult {
+        let request = encode_read_batch(&as_slices(keys));
+        self.read_encoded_in_snapshot(snapshot, &request).unwrap()
+    }
+
+    fn read_encoded_in_snapshot(
+        &self,
+        snapshot: &ReadSnapshot,
+        request: &[u8],
+    ) -> Result<ReadResult, StoreError> {
+        let result = self.read_encoded(snapshot, request, ReadTier::All)?;
+        Ok(result.expect("a read that may use the disk always completes"))
+    }
+
+    /// Subtracts the bytes that it reads from `budget_bytes`. Returns false if the read needs the
+    /// disk, or more bytes than the budget has left.
+    fn try_memory_only_read_with_budget(
+        &self,
+        snapshot: &ReadSnapshot,
+        keys: &[impl AsRef<[u8]>],
+        budget_bytes: &mut usize,
+    ) -> bool {
+        let request = encode_read_batch(&as_slices(keys));
+        self.store()
+            .read_cached_within(snapshot, &request, budget_bytes, &mut Vec::new())
+            .unwrap()
+    }
+
+    fn get_from_memory(&self, group: u32, key: &[u8]) -> MemoryRead {
+        let (outcome, value) = capture_output(|out| self.store().get_cached(group, key, out));
+        match outcome.unwrap() {
+            CachedRead::Found => MemoryRead::Found(value),
+            CachedRead::Absent => MemoryRead::Absent,
+            CachedRead::NotInMemory => MemoryRead::NotInMemory,
+        }
+    }
+
+    fn scan_encoded(&self, group: u32, request: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let now_ms = 0;
+        let (outcome, page) = capture_output(|out| self.store().scan(group, request, now_ms, out));
+        assert!(
+            outcome.is_ok() || page.is_empty(),
+            "a failed scan must write no output"
+        );
+        outcome.map(|_| page)
+    }
+
+    fn scan_group(&self, group: u32, scan: &ScanRequest) -> Result<Page, StoreError> {
+        let page = self.scan_encoded(group, &scan.encode())?;
+        Ok(decode_scan_page(&page))
+    }
+
+    /// Returns `None` if the store holds no state for the group.
+    fn key_range_of(&self, group: u32) -> Option<KeyRange> {
+        let (key_range, _size) = self.store().key_range_and_size(group)?;
+        Some(key_range)
+    }
+
+    /// Returns the group's applied position, and a checksum of its state at that position.
+    fn checksum_of(&self, group: u32) -> (AppliedPosition, String) {
+        self.store().digest(group).unwrap()
+    }
+
+    fn sst_bytes(&self) -> u64 {
+        self.store().status().bytes
+    }
+
+    /// Counts the RocksDB snapshots that scans keep open for their next page.
+    fn pinned_snapshot_count(&self) -> u64 {
+        self.store().status().read_snapshots
+    }
+
+    /// Deletes the rows that belong to no group any more, unless a reader still uses them.
+    fn delete_unowned_rows(&self) {
+        self.store().collect_garbage().unwrap();
+    }
+
+    fn rows_of(&self, group: u32) -> Vec<Row> {
+        collect_rows(&mut self.store().export(group).unwrap())
+    }
+
+    /// Adds rows to `staged`, a state that readers cannot see until it is installed.
+    fn stage_rows(&self, staged: &StagedState, rows: &[Row]) -> Result<(), StoreError> {
+        let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
+        self.store().add_rows(staged, &mut rows)
+    }
+
+    /// Makes `staged` the state of `group`, as the receiver of a Raft snapshot does.
+    fn install(&self, group: u32, staged: &StagedState, range: KeyRange, at: AppliedPosition) {
+        let no_raft_log_metadata = b"";
+        self.store()
+            .install_state(group, staged, range, at, no_raft_log_metadata)
+            .unwrap();
+    }
+}
+
+impl StoreHelpers for Store {
+    fn store(&self) -> &Store {
+        self
+    }
+}
+
+pub fn as_slices(keys: &[impl AsRef<[u8]>]) -> Vec<&[u8]> {
+    keys.iter().map(AsRef::as_ref).collect()
+}
+
+pub fn collect_rows(export: &mut Export) -> Vec<Row> {
+    const PAUSE_AFTER_ROW: bool = false;
+    let mut rows = Vec::new();
+    let is_complete = export.visit_rows(&mut |key, value| {
+        rows.push((key.to_vec(), value.to_vec()));
+        PAUSE_AFTER_ROW
+    });
+    assert!(is_complete.unwrap());
+    rows
+}
+
+/// Returns the row that stores a client's key without a TTL.
+pub fn data_row(key: &[u8], value: &[u8], revision: u64) -> Row {
+    const KIND_DATA: u8 = 3;
+    const FORMAT_WITHOUT_TTL: u8 = 1;
+    let row_key = [&[KIND_DATA], key].concat();
+    let row_value = [&[FORMAT_WITHOUT_TTL][..], &revision.to_le_bytes(), value].concat();
+    (row_key, row_value)
+}
+
+/// Returns the outcome of `call`, and the bytes that it appended to its output buffer. Checks that
+/// it leaves the earlier contents of the buffer alone.
+fn capture_output<T>(call: impl FnOnce(&mut Vec<u8>) -> T) -> (T, Vec<u8>) {
+    const EARLIER_OUTPUT: &[u8] = b"existing";
+    let mut buffer = EARLIER_OUTPUT.to_vec();
+    let outcome = call(&mut buffer);
+    let appended = buffer
+        .strip_prefix(EARLIER_OUTPUT)
+        .expect("earlier output is kept");
+    (outcome, appended.to_vec())
+}
+
+fn decode_executed(
+    call: impl FnOnce(&mut Vec<u8>) -> Result<AppliedPosition, StoreError>,
+) -> Result<Executed, StoreError> {
+    let (outcome, output) = capture_output(call);
+    assert!(
+        outcome.is_ok() || output.is_empty(),
+        "a failed call must write no output"
+    );
+    let position = outcome?;
+    let (indexes, replies_by_record): (Vec<u64>, _) = decode_replies(&output).into_iter().unzip();
+    let first_index = position.index + 1 - indexes.len() as u64;
+    assert_eq!(indexes, Vec::from_iter(first_index..=position.index));
+    Ok(Executed {
+        position,
+        replies_by_record,
+    })
+}

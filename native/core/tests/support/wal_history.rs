@@ -1,0 +1,138 @@
+//! Writes a small WAL for corruption tests, and keeps a model of every state that it goes through.
+
+use std::collections::BTreeMap;
+
+use eraft_core::sys::MemoryFileSystem;
+use eraft_core::wal::{Batch, WalError, WalOptions};
+
+use super::wals::*;
+
+/// Small segments keep it cheap to corrupt every byte.
+pub fn options_with_small_segments() -> WalOptions {
+    options_with_segment_bytes(4096)
+}
+
+/// A WAL that records each of its states in a `WalHistory`. Each write is durable when it returns.
+pub struct RecordingWal {
+    pub wal: TestWal,
+    history: WalHistory,
+}
+
+/// A WAL's disk, and the states that the WAL went through.
+pub struct WalHistory {
+    pub disk: MemoryFileSystem,
+    pub states: Vec<Model>,
+    /// For each Raft group, the index up to which its log was compacted.
+    pub compacted_through: BTreeMap<u32, u64>,
+    /// The test sets this if the WAL has copied entries to a newer segment, in order to delete
+    /// their old segment.
+    pub has_rewritten_entries: bool,
+}
+
+impl RecordingWal {
+    pub fn new() -> Self {
+        let wal = TestWal::new_with(options_with_small_segments());
+        let history = WalHistory {
+            disk: wal.disk.clone(),
+            states: vec![Model::default()],
+            compacted_through: BTreeMap::new(),
+            has_rewritten_entries: false,
+        };
+        Self { wal, history }
+    }
+
+    pub fn write(&mut self, batch: impl Into<Batch>) {
+        let batch = batch.into();
+        // Corruption can leave only the first entries of a batch, so each entry makes a state.
+        let new_states = self.history.latest().states_while_applying(&batch);
+        self.history.states.extend(new_states);
+        self.wal.write_durably(batch);
+    }
+
+    pub fn compact_through(&mut self, group: u32, index: u64) {
+        self.wal.compact_through(group, index);
+        self.history.compacted_through.insert(group, index);
+    }
+
+    /// Makes the log start after `last_entry`, the last entry that the snapshot covers.
+    pub fn rebase_onto(&mut self, last_entry: Entries, conf: Option<Configuration>) {
+        let (group, position) = (last_entry.group, last_entry.last_position());
+        self.add_state(|model| model.rebase(group, position, conf.as_ref()));
+        let seq = self.wal.rebase(group, position, conf.as_ref()).unwrap();
+        self.wal.run_until_durable(seq);
+    }
+
+    pub fn remove_group(&mut self, group: u32) {
+        self.add_state(|model| _ = model.groups.remove(&group));
+        let seq = self.wal.remove_group(group).unwrap();
+        self.wal.run_until_durable(seq);
+    }
+
+    fn add_state(&mut self, change: impl FnOnce(&mut Model)) {
+        let mut model = self.history.latest().clone();
+        change(&mut model);
+        self.history.states.push(model);
+    }
+
+    pub fn close(self) -> WalHistory {
+        self.wal.close().unwrap();
+        self.history
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub enum OpenOutcome {
+    Intact,
+    CorruptionDetected,
+}
+
+#[derive(Debug, Default)]
+pub struct FlipCounts {
+    pub harmless: u32,
+    pub detected: u32,
+}
+
+impl WalHistory {
+    pub fn latest(&self) -> &Model {
+        self.states.last().unwrap()
+    }
+
+    /// Opens a corrupted copy of the disk. Panics unless the WAL either recovers its latest state
+    /// or reports the corruption.
+    pub fn outcome_of_opening(&self, corrupted: &MemoryFileSystem, context: &str) -> OpenOutcome {
+        match TestWal::open(corrupted, options_with_small_segments()) {
+            Ok(wal) => {
+                wal.compare_with_model(self.latest()).expect(context);
+                OpenOutcome::Intact
+            }
+            Err(WalError::Corrupted { file, .. }) => {
+                assert!(file.starts_with(WAL_DIR), "{context}");
+                OpenOutcome::CorruptionDetected
+            }
+            Err(error) => panic!("{context}: {error}"),
+        }
+    }
+
+    /// For each byte of each segment, calls `check` with a copy of the disk in which one bit of
+    /// that byte is flipped, and with a description of the flip.
+    pub fn for_each_bit_flip(&self, mut check: impl FnMut(&MemoryFileSystem, &str)) {
+        for Segment { path, bytes } in segments(&self.disk) {
+            for offset in 0..bytes.len() {
+                let corrupted = self.disk.synced_copy();
+                corrupted.flip_bit_in_byte(&path, offset);
+                check(&corrupted, &format!("{} byte {offset}", path.display()));
+            }
+        }
+    }
+
+    pub fn assert_each_bit_flip_is_detected_or_harmless(&self) -> FlipCounts {
+        let mut counts = FlipCounts::default();
+        self.for_each_bit_flip(|corrupted, context| {
+            match self.outcome_of_opening(corrupted, context) {
+                OpenOutcome::Intact => counts.harmless += 1,
+                OpenOutcome::CorruptionDetected => counts.detected += 1,
+            }
+        });
+        counts
+    }
+}
