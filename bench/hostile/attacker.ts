@@ -29,6 +29,9 @@ const COLLIDING_KEYS = Array.from({ length: 1_000 }, (_, i) =>
   Buffer.from(`collisions------\x44\x73\x70\x03\x2e\x8a\x19\x13${String(i).padStart(8, '0')}`, 'latin1'),
 );
 
+/** Keys in ascending order, which turn an unbalanced search tree into a list. */
+const SORTED_KEYS = Array.from({ length: 1_000 }, (_, i) => `sorted-${String(i).padStart(8, '0')}`);
+
 const ATTACKS: Readonly<Record<(typeof ATTACK_KINDS)[number], Attack>> = {
   reads: (client) => runConcurrently(CONCURRENT_READS, () => client.get(LARGE_KEY)),
   ranges: (client) => runConcurrently(4, () => client.deleteRange({ prefix: RANGE_PREFIX, limit: 10_000 })),
@@ -41,10 +44,19 @@ const ATTACKS: Readonly<Record<(typeof ATTACK_KINDS)[number], Attack>> = {
   appends: (client) => runConcurrently(CONCURRENT_APPENDS, () => client.append(APPEND_KEY, 'x')),
   scripts: (_, { redisAddress }) => runEndlessScript(redisAddress),
   collisions: (client) => Promise.allSettled(COLLIDING_KEYS.map((key) => client.increment(key))),
+  sorted: watchSortedKeys,
 };
 
 function runConcurrently(count: number, call: () => Promise<unknown>): Promise<unknown> {
   return Promise.allSettled(Array.from({ length: count }, call));
+}
+
+/** Watches `SORTED_KEYS`, one watch per key, and then cancels all watches at once. */
+function watchSortedKeys(client: Client): Promise<unknown> {
+  const watch = async (key: string): Promise<void> => {
+    for await (const _ of client.watch({ key, signal: AbortSignal.timeout(STALL_MS) }));
+  };
+  return Promise.allSettled(SORTED_KEYS.map(watch));
 }
 
 /** Runs a script that uses up its whole cost budget, and waits for the error. */

@@ -14,7 +14,16 @@ import {
 } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
 import { formatNumber, renderTable, writeJson } from '../lib/report.js';
-import { APPEND_KEY, ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX, SMALL_KEYS, SMALL_PREFIX, SPLIT_KEY } from './keys.js';
+import {
+  APPEND_KEY,
+  ATTACK_KINDS,
+  LARGE_KEY,
+  RANGE_PREFIX,
+  SCRIPT_SHARD_PREFIX,
+  SMALL_KEYS,
+  SMALL_PREFIX,
+  SPLIT_KEY,
+} from './keys.js';
 
 const ATTACKER_SCRIPT = fileURLToPath(new URL('./attacker.js', import.meta.url));
 const MIB = 1024 * 1024;
@@ -47,6 +56,8 @@ export interface GetMetrics {
 export interface HostileResult {
   readonly baseline: GetMetrics;
   readonly underAttack: GetMetrics;
+  /** Gets in the shard of the scripts, under attack. They have no goal, because a script blocks its own shard. */
+  readonly inScriptShard: GetMetrics;
   /** The peak resident memory of each node that is still running. */
   readonly peakMemoryMib: readonly number[];
   readonly elections: number;
@@ -55,7 +66,7 @@ export interface HostileResult {
 function hostileCommand(): Command {
   const description = 'measure how abusive clients affect a well-behaved client of a three-node cluster';
   return baseCommand('hostile', description, ATTACK_KINDS)
-    .option('--seconds <number>', 'duration of each of the two measurements', integerParser(1, 3_600), 20)
+    .option('--seconds <number>', 'duration of each of the three measurements', integerParser(1, 3_600), 20)
     .option('--clients <number>', 'number of abusive clients', integerParser(1, 1_024), 64);
 }
 
@@ -63,6 +74,7 @@ async function fill(client: Client): Promise<void> {
   const value = 'v'.repeat(VALUE_BYTES);
   const keys = [
     ...Array.from({ length: SMALL_KEYS }, (_, i) => `${SMALL_PREFIX}${i}`),
+    ...Array.from({ length: SMALL_KEYS }, (_, i) => `${SCRIPT_SHARD_PREFIX}${i}`),
     ...Array.from({ length: RANGE_KEYS }, (_, i) => `${RANGE_PREFIX}${i}`),
   ];
   await Promise.all(keys.map((key) => client.put(key, value)));
@@ -71,14 +83,14 @@ async function fill(client: Client): Promise<void> {
 }
 
 /** Runs small gets in a closed loop for `seconds`. */
-async function measure(client: Client, seconds: number): Promise<GetMetrics> {
+async function measure(client: Client, seconds: number, prefix = SMALL_PREFIX): Promise<GetMetrics> {
   const latencies = new Histogram();
   const end = performance.now() + seconds * 1_000;
   let errors = 0;
   const runCaller = async (caller: number): Promise<void> => {
     for (let n = caller; performance.now() < end; n += CALLERS) {
       const started = performance.now();
-      await client.get(`${SMALL_PREFIX}${n % SMALL_KEYS}`).catch(() => {
+      await client.get(`${prefix}${n % SMALL_KEYS}`).catch(() => {
         errors += 1;
       });
       latencies.record(Math.round((performance.now() - started) * 1e6));
@@ -126,10 +138,12 @@ async function measureUnderAttack(
     ]);
     await measure(client, 1);
     const underAttack = await measure(client, seconds);
+    logProgress('under attack: small gets in the shard of the scripts');
+    const inScriptShard = await measure(client, seconds, SCRIPT_SHARD_PREFIX);
     if (!attacker.running) throw attacker.createError('exited during the measurement');
     const peakMemoryMib = cluster.pids.map(peakMibOf);
     await attacker.stop();
-    return { baseline, underAttack, peakMemoryMib, elections: (await highestTerm(cluster)) - term };
+    return { baseline, underAttack, inScriptShard, peakMemoryMib, elections: (await highestTerm(cluster)) - term };
   } finally {
     await client.close({ timeoutMs: 1_000 });
     await cluster.stop();
@@ -165,7 +179,11 @@ async function run(options: HostileOptions, context: BenchContext): Promise<numb
     const numbers = [metrics.perSecond, metrics.p50Ms, metrics.p99Ms, metrics.maxMs].map(formatNumber);
     return [name, ...numbers, String(metrics.errors)];
   };
-  const rows = [row('baseline', result.baseline), row('under attack', result.underAttack)];
+  const rows = [
+    row('baseline', result.baseline),
+    row('under attack', result.underAttack),
+    row("under attack, in the scripts' shard", result.inScriptShard),
+  ];
   process.stdout.write(renderTable(['small gets', 'gets/s', 'p50 ms', 'p99 ms', 'max ms', 'errors'], rows));
   const goalRows = evaluateGoals(result);
   process.stdout.write(`\n${renderTable(['goal', 'measured', 'limit', ''], goalRows)}`);

@@ -12,6 +12,7 @@ const BASELINE: GetMetrics = { perSecond: 10_000, p50Ms: 0.2, p99Ms: 2, maxMs: 9
 const PASSING: HostileResult = {
   baseline: BASELINE,
   underAttack: { ...BASELINE, p99Ms: 40 },
+  inScriptShard: { ...BASELINE, p99Ms: 1_000 },
   peakMemoryMib: [400, 600, 300],
   elections: 0,
 };
