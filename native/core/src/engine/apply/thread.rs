@@ -61,7 +61,15 @@ fn run_once(core: &Core, runner: Runner, may_wait: bool) -> Option<bool> {
     // Until it is dropped, the permit keeps other threads from doing conflicting work.
     match work? {
         Work::Write(pending, _permit) => Some(write_pending(core, pending)),
-        Work::Execute(job, _permit) => Some(execute_job(core, job, runner, may_wait)),
+        Work::Execute(job, permit) => {
+            let has_progressed = execute_job(core, job, runner, may_wait);
+            drop(permit);
+            if runner == Runner::ExpensiveThread {
+                // The apply thread may have gone to sleep, and the job may be back in its queue.
+                core.apply_queue.wake_thread();
+            }
+            Some(has_progressed)
+        }
     }
 }
 

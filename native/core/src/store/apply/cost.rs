@@ -5,9 +5,10 @@
 //! commands are charged for the bytes that they access, and are rejected once their record has used
 //! up its budget. Plain puts and deletes cost only their own size, and are never rejected.
 //!
-//! A record holds the commands of many users, and a single script can use up a whole budget. So
-//! *large* Redis requests have a second budget per record. Once that is used up, the record still
-//! executes all other commands, including small Redis requests.
+//! A record holds the commands of many users, and a single Redis request, such as a Lua script, can
+//! use up a whole budget. So *large* Redis requests are charged to a separate budget per record.
+//! Once that is used up, the record still executes all other commands, including small Redis
+//! requests.
 //!
 //! SAFETY: all replicas reject the same commands.
 //! Claim:   whether a command is rejected depends only on the log and the preceding state.
@@ -35,8 +36,9 @@ const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
 /// cannot be charged because they differ between replicas.
 const RANGE_SCANS_MAX: usize = 64;
-/// A record that has cost this much starts no deleteRange without a limit. The shard's reads wait
-/// for a whole record, and can run between two large deletions only if each has its own record.
+/// Once a record has cost this much, a deleteRange that sets no maximum number of keys is rejected
+/// with `RETRY_LATER`. The shard's reads wait for a whole record, and can run between two large
+/// deletions only if each has its own record.
 const UNLIMITED_DELETION_START_MAX: usize = 8 * 1024 * 1024;
 
 /// Limits on the work of one `Store::execute` call, so that a thread that others wait for is not
@@ -73,7 +75,7 @@ impl CallLimits {
         busy_above: 4 * MIB,
         redis_busy_above: 4 * MIB,
     };
-    /// Allows any record, but ends the call after the first expensive one.
+    /// Never fails with `Busy`, but ends the call after a record that is too expensive for `SHORT`.
     pub const ONE_EXPENSIVE_RECORD: CallLimits = CallLimits {
         end_at: CallLimits::SHORT.busy_above,
         ..CallLimits::RELAXED
@@ -182,9 +184,9 @@ impl CostBudget {
         self.call_cost += bytes;
     }
 
-    /// Charges for work that stops as soon as the command exceeds its budget. The excess is left
-    /// out, because it differs between replicas: compiling a script is charged in small steps, but
-    /// in one step if the script is cached.
+    /// Charges for work that stops as soon as the command exceeds its budget. The charge is capped
+    /// just above the budget, because the excess differs between replicas: one that compiles a
+    /// script stops midway, while one that has cached it is charged the whole compilation at once.
     pub(in crate::store) fn charge_until_exceeded(&mut self, bytes: usize) {
         self.charge(bytes.min((self.command_cost_max + 1).saturating_sub(self.command_cost)));
     }

@@ -8,6 +8,7 @@
 //! A deletion does not read its row. The writer therefore keeps a sample of the deleted keys, and
 //! the maintenance thread looks them up in the table files before their tombstones are flushed.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -17,9 +18,11 @@ use crate::store::Store;
 
 /// The most keys in a sample.
 const SAMPLE_KEYS_MAX: usize = 64;
-/// The time between two lookups of a sample, unless a flush comes first.
+/// The most sampled keys that are remembered. Beyond that, neighbours are merged.
+const GARBAGE_KEYS_MAX: usize = 256;
+/// How often the sample is looked up and a new one is started, unless a flush comes first.
 const MEASURE_INTERVAL_MS: u64 = 1_000;
-/// A key range is compacted once its garbage is at least its size divided by this.
+/// A key range is compacted once at least `1 / GARBAGE_DIVISOR` of its disk space is garbage.
 const GARBAGE_DIVISOR: u64 = 4;
 /// The delay before a compaction, so that one compaction covers a series of deletions.
 const START_DELAY_MS: u64 = 5_000;
@@ -50,18 +53,18 @@ impl DeletionSample {
     }
 }
 
-/// The estimated size of the deleted rows in the table files, and their lowest and highest key.
+/// A sampled key, and the estimated size of the deleted rows around it in the table files.
 struct Garbage {
+    key: Vec<u8>,
     bytes: u64,
-    first: Vec<u8>,
-    last: Vec<u8>,
-    /// When to compact. `None` while there is too little garbage.
-    due_at_ms: Option<u64>,
 }
 
 pub(in crate::store) struct Reclaimer {
     database: Arc<Database>,
-    garbage: Option<Garbage>,
+    /// Sorted by key.
+    garbage: Vec<Garbage>,
+    /// The part of `garbage` to compact, and when. `None` while no key range has enough garbage.
+    planned: Option<(Range<usize>, u64)>,
     measure_at_ms: u64,
     /// The thread of the running compaction. It returns the compaction's duration.
     compaction: Option<JoinHandle<Duration>>,
@@ -72,7 +75,8 @@ impl Reclaimer {
     pub(in crate::store) fn new(database: Arc<Database>) -> Reclaimer {
         Reclaimer {
             database,
-            garbage: None,
+            garbage: Vec::new(),
+            planned: None,
             measure_at_ms: 0,
             compaction: None,
             paused_until_ms: 0,
@@ -85,19 +89,37 @@ impl Reclaimer {
             let Some(row_bytes) = self.database.flushed_row_bytes(key) else {
                 continue;
             };
-            let garbage = self.garbage.get_or_insert_with(|| Garbage {
-                bytes: 0,
-                first: key.clone(),
-                last: key.clone(),
-                due_at_ms: None,
-            });
-            garbage.bytes += row_bytes * sample.count / sample.keys.len() as u64;
-            if *key < garbage.first {
-                garbage.first.clone_from(key);
-            } else if *key > garbage.last {
-                garbage.last.clone_from(key);
-            }
+            let bytes = row_bytes * sample.count / sample.keys.len() as u64;
+            let key = key.clone();
+            self.garbage.push(Garbage { key, bytes });
         }
+        self.garbage.sort_by(|a, b| a.key.cmp(&b.key));
+        if self.garbage.len() > GARBAGE_KEYS_MAX {
+            self.garbage = self.garbage.chunks(2).filter_map(merge).collect();
+        }
+    }
+
+    /// Returns a part of `garbage[part]` whose key range is worth a compaction. It bisects `part`,
+    /// so that a few distant deletions do not hide a large one.
+    fn find_part_to_compact(&self, part: Range<usize>) -> Option<Range<usize>> {
+        let garbage = &self.garbage[part.clone()];
+        let bytes = total_bytes(garbage);
+        let [first, .., last] = garbage else {
+            return None;
+        };
+        if bytes < RECLAIM_BYTES_MIN {
+            return None;
+        }
+        let range_bytes = self.database.disk_bytes_in_range(&first.key, &last.key);
+        let live_bytes = range_bytes.saturating_sub(bytes);
+        if bytes >= range_bytes / GARBAGE_DIVISOR
+            && self.database.has_disk_space_to_compact(live_bytes)
+        {
+            return Some(part);
+        }
+        let middle = part.start + part.len() / 2;
+        self.find_part_to_compact(part.start..middle)
+            .or_else(|| self.find_part_to_compact(middle..part.end))
     }
 
     fn is_due(&mut self, now_ms: u64) -> bool {
@@ -105,35 +127,48 @@ impl Reclaimer {
             let pause = finished.join().unwrap_or_default() * PAUSE_FACTOR;
             self.paused_until_ms = now_ms + pause.as_millis() as u64;
         }
-        let Some(garbage) = &mut self.garbage else {
-            return false;
-        };
-        if garbage.bytes < RECLAIM_BYTES_MIN || self.compaction.is_some() {
+        if self.compaction.is_some() {
             return false;
         }
-        let database = &self.database;
-        let range_bytes = database.disk_bytes_in_range(&garbage.first, &garbage.last);
-        garbage.bytes >= range_bytes / GARBAGE_DIVISOR
-            && now_ms >= *garbage.due_at_ms.get_or_insert(now_ms + START_DELAY_MS)
-            && now_ms >= self.paused_until_ms
-            && database.has_disk_space_to_compact(range_bytes.saturating_sub(garbage.bytes))
+        let due_at_ms = match self.planned {
+            Some((_, due_at_ms)) => due_at_ms,
+            None => now_ms + START_DELAY_MS,
+        };
+        let part = self.find_part_to_compact(0..self.garbage.len());
+        self.planned = part.map(|part| (part, due_at_ms));
+        self.planned.is_some() && now_ms >= due_at_ms.max(self.paused_until_ms)
     }
 
     fn start(&mut self) {
-        let Some(Garbage { first, last, .. }) = self.garbage.take() else {
+        let Some((part, _)) = self.planned.take() else {
             return;
         };
+        let mut keys = self.garbage.drain(part).map(|garbage| garbage.key);
+        let (first, last) = (keys.next(), keys.next_back());
         let database = self.database.clone();
         // The call blocks until RocksDB has finished, and the maintenance thread must not wait.
         let compact = move || {
             let started = Instant::now();
-            database.db.compact_range(Some(first), Some(last));
+            database.db.compact_range(first, last);
             started.elapsed()
         };
         // If no thread can be started, the space is left to the next compaction.
         let builder = thread::Builder::new().name("eraft-reclaim".to_owned());
         self.compaction = builder.spawn(compact).ok();
     }
+}
+
+fn total_bytes(garbage: &[Garbage]) -> u64 {
+    garbage.iter().map(|each| each.bytes).sum()
+}
+
+/// Attributes all bytes of `neighbours` to the key that has the most.
+fn merge(neighbours: &[Garbage]) -> Option<Garbage> {
+    let largest = neighbours.iter().max_by_key(|each| each.bytes)?;
+    Some(Garbage {
+        key: largest.key.clone(),
+        bytes: total_bytes(neighbours),
+    })
 }
 
 impl Drop for Reclaimer {
@@ -148,8 +183,9 @@ impl Drop for Reclaimer {
 
 impl Store {
     /// Updates the estimate of the garbage, and returns true if the caller should flush and then
-    /// call `start_reclaim`. Call it about once a second, and with `will_flush` before each flush.
-    /// May read from disk.
+    /// call `start_reclaim`. Call it about once a second. Also call it with `will_flush` before a
+    /// flush for any other reason, after which the deleted rows could no longer be looked up. May
+    /// read from disk.
     pub fn is_reclaim_due(&self, now_ms: u64, will_flush: bool) -> bool {
         let mut reclaimer = self.reclaimer.lock();
         if !will_flush && now_ms < reclaimer.measure_at_ms {

@@ -12,8 +12,9 @@
 //!          credits only the amount by which its lower bound exceeds `unix_time`, and then resets
 //!          `unix_time` to its upper bound. So no interval is counted twice, and a wrong clock can
 //!          only reduce the credit.
-//! Assumes: a leader appends a no-op record before other commands whenever `unix_time` has ceased
-//!          to be an upper bound (ts/multiraft/log/leader-entries.ts).
+//! Assumes: when log time has fallen behind real time, as after a suspend, so that `unix_time` is
+//!          too low by more than the clock tolerance, the leader appends a no-op record before any
+//!          other command (ts/multiraft/log/leader-entries.ts).
 //! Tested:  tests/store/downtime.rs; test/scenarios/downtime.test.ts
 
 use crate::command::NUMBER_MAX;
@@ -24,7 +25,8 @@ use crate::store::db::keys::{NEVER, split_u64};
 /// The limit of each clock, such that it remains a safe JavaScript integer after an increment.
 const TIME_MAX: u64 = NUMBER_MAX as u64 - 1;
 
-/// A lock's key stores this number plus a log time as its expiry time. No TTL time is that large.
+/// Marks a stored expiry time as a log time: a lock's key stores its log time plus this number. No
+/// TTL time is that large.
 const LOCK_EXPIRY_BASE: u64 = 3 << 62;
 
 /// The relation between a group's log time and real time, in milliseconds.
@@ -88,7 +90,8 @@ impl ExpiryClock {
         self.log_time + self.downtime
     }
 
-    /// Converts a stored expiry time to TTL time. For a lock, the result grows with later downtime.
+    /// Converts a stored expiry time to TTL time. A lock's deadline is postponed by all downtime,
+    /// so downtime does not shorten the lock.
     #[inline]
     pub(in crate::store) fn deadline(self, expires_at: u64) -> u64 {
         match is_lock_expiry(expires_at) {

@@ -1,6 +1,8 @@
 //! Transactions that are in progress when a cross-shard snapshot is pinned (see
-//! `read/cross_shard_snapshots.rs`). Their write sets are copied from the coordinator's part of the
-//! snapshot to the participant's part.
+//! `read/cross_shard_snapshots.rs`). A transaction's writes take effect in the coordinator's log,
+//! and reach a participant only later. So they are copied from the coordinator's part of the
+//! snapshot to the participant's part, which would otherwise lack committed writes. `mod.rs`
+//! describes the steps prepare, import and resolve, and `lock_table.rs` the locks.
 
 use super::lock_table::{TxnLockInfo, TxnLocks};
 use super::payload::{ItemState, LockId, TxnPayload, decode_items};
@@ -14,8 +16,8 @@ impl TxnLocks {
         locks.map(|(lock_id, lock)| lock.info(*lock_id)).collect()
     }
 
-    /// Encodes one chunk of what this coordinator has written to the keys of a lock. The chunk is
-    /// empty if the lock was not imported.
+    /// On the coordinator, encodes one chunk of a lock's write set: the transaction's writes to
+    /// one participant's keys. The chunk is empty if this group has no copy of the lock.
     pub(in crate::store) fn write_set_chunk(&self, lock_id: [u8; 16], index: usize) -> Vec<u8> {
         let lock_id = LockId(lock_id);
         let lock = self.imported.get(&lock_id);
@@ -32,8 +34,9 @@ impl TxnLocks {
         payload.encode()
     }
 
-    /// Adds to `rows` what resolving this chunk of a write set would write to the data keyspace
-    /// `keyspace`. Returns `None` if the chunk is malformed, or this group does not have its lock.
+    /// On a participant, adds to `rows` the rows that applying this chunk of a write set would
+    /// write to the data keyspace `keyspace`. Returns `None` if the chunk is malformed, or this
+    /// group does not have its lock.
     pub(in crate::store) fn add_pending_rows(
         &self,
         chunk: &[u8],
@@ -48,7 +51,7 @@ impl TxnLocks {
             let row = (item.state != ItemState::Absent).then(|| encode_row(item.stored));
             rows.insert(row_key(data_prefix(keyspace)), row);
             if item.stored.expires_at != NEVER {
-                // The revision field of a timer row holds its due time.
+                // A timer row schedules the key's expiry. Its revision field holds the due time.
                 let timer = StoredValue {
                     revision: item.stored.expires_at,
                     expires_at: NEVER,
