@@ -82,6 +82,12 @@ test('an unavailable key fails only the pipelined reads that name it', async () 
   assert.deepEqual([outcomes, calls.at(-1)], [['a', 'ERAFT_READ_TIMEOUT', 'c'], 'ac']);
 });
 
+test('pipelined reads that time out only in combination are read one after another', async () => {
+  const commands = ['a', 'b', 'c'];
+  const { outcomes, calls } = await readPipeline(commands, (keys) => (keys[1] ? 'ERAFT_READ_TIMEOUT' : undefined));
+  assert.deepEqual([outcomes, calls.slice(-3)], [commands, commands]);
+});
+
 redisTest('pipelined GETs return values that exceed one frame together', async ({ redis }) => {
   await redis.set('large', Buffer.alloc(LIMITS.valueBytesMax));
   const replies = await redis.pipeline(Array(6).fill(['strlen', 'large'])).exec();

@@ -9,9 +9,11 @@ type CountedResource = 'connections' | 'watches';
 
 /**
  * This much work counts as one request. Work has the unit of the state machine's cost budget, the cost of copying one
- * byte (native/core/src/store/apply/cost.rs). A script may use 64 MiB, which takes about 0.1 s.
+ * byte (native/core/src/store/apply/cost.rs).
  */
 export const WORK_PER_REQUEST = 64 * KiB;
+/** The cost budget of a script, which takes about 0.1 s to use up. */
+export const SCRIPT_WORK_MAX = 64 * MiB;
 /** A user's share of the state machine: about 40% of its time. */
 const WORK_PER_MS = (256 * MiB) / 1000;
 /** A user may be ahead of that share by this much. */

@@ -72,6 +72,8 @@ export class RedisConnection implements SessionConnection {
   #isEnding = false;
   #isPumpScheduled = false;
   #isWaitingForFairShare = false;
+  /** The `onClose` callback of each `pause` that is in effect. */
+  readonly #pauses = new Set<() => void>();
 
   /** @param onMemoryGrowth - Called whenever `memoryBytes` increases. */
   constructor(socket: Socket, context: RedisContext, onMemoryGrowth: () => void) {
@@ -112,6 +114,14 @@ export class RedisConnection implements SessionConnection {
     if (bytes > 0) this.#onMemoryGrowth();
   }
 
+  pause(onClose: () => void): () => void {
+    this.#pauses.add(onClose);
+    return () => {
+      this.#pauses.delete(onClose);
+      this.#pump(); // at once, so that the next scripts of a pipeline join the same batch (script-queue.ts)
+    };
+  }
+
   /** Closes the connection after replying to the commands in flight. */
   end(): void {
     if (this.#isEnding) return;
@@ -140,6 +150,7 @@ export class RedisConnection implements SessionConnection {
     this.#context.sessions.delete(this.#session);
     this.#context.preAuth.delete(this);
     this.#session.caller?.close();
+    for (const onClose of this.#pauses) onClose();
     this.#replySlots.length = 0;
     this.#socket.destroy();
   }
@@ -215,6 +226,7 @@ export class RedisConnection implements SessionConnection {
     for (const parsed of this.#queued) {
       if (
         this.#isEnding ||
+        this.#pauses.size > 0 ||
         this.#replySlots.length >= PIPELINE_COMMANDS_MAX ||
         this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES ||
         this.#session.replicatingBytes >= PIPELINE_BYTES_MAX

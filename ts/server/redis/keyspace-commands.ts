@@ -2,7 +2,8 @@
 
 import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
-import { KiB } from '../../base/limits.js';
+import { EraftError } from '../../base/errors.js';
+import { KiB, LIMITS } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
 import { type Command, type Commands, requireReadAll, requireWriteAll } from './command.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
@@ -117,7 +118,17 @@ async function dbSize(session: Session): Promise<Reply> {
 
 async function flushDb({ context }: Session, args: Args): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
-  await context.store.deleteRange({ gte: '' });
+  // All connections share one client, whose later writes wait for a deleteRange. The limit lets them run between calls.
+  const limit = LIMITS.deleteRangeKeysMax;
+  const deleteBatch = async (): Promise<boolean> =>
+    (await context.store.deleteRange({ gte: '', limit })).count === limit;
+  const throwPartialFailure = (cause: Error): never => {
+    throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted before this error: ${cause.message}`, {
+      cause,
+    });
+  };
+  for (let mayHaveMore = await deleteBatch(); mayHaveMore; )
+    mayHaveMore = await deleteBatch().catch(throwPartialFailure);
   return OK;
 }
 

@@ -14,6 +14,7 @@ import type { RedisStore } from './store.js';
 
 /** After a combined read has timed out, each of its commands gets this long to show that its keys are available. */
 const AVAILABILITY_CHECK_MS = 500;
+const UNAVAILABLE_CODES = ['ERAFT_READ_TIMEOUT', 'ERAFT_UNAVAILABLE'] as const;
 
 /** Receives a key that exists, with its value. If it throws, its command fails. */
 type OnValue = (key: Buffer, value: Uint8Array) => void;
@@ -62,7 +63,7 @@ export class PipelinedReads {
     } catch (error) {
       const mayRetry = allKeys.length > 1 && !this.#connection.isClosed;
       if (mayRetry && hasCode(error, 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE')) await this.#readHalves(reads);
-      else if (mayRetry && reads.length > 1 && hasCode(error, 'ERAFT_READ_TIMEOUT', 'ERAFT_UNAVAILABLE'))
+      else if (mayRetry && reads.length > 1 && hasCode(error, ...UNAVAILABLE_CODES))
         await this.#readAvailable(reads, error);
       else for (const { reject } of reads) reject(error);
     }
@@ -94,10 +95,24 @@ export class PipelinedReads {
         ),
       ),
     );
-    // Repeating all commands could go on forever.
-    const repeated = isAvailable.includes(false) ? reads.filter((_, i) => isAvailable[i]) : [];
-    for (const read of reads) if (!repeated.includes(read)) read.reject(error);
+    // If only the combined read fails, repeating it could go on forever.
+    if (!isAvailable.includes(false)) return await this.#readOneByOne(reads, error);
+    for (const [i, read] of reads.entries()) if (!isAvailable[i]) read.reject(error);
+    const repeated = reads.filter((_, i) => isAvailable[i]);
     if (repeated.length > 0) await this.#readTogether(repeated);
+  }
+
+  /** After one command has timed out, the rest fail with `error`, so that their timeouts do not add up. */
+  async #readOneByOne(reads: readonly Read[], error: unknown): Promise<void> {
+    let hasTimedOut = false;
+    for (const read of reads) {
+      const reject = (reason: unknown): void => {
+        hasTimedOut = hasCode(reason, ...UNAVAILABLE_CODES);
+        read.reject(reason);
+      };
+      if (hasTimedOut || this.#connection.isClosed) read.reject(error);
+      else await this.#readTogether([{ ...read, reject }]);
+    }
   }
 }
 

@@ -19,6 +19,7 @@ import { RedisConnection } from './connection.js';
 import type { RedisStatusFields } from './discovery.js';
 import { LruCache } from './lru-cache.js';
 import { PreAuthConnections } from './pre-auth.js';
+import { ScriptQueues } from './script-queue.js';
 import { Sentinel } from './sentinel.js';
 import type { RedisService, RedisStats } from './service.js';
 import type { RedisContext } from './session.js';
@@ -153,6 +154,7 @@ export class RedisServer {
       sentinel,
       scripts,
       cursors,
+      scriptQueues: new ScriptQueues(this.#clock),
       sessions: new Set(),
       slots: { max: this.#options.connectionsMax, open: this.#connections },
       preAuth: new PreAuthConnections(

@@ -11,6 +11,7 @@ import type { LruCache } from './lru-cache.js';
 import { PipelinedReads } from './pipelined-reads.js';
 import type { PreAuthConnections } from './pre-auth.js';
 import type { Reply } from './replies.js';
+import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import type { Sentinel } from './sentinel.js';
 import type { RedisService, RedisStats } from './service.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
@@ -30,6 +31,7 @@ export interface RedisContext {
   readonly scripts: LruCache;
   /** Maps SCAN cursors to the last key that was returned. */
   readonly cursors: LruCache;
+  readonly scriptQueues: ScriptQueues;
   readonly sessions: Set<Session>;
   readonly slots: ConnectionSlots;
   /** The connections that have not yet authenticated. */
@@ -42,11 +44,10 @@ export interface RedisContext {
 }
 
 /** The operations on a connection that commands may use. */
-export interface SessionConnection {
+export interface SessionConnection extends PausableConnection {
   readonly address: string;
   /** The common name of the client's verified certificate. */
   readonly certificateName: string | undefined;
-  readonly isClosed: boolean;
   /** Sends a message that is not a reply, such as a pub/sub message, after the replies that are already pending. */
   push(message: Reply): void;
   /** Adds `bytes` to the connection's memory usage. A negative value releases memory. */
@@ -159,13 +160,17 @@ export class Session {
 
   /** Sends a request through the Raft log. Charges its memory to the connection, and its work to the user. */
   async runInStateMachine(request: RedisRequest): Promise<RedisResult> {
-    const { caller, connection } = this;
+    const { caller, connection, context } = this;
     const { commands, aclScope } = request;
     const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
+    // Only scripts and transactions have an `aclScope`. Other commands cannot do as much work.
+    const fairShare = aclScope && caller?.fairShare;
+    const schedule: RedisRequest['schedule'] =
+      fairShare && ((execution) => context.scriptQueues.get(fairShare, execution).run(execution, connection));
     this.replicatingBytes += bytes;
     connection.trackMemory(bytes);
     try {
-      return await this.context.store.run({ ...request, onWork: (work) => caller?.chargeWork(work) });
+      return await context.store.run({ ...request, schedule, onWork: (work) => caller?.chargeWork(work) });
     } finally {
       this.replicatingBytes -= bytes;
       connection.trackMemory(-bytes);

@@ -6,6 +6,7 @@
 // with that key declared.
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { createCodec } from '../../client/codec.js';
 import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
@@ -14,9 +15,11 @@ import { createCommand } from '../../client/options.js';
 import type { TypedHandleDeps } from '../../client/typed-handle.js';
 import { appliedWithoutResult, assertCommandOk, type ResultDecoder, WriteCall } from '../../client/writes/call.js';
 import type { AclScope } from '../../kv/auth/access-control.js';
+import { WORK_PER_REQUEST } from '../../kv/auth/quota.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
+import type { Execution } from './script-queue.js';
 import type { RedisService } from './service.js';
 
 /** Commands that the state machine executes atomically. */
@@ -36,6 +39,8 @@ export interface RedisRequest {
   readonly aclScope?: AclScope | undefined;
   /** Called after each execution of the request, including retries, with the cost of the state machine's work. */
   readonly onWork?: (work: number) => void;
+  /** Decides when each execution, including retries, is submitted. Default: at once. */
+  readonly schedule?: ((execution: Execution<RedisResult>) => Promise<RedisResult>) | undefined;
 }
 
 /** Returns the size that the commands have in the Raft log, where each command and argument has a 4-byte length. */
@@ -146,7 +151,6 @@ export class RedisStore extends KeyValueClient {
     // The time is constant across retries, because a script may derive keys from it. Zero selects the shard's own time.
     const timeMs = this.#service.unixMs() ?? 0;
     const result = await this.#runOnce(request, /* discoveredKeys */ [], timeMs);
-    request.onWork?.(result.work);
     const { missingKey } = result;
     if (missingKey === undefined) return result;
     this.#validateKeyCount(request);
@@ -177,7 +181,6 @@ export class RedisStore extends KeyValueClient {
           'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
         );
       const result = await this.#runOnce(request, discoveredKeys, timeMs);
-      request.onWork?.(result.work);
       const { missingKey } = result;
       if (missingKey === undefined) return result;
       discoveredKeys.unshift(missingKey);
@@ -198,18 +201,40 @@ export class RedisStore extends KeyValueClient {
   }
 
   #runOnce(request: RedisRequest, discoveredKeys: Args, timeMs: number): Promise<RedisResult> {
+    const commands = encodeRequest(request, discoveredKeys, timeMs);
+    if (request.schedule === undefined) return this.#submit(commands, request);
+    const { shardMap, turn, timeoutMs } = this.deps;
+    const groups = commands.map(({ key }) => shardMap.shardForKey(key).group);
+    const [group = 0] = groups;
+    return request.schedule({
+      group,
+      isCrossShard: groups.some((other) => other !== group),
+      bytes: commands.reduce((sum, { key, value }) => sum + COMMAND_HEADER_BYTES + key.length + value.length, 0),
+      deadline: turn.now() + timeoutMs,
+      submit: () => this.#submit(commands, request),
+    });
+  }
+
+  #submit(commands: readonly Command[], { onWork }: RedisRequest): Promise<RedisResult> {
     return new Promise((resolve, reject) => {
       const { deps } = this;
       deps.assertOpen();
       const call = new WriteCall(
         deps.turn.now() + deps.timeoutMs,
-        resolve,
-        reject,
+        (result: RedisResult) => {
+          onWork?.(result.work);
+          resolve(result);
+        },
+        (error: unknown) => {
+          // The state machine does this much work before it rejects a request whose log entry has no budget left.
+          if (EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') onWork?.(WORK_PER_REQUEST);
+          reject(error);
+        },
         RESULT_DECODER,
         BYTES_CODEC,
         /* keys */ [],
       );
-      deps.writes.submit(call, encodeRequest(request, discoveredKeys, timeMs), /* signal */ undefined);
+      deps.writes.submit(call, commands, /* signal */ undefined);
     });
   }
 }

@@ -3,7 +3,7 @@
 
 use serde_json::Value as Json;
 
-use super::{RedisResult, ScriptHost, Value, array_items, script_error};
+use super::{RedisError, RedisResult, ScriptHost, Value, array_items, script_error};
 
 /// The cost of encoding or decoding one byte of JSON, relative to copying one byte.
 const BYTE_COST: usize = 16;
@@ -11,6 +11,11 @@ const BYTE_COST: usize = 16;
 /// text `{"":0},` has only seven bytes, so `BYTE_COST` does not cover them.
 const OBJECT_COST: usize = 1024;
 const ELEMENT_COST: usize = 128;
+
+/// Redis allows 1,000 levels, so this limit undoes the request, like every limit that Redis lacks.
+const NESTED_TOO_DEEPLY: RedisError = RedisError::Abort(
+    "ERR cjson supports at most 127 levels of nesting; nothing was changed. Flatten the value",
+);
 
 pub(super) fn decode(host: &mut dyn ScriptHost, text: &[u8]) -> RedisResult<Value<'static>> {
     host.charge(BYTE_COST * text.len())?;
@@ -21,9 +26,12 @@ pub(super) fn decode(host: &mut dyn ScriptHost, text: &[u8]) -> RedisResult<Valu
         _ => 0,
     };
     host.charge(text.iter().map(memory_cost).sum())?;
-    serde_json::from_slice(text)
-        .map(json_to_lua)
-        .or_else(|error| script_error(format!("Invalid JSON: {error}")))
+    match serde_json::from_slice(text).map_err(|error| error.to_string()) {
+        Ok(json) => Ok(json_to_lua(json)),
+        // Only the message tells this error from other syntax errors.
+        Err(message) if message.starts_with("recursion limit") => Err(NESTED_TOO_DEEPLY),
+        Err(message) => script_error(format!("Invalid JSON: {message}")),
+    }
 }
 
 fn json_to_lua(json: Json) -> Value<'static> {
@@ -58,7 +66,7 @@ fn lua_to_json(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<Json
         Value::Text(_) => Json::String(json_string(host, value)?),
         Value::Table(pairs) => table_to_json(host, pairs)?,
         Value::Function => return script_error("Cannot serialise function: type not supported"),
-        Value::TooDeep => return script_error("Cannot serialise, excessive nesting"),
+        Value::TooDeep => return Err(NESTED_TOO_DEEPLY),
     })
 }
 
