@@ -1,7 +1,7 @@
 import { AbstractIterator } from 'abstract-level';
 import { compareBytes } from '../base/bytes.js';
 import type { Entry, KeyValue, ScanOptions, Snapshot } from '../client/key-value.js';
-import { contains, resolveRange } from '../client/range.js';
+import { contains, EMPTY_RANGE, type Range, type RangeOptions, resolveRange } from '../client/range.js';
 
 /** The range options that abstract-level passes to an implementation. */
 export interface LevelRange extends Partial<Record<'gt' | 'gte' | 'lt' | 'lte', Uint8Array>> {
@@ -38,6 +38,15 @@ export function toScanOptions(prefix: Uint8Array, range: LevelRange): ScanOption
   return scan;
 }
 
+/** Returns the keys that a call with these bounds can access. A call with an invalid bound fails, and accesses none. */
+export function accessedRange(bounds: RangeOptions): Range {
+  try {
+    return resolveRange(bounds);
+  } catch {
+    return EMPTY_RANGE;
+  }
+}
+
 /**
  * The iterator of `EraftLevel`. It takes a snapshot and fetches the first page as soon as it is created. If that page
  * covers the whole range, the iterator releases the snapshot, because a client may hold only a few of them.
@@ -45,6 +54,7 @@ export function toScanOptions(prefix: Uint8Array, range: LevelRange): ScanOption
 export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Array> {
   /** Resolves when later writes can no longer affect the iterator. It never rejects. */
   readonly whenSnapshotTaken: Promise<unknown>;
+  readonly #snapshotAbort = new AbortController();
   readonly #snapshot: Promise<Snapshot<StoredEntry>>;
   readonly #firstFetch: Promise<void>;
   readonly #prefix: Uint8Array;
@@ -67,7 +77,7 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
     const { reverse, ...bounds } = toScanOptions(prefix, options);
     this.#range = { ...bounds, reverse: reverse === true, keysOnly: !options.values };
     this.#remaining = this.#range;
-    this.#snapshot = kv.snapshot(bounds);
+    this.#snapshot = kv.snapshot({ ...bounds, signal: this.#snapshotAbort.signal });
     this.whenSnapshotTaken = Promise.allSettled([this.#snapshot]);
     this.#firstFetch = this.#fetchFirstPage();
     this.#firstFetch.catch(() => undefined); // the first read reports the error
@@ -97,6 +107,7 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
   }
 
   protected async _close(): Promise<void> {
+    this.#snapshotAbort.abort();
     await Promise.allSettled([this.#firstFetch]);
     await Promise.allSettled([this.#snapshot.then((snapshot) => snapshot.close())]);
   }

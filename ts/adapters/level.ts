@@ -5,8 +5,16 @@ import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { PendingCalls } from '../base/pending-calls.js';
 import type { KeyValue } from '../client/key-value.js';
+import { contains, overlaps, type Range } from '../client/range.js';
 import { readEach } from './bulk.js';
-import { asBuffer, type IteratorOptions, LevelIterator, type LevelRange, toScanOptions } from './level-iterator.js';
+import {
+  accessedRange,
+  asBuffer,
+  type IteratorOptions,
+  LevelIterator,
+  type LevelRange,
+  toScanOptions,
+} from './level-iterator.js';
 import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';
@@ -58,7 +66,9 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   #kv!: KeyValue;
   /** Multi-step operations in progress. `_close` waits for them, because Level does not. */
   readonly #inFlight = new PendingCalls();
-  /** Resolves when all new iterators have their snapshots, and all writes that waited for them have been submitted. */
+  /** The iterators that have no snapshot yet and that no write waits for, with their ranges. */
+  readonly #openingIterators = new Map<LevelIterator, Range>();
+  /** Resolves when all writes that wait for iterators have been submitted. Undefined if no write waits. */
   #writeBarrier: Promise<unknown> | undefined;
 
   /**
@@ -120,13 +130,19 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   /** @internal */
   protected async _put(key: Uint8Array, value: Uint8Array): Promise<void> {
     const [storedKey, storedValue] = [this.#prefixed(key), this.#retain(value)];
-    await this.#write(() => this.#kv.put(storedKey, storedValue));
+    await this.#write(
+      (range) => contains(range, storedKey),
+      () => this.#kv.put(storedKey, storedValue),
+    );
   }
 
   /** @internal */
   protected async _del(key: Uint8Array): Promise<void> {
     const storedKey = this.#prefixed(key);
-    await this.#write(() => this.#kv.delete(storedKey));
+    await this.#write(
+      (range) => contains(range, storedKey),
+      () => this.#kv.delete(storedKey),
+    );
   }
 
   /** @internal */
@@ -136,28 +152,41 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
         ? { put: this.#prefixed(op.key), value: this.#retain(op.value) }
         : { delete: this.#prefixed(op.key) },
     );
-    await this.#write(() => this.#kv.transact(eraftOperations));
+    await this.#write(
+      (range) => eraftOperations.some((op) => contains(range, op.put ?? op.delete)),
+      () => this.#kv.transact(eraftOperations),
+    );
   }
 
   /** @internal */
   protected async _clear(range: LevelRange): Promise<void> {
     const limit = range.limit >= 0 && Number.isFinite(range.limit) ? { limit: range.limit } : {};
     const options = { gte: '', ...toScanOptions(this.#prefix, range), ...limit };
-    await this.#inFlight.track(this.#write(() => this.#kv.deleteRange(options)));
+    const touches = (other: Range): boolean => overlaps(other, accessedRange(options));
+    await this.#inFlight.track(this.#write(touches, () => this.#kv.deleteRange(options)));
   }
 
   /** @internal */
   protected _iterator(options: IteratorOptions): object {
     const iterator = new LevelIterator(this, options, this.#kv, this.#prefix);
-    this.#extendWriteBarrier(() => iterator.whenSnapshotTaken);
+    this.#openingIterators.set(iterator, accessedRange(toScanOptions(this.#prefix, options)));
+    void iterator.whenSnapshotTaken.then(() => this.#openingIterators.delete(iterator));
     return iterator;
   }
 
   /**
-   * Submits a write after the iterators that were created before it have taken their snapshots. Level creates iterators
-   * synchronously, and promises that they do not see later writes.
+   * Submits a write after the earlier iterators over its keys have taken their snapshots or failed. Level creates
+   * iterators synchronously, and promises that they do not see later writes. Writes are submitted in call order.
+   *
+   * @param touches - Returns true if the write may change a key in the range.
    */
-  #write(submit: () => Promise<unknown>): Promise<unknown> {
+  #write(touches: (range: Range) => boolean, submit: () => Promise<unknown>): Promise<unknown> {
+    for (const [iterator, range] of this.#openingIterators) {
+      if (!touches(range)) continue;
+      this.#extendWriteBarrier(() => iterator.whenSnapshotTaken);
+      // Later writes wait for the barrier, and thus for this iterator.
+      this.#openingIterators.delete(iterator);
+    }
     if (this.#writeBarrier === undefined) return submit();
     return this.#inFlight.track(new Promise((resolve) => this.#extendWriteBarrier(() => resolve(submit()))));
   }
@@ -169,9 +198,9 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
     this.#writeBarrier = barrier;
   }
 
-  /** Copies a value if its write has to wait, because the caller may reuse the buffer. */
+  /** Copies a value if its write may have to wait, because the caller may reuse the buffer. */
   #retain(value: Uint8Array): Uint8Array {
-    return this.#writeBarrier === undefined ? value : copyBytes(value);
+    return this.#writeBarrier === undefined && this.#openingIterators.size === 0 ? value : copyBytes(value);
   }
 
   #prefixed(key: Uint8Array): Uint8Array {
