@@ -36,6 +36,14 @@ test('a marked member disputes nothing, and is cleared once it agrees with a quo
   assert.deepEqual(verdictAfter('aaa', { diverged: [3], isDisputed: true }), { ...NO_VERDICT, checkedAtMs: 7 });
 });
 
+test('marked members count towards a quorum only if all unmarked members agree with them', () => {
+  assert.deepEqual(verdictAfter('abb', { diverged: [2, 3] }), { checkedAtMs: 7, diverged: [2, 3], isDisputed: false });
+  assert.deepEqual(verdictAfter('abb', { diverged: [3] }), { checkedAtMs: 7, diverged: [3], isDisputed: true });
+  assert.deepEqual(verdictAfter('-bb', { diverged: [3] }).diverged, [3]);
+  assert.deepEqual(verdictAfter('-bb', { diverged: [2, 3] }).diverged, [2, 3]);
+  assert.deepEqual(verdictAfter('aab', { diverged: [2, 3] }).diverged, [3]);
+});
+
 test('a check that was recorded by a clock far ahead does not postpone the next one', () => {
   assert.equal(checkAgeMs({ ...NO_VERDICT, checkedAtMs: 1_000 }, 100), 900);
   assert.equal(checkAgeMs(undefined, 100), Number.POSITIVE_INFINITY);

@@ -7,6 +7,7 @@ import { revisionProbeFrame } from '../../ts/kv/revision-probe.js';
 import { encodeChangeRequest } from '../../ts/proto/change-frames.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
+import { joinNode } from '../support/simulated/membership.js';
 import { ShardedHarness, type ShardedHarnessOptions } from '../support/simulated/sharded-harness.js';
 import { FrameClient } from '../support/simulated/simulation.js';
 import { SMALL_LOG } from './shards/small-log.js';
@@ -161,7 +162,8 @@ test('a diverged replica keeps voting, and when it has to be elected it only bri
   await check(harness);
   await harness.crash(2);
   await harness.runUntilDone(textKv.put('only-on-1-and-3', 'v'));
-  await assert.rejects(harness.runUntilDone(cluster.rebuild(1, 3)), { code: 'ERAFT_BAD_REQUEST' });
+  for (const from of [undefined, 1])
+    await assert.rejects(harness.runUntilDone(cluster.rebuild(1, 3, { from })), { code: 'ERAFT_BAD_REQUEST' });
   await harness.crash(1);
   const reads = countLocalReads(harness, 3);
   await harness.start(2);
@@ -240,7 +242,7 @@ test('a split during a check makes it start again, so that the new shard is chec
   assert.deepEqual(await check(harness), ['1 consistent', '2 consistent', '3 consistent', '4 diverged 3']);
 });
 
-test('if no quorum agrees, all replicas keep serving, and only a forced rebuild chooses the data', async () => {
+test('if no quorum agrees, all replicas keep serving, and only the operator chooses the data', async () => {
   await using harness = await open(7108);
   const { cluster, textKv } = harness;
   await harness.runUntilDone(cluster.lead(1));
@@ -250,9 +252,82 @@ test('if no quorum agrees, all replicas keep serving, and only a forced rebuild 
   assert.equal(diagnose(await harness.runUntilDone(harness.client.status())).findings[0]?.code, 'replicas-disputed');
   assert.match(staleRead(harness, 2, '2'), /"c"/);
   await assert.rejects(harness.runUntilDone(cluster.rebuild(1, 2)), { code: 'ERAFT_BAD_REQUEST' });
-  assert.equal(summarize((await harness.runUntilDone(cluster.rebuild(1, 2, { force: true }))).check), '1 diverged 3');
+  assert.equal(summarize((await harness.runUntilDone(cluster.rebuild(1, 2, { from: 1 }))).check), '1 diverged 3');
   assert.equal(summarize((await harness.runUntilDone(cluster.rebuild(1, 3))).check), '1 consistent');
   assert.equal(await harness.runUntilDone(textKv.get('7')), 'b');
+});
+
+test('a rebuild from a trusted node fails when another node becomes the leader', async () => {
+  await using harness = await open(7115);
+  const { sim, cluster } = harness;
+  await harness.runUntilDone(cluster.lead(1));
+  alter(harness, 2, '2');
+  alter(harness, 3, '7');
+  const rebuilding = assert.rejects(cluster.rebuild(1, 2, { from: 1 }), { code: 'ERAFT_BAD_REQUEST' });
+  await harness.runUntil(() => replicaOf(harness, 1).raft.forcedSnapshotIndex(2) > 0, 'the snapshot');
+  await harness.runUntil(() => sim.node(3).raft?.lastIndex === sim.node(1).raft?.lastIndex, 'the no-op entry');
+  await harness.crash(1);
+  await harness.runUntil(() => sim.leader() === 3, 'node 3 to lead');
+  await harness.start(1);
+  await harness.runUntilDone(rebuilding);
+  assert.deepEqual(await check(harness), ['1 disputed']);
+});
+
+test('a rebuild does not copy the data of a leader that has diverged since the last check', async () => {
+  for (const nodes of [3, 5]) {
+    await using harness = await open(7116, { nodes });
+    await harness.runUntilDone(harness.cluster.lead(1));
+    alter(harness, 3, '2');
+    await check(harness);
+    alter(harness, 1, '7');
+    const rebuilding = harness.runUntilDone(harness.cluster.rebuild(1, 3));
+    // Of five voters, three still agree, and one of them takes over.
+    if (nodes === 5) assert.equal(summarize((await rebuilding).check), '1 diverged 1');
+    else await assert.rejects(rebuilding, { code: 'ERAFT_BAD_REQUEST' });
+  }
+});
+
+test('a shard that shrinks loses its diverged replicas first', async () => {
+  await using harness = await open(7117, { nodes: 5 });
+  await harness.runUntilDone(harness.cluster.lead(1));
+  for (const node of [2, 3]) for (const key of '27') alter(harness, node, key);
+  assert.deepEqual(await check(harness), ['1 diverged 2,3']);
+  await harness.runUntilDone(harness.cluster.split('5'));
+  const shards = () => harness.sim.node(1).multiRaft?.shardMap.shards ?? [];
+  await harness.runUntil(() => shards().every(({ nodes }) => nodes.length === 3), 'three replicas');
+  for (const { verdict } of shards()) assert.deepEqual(verdict?.diverged, []);
+  assert.equal(await harness.runUntilDone(harness.textKv.get('7')), 'b');
+});
+
+test('diverged replicas that have become a quorum stay out of service, and are rebuilt from the good one', async () => {
+  await using harness = await open(7118, { nodes: 5 });
+  const { cluster } = harness;
+  await harness.runUntilDone(cluster.lead(1));
+  for (const node of [2, 3]) alter(harness, node, '2');
+  await check(harness);
+  for (const node of [4, 5]) await harness.runUntilDone(cluster.remove(node, { force: true }));
+  assert.deepEqual(await check(harness), ['1 diverged 2,3']);
+  await assert.rejects(harness.runUntilDone(cluster.rebuild(1, 2)), { code: 'ERAFT_BAD_REQUEST' });
+  assert.equal(summarize((await harness.runUntilDone(cluster.rebuild(1, 2, { from: 1 }))).check), '1 diverged 3');
+  assert.equal(summarize((await harness.runUntilDone(cluster.rebuild(1, 3))).check), '1 consistent');
+  assert.equal(await harness.runUntilDone(harness.textKv.get('2')), 'b');
+});
+
+test('a diverged learner is given no vote until it is rebuilt', async () => {
+  await using harness = await open(7119, { options: { limits: { replaceAfterMs: 500, autopilotDelayMs: 0 } } });
+  const { sim, cluster } = harness;
+  await harness.runUntilDone(cluster.lead(1));
+  await joinNode(sim, new FrameClient(sim));
+  await harness.runFor(500);
+  alter(harness, 4, '2');
+  assert.deepEqual(await check(harness), ['1 diverged 4']);
+  const voters = (): string => replicaOf(harness, 1).raft.conf.voters.join();
+  await harness.crash(3);
+  await harness.runFor(1_500);
+  await harness.runUntilDone(cluster.remove(3, { force: true }));
+  assert.equal(voters(), '1,2');
+  await harness.runUntilDone(cluster.rebuild(1, 4));
+  await harness.runUntil(() => voters() === '1,2,4', 'node 4 to vote');
 });
 
 test('a rebuild is cancelled when the shard needs the replica for its quorum', async () => {
@@ -261,8 +336,11 @@ test('a rebuild is cancelled when the shard needs the replica for its quorum', a
   await harness.runUntilDone(cluster.lead(1));
   alter(harness, 3, '2');
   await check(harness);
+  const archives = mock.method(sim.node(3).storage?.snapshots ?? assert.fail(), 'archive');
+  const rebuilding = cluster.rebuild(1, 3);
+  await harness.runUntil(() => archives.mock.callCount() > 0, 'the archive');
   sim.node(2).isDiskStalled = true;
-  await assert.rejects(harness.runUntilDone(cluster.rebuild(1, 3)), { code: 'ERAFT_BAD_REQUEST' });
+  await assert.rejects(harness.runUntilDone(rebuilding), { code: 'ERAFT_BAD_REQUEST' });
   await harness.runUntilDone(harness.textKv.put('k', 'v', { timeoutMs: 2_000 }));
 });
 

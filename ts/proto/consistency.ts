@@ -56,8 +56,11 @@ export interface ShardCheck {
  */
 export type ConsistencyRequest =
   | { readonly type: 'check'; readonly id: number }
-  /** Replaces the data of the replica on `node` with the leader's. `force` allows that in a disputed shard. */
-  | { readonly type: 'rebuild'; readonly id: number; readonly node: number; readonly force: boolean };
+  /**
+   * Replaces the data of the replica on `node` with the leader's. If `from` is set, that node must be the leader, and no
+   * other replica has to confirm its data.
+   */
+  | { readonly type: 'rebuild'; readonly id: number; readonly node: number; readonly from?: number | undefined };
 
 export interface ConsistencyReply {
   /** Absent while the request is in progress. A rebuild ends with a check too. */
@@ -85,7 +88,7 @@ const isShardCheck = hasFields({
 });
 const isReply = hasFields({ check: isOptional(isShardCheck), archive: isOptionalString });
 const hasId = hasFields({ id: isNonNegativeInteger });
-const hasRebuildFields = hasFields({ node: isNonNegativeInteger, force: isBoolean });
+const hasRebuildFields = hasFields({ node: isNonNegativeInteger, from: isOptional(isNonNegativeInteger) });
 
 /** Encodes a whole request frame. */
 export function encodeConsistencyRequest(request: ConsistencyRequest, group: number): Uint8Array {
@@ -97,7 +100,12 @@ export function decodeConsistencyRequest(body: Uint8Array): ConsistencyRequest {
   const request = decodeJson(body, JSON_BYTES_MAX) as ConsistencyRequest;
   if (hasId(request) && request.type === 'check') return { type: 'check', id: request.id };
   if (hasId(request) && request.type === 'rebuild' && hasRebuildFields(request))
-    return { type: 'rebuild', id: request.id, node: request.node, force: request.force };
+    return {
+      type: 'rebuild',
+      id: request.id,
+      node: request.node,
+      ...(request.from !== undefined && { from: request.from }),
+    };
   throw malformed('invalid consistency request');
 }
 

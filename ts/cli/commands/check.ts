@@ -10,7 +10,7 @@ import { addClientFlags, type ClientFlags, integerArgument, withClient } from '.
 interface CheckFlags extends ClientFlags {
   readonly json?: boolean;
   readonly shard?: string;
-  readonly force?: boolean;
+  readonly from?: string;
 }
 
 const parseId = (name: string, argument: string): number => integerArgument(name, argument, 1, UINT32_MAX);
@@ -55,7 +55,8 @@ async function check(flags: CheckFlags, io: Io): Promise<ExitCode> {
 
 async function rebuild(shardArgument: string, nodeArgument: string, flags: CheckFlags, io: Io): Promise<ExitCode> {
   const [shard, node] = [parseId('<shard>', shardArgument), parseId('<node>', nodeArgument)];
-  const result = await withClient(flags, io, ({ cluster }) => cluster.rebuild(shard, node, { force: flags.force }));
+  const from = flags.from === undefined ? undefined : parseId('--from', flags.from);
+  const result = await withClient(flags, io, ({ cluster }) => cluster.rebuild(shard, node, { from }));
   const { archive, check: shardCheck } = result;
   const headline =
     archive === undefined
@@ -77,7 +78,7 @@ export function addCheckCommand(program: Command, io: Io, run: (action: CommandA
 export function addRebuildCommand(shardCommand: Command, io: Io, run: (action: CommandAction) => void): void {
   const description = "replace the data of a diverged replica with the leader's, and keep the old data in a file";
   addClientFlags(shardCommand.command('rebuild <shard> <node>').description(description))
-    .option('--force', 'trust the leader although no quorum agrees with it')
+    .option('--from <node>', 'trust this node, which must lead, although no other replica confirms its data')
     .option('--json', 'print JSON')
     .action((shard: string, node: string, flags: CheckFlags) => run(() => rebuild(shard, node, flags, io)));
 }

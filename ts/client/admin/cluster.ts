@@ -220,18 +220,19 @@ export interface Cluster {
    *
    * @param shard - The shard's id; 1 for a cluster that has never been split.
    * @param node - The id of the node that has the replica.
-   * @param options.force - Allows the rebuild although no quorum agrees, so that the leader's data may be wrong.
+   * @param options.from - The id of the node whose data you trust. It must lead the shard throughout the rebuild.
+   *   Without it, a check must first show that another replica has the same data as the leader.
    * @param options.timeoutMs - Limits the wait for each response, not the whole rebuild.
    * @returns The file with the old data, and the result of the check.
    * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the node has no such replica or is unreachable, the old data
-   *   cannot be saved, or the shard has no quorum without the replica.
+   *   cannot be saved, the shard has no quorum without the replica, or the leader is neither confirmed nor `from`.
    * @example
    * const { archive, check } = await client.cluster.rebuild(7, 3);
    */
   rebuild(
     shard: number,
     node: number,
-    options?: CallOptions & { readonly force?: boolean | undefined },
+    options?: CallOptions & { readonly from?: number | undefined },
   ): Promise<Rebuild>;
 
   /** @internal */
@@ -354,11 +355,11 @@ export class ClusterAdmin implements Cluster {
   }
 
   async rebuild(shard: number, node: number, options?: Parameters<Cluster['rebuild']>[2]): Promise<Rebuild> {
-    validateOptionNames('rebuild', options, ['force', ...CALL_OPTION_NAMES]);
-    const { force = false, ...callOptions } = options ?? {};
-    if (typeof force !== 'boolean') throw new TypeError('force must be a boolean');
+    validateOptionNames('rebuild', options, ['from', ...CALL_OPTION_NAMES]);
+    const { from, ...callOptions } = options ?? {};
+    if (from !== undefined) validatePositiveInteger(from, 'from');
     const replica = { shard: validatePositiveInteger(shard, 'shard'), node: validatePositiveInteger(node, 'node') };
-    return await awaitAdminChange(rebuildReplica(this.#deps, { ...replica, force }, callOptions), callOptions);
+    return await awaitAdminChange(rebuildReplica(this.#deps, { ...replica, from }, callOptions), callOptions);
   }
 
   async #changeMembers(request: MembersRequest, options: CallOptions | undefined): Promise<readonly NodeInfo[]> {

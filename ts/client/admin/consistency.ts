@@ -58,11 +58,11 @@ async function checkShard(deps: AdminDeps, shard: number, options: CallOptions |
 
 export async function rebuildReplica(
   deps: AdminDeps,
-  { shard, node, force }: { readonly shard: number; readonly node: number; readonly force: boolean },
+  { shard, node, from }: { readonly shard: number; readonly node: number; readonly from: number | undefined },
   options: CallOptions | undefined,
 ): Promise<Rebuild> {
   assertExists(await listGroups(deps, options), shard);
-  return await pollUntilDone(deps, shard, { type: 'rebuild', id: randomJobId(deps), node, force }, options);
+  return await pollUntilDone(deps, shard, { type: 'rebuild', id: randomJobId(deps), node, from }, options);
 }
 
 async function pollUntilDone(

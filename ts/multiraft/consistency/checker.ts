@@ -162,7 +162,7 @@ export class ConsistencyChecker<Waiter> {
     const previous = this.#operations.get(replica.groupId);
     if (previous !== undefined) this.#drop(previous);
     const procedure = new Procedure(this.#procedureOptions, replica, /* isUrgent */ request !== undefined);
-    const steps = request?.type === 'rebuild' ? procedure.rebuild(request.node, request.force) : procedure.check();
+    const steps = request?.type === 'rebuild' ? procedure.rebuild(request.node, request.from) : procedure.check();
     const lastPolledAt = this.#options.clock.now();
     const operation = { replica, term: replica.raft.term, procedure, steps, requestId: request?.id, lastPolledAt };
     this.#operations.set(replica.groupId, operation);

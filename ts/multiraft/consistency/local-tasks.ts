@@ -1,4 +1,6 @@
-// The member's side of consistency checks: it digests or archives a local replica when the group's leader asks for it.
+// The member's side of consistency checks. The group's leader can request two tasks: a *digest*, which hashes the local
+// replica's state at a given log index, and an *archive*, which saves that state in a file for the operator before the
+// replica is rebuilt.
 import { type Clock, type Timer, withErrorHandler } from '../../base/clock.js';
 import { type ReplicaTaskReport, type ReplicaTaskRequest, TASK_TEXT_LENGTH_MAX } from '../../proto/control-messages.js';
 import type { SnapshotStore } from '../../storage/index.js';
@@ -22,7 +24,7 @@ export interface LocalTasksOptions<Waiter> {
   readonly tags: RequestTags;
   readonly clock: Clock;
   readonly find: (group: number) => Replica<Waiter> | undefined;
-  /** Requests a turn for the replica, without waking its group if that is quiescent. */
+  /** Makes the event loop process the replica soon, without waking its group if that is quiescent. */
   readonly scheduleQuietly: (replica: Replica<Waiter>) => void;
   readonly sendReport: (node: number, report: ReplicaTaskReport) => void;
   /** Stops the node after a fatal error. */
@@ -112,6 +114,7 @@ export class LocalTasks<Waiter> {
   // Tested:  test/scenarios/consistency.test.ts; the simulator's NoFalseDivergence invariant.
   #awaitIndex(task: Task<Waiter>): void {
     const { group, index, isUrgent } = task.request;
+    // The applier stops only for the duration of the callback.
     task.replica.applier.stopAt(index, () => {
       task.state = 'digesting';
       if (this.#options.snapshots.startDigest(group) !== index) {
@@ -134,6 +137,7 @@ export class LocalTasks<Waiter> {
     this.#stepStartedAt = startedAt;
     const tag = this.#tagFor((outcome) => {
       this.#stepStartedAt = undefined;
+      // An empty result means that more steps remain. A failed step has no result.
       if (outcome.result !== '') this.#finish(task, outcome);
       this.#beginPause(this.#clock.now() - startedAt);
     });

@@ -6,7 +6,6 @@ import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { NO_VERDICT, type ShardCheck, type Verdict } from '../../proto/consistency.js';
 import type { ReplicaTaskReport, ReplicaTaskRequest } from '../../proto/control-messages.js';
-import { isDiverged } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Replica } from '../replica.js';
@@ -123,35 +122,40 @@ export class Procedure<Waiter> {
     return isRecorded === true;
   }
 
+  // SAFETY: a rebuild copies the leader's data, so it could give wrong data a quorum.
+  // Claim:   the source is the node that the operator named, or a leader whose data another replica has just confirmed.
+  // Why:     the rebuild starts with a check, and every new leader starts it again, with the same `from`.
+  // Tested:  test/scenarios/consistency.test.ts
   /**
-   * Keeps the data of the replica on `node` in a file, replaces it with a snapshot of the leader's, and checks the group
-   * again. Only that check returns the replica to service. A replica that has not diverged is left as it is.
+   * Checks the group, keeps the data of the replica on `node` in a file, replaces it with a snapshot of the leader's,
+   * and checks the group again. Only that check returns the replica to service. A replica that has not diverged is left
+   * as it is.
    *
-   * @param force - Allows rebuilding a replica of a disputed group, in which the leader's data may be the wrong one.
+   * @param from - The node whose data the operator trusts, although no other replica may confirm it. It must lead.
    * @throws EraftError
    */
-  *rebuild(node: number, force: boolean): Steps<ShardCheck> {
+  *rebuild(node: number, from: number | undefined): Steps<ShardCheck> {
     const { conf, groupId: shard, raft } = this.#replica;
-    const member = replicaOnNode(conf, node);
-    const isDisputed = conf.verdict?.isDisputed === true;
+    const [member, leader] = [replicaOnNode(conf, node), nodeOf(raft.id)];
     if (member === 0) throw new EraftError('ERAFT_BAD_REQUEST', `node ${node} has no replica of shard ${shard}`);
-    if (isDisputed && !force)
-      throw new EraftError(
-        'ERAFT_BAD_REQUEST',
-        `no quorum of shard ${shard} agrees, so the data of its leader, node ${nodeOf(raft.id)}, may be wrong. Make the node that you trust the leader, then repeat the rebuild with force`,
+    if (from === node) throw rebuildError(shard, node, 'a replica cannot be rebuilt from itself');
+    if (from !== undefined && from !== leader)
+      throw rebuildError(shard, node, `node ${leader} leads the shard. Make node ${from} the leader, and try again`);
+    const check = yield* this.check();
+    // A leader that this check has marked transfers its leadership, and the next leader starts again.
+    while (this.#replica.isDiverged) yield;
+    if (check.outcome !== 'disputed' && !check.diverged.includes(node)) return check;
+    if (from === undefined && !isConfirmed(check, leader))
+      throw rebuildError(
+        shard,
+        node,
+        `the other replicas do not confirm the data of the leader, node ${leader}. Start the nodes that are down. If that does not help, make the node that you trust the leader, and name it with --from`,
       );
-    if (isDisputed && member === raft.id)
-      throw new EraftError(
-        'ERAFT_BAD_REQUEST',
-        `node ${node} leads shard ${shard}. Make another node the leader first`,
-      );
-    if (isDisputed || isDiverged(conf, member)) {
-      const [task] = yield* this.#runTasks('archive', [member], /* index */ 0, () => true);
-      if (task?.result === undefined) throw rebuildError(shard, node, `its old data cannot be kept: ${task?.problem}`);
-      this.archive = task.result;
-      this.#options.logger.warn('rebuilding a replica', { group: shard, peer: node, archive: this.archive });
-      yield* this.#replaceState(member);
-    }
+    const [task] = yield* this.#runTasks('archive', [member], /* index */ 0, () => true);
+    if (task?.result === undefined) throw rebuildError(shard, node, `its old data cannot be kept: ${task?.problem}`);
+    this.archive = task.result;
+    this.#options.logger.warn('rebuilding a replica', { group: shard, peer: node, archive: this.archive });
+    yield* this.#replaceState(member);
     return yield* this.check();
   }
 
@@ -212,6 +216,13 @@ export class Procedure<Waiter> {
 
 function isRunning({ result, problem }: RemoteTask): boolean {
   return result === undefined && problem === undefined;
+}
+
+/** Returns whether the shard is undisputed, and another replica in service has reported the same digest as `node`. */
+function isConfirmed({ outcome, diverged, replicas }: ShardCheck, node: number): boolean {
+  const digest = replicas.find((replica) => replica.node === node)?.digest;
+  if (outcome === 'disputed' || digest === undefined) return false;
+  return replicas.some((other) => other.node !== node && other.digest === digest && !diverged.includes(other.node));
 }
 
 /** The code is not retryable, because a client's automatic retry would write another archive each time. */

@@ -13,20 +13,25 @@ export interface Comparison {
 
 // SAFETY: a verdict takes replicas out of service.
 // Claim:   a verdict leaves a quorum of voters in service, and never marks a replica that could not be compared.
+//          Marked replicas never cause another one to be marked, even if they have become a quorum.
 // Why:     the marks change only if a quorum reports the same digest, and the members of that quorum are unmarked. A
-//          missing digest is not a value: that member keeps the state that it had.
+//          missing digest is not a value: that member keeps the state that it had. A marked member counts towards the
+//          quorum only if every unmarked member reports that digest, in which case no mark is added.
 // Tested:  test/multiraft/verdict.test.ts
 /** Returns a group's verdict after a comparison of its members. */
 export function nextVerdict(previous: Verdict, { digests, conf, startedAtMs }: Comparison): Verdict {
   const reported = [...digests].filter(([, digest]) => digest !== undefined);
   const checkedAtMs = reported.length === digests.size ? startedAtMs : previous.checkedAtMs;
-  const [, agreed] = reported.find(([, digest]) => conf.voteResult((id) => digests.get(id) === digest) === 'won') ?? [];
   const wasDiverged = (id: ReplicaId): boolean => previous.diverged.includes(id);
-  if (agreed === undefined) {
-    // A member that is known to have diverged is expected to differ, and disputes nothing.
-    const trustedDigests = new Set(reported.filter(([id]) => !wasDiverged(id)).map(([, digest]) => digest));
-    return { ...previous, checkedAtMs, isDisputed: previous.isDisputed || trustedDigests.size > 1 };
-  }
+  const unmarkedDigests = new Set([...digests].filter(([id]) => !wasDiverged(id)).map(([, digest]) => digest));
+  const counts = (id: ReplicaId): boolean => !wasDiverged(id) || unmarkedDigests.size === 1;
+  const candidates = [...unmarkedDigests].filter((digest) => digest !== undefined);
+  const agreed = candidates.find(
+    (digest) => conf.voteResult((id) => counts(id) && digests.get(id) === digest) === 'won',
+  );
+  // A member that is known to have diverged is expected to differ, and disputes nothing.
+  if (agreed === undefined)
+    return { ...previous, checkedAtMs, isDisputed: previous.isDisputed || candidates.length > 1 };
   const diverged = [...digests]
     .filter(([id, digest]) => (digest === undefined ? wasDiverged(id) : digest !== agreed))
     .map(([id]) => id);

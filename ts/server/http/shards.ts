@@ -30,9 +30,9 @@ export async function listShards({ request, deps, signal }: RequestContext): Pro
  * - `replicas` sets the number of replicas per shard to `count`.
  * - `limits` sets the `size` (bytes) and `load` (operations per second) at which shards split automatically.
  * - `check` compares the replicas of shard `id`, or of all shards.
- * - `rebuild` replaces the data of the diverged replica of shard `id` on `node`.
+ * - `rebuild` replaces the data of the diverged replica of shard `id` on `node`. `from` names a trusted leader.
  *
- * `force` confirms a change that reduces fault tolerance, or the rebuild of a shard in which no quorum agrees.
+ * `force` confirms a change that reduces fault tolerance.
  */
 export async function changeShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, [
@@ -41,6 +41,7 @@ export async function changeShards({ request, deps, signal }: RequestContext): P
     'key',
     'node',
     'nodes',
+    'from',
     'force',
     'count',
     'size',
@@ -77,7 +78,8 @@ export async function changeShards({ request, deps, signal }: RequestContext): P
       });
     case 'rebuild': {
       const [id, node] = [query.requiredInteger('id', UINT32_MAX), query.requiredInteger('node', UINT32_MAX)];
-      return jsonResponse(200, await cluster.rebuild(id, node, { ...options, force: query.flag('force') }));
+      const from = query.integer('from', 1, UINT32_MAX);
+      return jsonResponse(200, await cluster.rebuild(id, node, { ...options, from }));
     }
     default:
       throw badRequest('op must be split, move, lead, release, replicas, limits, check or rebuild');
