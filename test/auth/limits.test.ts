@@ -50,6 +50,17 @@ authNodeTest("the work of a script counts towards its user's request quota", asy
   assert.equal(await unlimited.eval('return 1', 0), 1);
 });
 
+authNodeTest("a user's pipelined scripts keep their order among other commands while they wait", async (node) => {
+  const token = await createUserWithToken(node.store, 'ada', { write: [''] });
+  // The scripts are large, so that they need more batches than may be in flight.
+  const script = `eval "return redis.call('incr', KEYS[1])" 1 n ${'x'.repeat(60_000)}`;
+  const commands = Array.from({ length: 30 }, (_, i) => (i % 2 === 0 ? script : 'incr n'));
+  const send = (key: string): Promise<string> =>
+    sendInlineCommands(node.redisPort, `auth ${token}`, ...commands.map((line) => line.replace(' n', ` ${key}`)));
+  for (const replies of await Promise.all(['a', 'b', 'c', 'd', 'e', 'f'].map(send)))
+    assert.equal(replies, ['+OK', ...commands.map((_, i) => `:${i + 1}`)].join(' '));
+});
+
 authNodeTest("a user cannot take all of a node's pattern subscriptions", async (node) => {
   const patterns = (prefix: string, length: number): string[] => Array.from({ length }, (_, i) => `${prefix}${i}*`);
   const eve = node.redis(await createUserWithToken(node.store, 'eve', { read: [''] }));

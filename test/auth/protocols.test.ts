@@ -281,3 +281,17 @@ authNodeTest(
     assert.equal((await node.store.users.list()).length, 1);
   },
 );
+
+authNodeTest(
+  'an invalid user request is audited as the action that it attempted, without its parameters',
+  async (node) => {
+    const client = await node.client(ROOT_TOKEN);
+    await assert.rejects(client.users.add('not a name', {}), { code: 'ERAFT_BAD_REQUEST' });
+    assert.deepEqual(
+      node.logLines
+        .filter(({ message }) => message === 'audit')
+        .map(({ action, outcome, details }) => [action, outcome, details]),
+      [['users.add', 'ERAFT_BAD_REQUEST', undefined]],
+    );
+  },
+);

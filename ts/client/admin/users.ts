@@ -43,7 +43,8 @@ export interface IssuedToken extends TokenInfo {
  *
  * A change that takes access away (`remove`, `revoke`, and an `update` that drops a right) resolves only if every node
  * of the cluster has it on disk. Otherwise it rejects with `ERAFT_UNCONFIRMED`, and names the other nodes. The change is
- * then applied, but those nodes may grant the old access until they reach the leader.
+ * then applied, but those nodes may grant the old access until they reach the leader. An `update` that sets rights but
+ * grants nothing new is treated in the same way, because it may repeat such a change.
  */
 export interface Users {
   /**

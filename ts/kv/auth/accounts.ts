@@ -47,8 +47,8 @@ export class Accounts {
   #byName: ReadonlyMap<string, Account> | undefined;
   /** Keyed by token hash, so that lookup timing reveals nothing about a token. */
   readonly #byHash = new Map<string, { readonly account: Account; readonly token: TokenInfo }>();
-  /** The expiry times of all tokens, in descending order. */
-  #expiryTimes: number[] = [];
+  /** The earliest expiry time of the tokens that were found valid since `pollTokenExpiry` last returned true. */
+  #nextExpiry = NEVER;
   #confirmedAt = Number.NEGATIVE_INFINITY;
   /** How long a quorum's confirmation of the user table is trusted. Undefined if the table needs none. */
   readonly #maxAgeMs: number | undefined;
@@ -99,9 +99,6 @@ export class Accounts {
       for (const token of tokens) this.#byHash.set(token.hash, { account, token: toTokenInfo(token) });
     }
     this.#byName = byName;
-    this.#expiryTimes = users
-      .flatMap(({ tokens }) => tokens.flatMap(({ expiresAt }) => expiresAt ?? []))
-      .sort((a, b) => b - a);
   }
 
   /** Records that the in-memory table includes all changes made before `time`, a reading of `#clock`. */
@@ -109,11 +106,14 @@ export class Accounts {
     this.#confirmedAt = Math.max(this.#confirmedAt, time);
   }
 
-  /** Discards expiry times that have passed. Returns whether any token has expired since the last call. */
+  /**
+   * Returns true if a token that may be in use has expired. All callers must then be revalidated, which also finds the
+   * next expiry time. The Unix time can go back, so a token may be accepted again, and expire a second time.
+   */
   pollTokenExpiry(): boolean {
-    const previousCount = this.#expiryTimes.length;
-    while ((this.#expiryTimes.at(-1) ?? NEVER) <= this.#unixMs()) this.#expiryTimes.pop();
-    return this.#expiryTimes.length < previousCount;
+    if (this.#unixMs() < this.#nextExpiry) return false;
+    this.#nextExpiry = NEVER;
+    return true;
   }
 
   #identityForTokenHash(hash: string): Identity | EraftError | undefined {
@@ -123,7 +123,11 @@ export class Accounts {
     const { account, token } = found;
     const isStillValid = (): boolean => {
       const current = this.#byHash.get(hash);
-      return current?.account === account && this.#unixMs() < (current.token.expiresAt ?? NEVER);
+      if (current?.account !== account) return false;
+      const expiresAt = current.token.expiresAt ?? NEVER;
+      if (this.#unixMs() >= expiresAt) return false;
+      this.#nextExpiry = Math.min(this.#nextExpiry, expiresAt);
+      return true;
     };
     if (isStillValid()) return { ...account, whoami: whoamiOf(account, token), isStillValid };
     return new EraftError('ERAFT_UNAUTHENTICATED', `token ${token.id} of ${account.name} has expired`);

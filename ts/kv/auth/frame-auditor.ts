@@ -1,16 +1,31 @@
 // Recognizes administrative actions among a client's request frames, and writes their outcomes to the audit log.
 import { toJsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { KiB } from '../../base/limits.js';
 import { decodeBackupRequest, decodeCompactRequest } from '../../proto/backup-frames.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { decodeConsistencyRequest } from '../../proto/consistency.js';
 import { FRAME, frameBody, readFrameHeader, readRequestId } from '../../proto/frame.js';
+import { decodeJson } from '../../proto/json-frames.js';
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest, tokenIdFromHash, type UsersRequest } from '../../proto/users.js';
 import type { Caller } from './access-control.js';
 import type { AuditAction } from './audit.js';
+
+/** The first part of an action's name, for each kind of frame that is audited. */
+const SUBJECTS: Readonly<Record<number, string>> = {
+  [FRAME.members]: 'nodes',
+  [FRAME.placement]: 'shards',
+  [FRAME.consistency]: 'shards',
+  [FRAME.users]: 'users',
+  [FRAME.backup]: 'backup',
+  [FRAME.compact]: 'snapshot',
+  [FRAME.write]: 'systemKeys',
+};
+/** A larger invalid request is logged without its type. */
+const INVALID_REQUEST_BYTES_MAX = 64 * KiB;
 
 /** Tracks the administrative actions of one connection until their responses are sent. */
 export class FrameAuditor {
@@ -34,12 +49,8 @@ export class FrameAuditor {
       const action = this.#actionOf(caller, frame);
       if (action !== undefined) this.#pendingActions.set(readRequestId(frame), caller.beginAudit(action));
     } catch (error) {
-      // A frame that cannot be decoded is audited too. Its first byte is the frame kind.
       if (!EraftError.is(error)) throw error;
-      this.#pendingActions.set(
-        readRequestId(frame),
-        caller.beginAudit({ action: 'unreadable', details: { kind: frame[0] } }),
-      );
+      this.#pendingActions.set(readRequestId(frame), caller.beginAudit(invalidAction(frame)));
     }
   }
 
@@ -117,6 +128,21 @@ function actionUnlessReadOnly(
   readOnlyOperation: string,
 ): AuditAction | undefined {
   return type === readOnlyOperation ? undefined : { action: `${subject}.${type}`, details };
+}
+
+/**
+ * Names the action that an invalid request attempted, as far as it can be read. Its parameters are not logged, because
+ * an invalid one may be a secret in the wrong place.
+ */
+function invalidAction(frame: Uint8Array): AuditAction {
+  const subject = SUBJECTS[frame[0] ?? 0] ?? 'unknown';
+  try {
+    const { type } = decodeJson(frameBody(frame), INVALID_REQUEST_BYTES_MAX) as { readonly type?: unknown };
+    if (typeof type === 'string' && /^[a-z]{1,16}$/.test(type)) return { action: `${subject}.${type}` };
+  } catch (error) {
+    if (!EraftError.is(error)) throw error;
+  }
+  return { action: subject };
 }
 
 function userAction(request: UsersRequest): AuditAction | undefined {

@@ -154,7 +154,7 @@ export class UserHandler {
           'ERAFT_FORBIDDEN',
           'the token or the rights of the caller changed while the request was waiting',
         );
-      const updatedTable = applyUserChange(table, request, this.#context.multiRaft.wallClocks.now().latest);
+      const updatedTable = applyUserChange(table, request, this.#context.multiRaft.wallClocks.now());
       if (await this.#userStore.compareAndSwap(revision, updatedTable))
         return { table: updatedTable, isRevocation: mayRevokeAccess(request, table) };
     }

@@ -1,6 +1,7 @@
 // The user table, which is stored as one JSON value, and the changes that can be applied to it.
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
+import type { TimeBounds } from '../../multiraft/peers/wall-clocks.js';
 import {
   NO_RIGHTS,
   prefixToBytes,
@@ -36,6 +37,8 @@ export const ROOT = 'root';
 
 /** `default` is the user name that Redis clients send when none is configured. */
 const RESERVED_NAMES = [ROOT, 'anonymous', 'default'];
+const PREFIX_RIGHTS = ['read', 'write'] as const;
+const FLAG_RIGHTS = ['admin', 'monitor', 'certificate'] as const;
 const TOKENS_MAX = 16;
 const CHANGE_IDS_KEPT = 1_024;
 /**
@@ -77,13 +80,13 @@ export function decodeUserTable(json: Uint8Array): UserTable | undefined {
  * Returns the table that results from applying `request`.
  *
  * @param request - Its `change` field is a unique id that the client has chosen.
- * @param now - Unix time in milliseconds.
+ * @param now - The bounds of the Unix time. They are far apart if the nodes' clocks disagree.
  * @throws EraftError ERAFT_BAD_REQUEST
  */
 export function applyUserChange(
   table: UserTable,
   request: UserChange & { readonly change: string },
-  now: number,
+  now: TimeBounds,
 ): UserTable {
   const others = table.users.filter(({ name }) => name !== request.name);
   const users = others.concat(applyChangeToUser(table, request, now) ?? []).sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -93,7 +96,8 @@ export function applyUserChange(
 }
 
 /**
- * Returns true unless the change certainly leaves all existing access in place.
+ * Returns true unless the change certainly leaves all existing access in place. An update that sets rights but grants
+ * nothing new counts too: it may repeat a revocation that is in `before`, but that some node has not confirmed.
  *
  * @param before - The table before the change, if it is known.
  */
@@ -103,14 +107,19 @@ export function mayRevokeAccess(request: UserChange, before: UserTable | undefin
   const old = before?.users.find(({ name }) => name === request.name)?.rights;
   if (old === undefined) return true;
   const updated = { ...old, ...request.rights };
-  const losesPrefix = (right: 'read' | 'write'): boolean =>
-    old[right].some((prefix) => !updated[right].some((other) => prefixToBytes(other).equals(prefixToBytes(prefix))));
-  const losesFlag = (['admin', 'monitor', 'certificate'] as const).some((flag) => old[flag] && !updated[flag]);
-  return losesFlag || losesPrefix('read') || losesPrefix('write');
+  const setsRights = [...PREFIX_RIGHTS, ...FLAG_RIGHTS].some((right) => request.rights[right] !== undefined);
+  return hasRightBeyond(old, updated) || (setsRights && !hasRightBeyond(updated, old));
+}
+
+/** Returns true if `rights` has a flag or a prefix that `others` lacks. */
+function hasRightBeyond(rights: Rights, others: Rights): boolean {
+  const hasOtherPrefix = (right: 'read' | 'write'): boolean =>
+    rights[right].some((prefix) => !others[right].some((other) => prefixToBytes(other).equals(prefixToBytes(prefix))));
+  return FLAG_RIGHTS.some((flag) => rights[flag] && !others[flag]) || PREFIX_RIGHTS.some(hasOtherPrefix);
 }
 
 /** Returns the user after the change, or undefined if the change removes the user. */
-function applyChangeToUser({ users }: UserTable, request: UserChange, now: number): StoredUser | undefined {
+function applyChangeToUser({ users }: UserTable, request: UserChange, now: TimeBounds): StoredUser | undefined {
   const { name } = request;
   const user = users.find((candidate) => candidate.name === name);
   if (RESERVED_NAMES.includes(name)) throwBadRequest(`the name ${name} is reserved: choose another`);
@@ -141,21 +150,25 @@ function applyChangeToUser({ users }: UserTable, request: UserChange, now: numbe
 /**
  * Returns the user's tokens with the new token added and expired tokens removed. If `retireMs` is set, the user's older
  * tokens expire after at most that long, which lets a token be rotated.
+ *
+ * A wrong clock must not end a token early. So new expiry times count from `latest`, and a token is removed only if it
+ * has expired by `earliest`. A `retireMs` of zero needs no clock.
  */
 function tokensAfterIssue(
   user: StoredUser,
   request: UserChange & { readonly type: 'issue' },
-  now: number,
+  { earliest, latest }: TimeBounds,
 ): StoredToken[] {
   const { hash, ttlMs, retireMs } = request;
   const withShortenedExpiry = (token: StoredToken): StoredToken =>
     retireMs === undefined
       ? token
-      : { ...token, expiresAt: Math.min(now + retireMs, token.expiresAt ?? Number.POSITIVE_INFINITY) };
-  const kept = user.tokens.map(withShortenedExpiry).filter(({ expiresAt }) => expiresAt === null || expiresAt > now);
+      : { ...token, expiresAt: Math.min(latest + retireMs, token.expiresAt ?? Number.POSITIVE_INFINITY) };
+  const isUnexpired = ({ expiresAt }: StoredToken): boolean => expiresAt === null || expiresAt > earliest;
+  const kept = retireMs === 0 ? [] : user.tokens.map(withShortenedExpiry).filter(isUnexpired);
   if (kept.length >= TOKENS_MAX)
     throwBadRequest(`${user.name} already has the maximum of ${TOKENS_MAX} tokens. Revoke one first`);
-  return [...kept, { hash, createdAt: now, expiresAt: ttlMs === undefined ? null : now + ttlMs }];
+  return [...kept, { hash, createdAt: latest, expiresAt: ttlMs === undefined ? null : latest + ttlMs }];
 }
 
 function throwBadRequest(message: string): never {
