@@ -36,6 +36,7 @@ const GROUPS = {
       'scenarios/shards/placement-controller',
       'scenarios/shards/cross-shard-snapshot-sharing',
       'scenarios/shards/snapshots-beside-transactions',
+      'scenarios/shards/lock-contention',
       'scenarios/shards/partial-availability',
     ],
     ...['scenarios/shards/rolling-restart', 'scenarios/shards/slow-network'],

@@ -39,8 +39,8 @@ export interface CrossShardSnapshot {
 /** The reply to requests that return no data. */
 export const EMPTY_SNAPSHOT: CrossShardSnapshot = { id: 0, shards: [] };
 
-/** A lock that a cross-shard transaction holds on keys of the shard `group`. */
-export interface ShardLock {
+/** A lock that a cross-shard transaction holds on keys of the shard `group`. Its range contains all of these keys. */
+export interface ShardLock extends HexKeyRange {
   /** The lock's unique id, in hexadecimal. */
   readonly name: string;
   readonly group: number;
@@ -83,8 +83,14 @@ export interface StepReply {
 }
 
 export type CrossShardSnapshotRequest =
-  /** `isShortLived` marks a snapshot that serves only one round of point reads. */
-  | { readonly type: 'open'; readonly ranges: readonly HexKeyRange[]; readonly isShortLived: boolean }
+  | {
+      readonly type: 'open';
+      readonly ranges: readonly HexKeyRange[];
+      /** Marks a snapshot that serves only one round of point reads. */
+      readonly isShortLived: boolean;
+      /** The client will read no key outside `ranges`. By default, it may read all keys of their shards. */
+      readonly readsOnlyRanges?: boolean;
+    }
   | { readonly type: 'close'; readonly id: number; readonly isShortLived: boolean }
   /** Checks that a shard's leader is available, and returns the shard's key range. */
   | { readonly type: 'probe' }
@@ -98,14 +104,25 @@ export function rangeFromHex({ first, end }: HexKeyRange): { readonly first: Uin
 
 /** Returns the shard that contains `key`. `shards` must be sorted by key. */
 export function findShardForKey<S extends HexKeyRange>(shards: readonly S[], key: string): S | undefined {
-  let [low, high] = [0, shards.length];
+  const shard = firstRangeEndingAfter(shards, key);
+  return shard !== undefined && shard.first <= key ? shard : undefined;
+}
+
+/** Returns true if one of `ranges`, which must be sorted and disjoint, has a key in common with the other range. */
+export function overlapsAny(ranges: readonly HexKeyRange[], { first, end }: HexKeyRange): boolean {
+  const range = firstRangeEndingAfter(ranges, first);
+  return range !== undefined && (end === '' || range.first < end);
+}
+
+function firstRangeEndingAfter<R extends HexKeyRange>(ranges: readonly R[], key: string): R | undefined {
+  let [low, high] = [0, ranges.length];
   while (low < high) {
     const middle = (low + high) >>> 1;
-    if ((shards[middle]?.first ?? '') <= key) low = middle + 1;
+    const end = ranges[middle]?.end ?? '';
+    if (end !== '' && end <= key) low = middle + 1;
     else high = middle;
   }
-  const shard = shards[low - 1];
-  return shard !== undefined && (shard.end === '' || key < shard.end) ? shard : undefined;
+  return ranges[low];
 }
 
 export const compareByFirstKey = (a: HexKeyRange, b: HexKeyRange): number =>
@@ -125,7 +142,13 @@ function isRangeList(extraFields: Readonly<Record<string, Validator>>): Validato
 
 const isShardList = isRangeList({ group: isNonNegativeInteger, node: isNonNegativeInteger });
 const isSnapshot = hasFields({ id: isNonNegativeInteger, shards: isShardList });
-const isLock = hasFields({ name: isKey, group: isNonNegativeInteger, coordinator: isNonNegativeInteger });
+const isLock = hasFields({
+  name: isKey,
+  first: isKey,
+  end: isKey,
+  group: isNonNegativeInteger,
+  coordinator: isNonNegativeInteger,
+});
 const isStepReply = hasFields({
   node: isNonNegativeInteger,
   activeCoordinators: isNonNegativeInteger,
@@ -135,7 +158,7 @@ const isStepReply = hasFields({
 });
 
 const REQUEST_VALIDATORS = new Map<unknown, Validator>([
-  ['open', hasFields({ ranges: isRangeList({}), isShortLived: isBoolean })],
+  ['open', hasFields({ ranges: isRangeList({}), isShortLived: isBoolean, readsOnlyRanges: isOptional(isBoolean) })],
   ['close', hasFields({ id: isNonNegativeInteger, isShortLived: isBoolean })],
   ['probe', hasFields({})],
   ['pin', hasFields({ id: isNonNegativeInteger, groups: isListOf(isNonNegativeInteger), shards: isShardList })],
@@ -197,6 +220,7 @@ function sanitizeRequest(request: CrossShardSnapshotRequest): CrossShardSnapshot
         type: 'open',
         ranges: request.ranges.map(({ first, end }) => ({ first, end })),
         isShortLived: request.isShortLived,
+        ...(request.readsOnlyRanges !== undefined && { readsOnlyRanges: request.readsOnlyRanges }),
       };
     case 'close':
       return { type: 'close', id: request.id, isShortLived: request.isShortLived };
@@ -225,8 +249,8 @@ function sanitizeShard({ group, node, first, end }: PinnedShard): PinnedShard {
   return { group, node, first, end };
 }
 
-function sanitizeLock({ name, group, coordinator }: ShardLock): ShardLock {
-  return { name, group, coordinator };
+function sanitizeLock({ name, group, coordinator, first, end }: ShardLock): ShardLock {
+  return { name, group, coordinator, first, end };
 }
 
 function checkFrameSize(frame: Uint8Array): Uint8Array {

@@ -15,6 +15,9 @@ export type SystemCommand =
   | { readonly increment: string };
 
 const COMMAND_KIND = { put: 1, delete: 3, increment: 4, transact: 6, users: 15, absent: 19 } as const;
+/** The system key that counts the group ids assigned to splits. The highest id is `FIRST_SHARD` plus its value. */
+export const GROUP_COUNTER_KEY = 'groups';
+
 const PAGE_BYTES = 1024 * 1024;
 
 /** The table slot of the `system` field, by frame kind. */

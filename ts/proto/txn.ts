@@ -18,10 +18,16 @@ const LOCK_REQUEST_HEADER_BYTES = 3;
 const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;
 
 /**
- * Selects what the participant's leader does if a prepare step conflicts with other locks. `tryLock` rejects the step,
- * and `wait` queues it. `continuation` bypasses the queue, because it adds keys to a lock that was already granted.
+ * The size of the `LockPriority` (kv/txn/lock-queue.ts) that precedes the lock requests in a prepare step. The
+ * participant's leader removes it before it proposes the step.
  */
-export const PREPARE_MODE = { tryLock: 0, wait: 1, continuation: 2 } as const;
+export const LOCK_PRIORITY_BYTES = 14;
+
+/**
+ * Marks a decide step as a *wound* request, which asks the coordinator to release the lock and queue for it again,
+ * unless it has already proposed the transaction. Such a step never enters a log.
+ */
+export const DECIDE_FLAG_WOUND = 1;
 
 /**
  * Classifies a batch as ordinary writes, a cross-shard transaction, or steps of two-phase commit. Checking the first

@@ -3,6 +3,7 @@
 // `openThreeShards(seed)` creates one shard for each of the keys '1', '2' and '3', and node n leads the shard of key n.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import type { SnapshotOptions } from '../../../ts/client/key-value.js';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
 import { CrossShardSnapshotHandle } from '../../../ts/client/reads/cross-shard-snapshot.js';
 import type { Store } from '../../simulation/workload.js';
@@ -60,6 +61,8 @@ test('under constant transfers, getMany takes a bounded number of round trips an
     const stops = [measure(harness, clients, 12, transfer), measure(harness, clients, readerCount, audit)];
     await harness.runFor(20_000);
     const [writes = [], reads = []] = await Promise.all(stops.map((stop) => stop()));
+    // Lock queues serve the oldest transaction first, so no transfer takes much longer than the others.
+    assert.ok(Math.max(...writes) < 35 * ROUND_TRIP_MS, `a transfer took ${Math.max(...writes)} ms`);
     const result = { writeMeanMs: sumOf(writes) / writes.length, readMaxMs: Math.max(0, ...reads) };
     t.diagnostic(JSON.stringify({ readerCount, ...result, writeMaxMs: Math.max(...writes), reads: reads.length }));
     return result;
@@ -145,4 +148,38 @@ test('a snapshot of one shard pauses no writes, unless a transaction has locked 
   await harness.runFor(200);
   for (const stop of stops) await stop();
   assert.ok(pinCount() > 0);
+});
+
+test('a lock whose coordinator is down fails only the snapshots that may read its keys', async () => {
+  await using harness = await openThreeShards(3805);
+  const [lockedShard = 0, , coordinator = 0] = (await harness.fetchShards()).shards.map(({ id }) => id);
+  await harness.runUntilDone(harness.cluster.move(coordinator, [3], { force: true }));
+  await harness.runUntilDone(harness.cluster.lead(1));
+  const [kv, writer, doomed] = [localClientOn(harness, 1), localClientOn(harness, 2), localClientOn(harness, 3)];
+  await harness.runUntilDone(doomed.put('1', '0')); // Loads the shard map.
+  harness.sim.hub.faultModel = () => ({ delays: [ROUND_TRIP_MS / 2], inOrder: true });
+  const longKey = '1y'.padEnd(100, 'y');
+  doomed.transact(['1x', longKey, '3'].map((put) => ({ put, value: '' }))).catch(() => undefined);
+  const hasLock = () => harness.sim.node(1).storage?.stateMachine.transactionLocks(lockedShard).length === 1;
+  await harness.runUntil(hasLock, 'the lock', 5_000);
+  await harness.crash(3);
+  harness.sim.hub.faultModel = null;
+  const timeoutMs = 5_000;
+  const outcomes = (...calls: Promise<unknown>[]) =>
+    harness.runUntilDone(Promise.all(calls.map((call) => call.then(() => 'ok').catch((error) => error.code))));
+  const snapshot = async (range: SnapshotOptions) => (await kv.snapshot({ ...range, timeoutMs })).close();
+  const ranges = [{ lt: '1x' }, { gte: '1z', lt: '3' }, { lte: '1x' }, { gte: longKey, lt: '2' }];
+  assert.deepEqual(await outcomes(...ranges.map(snapshot)), ['ok', 'ok', 'ERAFT_READ_TIMEOUT', 'ERAFT_READ_TIMEOUT']);
+
+  // A key that changes in every round makes getMany use a snapshot.
+  harness.sim.hub.faultModel = () => ({ delays: [10], inOrder: true });
+  const stopWriter = repeatUntilStopped(harness, () => writer.increment('2'));
+  const getMany = (...keys: string[]) => kv.getMany(keys, { timeoutMs });
+  assert.deepEqual(await outcomes(getMany('1', '1z', '2', '1')), ['ok']);
+  // These keys are too many to list in the request, which must still cover the locked one.
+  const manyKeys = Array.from({ length: 4_096 }, (_, i) => `1a${i}`);
+  assert.deepEqual(await outcomes(getMany('1x', ...manyKeys, '2')), ['ERAFT_READ_TIMEOUT']);
+  const blocked = [getMany('1x', '2'), harness.sleep(500).then(() => getMany('1', '2'))];
+  assert.deepEqual(await outcomes(...blocked), ['ERAFT_READ_TIMEOUT', 'ok']);
+  await stopWriter();
 });

@@ -7,7 +7,8 @@
 // transaction locks, so a call takes a bounded number of round trips.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { LIMITS } from '../../base/limits.js';
+import { KiB, LIMITS } from '../../base/limits.js';
+import { toHex } from '../../proto/cross-shard-snapshot.js';
 import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import type { Range } from '../range.js';
@@ -48,10 +49,16 @@ const SHARED_SNAPSHOT_TIMEOUT_MS = 3_000;
 const SEPARATE_SNAPSHOTS_MS = 10_000;
 /** Used in place of a `shardSet` for the snapshot that all waiting calls share. */
 const ALL_SHARDS = '';
+/** The limits on the keys that a request for a snapshot lists. */
+const NAMED_KEYS_MAX = 4_096;
+const NAMED_KEY_BYTES_MAX = 256 * KiB;
 
 interface SnapshotWaiter {
   readonly read: CrossShardRead;
-  /** The sorted, comma-separated ids of the groups that the call reads. */
+  /**
+   * The sorted, comma-separated ids of the groups that the call reads. A suffix separates the calls that found a locked
+   * key, because they also need the shard that coordinates its transaction.
+   */
   readonly shardSet: string;
   readonly resolve: (result: RoundResult | undefined) => void;
   readonly reject: (error: unknown) => void;
@@ -118,17 +125,19 @@ export class CrossShardReads {
       }
       previousVersions = current?.versions;
       const shouldUseSnapshot = rounds % COMPARISONS_MAX === 0 || this.#deps.turn.now() - startedAt > COMPARING_MS_MAX;
-      const snapshotResult = shouldUseSnapshot ? await this.#readFromSnapshot(read) : undefined;
+      const hasLockedKey = current?.versions.includes(0) === true;
+      const snapshotResult = shouldUseSnapshot ? await this.#readFromSnapshot(read, hasLockedKey) : undefined;
       if (snapshotResult !== undefined) return read.complete(snapshotResult);
     }
   }
 
   /** Queues a read for the next snapshot. Resolves with undefined if the snapshot could not be opened or was lost. */
-  #readFromSnapshot(read: CrossShardRead): Promise<RoundResult | undefined> {
+  #readFromSnapshot(read: CrossShardRead, hasLockedKey: boolean): Promise<RoundResult | undefined> {
     this.waitingKeys += read.keys.length;
     // Make sure that `flush` runs at the end of this event-loop turn.
     this.#deps.turn.scheduleEnd();
-    const shardSet = [...new Set(read.keys.map((key) => this.#shardMap.shardForKey(key).group))].sort().join();
+    const groups = new Set(read.keys.map((key) => this.#shardMap.shardForKey(key).group));
+    const shardSet = [...groups].sort().join() + (hasLockedKey ? ' locked' : '');
     return new Promise((resolve, reject) => this.#waiters.push({ read, shardSet, resolve, reject }));
   }
 
@@ -160,7 +169,7 @@ export class CrossShardReads {
     this.#openingSnapshots.add(shardSet);
     try {
       const options = {
-        ranges: this.#snapshotRanges(waiters),
+        ...this.#snapshotScope(waiters),
         isShortLived: true,
         deadline: turn.now() + (shardSet === ALL_SHARDS ? SHARED_SNAPSHOT_TIMEOUT_MS : SEPARATE_SNAPSHOTS_MS),
         signal: undefined,
@@ -188,15 +197,18 @@ export class CrossShardReads {
   }
 
   /**
-   * Returns one single-key range per shard. A snapshot covers whole shards anyway, and the caller may lack permission
-   * to read a wider range. The exclusive end of each range is its key followed by a zero byte, which `Buffer.concat`
-   * adds as padding.
+   * Returns one range per key, because the caller may lack permission to read a wider range. If there are too many
+   * keys, asks for their whole shards instead, and names one key of each.
    */
-  #snapshotRanges(waiters: readonly SnapshotWaiter[]): Range[] {
-    const keyByGroup = new Map<number, Uint8Array>();
-    for (const { read } of waiters)
-      for (const key of read.keys) keyByGroup.set(this.#shardMap.shardForKey(key).group, key);
-    return [...keyByGroup.values()].map((first) => ({ first, end: Buffer.concat([first], first.length + 1) }));
+  #snapshotScope(waiters: readonly SnapshotWaiter[]): { ranges: Range[]; coversWholeShards: boolean } {
+    const keys = waiters.flatMap(({ read }) => read.keys);
+    const coversWholeShards =
+      keys.length > NAMED_KEYS_MAX || keys.reduce((bytes, key) => bytes + key.length, 0) > NAMED_KEY_BYTES_MAX;
+    const identify = (key: Uint8Array) => (coversWholeShards ? this.#shardMap.shardForKey(key).group : toHex(key));
+    const namedKeys = [...new Map(keys.map((key) => [identify(key), key])).values()];
+    // The exclusive end of a range is its key followed by a zero byte, which `Buffer.concat` adds as padding.
+    const ranges = namedKeys.map((first) => ({ first, end: Buffer.concat([first], first.length + 1) }));
+    return { ranges, coversWholeShards };
   }
 }
 

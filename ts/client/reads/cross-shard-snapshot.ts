@@ -22,6 +22,11 @@ import type { SingleRequests } from '../single-request.js';
 export interface CrossShardSnapshotOptions {
   /** The key ranges to include. They must not overlap. */
   readonly ranges: readonly Range[];
+  /**
+   * True if the caller will read other keys of the ranges' shards too. The snapshot then depends on every transaction
+   * that has locked keys in these shards.
+   */
+  readonly coversWholeShards?: boolean;
   /** True if the snapshot serves a single `getMany` call instead of a scan. The node then uses a short idle timeout. */
   readonly isShortLived: boolean;
   readonly deadline: number;
@@ -64,8 +69,14 @@ export class CrossShardSnapshotHandle {
     const ranges = options.ranges
       .map(({ first, end }) => ({ first: toHex(first), end: toHex(end) }))
       .sort(compareByFirstKey);
+    const readsOnlyRanges = options.coversWholeShards !== true;
     return await singleRequests.send({
-      frame: encodeCrossShardSnapshotRequest({ type: 'open', ranges, isShortLived: options.isShortLived }),
+      frame: encodeCrossShardSnapshotRequest({
+        type: 'open',
+        ranges,
+        isShortLived: options.isShortLived,
+        readsOnlyRanges,
+      }),
       kind: FRAME.crossShardSnapshot,
       responseKind: FRAME.crossShardSnapshotReply,
       description: 'the request for a cross-shard snapshot',

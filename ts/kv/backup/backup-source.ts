@@ -73,7 +73,7 @@ export class BackupSource {
     const unboundedRange = { first: '', end: '' };
     // Take a cross-shard snapshot: a point-in-time view, for which each group's leader pins a RocksDB snapshot.
     const snapshot = await this.#snapshotCoordinator.acquire(
-      [unboundedRange],
+      { ranges: [unboundedRange] },
       shouldRetry,
       onShard,
       metaGroupIfAvailable,

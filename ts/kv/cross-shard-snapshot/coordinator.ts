@@ -15,7 +15,6 @@ import {
   compareByFirstKey,
   decodeStepReply,
   encodeCrossShardSnapshotRequest,
-  type HexKeyRange,
   type PinnedShard,
   type ShardLock,
   type SnapshotStep,
@@ -26,7 +25,7 @@ import { decodeTxnPayloadHeader, PAYLOAD_HEADER_BYTES } from '../../proto/txn.js
 import type { KvContext } from '../context.js';
 import type { Requester } from '../requester.js';
 import { awaitResponse } from '../responses.js';
-import { discoverShards, findOtherCoordinators, type SnapshotPlan } from './discover.js';
+import { discoverShards, findOtherCoordinators, type SnapshotPlan, type SnapshotScope } from './discover.js';
 import { BARRIER_TIMEOUT_MS, PIN_TIMEOUT_MS, type SnapshotParticipant } from './participant.js';
 
 /** The bounds of the exponential backoff between attempts. */
@@ -83,7 +82,7 @@ export class SnapshotCoordinator {
   }
 
   /**
-   * Takes a snapshot of the shards that cover `ranges`, as of some instant during this call. The caller must `release`
+   * Takes a snapshot of the shards that cover `scope`, as of some instant during this call. The caller must `release`
    * it.
    *
    * @param isWanted - Called before each retry. Returns false to give up.
@@ -91,14 +90,14 @@ export class SnapshotCoordinator {
    * @param otherGroups - Called before each attempt. Returns further groups to pin at the same instant.
    */
   async acquire(
-    ranges: readonly HexKeyRange[],
+    scope: SnapshotScope,
     isWanted: () => boolean,
     onWaitingFor: (group: number) => void,
     otherGroups: () => readonly number[] = () => [],
   ): Promise<CrossShardSnapshot & SnapshotPlan> {
     for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
       try {
-        const plan = await discoverShards(this.#context, ranges, otherGroups(), onWaitingFor);
+        const plan = await discoverShards(this.#context, scope, otherGroups(), onWaitingFor);
         onWaitingFor(0);
         const id = (await this.#tryWithoutBarrier(plan)) ?? (await this.#enqueue(plan, isWanted));
         return { id, ...plan };
@@ -142,20 +141,22 @@ export class SnapshotCoordinator {
   }
 
   // Pins a single shard without pausing its writes, and returns the snapshot's id. Returns undefined if the plan has
-  // several groups, or a key of the shard is locked.
+  // several groups, or a key that may be read is locked.
   //
   // SAFETY: a snapshot of one shard needs no write barrier.
-  // Claim:   it is a linearizable read of the shard, and shows all or none of each transaction's writes to it.
+  // Claim:   it is a linearizable read of the shard, and shows all or none of each transaction's writes to the
+  //          keys that are read.
   // Why:     the probe was a linearizable read, and the pinned state is at least as new. A transaction holds a lock in
-  //          the shard from before its commit until its last write is applied there, and the pinned state has no lock.
+  //          the shard from before its commit until its last write is applied there, and the pinned state has no lock
+  //          on those keys.
   // Tested:  test/scenarios/shards/snapshots-beside-transactions.test.ts
-  async #tryWithoutBarrier({ shards, nodeByGroup }: SnapshotPlan): Promise<number | undefined> {
+  async #tryWithoutBarrier({ shards, nodeByGroup, mayRead }: SnapshotPlan): Promise<number | undefined> {
     const [shard] = shards;
     if (shard === undefined || nodeByGroup.size > 1) return undefined;
     const id = this.#generateId();
     try {
       const { locks } = await this.#runStep(shard.node, { type: 'pinAlone', id, shards });
-      if (locks.length > 0) return undefined;
+      if (locks.some(mayRead)) return undefined;
       this.#openSnapshots.set(id, { nodeByGroup, refCount: 1, renewedAt: this.#context.clock.now() });
       return id;
     } finally {
@@ -205,7 +206,7 @@ export class SnapshotCoordinator {
   //          transaction commits in its coordinator's log, and keeps the keys of other shards locked until its writes
   //          are applied there. The coordinator of each lock is pinned at the same instant, and keeps the lock's write
   //          set as long as the lock exists. That write set thus holds exactly the committed writes that the locked
-  //          keys lack, and the resolve step adds them.
+  //          keys lack, and the resolve step adds them. Only locks on keys that no caller reads are left out.
   // Assumes: validation starts only after all groups are pinned. Clocks do not matter: a write barrier that times out
   //          early invalidates the snapshot.
   // Tested:  cross-shard-snapshots.test.ts and snapshots-beside-transactions.test.ts in test/scenarios/shards
@@ -213,7 +214,7 @@ export class SnapshotCoordinator {
     const id = this.#generateId();
     const nodeByGroup = new Map(plan.nodeByGroup);
     try {
-      const locks = await this.#pinAll(id, plan.shards, nodeByGroup);
+      const locks = await this.#pinAll(id, plan, nodeByGroup);
       const validation = this.#validate(id, nodeByGroup);
       await Promise.all([validation, ...locks.map((lock) => this.#resolveLock(id, lock, nodeByGroup))]);
     } catch (error) {
@@ -225,10 +226,10 @@ export class SnapshotCoordinator {
   }
 
   /**
-   * Pins the groups, and returns the locks on the keys of `shards`. If a lock has a coordinator that the probes did not
-   * find, pins that group too and adds it to `nodeByGroup`. Its own keys are not read, so its locks do not matter.
+   * Pins the groups, and returns the locks on keys that may be read. If a lock has a coordinator that the probes did
+   * not find, pins that group too and adds it to `nodeByGroup`. Its own keys are not read, so its locks do not matter.
    */
-  async #pinAll(id: number, shards: readonly PinnedShard[], nodeByGroup: Map<number, number>): Promise<ShardLock[]> {
+  async #pinAll(id: number, { shards, mayRead }: SnapshotPlan, nodeByGroup: Map<number, number>): Promise<ShardLock[]> {
     const { clock } = this.#context;
     const pin = (nodes: ReadonlyMap<number, number>, shardsToRead: readonly PinnedShard[]): Promise<StepReply[]> =>
       this.#runOnNodes(nodes, (node, groups) => ({
@@ -241,7 +242,7 @@ export class SnapshotCoordinator {
     try {
       const replies = await pin(nodeByGroup, shards);
       this.#coordinatorCount = Math.max(1, ...replies.map(({ activeCoordinators }) => activeCoordinators));
-      const locks = replies.flatMap((reply) => reply.locks);
+      const locks = replies.flatMap((reply) => reply.locks).filter(mayRead);
       const coordinators = await findOtherCoordinators(this.#context, locks, nodeByGroup);
       for (const [group, node] of coordinators) nodeByGroup.set(group, node);
       await pin(coordinators, []);
@@ -333,5 +334,6 @@ function mergePlans(requests: readonly SnapshotRequest[]): SnapshotPlan {
       nodeByGroup.set(group, node);
     }
   }
-  return { shards: [...shardByGroup.values()].sort(compareByFirstKey), nodeByGroup };
+  const mayRead = (lock: ShardLock): boolean => requests.some(({ plan }) => plan.mayRead(lock));
+  return { shards: [...shardByGroup.values()].sort(compareByFirstKey), nodeByGroup, mayRead };
 }

@@ -10,6 +10,7 @@ import {
   encodeCrossShardSnapshotRequest,
   findShardForKey,
   type HexKeyRange,
+  overlapsAny,
   type PinnedShard,
   rangeFromHex,
   type ShardLock,
@@ -21,16 +22,29 @@ import type { KvContext } from '../context.js';
 import { awaitResponse } from '../responses.js';
 import { BARRIER_TIMEOUT_MS } from './participant.js';
 
+/** The keys that a snapshot must cover. */
+export interface SnapshotScope {
+  /** Sorted and disjoint. */
+  readonly ranges: readonly HexKeyRange[];
+  /** True if no key outside `ranges` will be read. By default, the snapshot covers all keys of their shards. */
+  readonly readsOnlyRanges?: boolean;
+}
+
 /** The groups that a snapshot pins. */
 export interface SnapshotPlan {
   /** The shards whose keys will be read, in key order. */
   readonly shards: readonly PinnedShard[];
   /** The leader's node of each of these shards, and of each further group that is pinned with them. */
   readonly nodeByGroup: ReadonlyMap<number, number>;
+  /**
+   * Returns false if none of the lock's keys will be read. A transaction writes only keys that it has locked, so the
+   * snapshot can ignore such a lock, and does not depend on the availability of its coordinator.
+   */
+  readonly mayRead: (lock: ShardLock) => boolean;
 }
 
 /**
- * Finds the shards that overlap `ranges`, and the coordinators of the transactions that have locked keys in them.
+ * Finds the shards that overlap `ranges`, and the coordinators of the transactions that have locked keys in the scope.
  *
  * @param otherGroups - Further groups to pin.
  * @param onWaitingFor - Called at the start and after each response, with the id of a shard that has yet to respond.
@@ -38,7 +52,7 @@ export interface SnapshotPlan {
  */
 export async function discoverShards(
   context: KvContext,
-  ranges: readonly HexKeyRange[],
+  { ranges, readsOnlyRanges }: SnapshotScope,
   otherGroups: readonly number[],
   onWaitingFor: (group: number) => void,
 ): Promise<SnapshotPlan> {
@@ -51,10 +65,11 @@ export async function discoverShards(
       'ERAFT_UNAVAILABLE',
       'a shard has split, and the shard map of this node does not include the new shard yet',
     );
-  const locks = replies.flatMap((reply) => reply.locks);
+  const mayRead = (lock: ShardLock): boolean => overlapsAny(readsOnlyRanges ? ranges : shards, lock);
+  const locks = replies.flatMap((reply) => reply.locks).filter(mayRead);
   const nodeByGroup = leadersOf(probes);
   const coordinators = await findOtherCoordinators(context, locks, nodeByGroup, onWaitingFor);
-  return { shards, nodeByGroup: new Map([...nodeByGroup, ...coordinators]) };
+  return { shards, nodeByGroup: new Map([...nodeByGroup, ...coordinators]), mayRead };
 }
 
 /** Returns the leader's node of each group that coordinates one of `locks` and is not in `knownGroups`. */

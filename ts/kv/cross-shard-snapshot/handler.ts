@@ -7,7 +7,6 @@ import {
   type CrossShardSnapshotRequest,
   EMPTY_SNAPSHOT,
   encodeCrossShardSnapshot,
-  type HexKeyRange,
   type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
@@ -22,6 +21,7 @@ import { asEraftError } from '../responses.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
 import { type SendToPeer, SnapshotCoordinator } from './coordinator.js';
+import type { SnapshotScope } from './discover.js';
 import { SnapshotParticipant } from './participant.js';
 
 /**
@@ -87,7 +87,7 @@ export class CrossShardSnapshotHandler {
     pending: PendingRequest,
     node: number,
   ): Promise<CrossShardSnapshot | StepReply> {
-    if (request.type === 'open') return await this.#open(request.ranges, request.isShortLived, pending);
+    if (request.type === 'open') return await this.#open(request, request.isShortLived, pending);
     if (request.type === 'probe') return await this.#participant.probe(pending.group);
     if (request.type === 'close') {
       this.#release(
@@ -98,12 +98,8 @@ export class CrossShardSnapshotHandler {
     return await this.#participant.runStep(request, node);
   }
 
-  async #open(
-    ranges: readonly HexKeyRange[],
-    isShortLived: boolean,
-    pending: PendingRequest,
-  ): Promise<CrossShardSnapshot> {
-    if (ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
+  async #open(scope: SnapshotScope, isShortLived: boolean, pending: PendingRequest): Promise<CrossShardSnapshot> {
+    if (scope.ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
     const ref = { requester: pending.requester, isShortLived, id: 0, expiresAt: 0 };
     this.#admit(ref);
     // `group` is a shard that has not answered its probe yet, or 0 once all have.
@@ -116,7 +112,7 @@ export class CrossShardSnapshotHandler {
     try {
       // `releaseIfAbandoned` returns true if the request was already answered or its client has disconnected. The
       // coordinator then gives up.
-      const { id, shards } = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onWaitingFor);
+      const { id, shards } = await this.coordinator.acquire(scope, () => !pending.releaseIfAbandoned(), onWaitingFor);
       ref.id = id;
       ref.expiresAt = this.#context.clock.now() + SHORT_IDLE_TIMEOUT_MS;
       return { id, shards };

@@ -1,9 +1,11 @@
 // Runs the steps of a cross-shard snapshot (probe, pin, validate and resolve) on the shards that this node leads. Such a
 // snapshot is a point-in-time view made of one pinned RocksDB read snapshot per shard. The node that drives the steps
 // is its coordinator. See coordinator.ts for their order and the safety argument.
+import { prefixEnd } from '../../base/bytes.js';
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
+  type HexKeyRange,
   type PinnedShard,
   type ShardLock,
   type SnapshotStep,
@@ -24,6 +26,8 @@ export const BARRIER_TIMEOUT_MS = 1_500;
 export const PIN_TIMEOUT_MS = 60_000;
 /** The limit on the cross-shard snapshots that are open on this node, from all coordinators together. */
 const SNAPSHOTS_MAX = 4_096;
+/** A lock's range is widened to bounds of this length, so that a reply with thousands of locks fits in a frame. */
+const LOCK_BOUND_BYTES_MAX = 64;
 
 /** A node counts as an active coordinator for this long after it last started a snapshot. */
 const COORDINATOR_ACTIVE_MS = 3 * BARRIER_TIMEOUT_MS;
@@ -328,7 +332,15 @@ export class SnapshotParticipant {
 function locksOnKeysOf(group: number, locks: readonly TransactionLockInfo[]): ShardLock[] {
   return locks
     .filter(({ coordinator }) => coordinator !== group)
-    .map(({ name, coordinator }) => ({ name: toHex(name), group, coordinator }));
+    .map((lock) => ({ name: toHex(lock.name), group, coordinator: lock.coordinator, ...rangeOfLock(lock) }));
+}
+
+function rangeOfLock({ first, last }: TransactionLockInfo): HexKeyRange {
+  const isLastShort = last.length < LOCK_BOUND_BYTES_MAX;
+  return {
+    first: toHex(first.subarray(0, LOCK_BOUND_BYTES_MAX)),
+    end: isLastShort ? `${toHex(last)}00` : toHex(prefixEnd(last.subarray(0, LOCK_BOUND_BYTES_MAX)) ?? ''),
+  };
 }
 
 function isStillLeader({ shard: { replica }, term }: Leadership): boolean {

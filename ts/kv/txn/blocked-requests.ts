@@ -1,5 +1,5 @@
 // Reads and writes that the state machine rejected because a cross-shard transaction has locked one of their keys (see
-// transactions.ts). They are retried when the lock is released, before another transaction can lock the key.
+// transactions.ts). They are retried when the lock is released, before a later transaction can lock the key.
 
 import { toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
@@ -12,20 +12,29 @@ import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { TxnDeps } from './deps.js';
-import { type KeyRange, LockRequest } from './lock-queue.js';
+import { type KeyRange, type LockPriority, LockRequest } from './lock-queue.js';
 import { batchStatusOf } from './steps.js';
 
 /**
  * After this long the rejection is sent to the client, which retries. Otherwise a request that is blocked by a stuck
- * lock would also block the unrelated transactions that are queued after it.
+ * lock would also block the unrelated transactions that are queued after it. The client retries a write as a
+ * transaction, which waits longer.
  */
 const WAIT_MS_MAX = 400;
+/**
+ * A request that cannot be retried as a transaction would return to the end of the queue, and could starve. So it keeps
+ * its place until no lock ahead of it has been released for this long.
+ */
+const STALL_MS_MAX = 1_000;
 
 interface BlockedRequest {
   /** The request's place in the shard's lock queue. It is granted once no transaction ahead of it holds its keys. */
   readonly lockRequest: LockRequest;
   readonly session: number;
-  readonly blockedAt: number;
+  /** The time at which the request was queued or granted, or at which it last moved up (see `STALL_MS_MAX`). */
+  waitingSince: number;
+  /** The size of `lockRequest.blockers` at the last sweep. */
+  blockerCount: number;
   /** The withheld response, which is sent if the wait is too long. */
   readonly rejection: Uint8Array;
 }
@@ -74,13 +83,15 @@ export class BlockedRequests {
     // Only a leader that has applied all entries of earlier terms queues requests, and only while the limit on waiting
     // requests (`lockWaitBudget`) has room.
     if (!replica.isEstablishedLeader || !pending.moveToBudget(lockWaitBudget)) return false;
-    const [lockRequest, session] = [lockRequestOf(frame), sessionOf(frame)];
-    this.#blocked.set(pending, {
+    const [lockRequest, session] = [lockRequestOf(frame, lockQueue.nextPriority()), sessionOf(frame)];
+    const blocked = {
       lockRequest,
       session,
-      blockedAt: context.clock.now(),
+      waitingSince: context.clock.now(),
+      blockerCount: 0,
       rejection: copySlice(rejection, 0, rejection.length),
-    });
+    };
+    this.#blocked.set(pending, blocked);
     // The rejected attempt had no effect, so a timeout may report the request as not applied.
     pending.dispatchState = 'queued';
     pending.timeoutReason = 'some of the keys are locked by a cross-shard transaction';
@@ -90,6 +101,7 @@ export class BlockedRequests {
       return false;
     };
     lockRequest.onGranted = () => {
+      blocked.waitingSince = context.clock.now();
       context.reroute(frame, pending);
       // The write has been proposed, so the log now preserves its order.
       if (pending.isWrite) lockQueue.remove(lockRequest);
@@ -109,15 +121,32 @@ export class BlockedRequests {
     this.#deps.lockQueue.remove(blocked.lockRequest);
   }
 
-  /** Gives up on the requests that have waited for `WAIT_MS_MAX`, and sends them their original rejection. */
-  sweep(now: number): void {
-    for (const [pending, { blockedAt, lockRequest, rejection }] of this.#blocked) {
-      // The map is in arrival order, so the remaining requests are younger.
-      if (now - blockedAt < WAIT_MS_MAX) return;
+  /**
+   * Gives up on the requests that have waited for `WAIT_MS_MAX`, and sends them their original rejection.
+   *
+   * @param mayKeepPlace - If true, reads and range writes keep their place while the queue moves (see `STALL_MS_MAX`).
+   */
+  sweep(now: number, mayKeepPlace: boolean): void {
+    for (const [pending, blocked] of this.#blocked) {
+      const { lockRequest, rejection } = blocked;
+      const keepsPlace = mayKeepPlace && lockRequest.blockers.size > 0 && this.#needsItsPlace(blocked);
+      if (keepsPlace && lockRequest.blockers.size < blocked.blockerCount) blocked.waitingSince = now;
+      blocked.blockerCount = lockRequest.blockers.size;
+      if (now - blocked.waitingSince < (keepsPlace ? STALL_MS_MAX : WAIT_MS_MAX)) continue;
       // If no lock blocks the request any more, it is already being retried, and receives the retry's response.
       if (lockRequest.blockers.size > 0) pending.reply(rejection);
       this.#remove(pending);
     }
+  }
+
+  /**
+   * Returns true for a read, and for a range write that delays no other write of its session. A range write that does
+   * is rejected once, and the client then resends it alone, in a detached pipeline.
+   */
+  #needsItsPlace({ lockRequest, session }: BlockedRequest): boolean {
+    const { kind, keys, ranges } = lockRequest;
+    const isLastOfSession = (this.#lastBySession.get(session) ?? lockRequest) === lockRequest;
+    return kind === 'read' || (ranges.length === 1 && keys.length === 1 && isLastOfSession);
   }
 }
 
@@ -126,22 +155,20 @@ function sessionOf(frame: Uint8Array): number {
   return frame[0] === FRAME.write ? decodeBatchSummary(frameBody(frame)).session : 0;
 }
 
-/** Returns a non-exclusive lock request for the keys and ranges of a read, scan or write. */
-function lockRequestOf(frame: Uint8Array): LockRequest {
+/** Returns a lock request for the keys and ranges of a read, scan or write. */
+function lockRequestOf(frame: Uint8Array, priority: LockPriority): LockRequest {
   const body = frameBody(frame);
   const rangeOf = (first: Uint8Array, end: Uint8Array): KeyRange => [toLatin1(first), toLatin1(end)];
-  if (frame[0] === FRAME.read)
-    return new LockRequest(/* isExclusive */ false, decodeReadKeys(body).map(toLatin1).sort());
+  if (frame[0] === FRAME.read) return new LockRequest('read', priority, decodeReadKeys(body).map(toLatin1).sort());
   if (frame[0] === FRAME.scan) {
     const { first, end } = decodeScanRequest(body);
-    return new LockRequest(/* isExclusive */ false, [], [rangeOf(first, end)]);
+    return new LockRequest('read', priority, [], [rangeOf(first, end)]);
   }
   const commands = decodeCommands(body);
-  // The `value` of a `deleteRange` command is the end of its range.
-  const ranges = commands.filter(({ kind }) => kind === COMMAND.deleteRange);
-  return new LockRequest(
-    /* isExclusive */ false,
-    commands.map(({ key }) => toLatin1(key)).sort(),
-    ranges.map(({ key, value }) => rangeOf(key, value)),
-  );
+  const ranges = commands.flatMap(({ kind, key, value }): KeyRange[] => {
+    // The `value` of a `deleteRange` is the end of its range. A `journal` command writes keys that extend `key`.
+    if (kind === COMMAND.deleteRange) return [rangeOf(key, value)];
+    return kind === COMMAND.journal ? [[toLatin1(key), `${toLatin1(key)}\xff`]] : [];
+  });
+  return new LockRequest('write', priority, commands.map(({ key }) => toLatin1(key)).sort(), ranges);
 }

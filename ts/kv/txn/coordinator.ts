@@ -41,7 +41,9 @@ interface CrossShardBatch {
   readonly session: number;
   /** Maps each key to whether its current value is needed. Decoded on the first attempt. */
   keys?: KeyedMap<string, boolean>;
-  /** Infinity until the first attempt. */
+  /** The start time in the batch's lock priority. It stays the same in all attempts. */
+  readonly startedAtUnixMs: number;
+  /** Infinity until the first attempt. An attempt that ends in a moving lock queue does not count. */
   firstAttemptAt: number;
   nextAttemptAt: number;
   /**
@@ -88,6 +90,7 @@ export class Coordinator {
       frame: copySlice(frame, 0, frame.length),
       pending,
       session,
+      startedAtUnixMs: this.#deps.lockQueue.unixMs(),
       firstAttemptAt: Number.POSITIVE_INFINITY,
       nextAttemptAt: 0,
     });
@@ -97,6 +100,11 @@ export class Coordinator {
   /** Handles a participant's request to abort the lock `name`. Returns false if the lock is about to be used. */
   requestAbort(name: string): boolean {
     return [...this.#attempts.keys()].every((attempt) => attempt.requestAbort(name));
+  }
+
+  /** Handles a participant's request to give up the lock `name` for an older request (see lock-queue.ts). */
+  wound(name: string): void {
+    for (const attempt of [...this.#attempts.keys()]) attempt.wound(name);
   }
 
   isResolved(name: string): boolean {
@@ -172,14 +180,18 @@ export class Coordinator {
       if (this.#latestAttempt?.attempt === attempt) this.#latestAttempt = undefined;
       if (this.#queue.length > 0) this.#deps.context.clock.endOfTurn(() => this.#processQueue());
     };
-    const attempt = new LockAttempt(this.#deps, keys, {
+    const oldest = batches.reduce((a, b) => (a.startedAtUnixMs <= b.startedAtUnixMs ? a : b));
+    const attempt = new LockAttempt(this.#deps, keys, this.#deps.lockQueue.nextPriority(oldest.startedAtUnixMs), {
       onLocked: (locks) => {
         this.#proposeTransactions(batches, locks);
         finishAttempt();
       },
       // `group` is the shard whose keys could not be locked.
-      onFailed: (group) => {
-        this.#requeue(batches, group);
+      onFailed: (group, isQueueMoving) => {
+        if (isQueueMoving) {
+          for (const batch of batches) batch.firstAttemptAt = Number.POSITIVE_INFINITY;
+          this.#queue = batches.concat(this.#queue);
+        } else this.#requeue(batches, group);
         finishAttempt();
       },
     });

@@ -2,9 +2,8 @@
 // the other shards, the participants. Each participant returns the values of its locked keys, the read set, which the
 // coordinator then imports into its own log. See transactions.ts for all steps.
 //
-// The attempt try-locks all participants in parallel. On a conflict it releases the locks on all higher keys, blocks on
-// the conflicting participant, and then try-locks the remainder again. A coordinator blocks only while it holds lower
-// keys, so the waits-for graph has no cycle.
+// The attempt queues for its keys in all shards at once, with one priority. If an older request needs a lock that the
+// attempt holds, the attempt releases its keys in that shard and queues for them again (see lock-queue.ts).
 //
 // SAFETY: a participant whose lock has been held for too long asks the coordinator for the outcome, with a decide step.
 // If the lock's read set has not been imported, that step aborts the lock. The read set must not be imported
@@ -16,15 +15,16 @@
 //          to be dropped.
 // Tested:  test/scenarios/shards/transactions.test.ts
 
+import { fromLatin1 } from '../../base/bytes.js';
 import type { Timer } from '../../base/clock.js';
 import type { KeyedMap } from '../../base/keyed-hash.js';
 import { MiB } from '../../base/limits.js';
 import { COMMAND } from '../../proto/command-batch.js';
-import { encodeLockRequests, PREPARE_MODE } from '../../proto/txn.js';
+import { encodeLockRequests } from '../../proto/txn.js';
 import { canPropose, type TxnDeps } from './deps.js';
-import { LockRequest } from './lock-queue.js';
+import { type LockPriority, LockRequest } from './lock-queue.js';
 import { abortLock, type TxnLock } from './resolve.js';
-import { lockWaitMs, readKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './steps.js';
+import { lockWaitMs, readKeySetChunk, type StepOutput, sendStep } from './steps.js';
 
 /**
  * Once the read sets total this size, further keys are locked without returning their values. Commands that need those
@@ -45,14 +45,23 @@ interface ShardKeys {
    * locking them during the attempt.
    */
   lockRequest?: LockRequest;
+  /** Limits the wait for `lockRequest`. */
+  timer?: Timer;
   isLocked: boolean;
+  /** True once the locks have been released. A lock that is granted later is released too. */
+  isReleased: boolean;
+  /** Called once the prepare step that was outstanding at the release has ended. */
+  afterPrepare?: () => void;
 }
 
 export interface LockAttemptListener {
   /** Called when all keys are locked. The listener must propose the imports before it returns. */
   onLocked(locks: readonly PreparedLock[]): void;
-  /** Called after a failed attempt has released its locks. `group` is the shard whose keys could not be locked. */
-  onFailed(group: number): void;
+  /**
+   * Called after a failed attempt has released its locks. `group` is the shard whose keys could not be locked.
+   * `isQueueMoving` is true if the attempt only ran out of time while older transactions took their turns.
+   */
+  onFailed(group: number, isQueueMoving: boolean): void;
 }
 
 export class LockAttempt {
@@ -60,25 +69,26 @@ export class LockAttempt {
   readonly #needsValueByKey: KeyedMap<string, boolean>;
   readonly #listener: LockAttemptListener;
   readonly #term: number;
+  readonly #priority: LockPriority;
   readonly #shards: ShardKeys[] = [];
   /** The lock names (unique ids) passed to `requestAbort`. A read set that arrives later for one of them is dropped. */
   readonly #abortRequestedLocks = new Set<string>();
   #readSetBytes = 0;
-  #timer: Timer | undefined;
   #isFinished = false;
 
   /** @param keys - Maps each key to whether the transaction needs its current value. */
-  constructor(deps: TxnDeps, keys: KeyedMap<string, boolean>, listener: LockAttemptListener) {
+  constructor(deps: TxnDeps, keys: KeyedMap<string, boolean>, priority: LockPriority, listener: LockAttemptListener) {
     this.#deps = deps;
     this.#needsValueByKey = keys;
     this.#listener = listener;
     this.#term = deps.replica.raft.term;
+    this.#priority = priority;
     for (const key of [...keys.keys()].sort()) {
       // Group 0 means that the key's shard is unknown.
       const group = deps.context.multiRaft.shardMap.shardOf(key)?.group ?? 0;
       const last = this.#shards.at(-1);
       if (last?.group === group) last.keys.push(key);
-      else this.#shards.push({ group, keys: [key], locks: [], isLocked: false });
+      else this.#shards.push({ group, keys: [key], locks: [], isLocked: false, isReleased: false });
     }
   }
 
@@ -87,15 +97,14 @@ export class LockAttempt {
     const others = this.#shards.filter(({ group }) => group !== coordinator.groupId);
     const leaderless = others.find(({ group }) => !context.hasLeader(group));
     if (leaderless !== undefined) this.fail(leaderless.group);
-    else this.#lockRemaining();
+    else if (this.#shards.length === 0) this.#finishIfLocked();
+    else for (const shardKeys of this.#shards) this.#lockShard(shardKeys);
   }
 
-  #lockRemaining(): void {
-    const remaining = this.#shards.filter(({ isLocked }) => !isLocked);
-    // With at most one remote shard left, there is nothing to run in parallel.
-    if (remaining.filter(({ group }) => group !== this.#deps.replica.groupId).length > 1)
-      this.#tryLockInParallel(remaining);
-    else this.#lockNextBlocking();
+  /** Handles a participant's request to give up the lock `name` for an older request. Ignores an unknown lock. */
+  wound(name: string): void {
+    const shardKeys = this.#shards.find(({ locks }) => locks.some((lock) => lock.name === name));
+    if (shardKeys !== undefined) this.#relock(shardKeys);
   }
 
   /**
@@ -108,112 +117,111 @@ export class LockAttempt {
   }
 
   /** Ends the attempt and releases its locks. `group` is the shard whose keys could not be locked. */
-  fail(group: number): void {
+  fail(group: number, isQueueMoving = false): void {
     if (this.#isFinished) return;
     this.#isFinished = true;
     this.#releaseLocks(this.#shards);
-    this.#listener.onFailed(group);
+    this.#listener.onFailed(group, isQueueMoving);
   }
 
-  #tryLockInParallel(remaining: readonly ShardKeys[]): void {
-    const { context } = this.#deps;
-    const deadline = context.clock.now() + stepTimeoutMs(context);
-    let pendingCount = remaining.length;
-    const onResponse = (shardKeys: ShardKeys): void => {
-      if (!shardKeys.isLocked && context.clock.now() >= deadline) this.fail(shardKeys.group);
-      else if (--pendingCount === 0) {
-        const firstUnlocked = this.#shards.findIndex(({ isLocked }) => !isLocked);
-        if (firstUnlocked >= 0) this.#releaseLocks(this.#shards.slice(firstUnlocked));
-        this.#lockNextBlocking();
-      }
-    };
-    for (const shardKeys of remaining) this.#lockShard(shardKeys, PREPARE_MODE.tryLock, () => onResponse(shardKeys));
+  #lockShard(shardKeys: ShardKeys): void {
+    if (this.#isFinished) return;
+    if (shardKeys.group === this.#deps.replica.groupId) this.#lockLocalKeys(shardKeys);
+    else this.#prepareRemote(shardKeys, shardKeys.keys);
   }
 
-  /** Waits for the lock on the lowest shard that is not locked yet, or finishes the attempt if all are locked. */
-  #lockNextBlocking(): void {
-    const { replica } = this.#deps;
-    const next = this.#shards.find(({ isLocked }) => !isLocked);
+  /** Releases the keys of one shard, and queues for them again. */
+  #relock(shardKeys: ShardKeys): void {
+    if (shardKeys.isReleased) return;
+    const { group, keys } = shardKeys;
+    const replacement = { group, keys, locks: [], isLocked: false, isReleased: false };
+    this.#shards[this.#shards.indexOf(shardKeys)] = replacement;
+    this.#releaseLocks([shardKeys]);
+    // A prepare step cannot be withdrawn. If one for further keys is outstanding, its lock would make the new one fail.
+    if (shardKeys.isLocked || shardKeys.lockRequest !== undefined) this.#lockShard(replacement);
+    else shardKeys.afterPrepare = () => this.#lockShard(replacement);
+  }
+
+  #finishIfLocked(): void {
+    const { replica, lockQueue } = this.#deps;
     if (!canPropose(replica, this.#term)) this.fail(replica.groupId);
-    else if (next !== undefined)
-      this.#lockShard(next, PREPARE_MODE.wait, () => (next.isLocked ? this.#lockRemaining() : this.fail(next.group)));
-    else {
+    else if (!this.#isFinished && this.#shards.every(({ isLocked }) => isLocked)) {
       this.#isFinished = true;
       // The listener takes over the participants' locks, so only the coordinator's own keys are released here.
       this.#listener.onLocked(this.#shards.flatMap(({ locks }) => locks.splice(0)));
+      for (const { lockRequest } of this.#shards)
+        if (lockRequest !== undefined) lockQueue.unblockProposals(lockRequest);
       this.#releaseLocks(this.#shards);
     }
   }
 
-  /**
-   * Calls `onDone` on both success and failure; `shardKeys.isLocked` is then true only on success. `lockMode` is a
-   * `PREPARE_MODE`.
-   */
-  #lockShard(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
-    if (shardKeys.group === this.#deps.replica.groupId) this.#lockLocalKeys(shardKeys, lockMode, onDone);
-    else this.#prepareRemote(shardKeys, shardKeys.keys, lockMode, onDone);
-  }
-
-  #lockLocalKeys(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
+  #lockLocalKeys(shardKeys: ShardKeys): void {
     const { lockQueue, context } = this.#deps;
-    shardKeys.lockRequest = new LockRequest(/* isExclusive */ true, shardKeys.keys);
-    // `enqueue` returns true if the lock is granted at once.
-    shardKeys.isLocked = lockQueue.enqueue(shardKeys.lockRequest);
-    if (shardKeys.isLocked || lockMode === PREPARE_MODE.tryLock) {
-      onDone();
-      return;
-    }
-    this.#timer = context.clock.after(lockWaitMs(context), onDone);
-    shardKeys.lockRequest.onGranted = () => {
-      this.#timer?.cancel();
+    const lockRequest = new LockRequest('lock', this.#priority, shardKeys.keys);
+    shardKeys.lockRequest = lockRequest;
+    lockRequest.onWounded = () => context.clock.endOfTurn(() => this.#relock(shardKeys));
+    lockRequest.onGranted = () => {
+      shardKeys.timer?.cancel();
       shardKeys.isLocked = true;
-      onDone();
+      this.#finishIfLocked();
     };
+    // `enqueue` returns true if the lock is granted at once.
+    if (lockQueue.enqueue(lockRequest)) lockRequest.onGranted();
+    else
+      shardKeys.timer = context.clock.after(lockWaitMs(context), () =>
+        this.fail(shardKeys.group, lockRequest.hasAdvanced),
+      );
   }
 
   /**
    * Sends a prepare step, which asks a participant to lock `keys` and return their read set. One step may lock only the
    * first `readSet.count` keys, in which case further steps lock the remainder.
    */
-  #prepareRemote(shardKeys: ShardKeys, keys: readonly string[], lockMode: number, onDone: () => void): void {
+  #prepareRemote(shardKeys: ShardKeys, keys: readonly string[]): void {
     const { context, replica: coordinator } = this.#deps;
     const [firstKey = ''] = keys;
-    const value = encodeLockRequests(
+    const lockRequests = encodeLockRequests(
       keys,
       (key) => this.#readSetBytes < READ_SET_BYTES_MAX && this.#needsValueByKey.get(key) === true,
     );
+    const value = Buffer.concat([fromLatin1(this.#priority), lockRequests]);
     // In a prepare command, `value` lists the keys to lock, and `number` is the coordinator's group id.
     sendStep(
       context,
       shardKeys.group,
-      { kind: COMMAND.prepare, flags: lockMode, key: firstKey, value, number: coordinator.groupId },
+      { kind: COMMAND.prepare, key: firstKey, value, number: coordinator.groupId },
       (stepResult) => {
         // Undefined if the step failed. Otherwise the lock was granted, and `readSet.name` is its unique id.
         const readSet = readKeySetChunk(stepResult);
         if (readSet === undefined || this.#abortRequestedLocks.has(readSet.name))
-          return this.#isFinished ? undefined : onDone();
+          return shardKeys.isReleased
+            ? shardKeys.afterPrepare?.()
+            : this.fail(shardKeys.group, stepResult === 'queueMoving');
         const lock = {
           ...readSet,
           coordinator: coordinator.groupId,
           firstKey,
           lastKey: keys[readSet.count - 1] ?? firstKey,
         };
-        if (this.#isFinished) return abortLock(context, lock);
+        if (shardKeys.isReleased) {
+          abortLock(context, lock);
+          return shardKeys.afterPrepare?.();
+        }
         shardKeys.locks.push(lock);
         this.#readSetBytes += readSet.bytes.length;
         shardKeys.isLocked = readSet.count >= keys.length;
-        if (shardKeys.isLocked) onDone();
-        else this.#prepareRemote(shardKeys, keys.slice(readSet.count), PREPARE_MODE.continuation, onDone);
+        if (shardKeys.isLocked) this.#finishIfLocked();
+        else this.#prepareRemote(shardKeys, keys.slice(readSet.count));
       },
-      lockMode === PREPARE_MODE.wait ? lockWaitMs(context) : stepTimeoutMs(context),
+      lockWaitMs(context),
     );
   }
 
   #releaseLocks(shards: readonly ShardKeys[]): void {
     const { context, lockQueue } = this.#deps;
-    this.#timer?.cancel();
     for (const shardKeys of shards) {
-      shardKeys.isLocked = false;
+      shardKeys.isReleased = true;
+      shardKeys.timer?.cancel();
       for (const lock of shardKeys.locks.splice(0)) {
         this.#readSetBytes -= lock.bytes.length;
         abortLock(context, lock);

@@ -1,6 +1,30 @@
-// The FIFO queue of requests for a shard's keys, used while cross-shard transactions lock some of them. It exists only
-// in the leader's memory, and only decides the order in which requests proceed. The replicated state machine enforces
-// the locks.
+// The queue of requests for a shard's keys, used while cross-shard transactions lock some of them. It exists only in
+// the leader's memory, and only decides the order in which requests proceed. The replicated state machine enforces the
+// locks.
+//
+// The queue uses wound-wait (Rosenkrantz et al., 1978). Requests are served oldest first. A transaction that holds a
+// key which an older request needs is *wounded*: unless it has all its locks, it releases this one and queues again.
+//
+// SAFETY: transactions do not deadlock, although they wait in the queues of several shards at once, and do not starve
+// in a queue that moves.
+// Claim:   the oldest waiting request is eventually granted.
+// Why:     a transaction has the same priority in every queue, so the oldest request waits only for granted ones. A
+//          granted read or write finishes without further locks. A granted transaction is wounded, and so either
+//          commits or releases the lock. Later requests are younger, and a transaction whose wait ends in a moving
+//          queue tries again with its original start time (coordinator.ts).
+// Assumes: the coordinators are available, and keep their leaders. The queue moves: a request that sees no lock ahead
+//          of it released within its time limit (`lockWaitMs`, blocked-requests.ts) is rejected, and its retry is the
+//          youngest request. Clock skew only changes which request counts as older.
+// Tested:  test/scenarios/shards/lock-contention.test.ts
+
+import { toLatin1 } from '../../base/bytes.js';
+import { LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
+
+/**
+ * The age of a request, as a Latin-1 string that is smaller for an older one: `| Unix ms u48 | group u32 | counter u32
+ * |`, all big-endian. Only the requests of one lock attempt have equal priorities.
+ */
+export type LockPriority = string;
 
 /** A half-open range. An empty `end` means that it has no upper bound. */
 export type KeyRange = readonly [first: string, end: string];
@@ -11,21 +35,44 @@ export class LockRequest {
   /** The key ranges that the request reads or writes, in addition to `keys`. A transaction lock has none. */
   readonly ranges: readonly KeyRange[];
   /**
-   * True for a transaction lock, which conflicts with every overlapping request. False for a shared request: an
-   * ordinary read or write, which conflicts only with transaction locks.
+   * A transaction's lock conflicts with every overlapping request. An ordinary read or write conflicts only with such
+   * locks.
    */
-  readonly isExclusive: boolean;
+  readonly kind: 'lock' | 'read' | 'write';
+  readonly priority: LockPriority;
+  /** True if the step that releases this lock has been proposed. The lock then blocks only reads. */
+  isReleasing = false;
+  /** True once a lock that this request waited for has been released, which shows that the queue moves. */
+  hasAdvanced = false;
   /** The requests that wait for this one. */
   readonly dependents = new Set<LockRequest>();
   /** The requests that this one waits for. */
   readonly blockers = new Set<LockRequest>();
   /** Called when the last blocker is removed. */
   onGranted: () => void = () => undefined;
+  /** Called when an older request starts to wait for this granted one. It must not change the queue synchronously. */
+  onWounded: () => void = () => undefined;
 
-  constructor(isExclusive: boolean, keys: readonly string[], ranges: readonly KeyRange[] = []) {
-    this.isExclusive = isExclusive;
+  constructor(
+    kind: LockRequest['kind'],
+    priority: LockPriority,
+    keys: readonly string[],
+    ranges: readonly KeyRange[] = [],
+  ) {
+    this.kind = kind;
+    this.priority = priority;
     this.keys = keys;
     this.ranges = ranges;
+  }
+
+  /** True if an older request waits for this one. */
+  get isWounded(): boolean {
+    return !this.isReleasing && [...this.dependents].some(({ priority }) => priority < this.priority);
+  }
+
+  waitFor(blocker: LockRequest): void {
+    this.blockers.add(blocker);
+    blocker.dependents.add(this);
   }
 
   overlaps(other: LockRequest): boolean {
@@ -64,21 +111,42 @@ export class LockQueue {
    */
   readonly #grantedToNotify = new Set<LockRequest>();
   #isNotifying = false;
+  readonly #groupId: number;
+  /** The clock that priorities are based on. */
+  readonly unixMs: () => number;
+  #priorityCount = 0;
+
+  constructor(groupId: number, unixMs: () => number) {
+    this.#groupId = groupId;
+    this.unixMs = unixMs;
+  }
+
+  /** Returns a new, unique priority for a request that started at `startedAtUnixMs`. */
+  nextPriority(startedAtUnixMs = this.unixMs()): LockPriority {
+    const bytes = Buffer.alloc(LOCK_PRIORITY_BYTES);
+    bytes.writeUIntBE(Math.min(Math.max(Math.floor(startedAtUnixMs), 0), 2 ** 48 - 1), 0, 6);
+    bytes.writeUInt32BE(this.#groupId, 6);
+    bytes.writeUInt32BE(this.#priorityCount++ >>> 0, 10);
+    return toLatin1(bytes);
+  }
 
   /**
-   * Adds a request, and returns true if it is granted immediately. Otherwise `onGranted` is called once all conflicting
-   * requests have been removed. If `predecessor`, an earlier request of the same client session, is given, `request`
-   * also waits for its blockers and so cannot overtake it.
+   * Adds a request, and returns true if it is granted immediately. Otherwise `onGranted` is called once no conflicting
+   * request is older or granted. If `predecessor`, an earlier request of the same client session, is still queued,
+   * `request` also waits for it.
    */
   enqueue(request: LockRequest, predecessor?: LockRequest): boolean {
-    const candidates = request.isExclusive ? [...this.#exclusive, ...this.#shared] : [...this.#exclusive];
-    for (const other of [
-      ...candidates.filter((candidate) => candidate.overlaps(request)),
-      ...(predecessor?.blockers ?? []),
-    ]) {
-      request.blockers.add(other);
-      other.dependents.add(request);
+    for (const other of request.kind === 'lock' ? [...this.#exclusive, ...this.#shared] : this.#exclusive) {
+      if (other.isReleasing && request.kind !== 'read') continue;
+      if (other.priority === request.priority || !other.overlaps(request)) continue;
+      if (other.priority < request.priority) request.waitFor(other);
+      else if (other.blockers.size > 0) other.waitFor(request);
+      else {
+        if (!other.isReleasing && !other.isWounded) other.onWounded();
+        request.waitFor(other);
+      }
     }
+    if (predecessor !== undefined && this.#shared.has(predecessor)) request.waitFor(predecessor);
     this.#setOf(request).add(request);
     return request.blockers.size === 0;
   }
@@ -89,8 +157,26 @@ export class LockQueue {
     this.#grantedToNotify.delete(request);
     for (const other of request.blockers) other.dependents.delete(request);
     request.blockers.clear();
-    for (const other of request.dependents) {
-      other.blockers.delete(request);
+    this.#unblock(request, [...request.dependents]);
+  }
+
+  /**
+   * Called when the step that releases a lock has been proposed. Later proposals are applied after that step, so they
+   * need not wait for its commit. Reads bypass the log, and wait until the lock is removed.
+   */
+  unblockProposals(lock: LockRequest): void {
+    lock.isReleasing = true;
+    this.#unblock(
+      lock,
+      [...lock.dependents].filter(({ kind }) => kind !== 'read'),
+    );
+  }
+
+  #unblock(blocker: LockRequest, dependents: readonly LockRequest[]): void {
+    for (const other of dependents) {
+      blocker.dependents.delete(other);
+      other.blockers.delete(blocker);
+      other.hasAdvanced ||= blocker.isReleasing;
       if (other.blockers.size === 0) this.#grantedToNotify.add(other);
     }
     if (this.#isNotifying) return;
@@ -102,7 +188,7 @@ export class LockQueue {
     this.#isNotifying = false;
   }
 
-  #setOf({ isExclusive }: LockRequest): Set<LockRequest> {
-    return isExclusive ? this.#exclusive : this.#shared;
+  #setOf({ kind }: LockRequest): Set<LockRequest> {
+    return kind === 'lock' ? this.#exclusive : this.#shared;
   }
 }

@@ -2,23 +2,28 @@
 // executes a transaction, and every other shard that has some of its keys is a participant. A participant grants locks
 // in queue order, and later applies the transaction's writes and releases the locks. Each step arrives as a write
 // request from the coordinator, and goes through the participant's Raft log.
+import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import type { DecodedCommand } from '../../proto/command-batch.js';
-import { copySlice } from '../../proto/table-reader.js';
-import { decodeLockRequests, decodeTxnPayloadHeader, PREPARE_MODE } from '../../proto/txn.js';
+import { COMMAND, type DecodedCommand } from '../../proto/command-batch.js';
+import { DECIDE_FLAG_WOUND, decodeLockRequests, decodeTxnPayloadHeader, LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
 import type { PendingRequest } from '../pending-request.js';
 import { canPropose, type TxnDeps } from './deps.js';
 import { LockRequest } from './lock-queue.js';
-import { readKeySetChunk, readStepResult } from './steps.js';
+import { encodeStep, QUEUE_MOVING, readKeySetChunk, readStepResult, sendStep, stepTimeoutMs } from './steps.js';
+
+interface GrantedLock {
+  readonly lockRequest: LockRequest;
+  /** The id of the shard that executes the transaction. */
+  readonly coordinator: number;
+  /** Once the log is applied up to this index, a lock that is missing from the state machine has been released. */
+  readonly index: number;
+}
 
 export class Participant {
   readonly #deps: TxnDeps;
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
-  /**
-   * The granted locks by name (the lock's unique id as a string). Once the log is applied up to `index`, a lock that is
-   * missing from the state machine has been released.
-   */
-  readonly #grantedLocks = new Map<string, { readonly lockRequest: LockRequest; readonly index: number }>();
+  /** The granted locks by name (the lock's unique id as a string). */
+  readonly #grantedLocks = new Map<string, GrantedLock>();
   /** The most recent prepare step, while it waits to be put into the next log entry. Null once it is in the log. */
   #unproposedPrepare: PendingRequest | null = null;
   /** An index at or after the log entry of the most recent prepare step. */
@@ -36,28 +41,36 @@ export class Participant {
     return this.#unproposedPrepare === null && this.#deps.replica.applier.applied >= this.#lastPrepareIndex;
   }
 
-  /** Handles a prepare step, which locks keys and returns their values (the read set). `flags` is a `PREPARE_MODE`. */
-  prepare(frame: Uint8Array, pending: PendingRequest, { flags, value }: DecodedCommand): void {
-    const { lockQueue, replica } = this.#deps;
-    const lockRequest = new LockRequest(/* isExclusive */ true, decodeLockRequests(value));
+  /** Handles a prepare step, which locks keys and returns their values (the read set). */
+  prepare(pending: PendingRequest, { key, value, number: coordinator }: DecodedCommand): void {
+    const { context, lockQueue, replica } = this.#deps;
+    const [priority, keys] = [toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES)), value.subarray(LOCK_PRIORITY_BYTES)];
+    const step = { kind: COMMAND.prepare, key: toLatin1(key), value: keys, number: coordinator };
+    const frame = encodeStep(replica.groupId, step);
+    const lockRequest = new LockRequest('lock', priority, decodeLockRequests(keys));
     this.#pendingPrepares.set(pending, lockRequest);
     pending.interceptReply = (response) => {
       // Observes the response, and returns false so that it is still sent. `readSet` is undefined if the step failed.
       // `applier.target` is the highest index that may be applied, so it is at or after this step's entry.
       const readSet = readKeySetChunk(readStepResult(response));
-      if (this.#pendingPrepares.delete(pending) && readSet !== undefined)
-        this.#grantedLocks.set(readSet.name, { lockRequest, index: replica.applier.target });
-      else lockQueue.remove(lockRequest);
+      if (this.#pendingPrepares.delete(pending) && readSet !== undefined) {
+        this.#grantedLocks.set(readSet.name, { lockRequest, coordinator, index: replica.applier.target });
+        // The delay lets the coordinator receive the read set, and so the lock's name, before the wound request.
+        lockRequest.onWounded = () => context.clock.endOfTurn(() => this.#sendWoundIfNeeded(readSet.name));
+        if (lockRequest.isWounded) lockRequest.onWounded();
+      } else lockQueue.remove(lockRequest);
       return false;
     };
-    // A continuation adds keys to a lock that was already granted, so it does not wait in the queue.
-    if (lockQueue.enqueue(lockRequest) || flags === PREPARE_MODE.continuation) this.#propose(frame, pending);
-    else if (flags === PREPARE_MODE.tryLock) rejectLockConflict(pending);
-    else {
-      // The step must wait for `onGranted`, and `frame` is valid only during this call.
-      const copy = copySlice(frame, 0, frame.length);
-      lockRequest.onGranted = () => this.#propose(copy, pending);
-    }
+    lockRequest.onGranted = () => this.#propose(frame, pending);
+    if (lockQueue.enqueue(lockRequest)) lockRequest.onGranted();
+  }
+
+  /** Asks the coordinator to give up the lock `name`, if an older request waits for it. */
+  #sendWoundIfNeeded(name: string): void {
+    const lock = this.#grantedLocks.get(name);
+    if (lock === undefined || !lock.lockRequest.isWounded) return;
+    const step = { kind: COMMAND.decide, flags: DECIDE_FLAG_WOUND, value: fromLatin1(name) };
+    sendStep(this.#deps.context, lock.coordinator, step, () => undefined);
   }
 
   /**
@@ -82,7 +95,10 @@ export class Participant {
       return false;
     };
     this.#deps.replica.raiseRevision(number);
-    this.#deps.writes.propose(frame, pending);
+    if (!this.#deps.writes.propose(frame, pending) || count > 0) return;
+    // If this step fails after all, the state machine still has the lock, and rejects the requests that follow.
+    const lock = this.#grantedLocks.get(name);
+    if (lock !== undefined) this.#deps.lockQueue.unblockProposals(lock.lockRequest);
   }
 
   #releaseLock(name: string): void {
@@ -102,13 +118,20 @@ export class Participant {
 
   /**
    * Drops the granted locks that are not in `openLocks`, the state machine's locks by name. A shard split is one cause
-   * of that. Also rejects abandoned prepare steps, which have timed out or lost their requester.
+   * of that. Also rejects abandoned prepare steps, which have timed out or lost their requester, and repeats wound
+   * requests, which may have been lost.
    */
   sweep(openLocks: ReadonlyMap<string, unknown>): void {
-    const { applied } = this.#deps.replica.applier;
+    const { context, replica } = this.#deps;
+    const { applied } = replica.applier;
     for (const [name, { index }] of this.#grantedLocks)
       if (index <= applied && !openLocks.has(name)) this.#releaseLock(name);
-    for (const pending of this.#pendingPrepares.keys()) if (pending.releaseIfAbandoned()) rejectLockConflict(pending);
+      else this.#sendWoundIfNeeded(name);
+    // A timeout would not tell the coordinator that the queue moves, so respond early enough to arrive before it.
+    const expiresSoon = context.clock.now() + stepTimeoutMs(context) / 2;
+    for (const [pending, { hasAdvanced, blockers }] of this.#pendingPrepares)
+      if (pending.releaseIfAbandoned()) rejectLockConflict(pending);
+      else if (hasAdvanced && blockers.size > 0 && pending.deadline < expiresSoon) pending.fail(QUEUE_MOVING);
   }
 
   /** Called on loss of leadership. Rejects the prepare steps that have not been proposed yet. */

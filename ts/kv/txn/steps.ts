@@ -7,6 +7,7 @@
 // - *resolve*: the participant applies the write set and unlocks the keys.
 
 import { fromLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
 import { encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
@@ -38,8 +39,14 @@ export interface StepOutput {
   readonly bytes: Uint8Array;
 }
 
-/** `refused` means that the step was not applied and never will be. `unknown` means that it may have been applied. */
-export type StepResult = StepOutput | 'refused' | 'unknown';
+/**
+ * `refused` means that the step was not applied and never will be. `unknown` means that it may have been applied.
+ * `queueMoving` is the refusal of a prepare step with `QUEUE_MOVING`.
+ */
+export type StepResult = StepOutput | 'refused' | 'unknown' | 'queueMoving';
+
+/** The response to a prepare step that is about to time out in a lock queue that moves. Only nodes receive it. */
+export const QUEUE_MOVING = new EraftError('ERAFT_KEY_LOCKED', 'older transactions are still queued for the keys');
 
 /** Returns the timeout of a step. A transaction also keeps trying to lock the keys of one shard for this long. */
 export function stepTimeoutMs({ multiRaft }: KvContext): number {
@@ -47,8 +54,8 @@ export function stepTimeoutMs({ multiRaft }: KvContext): number {
 }
 
 /**
- * Returns how long a transaction waits in a lock queue. It is longer than a step's timeout, because each transaction
- * ahead of it takes several round trips, and one that gives up loses its place and all its locks.
+ * Returns how long a lock attempt waits in a lock queue. It is longer than a step's timeout, because each transaction
+ * ahead of it takes several round trips, and an attempt that fails loses all its locks.
  */
 export function lockWaitMs(context: KvContext): number {
   return 3 * stepTimeoutMs(context);
@@ -82,8 +89,11 @@ export function stepRequester(onResult: (result: StepResult) => void): Requester
 
 export function readStepResult(frame: Uint8Array): StepResult {
   try {
-    if (frame[0] === FRAME.error)
-      return decodeError(frameBody(frame)).outcome === 'not-applied' ? 'refused' : 'unknown';
+    if (frame[0] === FRAME.error) {
+      const { outcome, message } = decodeError(frameBody(frame));
+      if (outcome !== 'not-applied') return 'unknown';
+      return message === QUEUE_MOVING.message ? 'queueMoving' : 'refused';
+    }
     const reader = new ResultReader(frameBody(frame));
     // The batch must have been applied, and its only command (`next`) must have succeeded.
     if (reader.status !== BATCH_STATUS.applied || !reader.next() || reader.commandStatus !== COMMAND_STATUS.ok)

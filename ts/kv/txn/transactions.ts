@@ -27,7 +27,7 @@ import type { Timer } from '../../base/clock.js';
 import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
-import { decodeBatchKind } from '../../proto/txn.js';
+import { DECIDE_FLAG_WOUND, decodeBatchKind } from '../../proto/txn.js';
 import type { PendingRequest } from '../pending-request.js';
 import { BlockedRequests } from './blocked-requests.js';
 import { Coordinator } from './coordinator.js';
@@ -43,7 +43,7 @@ const SWEEP_MS = 100;
  * resolve it.
  */
 const ORPHAN_AGE_MS = 400;
-/** A lock older than this is reported in the node's status. */
+/** A lock older than this is reported in the node's status, and makes blocked requests leave the queue early. */
 const STUCK_AGE_MS = 2_000;
 
 export class Transactions {
@@ -64,7 +64,8 @@ export class Transactions {
   #openLocks = new Map<string, { readonly lock: TxnLock; readonly firstSeenAt: number; resolveAt: number }>();
 
   constructor(deps: Omit<TxnDeps, 'lockQueue'>) {
-    this.#deps = { ...deps, lockQueue: new LockQueue() };
+    const { wallClocks } = deps.context.multiRaft;
+    this.#deps = { ...deps, lockQueue: new LockQueue(deps.replica.groupId, () => wallClocks.now().earliest) };
     this.#coordinator = new Coordinator(this.#deps);
     this.#participant = new Participant(this.#deps);
     this.#blockedRequests = new BlockedRequests(this.#deps);
@@ -103,10 +104,14 @@ export class Transactions {
   #handleStep(frame: Uint8Array, pending: PendingRequest): void {
     const [step] = decodeCommands(frameBody(frame));
     pending.isTxnStep = true;
-    if (step?.kind === COMMAND.prepare) this.#participant.prepare(frame, pending, step);
+    if (step?.kind === COMMAND.prepare) this.#participant.prepare(pending, step);
     else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
     else if (step?.kind !== COMMAND.decide)
       throw malformed('a transaction step that only the coordinator itself may propose');
+    else if (step.flags === DECIDE_FLAG_WOUND) {
+      this.#coordinator.wound(toLatin1(step.value));
+      rejectLockConflict(pending); // The participant ignores the response.
+    }
     // A participant sends a decide step to ask for the outcome of the lock that `step.value` names. This aborts the
     // transaction if it has not run yet. `requestAbort` refuses if the coordinator is about to use that lock.
     else if (this.#coordinator.requestAbort(toLatin1(step.value))) this.#deps.writes.propose(frame, pending);
@@ -149,7 +154,7 @@ export class Transactions {
     this.#coordinator.stop();
     this.#participant.stop();
     // Passing infinity as the current time makes all blocked requests stop waiting.
-    this.#blockedRequests.sweep(Number.POSITIVE_INFINITY);
+    this.#blockedRequests.sweep(Number.POSITIVE_INFINITY, /* mayKeepPlace */ false);
   }
 
   #scheduleSweep(): void {
@@ -183,7 +188,8 @@ export class Transactions {
       if (tracked.resolveAt <= now && !this.#coordinator.isResolved(name)) this.#resolve(tracked);
     this.#coordinator.forgetResolved();
     this.#participant.sweep(this.#openLocks);
-    this.#blockedRequests.sweep(now);
+    const hasStuckLock = [...this.#openLocks.values()].some(({ firstSeenAt }) => now - firstSeenAt > STUCK_AGE_MS);
+    this.#blockedRequests.sweep(now, /* mayKeepPlace */ !hasStuckLock);
     if (locks.length > 0 || !this.#coordinator.isIdle || !this.#participant.isIdle || !this.#blockedRequests.isIdle)
       this.#lastActiveAt = now;
     if (now - this.#lastActiveAt < ORPHAN_AGE_MS) this.#scheduleSweep();
