@@ -35,11 +35,12 @@ test('later writes to a large range wait for its deletion and keep their order, 
   const deletion = kv.deleteRange({ prefix: 'k' });
   const outside = kv.put('a', '');
   const both = kv.transact([keyAt(0), 'z'].map((key) => ({ put: key, value: 'first' })));
-  const all = Promise.all([deletion, outside, both, kv.put('z', 'second')]);
+  const afterWaiting = kv.put('b', '');
+  const all = Promise.all([deletion, outside, both, afterWaiting, kv.put('z', 'second')]);
   assert.equal((await runUntilSettled(fixture, all)).error, undefined);
   assert.equal((await deletion).count, KEY_COUNT);
-  assert.ok((await outside).revision < (await deletion).revision);
-  assert.deepEqual(await remainingKeys(fixture), ['a', keyAt(0), 'z']);
+  for (const write of [outside, afterWaiting]) assert.ok((await write).revision < (await deletion).revision);
+  assert.deepEqual(await remainingKeys(fixture), ['a', 'b', keyAt(0), 'z']);
   assert.equal((await runUntilSettled(fixture, text.get('z'))).value, 'second');
 });
 
@@ -71,6 +72,23 @@ test('the timeout applies to each step, and a failure reports the number of dele
   assert.deepEqual([error.code, error.outcome, error.deletedCount], ['ERAFT_OUTCOME_UNKNOWN', 'unknown', 10_000]);
   assert.deepEqual(await remainingKeys(fixture), [0, 10_000, 10_001, 10_002].map(keyAt));
   assert.equal(later.state, 'fulfilled');
+});
+
+test('writes that wait for a deletion do not time out while its steps are faster than their timeout', async () => {
+  const fixture = await createLargeRange();
+  const { clock, transport, kv } = fixture;
+  onSteps(fixture, (_, frame) => {
+    clock.after(80, () => transport.respondAsync(frame));
+    return 'hold';
+  });
+  const deletion = kv.deleteRange({ prefix: 'k' });
+  const writes = [100, 50].map((timeoutMs) => track(kv.put(`k${timeoutMs}`, '', { timeoutMs })));
+  await runUntilSettled(fixture, deletion);
+  assert.deepEqual(await remainingKeys(fixture), ['k100']);
+  assert.deepEqual(
+    writes.map(({ state }) => state),
+    ['fulfilled', 'rejected'],
+  );
 });
 
 test('a deletion that its log entry has no budget for is sent again before later writes', async () => {

@@ -5,10 +5,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { NetworkTransport } from '../../ts/client/transport/network-transport.js';
 import type { Dial } from '../../ts/client/transport/node-socket.js';
-import { encodeWelcome } from '../../ts/proto/connection-frames.js';
+import { encodeError, encodeWelcome } from '../../ts/proto/connection-frames.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 import { welcomeFrom } from './fake-node.js';
 
@@ -170,3 +171,32 @@ test('the client leaves a removed node even if the first attempt to reach the on
   assert.deepEqual(connected, ['replica:1', 'replica:2']);
   transport.close();
 });
+
+for (const [incompatible, expected] of [
+  ['discovered:2', []],
+  ['configured:1', ['ERAFT_VERSION']],
+] as const) {
+  test(`only the configured endpoints decide whether a failure is permanent (${incompatible} is incompatible)`, async () => {
+    const clock = new VirtualClock();
+    const dial: Dial = ({ address }, events) => {
+      clock.after(0, () => {
+        if (address !== incompatible) return events.onClosed('connection refused');
+        events.onOpen();
+        events.onMessage(encodeError(new EraftError('ERAFT_VERSION', 'too old'), 1, 0), /* binary */ true);
+      });
+      return { send: noop, ping: noop, close: noop, terminate: noop };
+    };
+    const codes = new Set<string>();
+    const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
+    const options = { endpoints: ['configured:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+    const transport = new NetworkTransport(
+      { ...options, clock, random: () => 0.5, dial },
+      { ...listener, onPermanentFailure: ({ code }) => codes.add(code) },
+    );
+    transport.updateEndpoints('discovered:2', /* isComplete */ true);
+    transport.open(IGNORE_EVENTS);
+    await clock.advance(10_000);
+    assert.deepEqual([...codes], expected);
+    transport.close();
+  });
+}

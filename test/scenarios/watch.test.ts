@@ -132,6 +132,17 @@ test('an idle watch outlives the change log retention, while an expired cursor g
   );
 });
 
+test('a cursor beyond the end of the change log gets ERAFT_HISTORY_LOST or a reset, instead of skipping changes', async () => {
+  await using harness = await ShardedHarness.open({ seed: 4, nodes: 3, splits: '' });
+  const kv = harness.textKv;
+  // A cursor is ahead like this if the store was rolled back to an older copy. Its position follows the group id.
+  const cursor = (await cursorOf(harness, kv.watch({ key: 'k' }))).replace(/~1\.\d+\./, '~1.1000000.');
+  await harness.runUntilDone(kv.put('k', 'v'));
+  const events = [false, true].map((initial) => collectEvents(kv.watch({ key: 'k', cursor, initial })));
+  await harness.runFor(2_000);
+  assert.deepEqual(events, [['ERAFT_HISTORY_LOST'], ['reset', 'k=v', 'ready']]);
+});
+
 test('a watch ends when its signal aborts, its iterator returns, or its client closes', async () => {
   await using harness = await ShardedHarness.open({ seed: 5, nodes: 3, splits: '5' });
   const abortController = new AbortController();

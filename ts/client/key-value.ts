@@ -346,7 +346,8 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * briefly. Close the snapshot when you are done, because it keeps overwritten data on disk.
    *
    * @param options - The range. Default: all keys.
-   * @throws {@link EraftError} `ERAFT_OVERLOADED` if too many snapshots stay open. By default a client may hold 32.
+   * @throws {@link EraftError} `ERAFT_OVERLOADED` if too many snapshots stay open. By default a client may hold 32. With
+   *   authentication, a user's connections to one node may share that limit.
    * @example
    * const snapshot = await kv.snapshot({ prefix: 'order/' });
    * try {
@@ -428,8 +429,9 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *
    * Up to 100,000 keys in one shard are deleted atomically (fewer if the keys average more than 400 bytes). A larger
    * range, or one that spans shards, is deleted in key order in several steps, so other clients can see a partial
-   * result. This client's later writes to the range wait for the last step. If the call fails after some keys were
-   * deleted, its outcome is `unknown` and the error's `deletedCount` is their number; call it again to delete the rest.
+   * result. This client's later writes to the range wait for the last step, and each earlier step extends their
+   * timeouts. If the call fails after some keys were deleted, its outcome is `unknown` and the error's `deletedCount`
+   * is their number; call it again to delete the rest.
    *
    * @param options - The range, as in `scan`. At least one bound is required; `{ gte: '' }` selects all keys. With
    *   `reverse`, keys are deleted from the end of the range. `timeoutMs` applies to each step; `signal` can limit the

@@ -113,8 +113,8 @@ export class NetworkTransport implements ClientTransport {
   #nextEndpointIndex: number;
   /** The number of endpoints dialled in this round. */
   #attempts = 0;
-  /** The number of this round's attempts that failed with an `isPermanentError`. */
-  #permanentFailures = 0;
+  /** The endpoints that failed with an `isPermanentError` in this round, with their errors. */
+  readonly #permanentErrors = new Map<string, EraftError>();
   /** Set if a node rejected the credentials in this round. */
   #authError: EraftError | undefined;
   /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
@@ -368,7 +368,7 @@ export class NetworkTransport implements ClientTransport {
       else if (this.#isNodeRemoved) this.reportNoLeader();
       return;
     }
-    if (isPermanentError(reason)) this.#permanentFailures++;
+    if (isPermanentError(reason)) this.#permanentErrors.set(socket.address, reason);
     if (reason.code === 'ERAFT_WRONG_CLUSTER') this.#foreignEndpoints.set(socket.address, reason);
     if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#authError = reason;
     this.#listener.onConnectFailed(reason, socket.address);
@@ -380,8 +380,9 @@ export class NetworkTransport implements ClientTransport {
       return;
     }
     if (this.#authError !== undefined) this.#events?.onAuthFailed?.(this.#authError);
-    if (this.#authError !== undefined || this.#permanentFailures >= configuredEndpoints.length)
-      this.#listener.onPermanentFailure(this.#authError ?? reason);
+    const configuredErrors = configuredEndpoints.map((address) => this.#permanentErrors.get(address));
+    const finalError = this.#authError ?? (configuredErrors.includes(undefined) ? undefined : configuredErrors.at(-1));
+    if (finalError !== undefined) this.#listener.onPermanentFailure(finalError);
     const [foreignError] = this.#foreignEndpoints.values();
     const isClusterReplaced = configuredEndpoints.every((address) => this.#foreignEndpoints.has(address));
     this.#beginRound();
@@ -410,7 +411,7 @@ export class NetworkTransport implements ClientTransport {
 
   #beginRound(): void {
     this.#attempts = 0;
-    this.#permanentFailures = 0;
+    this.#permanentErrors.clear();
     this.#authError = undefined;
     this.#foreignEndpoints.clear();
   }

@@ -99,24 +99,44 @@ async function startCursorsInShard(
 }
 
 /**
- * Checks that the change logs still reach back to the cursors. Transient errors are ignored.
+ * Checks that the cursors lie within their change logs. Transient errors are ignored.
  *
- * @throws ERAFT_HISTORY_LOST if a replica reports before the deadline that changes were discarded.
+ * @throws ERAFT_HISTORY_LOST if it turns out before the deadline that changes after a cursor were discarded, or that a
+ *   cursor is beyond the end of its change log.
  */
-export async function assertChangesRetained(
+export async function assertCursorsResumable(
   deps: WatchDeps,
   shardCursors: readonly ShardCursor[],
   deadline: number,
   signal: AbortSignal,
 ): Promise<void> {
-  // Selects no change kinds, so that only the position is checked.
-  const emptyRequest = { nextUnsentKey: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
-  const requests = shardCursors.map((shardCursor) =>
-    fetchChanges(deps, { ...shardCursor, ...emptyRequest }, deadline, signal).catch((error) => {
+  const checks = shardCursors.map((shardCursor) =>
+    assertCursorResumable(deps, shardCursor, deadline, signal).catch((error) => {
       if (!isTransientError(error)) throw error;
     }),
   );
-  await Promise.all(requests);
+  await Promise.all(checks);
+}
+
+async function assertCursorResumable(
+  deps: WatchDeps,
+  shardCursor: ShardCursor,
+  deadline: number,
+  signal: AbortSignal,
+): Promise<void> {
+  // Selects no change kinds, so that only the position is checked.
+  const emptyRequest = { nextUnsentKey: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
+  const page = await fetchChanges(deps, { ...shardCursor, ...emptyRequest }, deadline, signal);
+  if (page.endPosition >= shardCursor.position) return;
+  // Usually the replica is only lagging. A command goes through the Raft log, so it returns the true end. If the cursor
+  // is beyond that, the watch would silently skip all changes until the change log has grown to its position.
+  const command = createCommand(COMMAND.retainChanges, firstKeyOf(shardCursor));
+  const { logEnd } = await submitCommand(deps, command, deadline, signal);
+  if (logEnd?.group === shardCursor.group && logEnd.position < shardCursor.position)
+    throw new EraftError(
+      'ERAFT_HISTORY_LOST',
+      'the cursor is ahead of the store, whose data directory may have been replaced by an older copy. Start a new watch',
+    );
 }
 
 /**

@@ -11,7 +11,7 @@ import { BOUNDS, type Range, resolveRange } from '../range.js';
 import { keyEmpty } from '../size-errors.js';
 import { isHistoryLost, isTransientError, type RawChange, type WatchDeps } from './change-log.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
-import { assertChangesRetained, pollChanges, startCursors } from './poller.js';
+import { assertCursorsResumable, pollChanges, startCursors } from './poller.js';
 
 /** A bit mask of the kinds of change that a watch reports. */
 const CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);
@@ -147,14 +147,15 @@ async function* streamBatches<K, V>(
   startingCursors: readonly ShardCursor[],
 ): AsyncGenerator<ChangeBatch<K, V>, never> {
   let cursors = startingCursors;
-  // Fail before the first batch if the changes after the cursor have been discarded.
-  if (plan.isResumed && !plan.initial)
-    await assertChangesRetained(deps, cursors, deps.clock.now() + plan.timeoutMs, plan.signal);
+  const checkCursors = () => assertCursorsResumable(deps, cursors, deps.clock.now() + plan.timeoutMs, plan.signal);
+  // Without `initial`, an unusable cursor fails the watch before its first batch. With it, it causes a `reset` below.
+  if (plan.isResumed && !plan.initial) await checkCursors();
   // An empty first batch gives the caller a cursor before any change arrives.
   yield createBatch([], cursors);
   for (;;) {
     let hasEmittedReady = isInitialScanDone(cursors);
     try {
+      if (plan.isResumed && plan.initial && cursors === startingCursors) await checkCursors();
       for await (const { changes, shardCursors } of pollChanges(deps, cursors, CHANGE_KINDS, plan.signal)) {
         const decoded = changes.map((change) => decodeChange(codec, change));
         if (!hasEmittedReady && isInitialScanDone(shardCursors)) decoded.push({ type: 'ready' });
@@ -164,7 +165,7 @@ async function* streamBatches<K, V>(
     } catch (error) {
       if (!plan.initial || !isHistoryLost(error)) throw error;
     }
-    // Polling ends only with an error: here, the changes after the cursors have been discarded.
+    // Polling ends only with an error: here, the changes after the cursors are not available.
     cursors = await restartWatch(deps, plan);
     yield createBatch([{ type: 'reset' }], cursors);
   }

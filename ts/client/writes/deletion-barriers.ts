@@ -4,10 +4,12 @@
 // Claim:   no later write to a key is sent while the deletion may still send a step that covers the key.
 // Why:     a later write waits if its shard is one that the deletion has yet to reach. It also waits if it touches the
 //          remaining range while the current shard may need another step. A waiting write is not overtaken: if it has
-//          one key, later writes to that key wait for the same reason. Otherwise all later writes to its shard wait.
+//          one key, later writes to that key wait for the same reason. If it has several, they are recorded,
+//          and later writes that may touch them wait. If it does not name its keys, all later writes to its shard wait.
 // Assumes: a barrier shrinks or ends only when the router routes all waiting writes again, in call order.
 // Tested:  test/client/large-deletions.test.ts, test/client/shards-random.test.ts
 import { COMMAND } from '../../proto/command-batch.js';
+import { toHex } from '../../proto/cross-shard-snapshot.js';
 import type { Command } from '../options.js';
 import { contains, EMPTY_RANGE, overlaps, type Range } from '../range.js';
 import type { Shard } from '../shard-map.js';
@@ -23,8 +25,10 @@ type Barrier = Pick<RangeDeletion, 'afterCurrentShard' | 'mayRepeatShard' | 'rem
 export class DeletionBarriers {
   /** The deletions that may need a step after their current one. */
   readonly #deletions = new Map<WriteCall, Barrier>();
-  /** The groups in which a write with several keys waits for a deletion. */
+  /** The groups in which a write that does not name its keys waits for a deletion. */
   readonly #waitingGroups = new Set<number>();
+  /** For each group, the keys of the waiting transactions, in hexadecimal. */
+  readonly #waitingKeys = new Map<number, Set<string>>();
 
   get isEmpty(): boolean {
     return this.#deletions.size === 0;
@@ -46,6 +50,7 @@ export class DeletionBarriers {
 
   clearWaiting(): void {
     this.#waitingGroups.clear();
+    this.#waitingKeys.clear();
   }
 
   /**
@@ -54,9 +59,22 @@ export class DeletionBarriers {
    * @param order - The write's `WriteCall.order`.
    */
   holdBack(shard: Shard, order: number, commands: readonly Command[]): boolean {
-    const mustWait = this.#waitingGroups.has(shard.group) || this.#conflicts(shard, order, commands);
-    if (mustWait && !hasOneKey(commands)) this.#waitingGroups.add(shard.group);
-    return mustWait;
+    const { group } = shard;
+    if (!this.#followsWaitingWrite(group, commands) && !this.#conflicts(shard, order, commands)) return false;
+    if (!namesAllKeys(commands)) this.#waitingGroups.add(group);
+    else if (commands.length > 1) {
+      const keys = this.#waitingKeys.get(group) ?? new Set();
+      // The command that starts a transaction has no key.
+      for (const { key } of commands) if (key.length > 0) keys.add(toHex(key));
+      this.#waitingKeys.set(group, keys);
+    }
+    return true;
+  }
+
+  #followsWaitingWrite(group: number, commands: readonly Command[]): boolean {
+    if (this.#waitingGroups.has(group)) return true;
+    const keys = this.#waitingKeys.get(group);
+    return keys !== undefined && (!namesAllKeys(commands) || commands.some(({ key }) => keys.has(toHex(key))));
   }
 
   #conflicts(shard: Shard, order: number, commands: readonly Command[]): boolean {
@@ -72,9 +90,8 @@ export class DeletionBarriers {
   }
 }
 
-function hasOneKey(commands: readonly Command[]): boolean {
-  const kind = commands[0]?.kind;
-  return commands.length === 1 && kind !== COMMAND.redis && kind !== COMMAND.deleteRange;
+function namesAllKeys(commands: readonly Command[]): boolean {
+  return commands.every(({ kind }) => kind !== COMMAND.redis && kind !== COMMAND.deleteRange);
 }
 
 function mayTouch({ kind, key, value }: Command, range: Range): boolean {

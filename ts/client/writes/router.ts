@@ -322,8 +322,12 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
 
   /** Called when a deleteRange has finished one step and needs another. */
   continueDeletion(call: WriteCall): void {
-    // The timer of `pending` finds the later deadline when it fires for the old one.
-    call.deadline = call.decoder.deletion?.takeNextDeadline(this.#deps.turn.now()) ?? call.deadline;
+    const nextDeadline = call.decoder.deletion?.takeNextDeadline(this.#deps.turn.now()) ?? call.deadline;
+    const stepMs = Math.max(0, nextDeadline - call.deadline);
+    // The step's duration counts neither against the deletion nor against the writes that wait for it. The timer of
+    // `pending` finds the later deadlines when it fires for the old ones.
+    call.deadline += stepMs;
+    this.#waiting.extendDeadlinesAfter(call, stepMs);
     call.isBlocked = false;
     // `#routeDeletion` builds the command for the next step.
     this.#returnToWaiting([{ call, commands: [] }]);

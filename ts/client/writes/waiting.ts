@@ -58,6 +58,13 @@ export class WaitingWrites implements WriteLocation {
     }
   }
 
+  /** Moves the deadlines of the writes that were called after `earlier` by `ms`, but not past its own deadline. */
+  extendDeadlinesAfter(earlier: WriteCall, ms: number): void {
+    for (const call of this.#writes.keys())
+      if (call.order > earlier.order && call.deadline < earlier.deadline)
+        call.deadline = Math.min(call.deadline + ms, earlier.deadline);
+  }
+
   /**
    * Removes a call that timed out or was aborted, and returns its outcome: a waiting write is known to be not applied.
    */
