@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { applyChange, MembershipChanges } from '../../ts/multiraft/membership/changes.js';
-import { type GroupConf, initialConf, ROLE } from '../../ts/proto/group-conf.js';
+import { confStateOf, type GroupConf, initialConf, ROLE } from '../../ts/proto/group-conf.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 
@@ -42,6 +42,29 @@ test('replacing a running node with an unreachable node or a voter is rejected, 
   assert.throws(() => replace(2, 3, 3), { code: 'ERAFT_BAD_REQUEST', message: /eraft node replace 3 2/ });
   assert.equal(replace(3, 4, 4), null, 'the request waits while the replacement is not connected yet');
   assert.equal(replace(3, 4, 3, 4), null, 'the request waits if neither node is running');
+});
+
+test('a running node can be replaced after a vote has moved to its replacement', () => {
+  const members = new Map(
+    [1, 2, 3, 4, 5].map((id) => [
+      id,
+      { directoryId: `${id}`, role: [2, 5].includes(id) ? ROLE.learner : ROLE.voter, address: '' },
+    ]),
+  );
+  const afterReplace = (id: number, by: number, unreachable = 0): string => {
+    const isUp = (member: number): boolean => member !== unreachable;
+    const view = { labelsOf: () => ({}), isConnected: isUp, isCaughtUp: isUp };
+    const { voters, learners } = confStateOf(
+      applyChange({ ...conf, members, nextId: 6 }, { type: 'replace', id, by }, view) ?? assert.fail('must not wait'),
+    );
+    return `${voters} + ${learners}`;
+  };
+  assert.equal(afterReplace(2, 4), '1,3,4 + 5');
+  assert.equal(afterReplace(2, 5), '1,3,4 + 5');
+  assert.equal(afterReplace(3, 4), '1,2,4 + 5');
+  assert.throws(() => afterReplace(4, 2, 2), { code: 'ERAFT_BAD_REQUEST' });
+  assert.throws(() => afterReplace(2, 4, 4), { code: 'ERAFT_BAD_REQUEST' });
+  assert.throws(() => replace(1, 2, 4), { code: 'ERAFT_BAD_REQUEST' }, 'no learner could take over the vote');
 });
 
 test('removing the only voter promotes a learner once it has caught up, and fails if there is no learner', () => {

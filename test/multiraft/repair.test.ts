@@ -291,6 +291,10 @@ test('after a membership change, the recovery quorum consists of all current mem
   repair.onHello(hello(5, 9, { members: [1, 2, 4, 5], nextId: 6 }));
   assert.equal(repair.advance(raft, true), false);
   repair.onHello(hello(2, 9, { members: [1, 2, 5], nextId: 6 })); // Replica 4 has been removed since.
+  // Replica 5 does not know that yet, so it could still elect replica 4 together with the forgotten vote.
+  assert.equal(repair.advance(raft, true), false);
+  assertGolden('waiting for replica 5 to confirm a removal', repair.problem);
+  repair.onHello(hello(5, 10, { members: [1, 2, 5], nextId: 6 }));
   assert.equal(repair.advance(raft, true), true);
-  assert.equal(raft.term, 9);
+  assert.equal(raft.term, 10);
 });

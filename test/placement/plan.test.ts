@@ -364,3 +364,23 @@ describe('planPlacement', () => {
     );
   });
 });
+
+test('neither spreading nor balancing keeps a diverged replica in place of a good one', () => {
+  for (const zones of ['aaabc', 'abcde']) {
+    const nodes = [...zones].map((zone, i) => ({
+      id: i + 1,
+      machine: '',
+      zone,
+      remainsInCluster: true,
+      isHealthy: true,
+    }));
+    const shards = [2, 3].map((group) => ({
+      group,
+      nodes: [1, 2, 3, 4, 5],
+      leader: 1,
+      pinned: null,
+      diverged: [4, 5],
+    }));
+    assert.deepEqual([...planPlacement(nodes, shards, 3).placements.values()].map(String), ['1,2,3', '1,2,3']);
+  }
+});

@@ -59,6 +59,13 @@ test('votes are spread over zones, so that the loss of the zone with two initial
   assertWritable(sim);
 });
 
+test('a running node can be replaced by the node to which its vote has already moved', async () => {
+  await using sim = await start(1, (id) => ({ zone: 'aabc'.charAt(id - 1) }));
+  awaitMembers(sim, '1,3,4 + 2');
+  changeMembership(sim, new FrameClient(sim), { type: 'replace', id: 2, by: 4 });
+  assert.equal(membersOf(sim), '1,3,4 + ');
+});
+
 test('a learner that keeps restarting gets no vote until it has been healthy for autopilotDelayMs', async () => {
   await using sim = await start(1, undefined, { autopilotDelayMs: 2_000, replaceAfterMs: 1_000 });
   await sim.crash(3);

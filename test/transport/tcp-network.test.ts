@@ -315,3 +315,32 @@ test('starting on a port that is in use fails with ERAFT_PORT_IN_USE', async () 
   await assert.rejects(b.start(new RecordingHandler(2)), { code: 'ERAFT_PORT_IN_USE' });
   await closeAll(a);
 });
+
+test('an HTTP request, which a joining node sends first, is closed without a warning', async () => {
+  const a = createTestNode(1);
+  await a.network.start(a.handler);
+  const socket = await dial(a.network);
+  socket.resume();
+  socket.write('GET / HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\n\r\n');
+  await once(socket, 'close');
+  await closeAll(a);
+  assert.deepEqual(a.logger.lines, []);
+});
+
+test('a failed dial of an old address is not reported as a failure of the new one', async () => {
+  const [a, b] = [createTestNode(1), createTestNode(2)];
+  await b.network.start(b.handler);
+  const newAddress = `127.0.0.1:${b.network.port}`;
+  const { server, address } = await startFakePeer((socket) => {
+    a.network.setAddress(2, newAddress);
+    socket.destroy();
+  });
+  await a.network.start(a.handler);
+  a.network.setAddress(2, address);
+  b.network.setAddress(1, `127.0.0.1:${a.network.port}`);
+  await a.handler.waitForConnected(2);
+  await closeAll(a, b);
+  server.close();
+  const errors = a.handler.events.filter(({ kind }) => kind === 'peerError');
+  assert.ok(!JSON.stringify(errors).includes(newAddress), JSON.stringify(errors));
+});

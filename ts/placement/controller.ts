@@ -5,6 +5,7 @@ import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { AutoSplitRequest, Configuration, PlacementRequest, ShardInfo } from '../proto/placement.js';
 import { areSameNodes } from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
+import { GROUP_COUNTER_KEY } from '../proto/system-frames.js';
 import { LayoutHistory } from './layout-history.js';
 import { MoveScheduler } from './move-scheduler.js';
 import { PlacementOverrides } from './overrides.js';
@@ -186,9 +187,10 @@ export class PlacementController {
     return true;
   }
 
-  #planInput(descriptors: readonly Pick<ShardDescriptor, 'group' | 'nodes' | 'leader'>[]): PlanInput {
-    const shards = descriptors.map(({ group, nodes, leader }) => {
-      return { group, nodes, leader, pinned: this.#overrides.pinnedNodes.get(group) ?? null };
+  #planInput(descriptors: readonly Pick<ShardDescriptor, 'group' | 'nodes' | 'leader' | 'verdict'>[]): PlanInput {
+    const shards = descriptors.map(({ group, nodes, leader, verdict }) => {
+      const pinned = this.#overrides.pinnedNodes.get(group) ?? null;
+      return { group, nodes, leader, pinned, diverged: verdict?.diverged };
     });
     return { nodes: this.#deps.nodes(), shards, replicationFactor: this.replicationFactor };
   }
@@ -207,7 +209,10 @@ export class PlacementController {
       if (shard !== undefined && shard.start !== key) assertUnpinningKeepsTolerance(this.#planInput([shard]));
       return;
     }
-    const before = this.#planInput([{ group: metaGroupId, nodes: confStateOf(metaGroupConf()).voters, leader: 0 }]);
+    const conf = metaGroupConf();
+    const before = this.#planInput([
+      { group: metaGroupId, nodes: confStateOf(conf).voters, leader: 0, verdict: conf.verdict },
+    ]);
     assertToleranceKept(before, { replicationFactor: DEFAULT_REPLICATION_FACTOR });
   }
 
@@ -447,7 +452,8 @@ export class PlacementController {
     if (shard === undefined || shard.start === key) return shard !== undefined && shard.leader !== 0;
     const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
     if (capacityError !== '') throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
-    if (pending.childGroupId === 0) pending.childGroupId = FIRST_SHARD + (await systemKeys.incrementCounter('groups'));
+    if (pending.childGroupId === 0)
+      pending.childGroupId = FIRST_SHARD + (await systemKeys.incrementCounter(GROUP_COUNTER_KEY));
     sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
     return false;
   }

@@ -34,6 +34,6 @@ export interface PlanShard {
   readonly pinned: readonly number[] | null;
   /** The node that should lead whenever it has a replica and is healthy, regardless of leader balance. */
   readonly preferredLeader?: number | undefined;
-  /** The nodes whose replica has diverged, and so must not lead. */
+  /** The nodes whose replica has diverged. It must not lead, and is the first to be removed. */
   readonly diverged?: readonly number[] | undefined;
 }

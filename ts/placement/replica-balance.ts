@@ -57,6 +57,7 @@ export class ReplicaBalance implements BalancedResource {
   }
 
   canMove(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean {
+    if (placement.isDivergedOn(to)) return false;
     if (this.#noExtraCopies && placement.currentNodes.includes(from) && !placement.currentNodes.includes(to))
       return false;
     // The last argument excludes the moving replica itself from the penalty.

@@ -66,6 +66,11 @@ export class TargetPlacement {
     return this.#eligibleLeaders;
   }
 
+  /** Returns whether the node has a diverged replica. The plan never keeps that in place of another one. */
+  isDivergedOn({ id }: CandidateNode): boolean {
+    return this.shard.diverged?.includes(id) === true;
+  }
+
   /** Chooses `replicaCount` nodes that are spread as widely as possible, with as few new nodes as possible. */
   chooseNodes(usableNodes: CandidateNodes): void {
     while (this.#nodes.length > this.replicaCount) this.replaceNode(this.#removalCandidates()[0], undefined);
@@ -77,11 +82,12 @@ export class TargetPlacement {
 
   /** Replaces the node whose replacement lowers the colocation penalty most. Returns false if none lowers it. */
   improveSpread(usableNodes: CandidateNodes): boolean {
+    const candidates = usableNodes.healthy.filter((node) => !this.isDivergedOn(node));
     let bestGain = 0;
     let best: readonly [from: CandidateNode, to: CandidateNode] | null = null;
     for (const from of this.#removalCandidates()) {
       const others = this.#nodes.filter((node) => node !== from);
-      const to = usableNodes.bestAddition(others);
+      const to = usableNodes.bestAddition(others, candidates);
       const gain = to === undefined ? 0 : colocationPenalty(from, others) - colocationPenalty(to, others);
       if (to === undefined || gain <= bestGain) continue;
       bestGain = gain;
@@ -101,8 +107,8 @@ export class TargetPlacement {
   }
 
   /**
-   * Returns the nodes that are not required, in order of preference for removal: by highest colocation penalty, then
-   * unhealthy nodes, then non-leaders, then by highest replica count.
+   * Returns the nodes that are not required, in order of preference for removal: diverged replicas, then by highest
+   * colocation penalty, then unhealthy nodes, then non-leaders, then by highest replica count.
    */
   #removalCandidates(): readonly CandidateNode[] {
     const nodes = this.#nodes;
@@ -111,6 +117,7 @@ export class TargetPlacement {
       .filter((node) => !this.requiredNodes.includes(node))
       .sort(
         (a, b) =>
+          Number(this.isDivergedOn(b)) - Number(this.isDivergedOn(a)) ||
           // The last argument excludes the node itself from its penalty.
           colocationPenalty(b, nodes, b) - colocationPenalty(a, nodes, a) ||
           Number(a.isHealthy) - Number(b.isHealthy) ||

@@ -8,8 +8,8 @@ import type { PlanNode } from './plan-input.js';
 import { TargetPlacement } from './target-placement.js';
 
 /**
- * A member of the meta group. `isHealthy` is true if it may be given a vote now, and `remainsInCluster` is false if it
- * should give up its vote.
+ * A member of the meta group. The fields of `PlanNode` refer to votes here: `isHealthy` is true if the member is fit to
+ * vote now, and `remainsInCluster` is false if it should give up its vote, even if it stays a member.
  */
 export interface PlanMember extends PlanNode {
   readonly isVoter: boolean;
@@ -42,7 +42,8 @@ function planVoteMove(members: readonly PlanMember[], leader: number): MemberSte
   }
   // The labels of an unreachable voter may be unknown, and the group has less redundancy to spare for a change.
   if (!voters.every(({ isHealthy }) => isHealthy)) return undefined;
-  // The leader keeps its vote, because an operator may have chosen it. A voter that shares its location moves instead.
+  // Plan the voters as if they were the replicas of a shard. `preferredLeader` keeps the leader among them, because an
+  // operator may have chosen this leader. A voter that shares its location moves instead.
   const group = { group: 0, nodes: ids, leader, pinned: null, preferredLeader: leader };
   const target = new TargetPlacement(group, candidates, ids.length);
   target.improveSpread(candidates);
@@ -73,7 +74,7 @@ export function chooseNewVoters(
   return chosen;
 }
 
-/** Returns the first of the nodes outside `voters` that have the lowest colocation penalty. */
+/** Returns the first of the nodes outside `voters` that share machines and zones with the voters the least. */
 function bestSpread(nodes: readonly CandidateNode[], voters: readonly CandidateNode[]): CandidateNode | undefined {
   const others = nodes.filter((node) => !voters.includes(node));
   return others.sort((a, b) => colocationPenalty(a, voters) - colocationPenalty(b, voters))[0];

@@ -207,7 +207,13 @@ export class PeerListener {
       /* peerId: unknown */ 0,
       this.#options.events,
     );
-    socket.on('data', (chunk) => connection.push(chunk));
+    socket.on('data', (chunk: Buffer) => {
+      // A joining node tries its address as a client port first, so an HTTP request is no reason for a warning.
+      if (connection.receivedBytes === 0 && chunk.toString('latin1', 0, 4) === 'GET ') {
+        this.#options.logger.debug('closed an HTTP connection to the peer port', { from: connection.remoteAddress });
+        connection.close('received an HTTP request');
+      } else connection.push(chunk);
+    });
     this.#unauthenticated.add(connection);
   }
 

@@ -204,6 +204,7 @@ export class TcpNetwork implements Network {
     if (!this.#options.keepAlive) socket.unref(); // let the process exit
     const connection = new TcpConnection(socket, reader, peer.id, this.#dialledEvents);
     peer.receiveConnection = connection;
+    peer.dialledAddress = address;
     socket.once(tls === null ? 'connect' : 'secureConnect', () => connection.sendHello(handler.hello(peer.id)));
   }
 
@@ -265,7 +266,7 @@ export class TcpNetwork implements Network {
         this.#dial(peer, null); // The peer may not have TLS enabled yet, so retry in plaintext.
         return;
       }
-      if (!connection.isEstablished) {
+      if (!connection.isEstablished && !peer.hasAddressChanged) {
         if (!connection.refused && peer.address !== null)
           this.#errorLog.report(peer, unreachableError(peer.address, connection, reason));
         peer.onDialFailed();

@@ -37,6 +37,8 @@ export class Peer {
   #failedDials = 0;
   /** The connection that this node dialled, and on which it receives. */
   receiveConnection: TcpConnection | undefined;
+  /** The address at which `receiveConnection` was dialled. */
+  dialledAddress: HostPort | undefined;
   /** The connection that the peer dialled, and on which this node sends. Its handshake is always complete. */
   sendConnection: TcpConnection | undefined;
   /** The handshake message that the peer sent when it dialled. */
@@ -88,6 +90,11 @@ export class Peer {
   get #allAddresses(): readonly HostPort[] {
     const advertised = tryParseHostPort(this.hello?.peerAddress ?? '');
     return advertised === null ? this.#addresses : [...this.#addresses, advertised];
+  }
+
+  /** True if `address` has changed since the last dial, whose failure then says nothing about it. */
+  get hasAddressChanged(): boolean {
+    return !isDeepStrictEqual(this.address, this.dialledAddress);
   }
 
   setAddresses(addresses: readonly HostPort[]): void {

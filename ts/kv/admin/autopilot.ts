@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { mayVote } from '../../base/labels.js';
 import { type MemberStep, type PlanMember, planMembers } from '../../placement/voters.js';
-import { confStateOf, ROLE } from '../../proto/group-conf.js';
+import { confStateOf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import type { KvContext } from '../context.js';
 import type { PlacementHandler } from './placement-handler.js';
 
@@ -28,7 +28,7 @@ type NodeStates = Pick<PlacementHandler, 'isEligible' | 'hostsShards' | 'isDrain
 export class Autopilot {
   readonly #context: AutopilotContext;
   readonly #nodes: NodeStates;
-  /** For each learner, whether it is fit to vote, and since when this leader has observed that without a change. */
+  /** For each learner, the last result of `#isFit`, and the time at which this leader first saw that result. */
   #learners = new Map<number, { readonly isFit: boolean; readonly since: number }>();
   #checkedAt = Number.NEGATIVE_INFINITY;
 
@@ -57,8 +57,10 @@ export class Autopilot {
     );
   }
 
+  /** Returns whether the node could vote now: it is caught up, healthy, and not affected by a partial partition. */
   #isFit(id: number): boolean {
     const { multiRaft } = this.#context;
+    if (isDiverged(multiRaft.membership.conf, id)) return false;
     const isCaughtUp = id === multiRaft.membership.id || multiRaft.metaReplica.raft.isCaughtUp(id);
     return isCaughtUp && this.#nodes.isEligible(id) && !multiRaft.hasBrokenLink(id);
   }
@@ -66,7 +68,7 @@ export class Autopilot {
   #plan(): MemberStep | undefined {
     const { multiRaft } = this.#context;
     const { ids, id: leader } = multiRaft.membership;
-    // A leader with a broken link may take a running node for a lost one.
+    // A leader with a broken link reaches fewer peers than another node does, so a node that seems lost may be running.
     if (this.#learners.size === 0 || this.#nodes.isDrainingAnyNode || multiRaft.hasBrokenLink(leader)) return undefined;
     const members = ids.map((id) => this.#describe(id));
     return planMembers(members, leader);
@@ -83,7 +85,8 @@ export class Autopilot {
     const learner = this.#learners.get(id);
     const observedMs = learner === undefined ? 0 : clock.now() - learner.since;
     const isStable = learner?.isFit === true && observedMs >= limits.autopilotDelayMs;
-    // For a node that has never connected, `disconnectedFor` counts from the start of this process, not from the join.
+    // `isLost` alone could be true right after the join: for a node that has never connected, `disconnectedFor` counts
+    // from the start of this process.
     const isAbandoned = member?.isJoining === true && isLost && observedMs >= limits.replaceAfterMs;
     return {
       ...{ id, machine, zone, isVoter },

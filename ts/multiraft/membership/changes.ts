@@ -254,7 +254,7 @@ function assertKeepsGoodData(conf: GroupConf): void {
 /** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */
 export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
   const voters = membersWithRole(conf, ROLE.voter);
-  const learners = promotableLearners(conf, view);
+  const learners = promotableLearners(conf, view).filter((id) => !isDiverged(conf, id));
   const maxVoters = Math.min(conf.voters, voters.length + learners.length);
   const targetVoters = maxVoters % 2 === 1 ? maxVoters : maxVoters - 1;
   if (targetVoters <= voters.length) return conf;
@@ -408,9 +408,7 @@ function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, 
   }
   if (isAlreadyRemoved(conf, id)) return conf;
   const oldMember = conf.members.get(id);
-  const problem = view.isConnected(id)
-    ? checkReplaceArguments(id, oldMember?.role, replacementId, replacement.role, view)
-    : '';
+  const problem = view.isConnected(id) ? checkReplaceArguments(conf, id, replacementId, view) : '';
   if (problem !== '') throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${problem}`);
   if (oldMember?.role !== ROLE.voter || replacement.role === ROLE.voter) return applyRemove(conf, id, view);
   if (!mayVote(view.labelsOf(replacementId))) {
@@ -425,20 +423,23 @@ function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, 
 
 /**
  * Detects likely mistakes, such as swapped arguments, in a request to replace the running node `id`. Returns the
- * explanation, or an empty string if the request is plausible. The roles are `ROLE` bits, and 0 means none.
+ * explanation, or an empty string if the request is plausible. The roles do not show which node is the new one, because
+ * a vote may have moved to it since it joined. The ids do, because they grow with each join.
  */
-function checkReplaceArguments(
-  id: ReplicaId,
-  role = 0,
-  replacementId: ReplicaId,
-  replacementRole: number,
-  view: MemberView,
-): string {
-  const advice = `Name the node to remove first: eraft node replace ${replacementId} ${id}`;
-  if (role === ROLE.learner) return `${id} has joined but is not a voter yet. ${advice}`;
-  if (replacementRole === ROLE.learner) return ''; // fine even if disconnected: it may have only just joined
+function checkReplaceArguments(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, view: MemberView): string {
+  const isLearner = (member: ReplicaId): boolean => conf.members.get(member)?.role === ROLE.learner;
+  const isReplacementNewer = replacementId > id;
+  const removeAdvice = `To remove node ${id}, run: eraft node remove ${id}`;
+  const advice = `If you meant to remove node ${replacementId}, name it first: eraft node replace ${replacementId} ${id}. ${removeAdvice}`;
+  if (isLearner(replacementId) && isReplacementNewer) return ''; // fine even if disconnected: it may have just joined
   if (!view.isConnected(replacementId)) return `${id} is running and node ${replacementId} is not. ${advice}`;
-  return `${replacementId} is already a voter. To remove node ${id}, run: eraft node remove ${id}`;
+  if (isLearner(id))
+    return isReplacementNewer ? '' : `${id} is a learner that joined after node ${replacementId}. ${advice}`;
+  if (isLearner(replacementId)) return '';
+  // The replacement may have taken over the vote of a third node, which can now take over the vote of `id`.
+  const voterCount = (of: GroupConf | null): number => membersWithRole(of ?? conf, ROLE.voter).length;
+  if (isReplacementNewer && voterCount(applyRemove(conf, id, view)) === voterCount(conf)) return '';
+  return `${replacementId} is already a voter. ${removeAdvice}`;
 }
 
 /**

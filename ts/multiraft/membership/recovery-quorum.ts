@@ -18,37 +18,43 @@ type Voters = Pick<PeerHello, 'voters' | 'outgoing'>;
 // that vote, although it may also have forgotten who the members are.
 // Claim:   once `allResponded` is true, every node that may still count such a vote has responded or been removed.
 // Why:     a candidate is a voter according to an entry in its own log, committed or not. Before that, a committed
-//          entry added it as a learner. A quorum of the earlier members has that entry, so one of them lists the
-//          candidate in its response. Each response thus reveals later members, whose responses are then required too.
+//          entry added it as a learner. A quorum of the members at that time has that entry, so one of them lists the
+//          candidate in its response. Every member that a response lists must respond too. So, starting from the
+//          members that this node remembers, the responses lead through each membership change to the candidate.
 //
-// A node that is reported as removed need not respond. It cannot win an election, because a quorum has the entry that
-// removed it, and the node itself lacks that entry.
+// A removed node need not respond once every remaining peer with an intact log has reported its removal. It may still
+// campaign until it learns of that itself (ts/raft/candidate.ts). But these peers have disconnected from it, and their
+// terms account for the votes that they granted it before.
 //
 // Assumes: ids are never reused (ts/multiraft/membership/changes.ts).
 // Tested:  test/multiraft/repair.test.ts
 //
 // SAFETY: several nodes are under repair at once. They must not wait for each other, although none of them can vouch
-// for its own term. An *intact quorum* is a set of peers with intact logs that includes a quorum of the last
-// configuration in the log of each of them.
+// for its own term. An *intact quorum* is a set of peers whose logs are intact. For each of these peers, the set must
+// include a quorum of the last configuration in that peer's log. A *successor* of a configuration is one that directly
+// follows it in some log.
 // Claim 1: a node that has heard from an intact quorum knows a term at least as high as that of every leader that was
 //          elected before the node's process started.
-// Why:     suppose that such a leader L has a higher term than all of these peers. Then none of them voted for L. Take
-//          the peer whose last configuration is the furthest along, and let C be the configuration before that one. C
-//          was committed in a term below L's, so L has it. L was elected under C, a successor of C, or a configuration
-//          that follows a committed successor of C. The peers include a quorum of a successor of C, which intersects
-//          the quorums of C and of all its successors (joint consensus). That excludes the first two cases. In the
-//          third, one of the peers has the committed successor, so the same step applies to it, and ends with a peer
-//          whose last configuration is further along than the furthest one.
-// Claim 2: once this node and a damaged peer have both heard from an intact quorum, the peer's term may count as its
-//          response.
-// Why:     the response must cover each term in which the peer has used, or can still use, a vote or an acknowledgement
-//          of this node. A peer under repair is neither a candidate nor a leader, and has discarded the votes that it
-//          had collected, so only the terms that it has won matter. It reports the higher of its current term, which
-//          covers its present process, and the term of its intact quorum, which covers the earlier ones by claim 1.
-//          This node's own intact quorum covers the leaders that have been removed since.
+// Why:     suppose that such a leader L has a higher term than all of these peers. Then none of them voted for L. Let P
+//          be the peer whose last configuration is the furthest along, and C the configuration before that one. C was
+//          committed in a term below L's, so L has it. There are two cases, and both are impossible:
+//          - L was elected under C or a successor of C. But the peers include a quorum of P's successor of C, which
+//            intersects the quorums of C and of all its successors (joint consensus). So one of them voted for L.
+//          - L was elected under a configuration that follows a committed successor D of C. By the same intersection,
+//            one of the peers has D. That peer is not further along than P, so D is its last configuration, and the
+//            peers include a quorum of D. The same two cases now apply to D: the first is impossible as before, and in
+//            the second a peer has a successor of D, and is further along than P.
+// Claim 2: once this node and a peer under repair have both heard from an intact quorum, this node may accept the term
+//          in that peer's hello as if the peer were intact.
+// Why:     the reported term must be at least as high as each term in which the peer has used, or can still use, a vote
+//          or an acknowledgement of this node. A peer under repair is neither a candidate nor a leader, and has
+//          discarded the votes that it had collected, so only the terms that it has won matter. It reports the higher
+//          of two terms. Its current term accounts for the elections that it has won since its process started, and
+//          the term of its intact quorum for those before (claim 1). This node's own intact quorum accounts for the
+//          leaders that have been removed since.
 //
-// This node's intact quorum alone would not be enough. After its members have responded, they may elect the peer with
-// the help of this node's forgotten vote, and the peer may then lose its log.
+// This node must wait for that peer even after hearing from an intact quorum. After the members of that quorum have
+// responded, they may elect the peer with the help of this node's forgotten vote, and the peer may then lose its log.
 //
 // Assumes: a configuration change starts only after the previous one is committed (ts/raft/conf-change.ts).
 // Tested:  test/multiraft/repair.test.ts, test/kv/log-repair.test.ts
@@ -64,7 +70,10 @@ export class RecoveryQuorum {
   readonly #confOfIntactPeer = new Map<ReplicaId, Voters>();
   #hasHeardIntactQuorum = false;
   readonly #members = new Set<ReplicaId>();
+  /** The members that at least one peer has reported as removed. */
   readonly #removed = new Set<ReplicaId>();
+  /** The members in the latest hello of each peer whose log is intact. */
+  readonly #viewOfIntactPeer = new Map<ReplicaId, KnownMembers>();
   readonly #requiredCount: number;
   /** True while neither this node nor a peer knows of any membership change. */
   #isInitialCluster = true;
@@ -83,6 +92,8 @@ export class RecoveryQuorum {
   onHello(hello: PeerHello): void {
     const { node, term, isLogDamaged, voters, outgoing } = hello;
     this.#mergeMembers(hello);
+    if (hello.isUninitialized || isLogDamaged) this.#viewOfIntactPeer.delete(node);
+    else this.#viewOfIntactPeer.set(node, hello);
     if (hello.isUninitialized || (isLogDamaged && !hello.hasHeardIntactQuorum)) return;
     this.#terms.set(node, Math.max(term, this.#terms.get(node) ?? 0));
     if (isLogDamaged) return;
@@ -95,10 +106,16 @@ export class RecoveryQuorum {
     return this.#hasHeardIntactQuorum;
   }
 
-  #mergeMembers({ members, nextId }: KnownMembers): void {
-    if (nextId !== 0) this.#isInitialCluster = false;
-    for (const id of members) this.#members.add(id);
-    for (const id of this.#members) if (id < nextId && !members.includes(id)) this.#removed.add(id);
+  #mergeMembers(view: KnownMembers): void {
+    if (view.nextId !== 0) this.#isInitialCluster = false;
+    for (const id of view.members) this.#members.add(id);
+    for (const id of this.#members) if (isRemovedIn(view, id)) this.#removed.add(id);
+  }
+
+  /** Returns the remaining peers with an intact log whose last hello does not show that `id` was removed. */
+  #peersUnawareOfRemoval(id: ReplicaId): ReplicaId[] {
+    const unaware = [...this.#viewOfIntactPeer].filter(([, view]) => !isRemovedIn(view, id));
+    return unaware.map(([peer]) => peer).filter((peer) => !this.#removed.has(peer));
   }
 
   get highestTerm(): number {
@@ -111,7 +128,8 @@ export class RecoveryQuorum {
 
   /**
    * True if the peers that have responded intersect every quorum that included this node. After a membership change,
-   * that requires all peers.
+   * that requires all peers. This suffices if the extent of the loss is known; otherwise the repair waits for
+   * `allResponded` (see repair.ts).
    */
   get quorumResponded(): boolean {
     return this.#isInitialCluster ? this.#confOfIntactPeer.size >= this.#requiredCount : this.allResponded;
@@ -128,10 +146,15 @@ export class RecoveryQuorum {
   }
 
   get #awaitedPeers(): readonly ReplicaId[] {
-    const others = [...this.#members].filter((id) => id !== this.#nodeId && !this.#removed.has(id));
     const responded = this.#hasHeardIntactQuorum ? this.#terms : this.#confOfIntactPeer;
-    return others.filter((id) => !responded.has(id)).sort((a, b) => a - b);
+    const silent = [...this.#members].filter((id) => id !== this.#nodeId && !responded.has(id));
+    const awaited = silent.flatMap((id) => (this.#removed.has(id) ? this.#peersUnawareOfRemoval(id) : id));
+    return [...new Set(awaited)].sort((a, b) => a - b);
   }
+}
+
+function isRemovedIn({ members, nextId }: KnownMembers, id: ReplicaId): boolean {
+  return id < nextId && !members.includes(id);
 }
 
 /**

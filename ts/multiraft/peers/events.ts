@@ -80,7 +80,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     }
     // The flap detector finds links that keep reconnecting. The incarnation, an id that changes with each process
     // start, lets it tell such a link from a restart.
-    scheduler.partitionDetector.flapDetector.onHello(hello.node, hello.incarnation);
+    scheduler.partitionDetector.flapDetector.onHello(hello.node, hello.incarnation, this.#options.clock.now());
     scheduler.scheduleAll();
   }
 

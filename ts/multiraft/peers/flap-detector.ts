@@ -5,16 +5,24 @@
 const FLAP_DISCONNECTS = 3;
 const FLAP_WINDOW_MS = 60_000;
 
+interface Link {
+  readonly incarnation: string;
+  /** When the first hello of this incarnation arrived. */
+  readonly firstSeenAt: number;
+  disconnectTimes: readonly number[];
+}
+
 /**
  * Detects links that break repeatedly. The count starts over when the peer's incarnation (the random id of its current
  * process start) changes, because a restart is not a link failure.
  */
 export class FlapDetector {
-  readonly #links = new Map<number, { readonly incarnation: string; disconnectTimes: readonly number[] }>();
+  readonly #links = new Map<number, Link>();
 
   /** Called with each handshake message (hello) from a peer. */
-  onHello(node: number, incarnation: string): void {
-    if (this.#links.get(node)?.incarnation !== incarnation) this.#links.set(node, { incarnation, disconnectTimes: [] });
+  onHello(node: number, incarnation: string, now: number): void {
+    if (this.#links.get(node)?.incarnation !== incarnation)
+      this.#links.set(node, { incarnation, firstSeenAt: now, disconnectTimes: [] });
   }
 
   onDisconnected(node: number, now: number): void {
@@ -22,8 +30,10 @@ export class FlapDetector {
     if (link !== undefined) link.disconnectTimes = [...link.disconnectTimes, now].slice(-FLAP_DISCONNECTS);
   }
 
-  keepOnly(nodes: readonly number[]): void {
-    for (const node of this.#links.keys()) if (!nodes.includes(node)) this.#links.delete(node);
+  /** Forgets removed nodes. A new link is kept, because a joining node may connect before it is known as a member. */
+  keepOnly(members: readonly number[], now: number): void {
+    for (const [node, { firstSeenAt }] of this.#links)
+      if (!members.includes(node) && now - firstSeenAt > FLAP_WINDOW_MS) this.#links.delete(node);
   }
 
   isFlapping(node: number, now: number): boolean {

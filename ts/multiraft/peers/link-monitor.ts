@@ -14,8 +14,8 @@ const PING_INTERVAL_MS = 1_000;
 /** A link does not count as working after this time without a pong, even if its connection is still open. */
 const SILENCE_MS = 3 * PING_INTERVAL_MS;
 /**
- * How long a node must be disconnected before requests to it are relayed. If it has stopped, the peers have reported
- * that by then, and requests wait for a new leader instead.
+ * How long a node must be disconnected before requests to it are relayed. If the node has stopped, the peers' pings no
+ * longer list it by then, so requests wait for a new leader instead of being relayed in vain.
  */
 const RELAY_AFTER_MS = 3 * PING_INTERVAL_MS;
 /** The round-trip time of a link is the lowest of this many samples, so that a short delay has no effect. */
@@ -34,7 +34,7 @@ export interface LinkMonitorOptions {
   /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
   readonly isConnected: (node: number) => boolean;
-  /** Called once per interval for each disconnected node that has a relay, and once more when it loses the relay. */
+  /** Called when a disconnected node gains or loses its relay. Must be idempotent: a gain is repeated each interval. */
   readonly onRelayChange: (node: number, hasRelay: boolean) => void;
 }
 

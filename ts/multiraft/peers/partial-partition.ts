@@ -95,7 +95,7 @@ export class PartitionDetector<Waiter> {
     const { nodeId, metaReplica, controlMessages, nodes, network } = this.#options;
     const peers = nodes().filter((node) => node !== nodeId);
     const connected = peers.filter((node) => network.connected(node));
-    this.flapDetector.keepOnly(peers);
+    this.flapDetector.keepOnly(peers, now);
     this.#requestReconnects(peers.filter((node) => !connected.includes(node)));
     // A peer whose link breaks repeatedly (flaps) counts as unreachable even while it is connected.
     const count = peers.length - connected.filter((node) => !this.flapDetector.isFlapping(node, now)).length;

@@ -9,7 +9,7 @@ export const CLOCK_TOLERANCE_MS = 100;
 const READ_INTERVAL_MS = 1_000;
 /** An older reading is discarded, because the clock may have been corrected since. */
 const READING_AGE_MS_MAX = 30_000;
-/** The smallest advance of the wall clocks, beyond that of the monotonic clock, that counts as a jump. */
+/** The time has jumped if the wall clocks gain at least this much on the monotonic clock between two ticks. */
 const JUMP_MS_MIN = 1_000;
 
 export interface WallClocksOptions {
@@ -48,8 +48,9 @@ const UNKNOWN: TimeBounds = { earliest: 0, latest: Number.POSITIVE_INFINITY };
 // SAFETY: a minority of wrong clocks cannot make time seem to have passed.
 // Claim:   if the wall clocks of a quorum are right, real time lies between `earliest` and `latest`.
 // Why:     the clocks of one quorum show at least `earliest`, and those of another at most `latest`. Each of these
-//          quorums contains a right clock. A reading is widened by its round trip, and advanced by the slower local
-//          clock for the lower bound and by the faster one for the upper bound.
+//          quorums contains a right clock. A reading is widened by its round trip, and then advanced by the time that
+//          has passed here. Of this node's monotonic and wall clock, the slower one measures that time for the lower
+//          bound, and the faster one for the upper bound.
 // Assumes: the monotonic or the wall clock of this node has run correctly since the reading was requested.
 // Tested:  test/scenarios/downtime.test.ts; NoEarlyExpiry in the simulator
 /**
@@ -61,7 +62,7 @@ export class WallClocks {
   hasJumped = false;
   readonly #options: WallClocksOptions;
   readonly #readings = new Map<number, Reading>();
-  /** Not derived from the membership, which may lag behind the configuration that needs a peer's vote. */
+  /** The peers whose clocks are read. The member list is not used, because it may not include a new voter yet. */
   readonly #connected = new Set<number>();
   #lastRequest: Instant;
   /** The Unix time minus the monotonic time, at the last tick. */
@@ -74,13 +75,13 @@ export class WallClocks {
     this.#lastRequest = this.#instant();
   }
 
-  /** Returns the latest Unix time that the clocks of a quorum have reached, or zero if too few of them are known. */
+  /** Returns a lower bound of the Unix time, which a quorum's clocks have reached, or zero if unknown. */
   earliest(conf: Configuration): number {
     const now = this.#instant();
     return conf.quorumValue((replicaId) => this.#boundsOf(nodeOf(replicaId), now).earliest);
   }
 
-  /** Returns the earliest Unix time that the clocks of a quorum have not passed, or infinity if too few are known. */
+  /** Returns an upper bound of the Unix time, which a quorum's clocks have not passed, or infinity if unknown. */
   latest(conf: Configuration): number {
     const now = this.#instant();
     return -conf.quorumValue((replicaId) => -this.#boundsOf(nodeOf(replicaId), now).latest);
@@ -99,6 +100,7 @@ export class WallClocks {
   #majorityBounds(): TimeBounds {
     const now = this.#instant();
     const clocks = [this.#options.nodeId, ...this.#readings.keys()].map((node) => this.#boundsOf(node, now));
+    // In a sorted list, the clocks up to and including this index are a majority.
     const majority = clocks.length >>> 1;
     const preferLocal = (time = now.unixMs): number =>
       Math.abs(time - now.unixMs) <= CLOCK_TOLERANCE_MS ? now.unixMs : time;
