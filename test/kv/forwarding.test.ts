@@ -1,5 +1,5 @@
 // Unit test of `Forwarder`, which passes a request to the leader's node and relays the response. It limits the number
-// of requests in flight, here to two. The fake network never delivers a response.
+// of requests in flight. The fake network never delivers a response.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { KvContext } from '../../ts/kv/context.js';
@@ -9,24 +9,38 @@ import { Counters } from '../../ts/kv/status/metrics.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import { decodeResponse, errorCodeOrKind, readFrame } from '../support/simulated/frames.js';
 
-test('a forwarded request whose response is lost frees its slot when it expires', () => {
+function createForwarder(forwardFramesMax: number) {
   const context = {
     network: { connected: () => true, send: () => true },
     multiRaft: { requestNetworkFlush: () => undefined },
     clock: { now: () => 0 },
     random: () => 0,
-    limits: { forwardFramesMax: 2 },
+    limits: { forwardFramesMax },
     counters: new Counters(),
     reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
   const forwarder = new Forwarder(context);
   const codes: string[] = [];
   const reply = (frame: Uint8Array): void => void codes.push(errorCodeOrKind(decodeResponse(frame)));
-  const forward = (): PendingRequest => {
-    const pending = new PendingRequest({ alive: true, reply }, FRAME.read, 1, 1, 1_000); // Group, request id, deadline.
+  const forward = (group = 1): PendingRequest => {
+    const pending = new PendingRequest({ alive: true, reply }, FRAME.read, group, /* requestId */ 1, 1_000);
     assert.equal(forwarder.forward(readFrame(['a']), pending, 2), true); // To node 2.
     return pending;
   };
+  return { forwarder, codes, forward };
+}
+
+test('a shard whose leader does not respond leaves forwarding slots for other shards', () => {
+  const { codes, forward } = createForwarder(16);
+  for (let i = 0; i < 16; i++) forward(/* group */ 2);
+  forward(/* group */ 3);
+  assert.deepEqual(codes, []);
+  forward(/* group */ 2);
+  assert.deepEqual(codes, ['ERAFT_OVERLOADED']);
+});
+
+test('a forwarded request whose response is lost frees its slot when it expires', () => {
+  const { forwarder, codes, forward } = createForwarder(2);
   const unanswered = [forward(), forward()];
   forwarder.tick();
   forward();

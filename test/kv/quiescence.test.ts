@@ -84,8 +84,8 @@ test('a shard stays quiesced when the nodes of its leader and a follower exchang
 test('a shard quiesces even if latency is so high that heartbeat responses are always in flight', async () => {
   await using sim = await Simulation.start({ seed: 924 });
   await requestPlacement(sim, sim.waitForLeader(), { type: 'split', key: base64('m') });
-  // Every message between nodes takes 120 ms.
-  sim.hub.faultModel = () => ({ delays: [120], inOrder: true });
+  // The round trip is just below the election timeout, and responses do not arrive at the very instant of a tick.
+  sim.hub.faultModel = () => ({ delays: [117], inOrder: true });
   const client = new FrameClient(sim);
   for (const key of ['a', 'x'])
     client.call(sim.waitForLeader(), withGroup(key < 'm' ? 2 : 3, putFrame([{ key, value: '1' }])));

@@ -26,7 +26,7 @@ export function openFilesLimit(): number {
   return readProcNumber('limits', 'Max open files') ?? Number.POSITIVE_INFINITY;
 }
 
-/** The most file descriptors that each user of a varying number of them may hold. */
+/** The most file descriptors that each of these parts of a node may hold. */
 export interface DescriptorShares {
   /** RocksDB's table files. */
   readonly store: number;
@@ -57,7 +57,10 @@ export function checkOpenFilesLimit(limit = openFilesLimit()): void {
   );
 }
 
-/** Returns true if this process cannot open another file now. The storage engine reports that as a full disk. */
+/**
+ * Returns true if this process cannot open another file now. The storage engine reports that condition as a full disk,
+ * so callers use this to name the real cause.
+ */
 export function isOutOfDescriptors(): boolean {
   try {
     closeSync(openSync(devNull, 'r'));
@@ -71,9 +74,9 @@ export function isOutOfDescriptors(): boolean {
 
 /** The memory that a busy node needs besides its caches and queues: Node.js, its heap, and RocksDB's buffers. */
 const BASE_MEMORY_BYTES = 128 * MiB;
-/** The smallest limit under which the scaled defaults fit. */
+/** The smallest memory limit that is enough for the defaults once they are scaled down. */
 const RECOMMENDED_MEMORY_BYTES_MIN = 256 * MiB;
-/** The smallest limit under which the defaults are not scaled. It covers all caches and queues being full at once. */
+/** Below this memory limit, the defaults are scaled down. It covers all caches and queues being full at once. */
 const FULL_DEFAULTS_MEMORY_BYTES = 1536 * MiB;
 
 /**
@@ -145,6 +148,7 @@ export function checkMemoryLimit(sizes: CacheSizes, limitBytes = memoryLimitByte
   if (cacheBytes > limitBytes)
     throw new EraftError('ERAFT_CONFIG', `cacheBytes is ${formatBytes(cacheBytes)}, but ${limit}`);
   if (limitBytes < RECOMMENDED_MEMORY_BYTES_MIN) return `${limit}, which a node can exceed under load; ${raise}`;
+  // While one memtable is being flushed, the next can grow to twice `memtableBytes`.
   const neededBytes = BASE_MEMORY_BYTES + cacheBytes + 3 * memtableBytes + tailBytes;
   if (neededBytes <= limitBytes) return undefined;
   return `${limit}, but can need ${formatBytes(neededBytes)}; lower cacheBytes, memtableBytes or tailBytes, or raise the limit`;

@@ -18,9 +18,9 @@ const GROUP_MINIMUM = 1 / 16;
 const OVERDRAFT_MAX = 1.25;
 
 /**
- * Limits the number and the total size of some class of pending requests. All shards and users of a node share a budget,
- * so it keeps any one of them from starving the others. A stalled shard can fill the budget, but the other shards keep a
- * minimum. A user gets at most its `FairShare`.
+ * Limits the number and the total size of some class of pending requests. All shards and users of a node share a
+ * budget, but none of them can starve the others: a stalled shard can fill the budget, but the other shards keep a
+ * minimum, and a user gets at most its `FairShare`.
  */
 export class RequestBudget {
   readonly framesMax: number;
@@ -29,7 +29,7 @@ export class RequestBudget {
   frames = 0;
   bytes = 0;
   readonly #usageByGroup = new NumberMap<Usage>();
-  /** The identities of the two pools in a `FairShare`. */
+  /** The map keys under which a `FairShare` counts its user's frames and bytes in this budget. */
   readonly #pools = { frames: {}, bytes: {} };
 
   constructor(framesMax: number, bytesMax: number) {
@@ -38,6 +38,7 @@ export class RequestBudget {
   }
 
   hasCapacityFor({ group, fairShare }: BudgetUser, bytes: number): boolean {
+    // The more a user already holds, the more of the budget it must leave free for other users: its reserve.
     const requiredFrames = this.frames + 1 + (fairShare?.requiredReserve(this.#pools.frames) ?? 0);
     const requiredBytes = this.bytes + bytes + (fairShare?.requiredReserve(this.#pools.bytes) ?? 0);
     if (this.#fits(requiredFrames, requiredBytes, 1)) return true;

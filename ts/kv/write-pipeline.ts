@@ -243,8 +243,9 @@ export class WritePipeline {
 
 function diskFullError(replicaIds: readonly ReplicaId[]): EraftError | null {
   if (replicaIds.length === 0) return null;
+  // The storage engine waits for descriptors as it does for space, but freeing space would not help.
   if (isOutOfDescriptors())
-    return new EraftError('ERAFT_DISK_FULL', 'the leader has too many open files. Close some, or raise its ulimit -n');
+    return new EraftError('ERAFT_OVERLOADED', 'the leader has too many open files. Close some, or raise its ulimit -n');
   const fullNodes = replicaIds.map(nodeOf);
   const subject =
     fullNodes.length === 1 ? `the disk of node ${fullNodes[0]} is` : `the disks of nodes ${fullNodes.join(', ')} are`;

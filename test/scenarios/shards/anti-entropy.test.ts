@@ -154,9 +154,9 @@ test('after half of all control messages are lost, the shard maps converge and n
   };
   await harness.runFor(20_000);
   // A digest starts with one hash sum over the whole shard map, and more sums follow only if the maps differ. So every
-  // message, apart from those that measure the links, must be a digest with the same single sum.
+  // message, apart from those that measure links and clocks, must be a digest with the same single sum.
   const sums = messages
-    .filter(({ type }) => type !== 'ping' && type !== 'pong')
+    .filter(({ type }) => !['ping', 'pong', 'readClock', 'clock'].includes(type))
     .map((message) => (message.type === 'digest' && message.sums.length === 1 ? message.sums[0] : message));
   assert.equal(typeof sums[0], 'number');
   assert.deepEqual([...new Set(sums)], [sums[0]]);

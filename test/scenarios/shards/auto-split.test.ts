@@ -85,7 +85,7 @@ test('a store over the size limit splits between key prefixes, keeps five replic
     ['p', 5],
   ]);
   await harness.runUntilDone(harness.cluster.split('x'));
-  await harness.runUntilDone(harness.cluster.move(3, [1, 2, await harness.addNode()]));
+  await harness.runUntilDone(harness.cluster.move(3, [1, 2, await harness.addNode()], { force: true }));
   await harness.crash(1, 2, 3, 4, 5, 6);
   await harness.start(1, 2, 3, 4, 5, 6);
   await stableShards(harness);

@@ -65,3 +65,15 @@ test('a restarted node becomes ready although one of its shards has no quorum, b
   await harness.crash(2, 3);
   await harness.runUntil(() => !isReady(harness, 1), 'node 1 to be unready', 10_000);
 });
+
+test('a follower is not ready while its disk is stalled', async () => {
+  await using harness = await ShardedHarness.open({ seed: 3, nodes: 3, splits: '' });
+  const { sim } = harness;
+  const follower = sim.ids.find((id) => id !== sim.leader()) ?? 0;
+  await harness.runUntil(() => isReady(harness, follower), 'the follower to be ready');
+  sim.node(follower).isDiskStalled = true;
+  await harness.runUntilDone(harness.textKv.put('a', '1'));
+  await harness.runUntil(() => !isReady(harness, follower), 'the follower to be unready');
+  sim.node(follower).isDiskStalled = false;
+  await harness.runUntil(() => isReady(harness, follower), 'the follower to be ready again');
+});

@@ -343,7 +343,11 @@ export const OPTIONS: readonly ServeOption[] = [
   replicationOption('forwardFramesMax', positiveInteger, 'Maximum pending requests that were forwarded to the leader.'),
   replicationOption('peerQueueBytesMax', byteSize, 'Maximum bytes queued for sending to one peer.'),
   replicationOption('inflightMessagesMax', positiveInteger, 'Maximum unacknowledged append messages to one follower.'),
-  replicationOption('inflightBytesMax', byteSize, 'Maximum bytes of unacknowledged append messages to one follower.'),
+  replicationOption(
+    'inflightBytesMax',
+    byteSize,
+    'Maximum bytes of unacknowledged append messages to one follower, for each shard.',
+  ),
   replicationOption('appendBytesMax', byteSize, 'Maximum log bytes in one append message.'),
   replicationOption('uncommittedBytesMax', byteSize, 'Maximum bytes of uncommitted log entries.'),
   replicationOption(

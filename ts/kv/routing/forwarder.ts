@@ -45,8 +45,6 @@ interface ForwardedRequest {
 export class Forwarder {
   readonly #context: KvContext;
   readonly #inFlight = new NumberMap<ForwardedRequest>();
-  /** The ids in `#inFlight` that belong to watches. */
-  readonly #watchIds = new Set<number>();
   readonly #requestBudget: RequestBudget;
   readonly #watchBudget: RequestBudget;
   #nextId: number;
@@ -61,14 +59,14 @@ export class Forwarder {
     this.#watchBudget = new RequestBudget(Math.ceil(context.limits.forwardFramesMax / 2), Number.POSITIVE_INFINITY);
   }
 
-  /** The number of forwarded requests in flight. Watches are excluded, because shutdown must not wait for them. */
+  /** The number of forwarded requests that await a response, without watches. */
   get pendingCount(): number {
-    return this.#inFlight.size - this.#watchIds.size;
+    return this.#requestBudget.frames;
   }
 
   /**
-   * Forwards a copy of `frame`, or rejects the request if `forwardFramesMax` requests are in flight. A watch is
-   * rejected at half that number, and a user at its fair share.
+   * Forwards a copy of `frame`, or rejects the request if `forwardFramesMax` requests are in flight. A watch has
+   * a separate budget of half that size. Each shard keeps a minimum, and a user gets its fair share (`RequestBudget`).
    *
    * @returns True if the request was forwarded or rejected. False if `target` is unreachable or its queue is full, in
    *   which case the caller still owns the request.
@@ -77,8 +75,8 @@ export class Forwarder {
     const { network, multiRaft, clock, counters } = this.#context;
     if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
     const budget = pending.isWatch ? this.#watchBudget : this.#requestBudget;
-    if (this.#inFlight.size >= budget.framesMax || !budget.hasCapacityFor(pending, /* bytes */ 0)) {
-      const message = `too many forwarded requests are waiting for a response (${this.#inFlight.size}). Retry later`;
+    if (!budget.hasCapacityFor(pending, /* bytes */ 0)) {
+      const message = `too many forwarded requests are waiting for a response (${budget.frames}). Retry later`;
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return true;
     }
@@ -92,10 +90,7 @@ export class Forwarder {
     if (!network.send(nextHop, head, [frameCopy])) return false;
     this.#nextId += 1;
     this.#inFlight.add(forwardId, { pending, nextHop });
-    if (pending.isWatch) {
-      this.#watchIds.add(forwardId);
-      pending.onCancel = () => this.#cancelWatch(pending, nextHop, forwardId);
-    }
+    if (pending.isWatch) pending.onCancel = () => this.#cancelWatch(pending, nextHop, forwardId);
     pending.dispatchState = 'dispatched';
     pending.charge(budget, /* bytes */ 0);
     // The metrics do not count status queries.
@@ -112,7 +107,7 @@ export class Forwarder {
     const { requestId: forwardId } = decodeForward(head);
     const forwarded = this.#inFlight.get(forwardId);
     if (forwarded?.nextHop !== peer) return; // the request has already failed or was abandoned
-    this.#remove(forwardId);
+    this.#inFlight.remove(forwardId);
     const { pending } = forwarded;
     pending.reply(frame[0] === FRAME.error ? translatePeerError(frame, peer, pending) : frame);
   }
@@ -121,7 +116,7 @@ export class Forwarder {
   onDisconnected(id: ReplicaId): void {
     for (const [forwardId, { pending, nextHop }] of this.#inFlight.entries()) {
       if (nextHop !== id || !this.#inFlight.has(forwardId)) continue;
-      this.#remove(forwardId);
+      this.#inFlight.remove(forwardId);
       const message = `the connection to node ${id} was lost while the request was in flight`;
       this.#context.reject(
         pending,
@@ -142,18 +137,13 @@ export class Forwarder {
     this.#context.multiRaft.requestNetworkFlush();
   }
 
-  #remove(forwardId: number): void {
-    this.#inFlight.remove(forwardId);
-    this.#watchIds.delete(forwardId);
-  }
-
   /**
    * Removes the requests that have timed out or whose client has disconnected, because their responses may never
    * arrive.
    */
   #sweep(): void {
     for (const forwardId of this.#inFlight.keysWhere(({ pending }) => pending.releaseIfAbandoned()))
-      this.#remove(forwardId);
+      this.#inFlight.remove(forwardId);
     this.#sweepThreshold = Math.max(SWEEP_THRESHOLD_MIN, 2 * this.#inFlight.size);
   }
 }

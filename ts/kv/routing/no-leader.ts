@@ -1,3 +1,4 @@
+import { isOutOfDescriptors } from '../../base/process-limits.js';
 import type { MultiRaft } from '../../multiraft/multi-raft.js';
 import type { Replica } from '../../multiraft/replica.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -51,6 +52,13 @@ export function explainNoLeader(
   if (multiRaft.membership.state === 'uninitialized' && unreachable.length > 0) {
     return `there is no leader yet: a new cluster forms only when all its nodes are running, but this node cannot reach ${unreachableList}`;
   }
+  // Storage that waits for a file descriptor looks like a stalled disk.
+  if (unreachable.length === 0 && raft.health === 'stalled') {
+    const cause = isOutOfDescriptors()
+      ? 'its process has too many open files. Close some, or raise its ulimit -n'
+      : 'its disk is not responding. Check the disk';
+    return `there is no leader, and node ${nodeId} cannot become one because ${cause}`;
+  }
   if (unreachable.length === 0) return 'there is no leader yet: an election is in progress';
   return `this node has no leader: an election is in progress, or the leader is unreachable. This node cannot reach ${unreachableList}`;
 }
@@ -60,6 +68,7 @@ export function explainNoRemoteLeader(localNode: LocalNode, group: number): stri
   const { leader = 0, nodes = [] } = localNode.multiRaft.shardMap.find(group) ?? {};
   if (leader !== 0) return undefined;
   const unreachable = nodes.filter((id) => id !== localNode.nodeId && !localNode.network.connected(id));
+  unreachable.sort((a, b) => a - b);
   if (unreachable.length === 0) return `this node does not know the leader of shard ${group}`;
   const unreachableList = unreachable.map((id) => describeUnreachableNode(id, localNode)).join(' and ');
   return `shard ${group} has no leader: this node cannot reach ${unreachableList}. Start the unreachable nodes. Shards that still have a quorum are not affected`;

@@ -6,10 +6,15 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { NodeRole } from './status.js';
 
-/** A replica has caught up once it applies, within this time, all that was committed when that time began. */
+/**
+ * A replica catches up in *rounds*, each of which aims at the leader's commit index at its start. The replica has
+ * caught up once it completes a round within this time.
+ */
 const ROUND_MS_MAX = 2_000;
 /** A node that reaches some leader waits this many election timeouts for its other replicas to hear from theirs. */
 const LEADER_WAIT_TIMEOUTS = 2;
+/** A write that is pending for this long makes the node unready. A short stall of shared storage must not do that. */
+const DISK_STALL_MS_MAX = 5_000;
 
 const ROLE_PROBLEMS: Partial<Record<NodeRole, string>> = {
   failed: 'this node has failed',
@@ -38,9 +43,9 @@ interface CatchUp {
 /**
  * Decides whether a load balancer should send clients to this node, and whether a rolling restart may continue.
  *
- * The replicas must catch up only once, after the node has started. Later, a lagging replica does not keep the node
- * from forwarding requests, and an overload that made all nodes unready at once would become an outage. For the same
- * reason, one shard without a quorum makes no node unready.
+ * The node waits for its replicas to catch up only after it has started. Lag that arises later is ignored: the node can
+ * still forward requests, and otherwise an overload could make all nodes unready at once and cause an outage. For the
+ * same reason, one shard without a quorum makes no node unready.
  */
 export class Readiness {
   readonly #deps: ReadinessDeps;
@@ -58,6 +63,7 @@ export class Readiness {
     const roleProblem = ROLE_PROBLEMS[role()];
     if (roleProblem !== undefined) return roleProblem;
     if (multiRaft.isStopped) return 'this node is closed';
+    if (this.#isDiskStalled()) return 'the disk of this node is not responding';
     if (!this.#reachesShardLeader()) return 'this node cannot reach the leader of any shard';
     this.tick();
     if (this.#laggingGroup !== undefined)
@@ -96,10 +102,18 @@ export class Readiness {
     return applier.applied >= catchUp.round.index;
   }
 
-  /** Returns whether requests for any client keys can reach a leader. */
+  /** A full disk does not count: writes wait on it too, but all disks may be full at once, and reads continue. */
+  #isDiskStalled(): boolean {
+    const { multiRaft, clock } = this.#deps;
+    const now = clock.now();
+    const isStalled = ({ pendingWrites }: Replica<PendingRequest>) => pendingWrites.pendingMs(now) > DISK_STALL_MS_MAX;
+    return !multiRaft.progress.diskFull && multiRaft.replicas.some(isStalled);
+  }
+
+  /** Returns whether this node can reach the leader of at least one shard that holds client keys. */
   #reachesShardLeader(): boolean {
     const { shardMap, metaReplica, links } = this.#deps.multiRaft;
-    // Until the first split, the meta group holds all keys.
+    // Until the first split, the meta group holds the client keys too. Afterwards it holds only system keys.
     const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
     if (isUnsplit && links.canReach(nodeOf(metaReplica.raft.leader))) return true;
     return shardMap.shards.some(({ leader }) => links.canReach(leader));

@@ -19,6 +19,7 @@ import { NumberMap } from '../../base/number-map.js';
 import type { Condition, Operation } from '../../client/key-value.js';
 import { operationCommand } from '../../client/options.js';
 import type { Requester } from '../../kv/requester.js';
+import { FIRST_SHARD } from '../../placement/shard-map-cache.js';
 import {
   allocateWriteFrame,
   COMMAND,
@@ -35,6 +36,7 @@ import {
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody, META_GROUP, readFrameHeader } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { decodeScanPage } from '../../proto/scan-frames.js';
 import {
   decodeShardMap,
   encodeShardsRequest,
@@ -42,6 +44,7 @@ import {
   type ShardMap,
   shardIndexOf,
 } from '../../proto/shard-map.js';
+import { encodeSystemScan, GROUP_COUNTER_KEY } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { ServedService } from '../node-interface.js';
 import { badRequest } from './parse.js';
@@ -179,17 +182,51 @@ export class IdempotentWriter implements Requester {
    *   wrong.
    */
   async write(idempotencyKey: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<HttpWriteResult> {
+    const { group } = idempotencyKey;
+    const deadline = this.#clock.now() + timeoutMs;
+    // Groups are never deleted, so a session whose group does not exist must predate a restore or a recovery.
+    if (!this.#isKnownGroup(group) && (await this.#isUnassignedGroup(group, timeoutMs)))
+      throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
     try {
-      const result = await this.#retryLeaderChanges(timeoutMs, (ms) => this.#execute(idempotencyKey, write, ms));
+      const remainingMs = deadline - this.#clock.now();
+      const result = await this.#retryLeaderChanges(remainingMs, (ms) => this.#execute(idempotencyKey, write, ms));
       return decodeWriteResult(result, write);
     } catch (error) {
-      if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || idempotencyKey.group === META_GROUP)
-        throw error;
+      if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || this.#isKnownGroup(group)) throw error;
       await this.#refreshShardMap(timeoutMs);
-      if (this.#shardMap.shards.some(({ group }) => group === idempotencyKey.group)) throw error;
-      // The session's group does not exist. Groups are never deleted, so the session must predate a restore from
-      // backup.
+      if (this.#isKnownGroup(group)) throw error;
+      // No such group has appeared for the whole timeout. Its id may belong to a split that never happened.
       throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
+    }
+  }
+
+  #isKnownGroup(group: number): boolean {
+    return group === META_GROUP || this.#shardMap.shards.some((shard) => shard.group === group);
+  }
+
+  /**
+   * Returns true if this cluster has certainly never assigned the id `group`. The shard map cannot prove that, because
+   * it may lack the latest split. The meta group's counter of group ids can, because it is incremented before a split.
+   */
+  async #isUnassignedGroup(group: number, timeoutMs: number): Promise<boolean> {
+    await this.#refreshShardMap(timeoutMs);
+    if (this.#isKnownGroup(group)) return false;
+    try {
+      const { entries } = await this.#send({
+        frame: encodeSystemScan(GROUP_COUNTER_KEY, `${GROUP_COUNTER_KEY}\0`, /* limit */ 1),
+        kind: FRAME.scan,
+        responseKind: FRAME.scanPage,
+        group: META_GROUP,
+        // Leave time for the write, which does not need the meta group.
+        timeoutMs: Math.ceil(timeoutMs / 4),
+        decode: decodeScanPage,
+      });
+      const assignedCount = entries.next() ? Number(Buffer.from(entries.copyValue()).toString()) : 0;
+      return group > FIRST_SHARD + assignedCount;
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      // The meta group rejects reads of system keys until the first split. Until then, it is the only group.
+      return error.code === 'ERAFT_WRONG_SHARD';
     }
   }
 
