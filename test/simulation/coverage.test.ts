@@ -123,12 +123,17 @@ test('a node whose data directory is rolled back detects it and repairs its log'
 
 test('in a sharded cluster a node with a wiped disk is replaced, both with and without lost shards', async () => {
   const settings = ['nodes=5', 'faults=wipe-disk', 'faultEveryMs=300', 'safetyMs=10000', 'recreateCluster=false'];
-  // Between them, these two seeds produce both cases.
-  const runs = [13, 16].map((seed) => run(seed, ...settings, 'membershipEveryMs=0', 'placementEveryMs=500'));
-  const events = (await Promise.all(runs)).flatMap((item) => item.events);
-  assertHappened(events, { event: 'disk-emptied', lostShards: 0 });
-  assert.ok(events.some(({ event, lostShards }) => event === 'disk-emptied' && lostShards !== 0));
-  assertHappened(events, { event: 'membership-changed', what: 'replace' });
+  const expected: RunEvent[] = [
+    { event: 'disk-emptied', losesShards: false },
+    { event: 'disk-emptied', losesShards: true },
+    { event: 'membership-changed', what: 'replace' },
+  ];
+  // A wipe rarely destroys a shard, so seeds are tried until each event has happened.
+  const events: RunEvent[] = [];
+  const isComplete = () => expected.every((event) => events.some((actual) => matches(actual, event)));
+  for (let seed = 13; seed < 33 && !isComplete(); seed++)
+    events.push(...(await run(seed, ...settings, 'membershipEveryMs=0', 'placementEveryMs=500', 'thinkMs=500')).events);
+  for (const event of expected) assertHappened(events, event);
 });
 
 test('votes move to learners while nodes crash and members change', async () => {

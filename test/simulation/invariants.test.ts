@@ -57,7 +57,7 @@ class FakeReplica {
   };
   /** `target` is the index up to which the replica has been told to apply entries. */
   readonly applier = { applied: 0, target: 0 };
-  readonly runningReplica = { raft: this.raft, applier: this.applier };
+  readonly runningReplica = { raft: this.raft, applier: this.applier, conf: {} };
   readonly multiRaft = { membership: { clusterId: '' }, isRepairingLog: false };
   readonly node = {
     repairing: false,

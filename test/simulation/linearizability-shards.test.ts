@@ -104,3 +104,17 @@ test('a stale read must include the completed writes to its key up to minRevisio
     checkShardedHistory([PUT_XY_1, PUT_XY_2, by(2, callTime, 11).get('y', '1@1', { stale: true, minRevision })]).ok;
   assert.deepEqual([isLegal(10, 1), isLegal(8, 2), isLegal(10, 2), isLegal(10, 7)], [true, true, false, false]);
 });
+
+test('ranges are projected onto keys in UTF-8 order, not in the order of JavaScript strings', () => {
+  // `low` sorts first in UTF-8, but last in UTF-16.
+  const [low, high] = ['\uff5e', '\u{1f600}'];
+  const verdict = checkShardedHistory([
+    by(1, 0, 1).put(low, 'a', ok(1)),
+    by(1, 2, 3).put(high, 'b', ok(2)),
+    by(1, 4, 5).scan({ limit: 1 }, { [low]: 'a@1' }, /* more */ true),
+    by(1, 6, 7).deleteRange({ first: high }, ok(3)),
+    by(1, 8, 9).scan({ first: high }, {}),
+    by(1, 10, 11).getMany({ [low]: 'a@1', [high]: null }),
+  ]);
+  assert.ok(verdict.ok, explain(verdict));
+});

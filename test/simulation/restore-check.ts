@@ -14,7 +14,6 @@ import { KeyValueClient } from '../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../ts/client/local-transport.js';
 import { computeBootstrapId } from '../../ts/kv/bootstrap-id.js';
 import { KvNode } from '../../ts/kv/kv-node.js';
-import { META_GROUP } from '../../ts/proto/frame.js';
 import { encodeGroupConf, initialConf } from '../../ts/proto/group-conf.js';
 import { IdempotentWriter, parseIdempotencyKey } from '../../ts/server/http/idempotent-writer.js';
 import { restoreDataDir } from '../../ts/storage/offline-tools.js';
@@ -52,8 +51,6 @@ async function repeatLastWrites(node: KvNode, { session, key, value }: TakenBack
   for (let sequence = Math.max(1, value - REPEATED_WRITES_MAX + 1); sequence <= value; sequence++) {
     const idempotencyKey = parseIdempotencyKey(`${session}-${sequence}`);
     if (idempotencyKey === undefined) throw new Error('the Idempotency-Key is empty');
-    // The restored store has only the meta group. A write to another group would wait for its whole timeout.
-    if (idempotencyKey.group !== META_GROUP) return;
     await writer.write(idempotencyKey, write, TIMEOUT_MS).catch((error: unknown) => {
       // A restore may drop the session. The client then learns that the outcome is unknown.
       if (!EraftError.is(error) || error.code !== 'ERAFT_SESSION_EXPIRED') throw error;

@@ -34,7 +34,8 @@ export const ACCESS: Target = {
     // A user table that cannot be decoded again would lock out all users.
     check(request) {
       try {
-        const table = 'change' in request ? applyUserChange(USER_TABLE, request, /* now */ 2) : USER_TABLE;
+        const table =
+          'change' in request ? applyUserChange(USER_TABLE, request, { earliest: 2, latest: 2 }) : USER_TABLE;
         assert.deepEqual(decodeUserTable(bufferOf(jsonOf(table))), table);
       } catch (error) {
         if (!hasErrorCode('ERAFT_BAD_REQUEST')(error)) throw error;

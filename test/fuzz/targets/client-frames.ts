@@ -143,9 +143,9 @@ export const CLIENT_FRAMES: Target = {
   'cross-shard-snapshot-request': {
     ...jsonInTable(
       decodeCrossShardSnapshotRequest,
-      { type: 'open', ranges: [{ first: '', end: '61' }], isShortLived: true },
+      { type: 'open', ranges: [{ first: '', end: '61' }], isShortLived: true, readsOnlyRanges: true },
       { type: 'pin', id: 2, shards: [{ group: 2, node: 1, first: '61', end: '' }], groups: [2, 3] },
-      { type: 'fetch', id: 2, lock: { name: '0102', group: 2, coordinator: 3 }, chunkIndex: 0 },
+      { type: 'fetch', id: 2, lock: { name: '0102', group: 2, coordinator: 3, first: '61', end: '62' }, chunkIndex: 0 },
       { type: 'resolve', id: 2, group: 2, chunk: 'AAAA' },
       { type: 'validate', id: 2, groupCount: 2 },
     ),
@@ -160,7 +160,7 @@ export const CLIENT_FRAMES: Target = {
       node: 1,
       activeCoordinators: 1,
       shards: [{ group: 2, node: 1, first: '', end: '61' }],
-      locks: [{ name: '0102', group: 2, coordinator: 3 }],
+      locks: [{ name: '0102', group: 2, coordinator: 3, first: '61', end: '62' }],
       chunk: 'AAAA',
     }),
     encode: jsonOf,
@@ -186,11 +186,7 @@ export const CLIENT_FRAMES: Target = {
     encode: jsonOf,
   },
   'consistency-request': {
-    ...jsonInTable(
-      decodeConsistencyRequest,
-      { type: 'check', id: 1 },
-      { type: 'rebuild', id: 1, node: 3, force: true },
-    ),
+    ...jsonInTable(decodeConsistencyRequest, { type: 'check', id: 1 }, { type: 'rebuild', id: 1, node: 3, from: 1 }),
     encode: jsonOf,
   },
   'placement-request': {

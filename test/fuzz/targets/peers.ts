@@ -49,7 +49,7 @@ const peerFrameDecoder = afterHeader(PEER_PREFIX_BYTES);
 /** The same, for an encoding without a prefix. */
 const payloadDecoder = afterHeader(0);
 /** The size limit that the frame reader is given. */
-const FRAME_BYTES_MAX = 40;
+const FRAME_BYTES_MAX = 48;
 /** The size of the tail that the Raft frame decoder is told to assume. */
 const TAIL_BYTES = 64;
 const FORWARD = { requestId: 1, deadlineMs: 2 };

@@ -118,7 +118,7 @@ export const wipeDisk: Fault = (sim) => {
   const lostShards = faultBudget.markWiped(victim);
   sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
   victim.wipe();
-  sim.report({ event: 'disk-emptied', lostShards: lostShards.length });
+  sim.report({ event: 'disk-emptied', losesShards: lostShards.length > 0 });
   return `the disk of node ${victim.id} is wiped${lostShards.length === 0 ? '' : `; shards ${lostShards} are lost`}`;
 };
 

@@ -9,7 +9,7 @@
 // `minRevision`, a lower bound on how new its result must be, therefore has to reflect only those writes to its key
 // that completed before the call and have at most that revision.
 import type { Change, History, Input, ObservedEntry, Operation, Output } from './history.js';
-import { keyOfChange, keysOf, outputOf } from './tasks.js';
+import { compareKeys, isWithin, keyOfChange, keysOf, outputOf } from './tasks.js';
 
 /** Returns the projected history of each key that appears in `history`. */
 export function historiesByKey(history: History): ReadonlyMap<string, History> {
@@ -82,8 +82,9 @@ function projectScan(
   const observed = entries.find((entry) => entry?.key === key);
   if (observed !== undefined) return asRead(operation, key, observed);
   const last = limit !== undefined && entries.length >= limit ? entries.at(-1)?.key : undefined;
-  const isPastLimit = last !== undefined && (reverse === true ? key < last : key > last);
-  return key < first || (end !== '' && key >= end) || isPastLimit ? null : asRead(operation, key, null);
+  const isPastLimit =
+    last !== undefined && (reverse === true ? compareKeys(key, last) < 0 : compareKeys(key, last) > 0);
+  return !isWithin({ first, end }, key) || isPastLimit ? null : asRead(operation, key, null);
 }
 
 /** Each shard deletes its part of the range separately, so each key is deleted at some instant during the call. */
@@ -96,7 +97,7 @@ function projectDeleteRange(
     throw new Error(
       'cannot project a deleteRange with a limit onto keys: its result does not show which keys it deleted',
     );
-  if (key < first || (end !== '' && key >= end)) return null;
+  if (!isWithin({ first, end }, key)) return null;
   const { outcome } = operation;
   return { ...operation, input: { op: 'delete', key }, outcome: typeof outcome === 'object' ? {} : outcome };
 }
