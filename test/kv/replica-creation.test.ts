@@ -7,6 +7,7 @@
 // the first split. A split moves keys to a new *child* shard. `sim.hub` is the simulated network.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { NativeIncarnationStore } from '../../ts/storage/incarnation-store.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
 import {
   pauseApply,
@@ -196,4 +197,29 @@ test('a replica of a child shard does not campaign while its log is empty', asyn
   await sim.start(leader);
   await put(sim, leader, 'after');
   await assertValue(sim, snapshotReceiver, 'after');
+});
+
+test('a node rolled back to a snapshot of its running volume elects no leader that lacks its writes', async (t) => {
+  // A simulated disk can be copied only while its node is down. A copy of a running node knows every incarnation.
+  t.mock.method(NativeIncarnationStore.prototype, 'has', () => true);
+  await using sim = await Simulation.start({ seed: 945 });
+  const leader = sim.waitForLeader();
+  const [lagging = 0, rolledBack = 0] = sim.ids.filter((id) => id !== leader);
+  await requestPlacement(sim, leader, { type: 'split', key: '' });
+  await put(sim, leader, 'old');
+  await copyDataDir(sim, rolledBack);
+  await makeLeader(sim, leader);
+  await sim.crash(lagging);
+  await put(sim, leader, 'confirmed');
+  await runForAsync(sim, 1_500); // A ping reports the write.
+  await sim.node(rolledBack).stop();
+  sim.node(rolledBack).rollBack();
+  await sim.start(rolledBack);
+  const isRepairing = (): boolean => sim.node(rolledBack).multiRaft?.isRepairingLog === true;
+  await runUntilAsync(sim, isRepairing, 'the rollback to be detected');
+  sim.hub.partitionOneWay(leader, lagging);
+  sim.hub.partitionOneWay(lagging, leader);
+  await sim.start(lagging);
+  await assertWriteSurvivesLeaderCrash(sim, { leader, lagging, rolledBack });
+  await runUntilAsync(sim, () => !isRepairing(), 'the repair to finish');
 });

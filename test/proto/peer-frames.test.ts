@@ -206,6 +206,10 @@ test('a peer hello and a group configuration decode to the encoded values', () =
         term: fc.maxSafeNat(),
         isLogDamaged: fc.boolean(),
         hasHeardIntactQuorum: fc.boolean(),
+        knownDurablePosition: fc.option(
+          fc.record({ group: id, replica: fc.maxSafeNat(), index: fc.maxSafeNat() }, { noNullPrototype: true }),
+          { nil: undefined },
+        ),
         voters: fc.array(fc.nat(), { maxLength: 31 }),
         outgoing: fc.array(fc.nat(), { maxLength: 31 }),
         frameBytesMax: id,

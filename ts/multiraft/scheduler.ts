@@ -3,6 +3,7 @@ import type { ControlMessage } from '../proto/control-messages.js';
 import type { SplitChild, StorageProgress } from '../storage/index.js';
 import { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftService } from './dependencies.js';
+import { durablePositionOf } from './membership/durable-position.js';
 import { ControlMessageSender } from './peers/control-messages.js';
 import { LinkMonitor } from './peers/link-monitor.js';
 import { PartitionDetector } from './peers/partial-partition.js';
@@ -74,6 +75,8 @@ export class Scheduler<Waiter> {
   /** Replicas not yet checked in the current pass of `#compactQuiescentLogs`. */
   #compactionQueue: Replica<Waiter>[] = [];
   #entryCountsOfRemovedReplicas: EntryCounts = { committed: 0, applied: 0 };
+  /** The replica whose entries became durable most recently. */
+  #lastWritten: Replica<Waiter> | undefined;
   /** The number of groups that splits have created, as of the last `onProgress`. */
   #splitCount = 0;
   /** The layer above, such as the key-value service. Null until `attachService`. */
@@ -120,7 +123,8 @@ export class Scheduler<Waiter> {
     this.consistencyChecker = new ConsistencyChecker({ ...options, controlMessages, shardMap, find, replicas });
     const onRelayChange = (node: number, hasRelay: boolean): void =>
       hasRelay ? shardMap.onNodeReachable(node) : shardMap.onNodeUnreachable(node);
-    this.links = new LinkMonitor({ nodeId, controlMessages, nodes, isConnected, onRelayChange });
+    const durablePosition = () => this.#lastWritten && durablePositionOf(this.#lastWritten);
+    this.links = new LinkMonitor({ nodeId, controlMessages, nodes, isConnected, onRelayChange, durablePosition });
     this.#slowLeaderDetector = new SlowLeaderDetector({
       nodeId,
       logger: options.logger,
@@ -203,7 +207,11 @@ export class Scheduler<Waiter> {
    */
   onProgress(progress: StorageProgress): void {
     for (const replica of this.#awaitingStorage) if (replica.isAffectedBy(progress)) this.scheduled.add(replica);
-    for (const replica of this.scheduled) replica.onProgress(progress);
+    for (const replica of this.scheduled) {
+      const { durableIndex } = replica.raft;
+      replica.onProgress(progress);
+      if (replica.raft.durableIndex > durableIndex) this.#lastWritten = replica;
+    }
     if (progress.splitCount !== this.#splitCount) this.#onSplitsApplied(this.#options.storage.takeSplitChildren());
     this.#splitCount = progress.splitCount;
   }
@@ -326,6 +334,7 @@ export class Scheduler<Waiter> {
   #onReplicaRemoved(replica: Replica<Waiter>): void {
     for (const set of [this.scheduled, this.#awaitingStorage, this.#awaitingGroupCommit]) set.delete(replica);
     this.#replicas.delete(replica.groupId);
+    if (this.#lastWritten === replica) this.#lastWritten = undefined;
     this.#entryCountsOfRemovedReplicas = addEntryCounts(this.#entryCountsOfRemovedReplicas, replica);
     this.quiescence.remove(replica);
     this.#options.diskHealthLog.onReplicaRemoved(replica.groupId);

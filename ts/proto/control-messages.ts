@@ -16,6 +16,7 @@ import {
   type Validator,
 } from './json-validators.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
+import type { DurablePosition } from './peer-hello.js';
 import { isOrigin, type ShardOrigin } from './splitting.js';
 import { malformed } from './table-reader.js';
 
@@ -133,7 +134,13 @@ export type ControlMessage =
    * Measures a link, and lists the sender's working links (ts/multiraft/peers/link-monitor.ts). The receiver returns
    * `sentAt`, a reading of the sender's clock, in a `pong`. `group` is the meta group.
    */
-  | { readonly type: 'ping'; readonly group: number; readonly sentAt: number; readonly links: readonly LinkReport[] }
+  | {
+      readonly type: 'ping';
+      readonly group: number;
+      readonly sentAt: number;
+      readonly links: readonly LinkReport[];
+      readonly durablePosition?: DurablePosition | undefined;
+    }
   | { readonly type: 'pong'; readonly group: number; readonly sentAt: number }
   /**
    * Asks for a reading of the receiver's wall clock (ts/multiraft/peers/wall-clocks.ts). The reply adds it as `unixMs`,
@@ -248,6 +255,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   ping: {
     sentAt: isNonNegativeInteger,
     links: isListOf(hasFields({ node: isUint32Id, roundTripMs: isOptional(isNonNegativeInteger) }), NODES_MAX),
+    durablePosition: isOptional(hasFields({ group: isUint32Id, replica: isId, index: isNonNegativeInteger })),
   },
   pong: { sentAt: isNonNegativeInteger },
   readClock: CLOCK_REQUEST_FIELDS,

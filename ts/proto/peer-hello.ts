@@ -66,6 +66,15 @@ export interface PeerHello {
   readonly outgoing: readonly number[];
   /** True if the sender's log is damaged, but `term` is at least the term of each voter in a quorum of intact ones. */
   readonly hasHeardIntactQuorum: boolean;
+  /** The last position that the receiver has reported to the sender, if any. */
+  readonly knownDurablePosition?: DurablePosition | undefined;
+}
+
+/** A committed entry that is on a replica's disk. See ts/multiraft/membership/durable-position.ts. */
+export interface DurablePosition {
+  readonly group: number;
+  readonly replica: number;
+  readonly index: number;
 }
 
 /** The reason why a node rejects a peer. */
@@ -120,6 +129,11 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   Hello.addVoters(builder, voters);
   Hello.addOutgoing(builder, outgoing);
   Hello.addHeardIntactQuorum(builder, hello.hasHeardIntactQuorum);
+  if (hello.knownDurablePosition !== undefined) {
+    Hello.addDurableGroup(builder, hello.knownDurablePosition.group);
+    Hello.addDurableReplica(builder, BigInt(hello.knownDurablePosition.replica));
+    Hello.addDurableIndex(builder, BigInt(hello.knownDurablePosition.index));
+  }
   return finishPeerFrame(builder, Hello.endHello(builder), PEER_FRAME.hello);
 }
 
@@ -168,6 +182,8 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     voters: readNodeIds(table, 20),
     outgoing: readNodeIds(table, 21),
     hasHeardIntactQuorum: table.u8(22) !== 0,
+    knownDurablePosition:
+      table.u32(23) === 0 ? undefined : { group: table.u32(23), replica: table.u64(24), index: table.u64(25) },
   };
   if (hello.node === 0 || hello.directoryId === NO_DIRECTORY_ID)
     throw malformed('the hello has a zero node id or directory id');

@@ -4,7 +4,7 @@ import type { Labels } from '../../base/labels.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
-import type { PeerHello } from '../../proto/peer-hello.js';
+import type { DurablePosition, PeerHello } from '../../proto/peer-hello.js';
 import type { ConfState, ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { LogDamage, Storage } from '../../storage/index.js';
@@ -413,6 +413,15 @@ export class Admission {
     if (isTermNewlyKnown || (rollbackReason === '' && this.#incarnations.needsNewHello(peerHello.node)))
       this.#options.network.announce();
     this.tryAdmit();
+  }
+
+  /** Called when this node lacks an entry that it had reported to `peer` as durable (durable-position.ts). */
+  onPositionLost(peer: ReplicaId, { group, index }: DurablePosition): void {
+    // A node under repair is known to lack entries.
+    if (this.repair.phase !== 'intact') return;
+    this.#suspectDataLoss(
+      `it had told node ${peer} that entry ${index} of group ${group} was on its disk, so the data directory is an older copy, or the disk has lost synced writes`,
+    );
   }
 
   /**

@@ -50,6 +50,7 @@ const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
 // A rollback is not detected in the following cases, so copies must never be used (docs/operations.md):
 // - All peers that saw a later incarnation are down, or there are none.
 // - The copy was taken from a running node, such as by a volume snapshot, and the node has not restarted since.
+//   durable-position.ts detects most such copies.
 // - The peer crashed within milliseconds of the first hello, before it had stored the incarnation.
 // - The node crashed before its disk accepted the suspicion, and restarted while those peers were down.
 export class Incarnations {

@@ -7,6 +7,7 @@ import type { JoinRequest, NetworkHandler } from '../../transport/network.js';
 import type { PeerError, Refusal } from '../../transport/peer-error.js';
 import type { MultiRaftService } from '../dependencies.js';
 import type { Admission } from '../membership/admission.js';
+import { hasLostPosition } from '../membership/durable-position.js';
 import type { MultiRaft } from '../multi-raft.js';
 import type { NodeContext, Replica } from '../replica.js';
 import type { Scheduler } from '../scheduler.js';
@@ -57,7 +58,8 @@ export class PeerEvents<Waiter> implements NetworkHandler {
   }
 
   hello(to: number): PeerHello {
-    return this.#options.admission.hello(to);
+    const { admission, scheduler } = this.#options;
+    return { ...admission.hello(to), knownDurablePosition: scheduler.links.durablePositionOf(to) };
   }
 
   /**
@@ -74,6 +76,9 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     const { admission, scheduler, fail } = this.#options;
     try {
       admission.onHello(hello);
+      const position = hello.knownDurablePosition;
+      if (position !== undefined && hasLostPosition(scheduler.find(position.group), position))
+        admission.onPositionLost(hello.node, position);
       if (hello.isLogDamaged) for (const replica of scheduler.all) replica.onPeerLostLog(hello.node);
     } catch (error) {
       fail(error);

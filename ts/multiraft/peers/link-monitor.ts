@@ -4,10 +4,12 @@
 // - which peer can relay requests to a node that is not reachable directly (ts/kv/routing/forwarder.ts);
 // - whether another voter would reach a quorum much sooner (slow-leader.ts).
 //
-// These measurements affect only routing and the choice of leaders, never the safety of Raft.
+// These measurements affect only routing and the choice of leaders, never the safety of Raft. Pings also carry the
+// durable positions by which a rollback is detected (ts/multiraft/membership/durable-position.ts).
 import { fasterLeaders, SLOW_LINK_MS } from '../../placement/leader-latency.js';
 import type { ControlMessage, LinkReport } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
+import type { DurablePosition } from '../../proto/peer-hello.js';
 import type { ControlMessageSender } from './control-messages.js';
 
 const PING_INTERVAL_MS = 1_000;
@@ -36,6 +38,8 @@ export interface LinkMonitorOptions {
   readonly isConnected: (node: number) => boolean;
   /** Called when a disconnected node gains or loses its relay. Must be idempotent: a gain is repeated each interval. */
   readonly onRelayChange: (node: number, hasRelay: boolean) => void;
+  /** Returns this node's durable position, or undefined if it has written no entry since it started. */
+  readonly durablePosition: () => DurablePosition | undefined;
 }
 
 /** The measurements of the link from this node to one peer. */
@@ -44,6 +48,8 @@ class Link {
   connectedAt: number;
   /** The links that the peer listed in its last ping. */
   peerLinks: readonly LinkReport[] = [];
+  /** The last position that the peer has reported. It outlasts the connection. */
+  durablePosition: DurablePosition | undefined;
   #lastPongAt: number;
   #samplesMs: number[] = [];
   #slowest = { ms: 0, until: 0 };
@@ -130,11 +136,18 @@ export class LinkMonitor {
     return fasterLeaders(leader, voters, (a, b) => this.roundTripMs(a, b));
   }
 
+  durablePositionOf(peer: number): DurablePosition | undefined {
+    return this.#links.get(peer)?.durablePosition;
+  }
+
   onControlMessage(from: number, message: LinkMessage, now: number): void {
     const link = this.#links.get(from);
     if (message.type === 'pong') link?.onPong(message.sentAt, now);
     else {
-      if (link !== undefined) link.peerLinks = message.links;
+      if (link !== undefined) {
+        link.peerLinks = message.links;
+        link.durablePosition = message.durablePosition ?? link.durablePosition;
+      }
       this.#options.controlMessages.send(from, { type: 'pong', group: META_GROUP, sentAt: message.sentAt });
     }
   }
@@ -156,8 +169,9 @@ export class LinkMonitor {
       links.some(({ roundTripMs = 0 }) => roundTripMs >= SLOW_LINK_MS),
     );
     this.#chooseRelays(working, now);
+    const ping = { sentAt: Math.floor(now), links: this.#ownLinks, durablePosition: this.#options.durablePosition() };
     for (const peer of peers.filter(isConnected))
-      controlMessages.send(peer, { type: 'ping', group: META_GROUP, sentAt: Math.floor(now), links: this.#ownLinks });
+      controlMessages.send(peer, { type: 'ping', group: META_GROUP, ...ping });
   }
 
   /** Always takes the first suitable peer, so that consecutive requests to a node take the same path. */

@@ -184,8 +184,23 @@ heardIntactQuorum():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
+durableGroup():number {
+  const offset = this.bb!.__offset(this.bb_pos, 50);
+  return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
+}
+
+durableReplica():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 52);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
+durableIndex():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 54);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
 static startHello(builder:flatbuffers.Builder) {
-  builder.startObject(23);
+  builder.startObject(26);
 }
 
 static addVersion(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset) {
@@ -331,12 +346,24 @@ static addHeardIntactQuorum(builder:flatbuffers.Builder, heardIntactQuorum:boole
   builder.addFieldInt8(22, +heardIntactQuorum, +false);
 }
 
+static addDurableGroup(builder:flatbuffers.Builder, durableGroup:number) {
+  builder.addFieldInt32(23, durableGroup, 0);
+}
+
+static addDurableReplica(builder:flatbuffers.Builder, durableReplica:bigint) {
+  builder.addFieldInt64(24, durableReplica, BigInt('0'));
+}
+
+static addDurableIndex(builder:flatbuffers.Builder, durableIndex:bigint) {
+  builder.addFieldInt64(25, durableIndex, BigInt('0'));
+}
+
 static endHello(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset, levelMax:number, bootstrapIdOffset:flatbuffers.Offset, node:number, directoryId:bigint, to:number, clientAddressOffset:flatbuffers.Offset, peerAddressOffset:flatbuffers.Offset, uninitialized:boolean, knownDirectoryId:bigint, frameBytesMax:number, term:bigint, logDamaged:boolean, incarnation:bigint, clusterOffset:flatbuffers.Offset, knownIncarnationsOffset:flatbuffers.Offset, confirmedIncarnation:bigint, membersOffset:flatbuffers.Offset, nextId:number, labelsOffset:flatbuffers.Offset, votersOffset:flatbuffers.Offset, outgoingOffset:flatbuffers.Offset, heardIntactQuorum:boolean):flatbuffers.Offset {
+static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset, levelMax:number, bootstrapIdOffset:flatbuffers.Offset, node:number, directoryId:bigint, to:number, clientAddressOffset:flatbuffers.Offset, peerAddressOffset:flatbuffers.Offset, uninitialized:boolean, knownDirectoryId:bigint, frameBytesMax:number, term:bigint, logDamaged:boolean, incarnation:bigint, clusterOffset:flatbuffers.Offset, knownIncarnationsOffset:flatbuffers.Offset, confirmedIncarnation:bigint, membersOffset:flatbuffers.Offset, nextId:number, labelsOffset:flatbuffers.Offset, votersOffset:flatbuffers.Offset, outgoingOffset:flatbuffers.Offset, heardIntactQuorum:boolean, durableGroup:number, durableReplica:bigint, durableIndex:bigint):flatbuffers.Offset {
   Hello.startHello(builder);
   Hello.addVersion(builder, versionOffset);
   Hello.addLevelMax(builder, levelMax);
@@ -361,6 +388,9 @@ static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset
   Hello.addVoters(builder, votersOffset);
   Hello.addOutgoing(builder, outgoingOffset);
   Hello.addHeardIntactQuorum(builder, heardIntactQuorum);
+  Hello.addDurableGroup(builder, durableGroup);
+  Hello.addDurableReplica(builder, durableReplica);
+  Hello.addDurableIndex(builder, durableIndex);
   return Hello.endHello(builder);
 }
 }

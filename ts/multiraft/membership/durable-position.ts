@@ -1,0 +1,29 @@
+// Detects a rollback to a copy of a *running* node, such as a snapshot of its volume or virtual machine. Such a copy
+// knows the node's latest incarnation, so incarnations.ts cannot detect it.
+//
+// Each ping of a node carries a *durable position*: an entry that is both committed and on its disk, in the replica that
+// it wrote to last. Peers keep the latest position in memory, and return it in their next hello. A node that lacks
+// this entry starts log repair (repair.ts).
+//
+// SAFETY: an intact node is never taken for a copy.
+// Claim:   a replica's log ends before a position that it has reported only if the replica has lost data.
+// Why:     the entry was durable, a committed entry is never truncated, and a snapshot only moves the log forward. A
+//          replica that is removed and added again has a new id. Log repair ends only when the replica has all
+//          committed entries, so an old position does not start a second repair.
+// Tested:  test/kv/replica-creation.test.ts
+import type { DurablePosition } from '../../proto/peer-hello.js';
+import type { RaftNode } from '../../raft/raft-node.js';
+
+interface ReplicaLog {
+  readonly groupId: number;
+  readonly raft: Pick<RaftNode, 'id' | 'commit' | 'durableIndex' | 'lastIndex'>;
+}
+
+export function durablePositionOf({ groupId, raft }: ReplicaLog): DurablePosition {
+  return { group: groupId, replica: raft.id, index: Math.min(raft.commit, raft.durableIndex) };
+}
+
+/** Returns whether `replica`, this node's replica of the position's group, has lost the entry at `position`. */
+export function hasLostPosition(replica: ReplicaLog | undefined, position: DurablePosition): boolean {
+  return replica?.raft.id === position.replica && replica.raft.lastIndex < position.index;
+}
