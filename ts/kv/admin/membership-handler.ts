@@ -113,7 +113,7 @@ export class MembershipHandler {
 
   /** Starts to move the node's shards away, once it is known that none of them loses fault tolerance. */
   #drainNode(request: Removal, isWanted: () => boolean, pending: PendingRequest, onDrained: () => void): void {
-    if (!isWanted()) return;
+    if (!this.#mayContinue(pending)) return;
     try {
       const replacement = request.type === 'replace' ? request.by : undefined;
       if (request.force !== true && !this.#placement.checkRemoval(request.id, replacement)) {
@@ -138,8 +138,19 @@ export class MembershipHandler {
     }
     pending.timeoutReason = this.#drainTimeoutReason(node);
     this.#context.clock.after(DRAIN_POLL_MS, () => {
-      if (!pending.releaseIfAbandoned()) this.#waitUntilDrained(node, pending, onDrained);
+      if (this.#mayContinue(pending)) this.#waitUntilDrained(node, pending, onDrained);
     });
+  }
+
+  /**
+   * Returns whether a removal is still wanted, and this node still leads. Only the leader moves shards, so a former
+   * leader rejects the request, which is then retried on the next one.
+   */
+  #mayContinue(pending: PendingRequest): boolean {
+    if (pending.releaseIfAbandoned()) return false;
+    const isLeader = this.#context.multiRaft.metaReplica.raft.role === 'leader';
+    if (!isLeader) this.#context.rejectNotLeader(pending);
+    return isLeader;
   }
 
   #drainTimeoutReason(node: number): string {
