@@ -1,6 +1,7 @@
 // Consistency checks. `alter` changes the value 'b' of a key to 'c' on one replica, without a log entry.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
+import { ERRORS } from '../../ts/base/errors.js';
 import type { ShardCheck } from '../../ts/client/admin/cluster.js';
 import { diagnose } from '../../ts/doctor/diagnose.js';
 import { revisionProbeFrame } from '../../ts/kv/revision-probe.js';
@@ -421,4 +422,29 @@ test('a background digest works for at most 2% of the time', async () => {
   await harness.runUntil(() => steps.length >= 4, 'a digest of several steps');
   for (const [i, { start, end }] of steps.slice(0, 3).entries())
     assert.ok(end > start && (end - start) / ((steps[i + 1]?.start ?? 0) - start) <= 0.0201);
+});
+
+test('disputed shards are not rebalanced, which would copy one replica and delete another', async () => {
+  await using harness = await open(7120, { splits: '5' });
+  for (const key of '38') await harness.runUntilDone(harness.textKv.put(key, 'b'));
+  await harness.runFor(200);
+  for (const key of '27') alter(harness, 2, key);
+  for (const key of '38') alter(harness, 3, key);
+  const disputed = ['1 consistent', '2 disputed', '3 disputed'];
+  assert.deepEqual(await check(harness), disputed);
+  await harness.addNode();
+  await harness.runFor(3_000);
+  assert.deepEqual(await check(harness), disputed);
+  for (const { nodes } of (await harness.fetchShards()).shards) assert.deepEqual(nodes, [1, 2, 3]);
+  await harness.runUntilDone(harness.cluster.move(2, [1, 2, 4]));
+});
+
+test('a digest continues after the storage engine was too busy for one of its steps', async () => {
+  await using harness = await open(7121);
+  const { storage, multiRaft } = harness.sim.node(3);
+  assert.ok(storage !== null && multiRaft !== null);
+  const refuse = (_group: number, tag: number): void =>
+    multiRaft.tags.release(tag)?.(ERRORS.ERAFT_OVERLOADED.wire, NO_KEY, 0, 0);
+  mock.method(storage.snapshots, 'advanceDigest', refuse, { times: 2 });
+  assert.deepEqual(await check(harness), ['1 consistent']);
 });

@@ -42,9 +42,11 @@ export class MoveScheduler {
   ): ControlMessage[] {
     this.#removeFinished(nodes, shards);
     const planShards = shards.map(({ group, nodes: currentNodes, leader, verdict }) => {
+      // A move copies the leader's data and deletes another replica, which in a disputed shard may be the only right one.
+      const defaultPin = verdict?.isDisputed && currentNodes.length >= replicationFactor ? currentNodes : null;
       // The planner must keep a `pinned` shard on those nodes. An active move counts as a pin, so that it is not
       // redirected.
-      const pinned = this.#activeMoves.get(group)?.to ?? this.#overrides.pinnedNodes.get(group) ?? null;
+      const pinned = this.#activeMoves.get(group)?.to ?? this.#overrides.pinnedNodes.get(group) ?? defaultPin;
       return {
         group,
         nodes: currentNodes,

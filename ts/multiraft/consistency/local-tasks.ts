@@ -2,6 +2,7 @@
 // replica's state at a given log index, and an *archive*, which saves that state in a file for the operator before the
 // replica is rebuilt.
 import { type Clock, type Timer, withErrorHandler } from '../../base/clock.js';
+import { ERRORS } from '../../base/errors.js';
 import { type ReplicaTaskReport, type ReplicaTaskRequest, TASK_TEXT_LENGTH_MAX } from '../../proto/control-messages.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { Replica } from '../replica.js';
@@ -135,10 +136,11 @@ export class LocalTasks<Waiter> {
     if (task === undefined) return;
     const startedAt = this.#clock.now();
     this.#stepStartedAt = startedAt;
-    const tag = this.#tagFor((outcome) => {
+    const tag = this.#tagFor((outcome, status) => {
       this.#stepStartedAt = undefined;
-      // An empty result means that more steps remain. A failed step has no result.
-      if (outcome.result !== '') this.#finish(task, outcome);
+      // An empty result means that more steps remain. A failed step has no result. An overloaded storage engine has
+      // not started the step, so the digest is still valid.
+      if (outcome.result !== '' && status !== ERRORS.ERAFT_OVERLOADED.wire) this.#finish(task, outcome);
       this.#beginPause(this.#clock.now() - startedAt);
     });
     this.#options.snapshots.advanceDigest(task.request.group, tag);
@@ -179,10 +181,10 @@ export class LocalTasks<Waiter> {
   }
 
   /** Returns the tag for a storage request whose response, or error message, is text. */
-  #tagFor(done: (outcome: Pick<ReplicaTaskReport, 'result' | 'problem'>) => void): number {
+  #tagFor(done: (outcome: Pick<ReplicaTaskReport, 'result' | 'problem'>, status: number) => void): number {
     return this.#options.tags.register((status, bytes, start, end) => {
       const text = Buffer.from(bytes.subarray(start, end)).toString().slice(0, TASK_TEXT_LENGTH_MAX);
-      if (!this.#isStopped) done(status === 0 ? { result: text } : { problem: text });
+      if (!this.#isStopped) done(status === 0 ? { result: text } : { problem: text }, status);
     });
   }
 }
