@@ -18,7 +18,7 @@ use super::format::{
 use crate::command::limits::KEY_BYTES_MAX;
 pub use crate::record::CONF_BYTES_MAX;
 
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 
 /// The size of the fields before `conf`.
 pub(super) const HEADER_FIXED_BYTES: usize = 144;

@@ -63,7 +63,7 @@ fn inspect_reports_the_contents_without_changing_any_file() {
     assert_report_contains(
         &snapshot,
         &[
-            r#"{"kind":"snapshot","version":4,"#,
+            r#"{"kind":"snapshot","version":5,"#,
             // No leader has assigned a cluster id yet.
             r#""bootstrapId":"07070707070707070707070707070707","cluster":"","group":1,"#,
             // The test gives entry n the timestamp 1000 + n. A revision numbers a command.

@@ -11,7 +11,7 @@ use crate::support::disks::TestDisk;
 const FILE: &str = "/snapshots/a.snap";
 const TEMP_FILE: &str = "/snapshots/a.tmp";
 
-const FORMAT_VERSION: u32 = 4;
+const FORMAT_VERSION: u32 = 5;
 const CHUNK_BYTES_MAX: u32 = 2 << 20;
 const LZ4_COMPRESSION: u32 = 1;
 /// Marks a snapshot of cluster metadata. It is the top bit of the field for the start key's length.

@@ -22,7 +22,7 @@ use crate::store::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
 /// The format version of keys and values. See docs/log-format.md.
-const FORMAT_VERSION: u32 = 4;
+const FORMAT_VERSION: u32 = 5;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
