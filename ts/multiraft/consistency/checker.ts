@@ -139,8 +139,9 @@ export class ConsistencyChecker<Waiter> {
   }
 
   /**
-   * Starts a background check of the group whose last complete check is oldest, if that is due. The time of that check
-   * is in the group's configuration, so restarts and leader changes do not postpone the next one.
+   * Starts a background check of a group that is due. The time of its last complete check is in the group's
+   * configuration, so restarts and leader changes do not postpone the next one. The group that was attempted least
+   * recently comes first, so that groups whose checks stay incomplete cannot starve the others.
    */
   #startDueCheck(now: number): void {
     const { limits, replicas, unixMs } = this.#options;
@@ -148,14 +149,17 @@ export class ConsistencyChecker<Waiter> {
     if (limits.checkIntervalMs === 0) return;
     if ([...this.#operations.values()].some(({ requestId }) => requestId === undefined)) return;
     const nowUnixMs = unixMs();
-    let oldest: { replica?: Replica<Waiter>; ageMs: number } = { ageMs: DUE_FRACTION * limits.checkIntervalMs };
-    for (const replica of replicas()) {
-      if (!replica.isEstablishedLeader || replica.isDiverged || this.#operations.has(replica.groupId)) continue;
-      if (replica.raft.blockingFullDisks.length > 0) continue; // the verdict could not commit
-      const ageMs = checkAgeMs(replica.conf.verdict, nowUnixMs);
-      if (ageMs > oldest.ageMs && now >= (this.#retryAt.get(replica) ?? now)) oldest = { replica, ageMs };
-    }
-    if (oldest.replica !== undefined) this.#advance(this.#start(oldest.replica, /* request */ undefined));
+    const [next] = replicas()
+      .filter((replica) => replica.isEstablishedLeader && !replica.isDiverged && !this.#operations.has(replica.groupId))
+      .filter(({ raft }) => raft.blockingFullDisks.length === 0) // otherwise the verdict could not commit
+      .map((replica) => ({
+        replica,
+        ageMs: checkAgeMs(replica.conf.verdict, nowUnixMs),
+        retryAt: this.#retryAt.get(replica) ?? 0,
+      }))
+      .filter(({ ageMs, retryAt }) => ageMs > DUE_FRACTION * limits.checkIntervalMs && now >= retryAt)
+      .sort((a, b) => a.retryAt - b.retryAt || b.ageMs - a.ageMs);
+    if (next !== undefined) this.#advance(this.#start(next.replica, /* request */ undefined));
   }
 
   #start(replica: Replica<Waiter>, request: ConsistencyRequest | undefined): Operation<Waiter> {
