@@ -249,3 +249,27 @@ fn the_first_noop_entry_fixes_the_cluster_id() {
     store.apply_records(&log.record_without_commands(KIND_NOOP, &third_id));
     assert_eq!(store.applied(GROUP).cluster_id, first_id);
 }
+
+#[test]
+fn a_store_of_another_format_version_is_not_reported_as_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    open(dir.path()).unwrap().flush().unwrap();
+    // The only row of an empty store holds the format version and the identity.
+    let db = rocksdb::DB::open_default(dir.path()).unwrap();
+    let first_row = db.iterator(rocksdb::IteratorMode::Start).next();
+    let (key, _) = first_row.unwrap().unwrap();
+    db.put(key, [&1u32.to_le_bytes(), IDENTITY].concat())
+        .unwrap();
+    db.flush().unwrap();
+    drop(db);
+
+    for error in [
+        open(dir.path()).err(),
+        eraft_core::store::inspect_store(dir.path()).err(),
+    ] {
+        assert!(matches!(
+            error,
+            Some(StoreError::UnsupportedFormat { found: 1, .. })
+        ));
+    }
+}

@@ -99,7 +99,7 @@ impl Database {
     ///
     /// The write needs no flush: the first flush that persists any data also persists the identity.
     fn check_or_write_identity(&self, identity: &[u8]) -> Result<(), StoreError> {
-        let key = [&METADATA_PREFIX[..], IDENTITY_KEY].concat();
+        let key = identity_row_key();
         match self.db.get_pinned_opt(&key, &self.disk_options)? {
             None => {
                 let mut rows = self.db.raw_iterator();
@@ -114,19 +114,8 @@ impl Database {
                 batch.put(&key, [&FORMAT_VERSION.to_le_bytes(), identity].concat());
                 self.write(batch, /* no_slowdown */ false)
             }
-            Some(stored) => match stored.split_first_chunk::<4>() {
-                Some((&format, _)) if u32::from_le_bytes(format) != FORMAT_VERSION => {
-                    Err(StoreError::UnsupportedFormat {
-                        found: u32::from_le_bytes(format),
-                        known: FORMAT_VERSION,
-                    })
-                }
-                Some((_, stored_identity)) if stored_identity == identity => Ok(()),
-                Some(_) => Err(StoreError::IdentityMismatch),
-                None => Err(StoreError::corrupted(
-                    "the identity row is too short to hold a format version",
-                )),
-            },
+            Some(row) if decode_identity_row(&row)? == identity => Ok(()),
+            Some(_) => Err(StoreError::IdentityMismatch),
         }
     }
 
@@ -399,4 +388,22 @@ pub(in crate::store) fn snapshot_options(snapshot: &Snapshot<'_>) -> (ReadOption
     let mut with_disk = ReadOptions::default();
     with_disk.set_snapshot(snapshot);
     (cache_only, with_disk)
+}
+
+pub(super) fn identity_row_key() -> Vec<u8> {
+    [&METADATA_PREFIX[..], IDENTITY_KEY].concat()
+}
+
+/// Returns the identity in the identity row. Fails if the row names another format version.
+pub(super) fn decode_identity_row(row: &[u8]) -> Result<&[u8], StoreError> {
+    let (&format, identity) = row.split_first_chunk::<4>().ok_or_else(|| {
+        StoreError::corrupted("the identity row is too short to hold a format version")
+    })?;
+    match u32::from_le_bytes(format) {
+        FORMAT_VERSION => Ok(identity),
+        found => Err(StoreError::UnsupportedFormat {
+            found,
+            known: FORMAT_VERSION,
+        }),
+    }
 }
