@@ -17,7 +17,6 @@ type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
 
 /** How often to check whether all shards have moved off a node that is being removed. */
 const DRAIN_POLL_MS = 100;
-const TIMEOUT_PREFIX = 'the membership change timed out';
 
 /**
  * Handles requests to list or change the cluster's members. Runs on the leader of the meta group, the Raft group whose
@@ -158,9 +157,9 @@ export class MembershipHandler {
     const leaderlessShardIds = shards
       .filter(({ nodes, leader }) => leader === 0 && nodes.includes(node))
       .map(({ group }) => group);
-    if (leaderlessShardIds.length === 0) return `${TIMEOUT_PREFIX}: shards are still moving off node ${node}. Retry`;
+    if (leaderlessShardIds.length === 0) return `shards are still moving off node ${node}. Retry`;
     const reason = `shard ${leaderlessShardIds.join(', ')} has a replica on node ${node} and cannot move while most of its nodes are unreachable`;
-    return `${TIMEOUT_PREFIX}: ${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
+    return `${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
   }
 
   /** @param leavingNode - The node being removed, which does not have to be reachable. Zero if there is none. */
@@ -169,9 +168,9 @@ export class MembershipHandler {
     const unreachable = multiRaft.membership.ids.filter(
       (id) => id !== multiRaft.membership.id && id !== leavingNode && !network.connected(id),
     );
-    if (unreachable.length === 0) return `${TIMEOUT_PREFIX}: a new voter must catch up with the leader first. Retry`;
+    if (unreachable.length === 0) return 'a new voter must catch up with the leader first. Retry';
     const reason = `a quorum of the new voters must be running, but node ${unreachable.join(', ')} is unreachable`;
-    return `${TIMEOUT_PREFIX}: ${reason}. If it is permanently lost, remove it first (eraft node remove ${unreachable[0]})`;
+    return `${reason}. If it is permanently lost, remove it first (eraft node remove ${unreachable[0]})`;
   }
 
   #transferLeadershipTo(id: ReplicaId): void {
