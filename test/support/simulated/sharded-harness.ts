@@ -61,7 +61,7 @@ export class ShardedHarness implements AsyncDisposable {
     const { splits = '13579' } = options;
     const harness = new ShardedHarness(options);
     await harness.start(...harness.sim.ids);
-    harness.#client = await harness.connect();
+    harness.#client = await harness.connect({ token: options.options?.rootToken });
     for (const key of splits) await harness.runUntilDone(harness.cluster.split(key));
     // Without splits, all keys are in the first Raft group, which has a replica on every node.
     await harness.waitForStablePlacement(splits === '' ? options.nodes : Math.min(REPLICATION_FACTOR, options.nodes));

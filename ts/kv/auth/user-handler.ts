@@ -9,7 +9,7 @@ import { awaitResponse } from '../responses.js';
 import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } from './access-control.js';
 import { Accounts } from './accounts.js';
 import { AuditLog } from './audit.js';
-import { UserRefresher } from './user-refresher.js';
+import { LOAD_DELAY_MS_MAX, UserRefresher } from './user-refresher.js';
 import { UserStore } from './user-store.js';
 import { applyUserChange, mayRevokeAccess, toUser, type UserTable } from './user-table.js';
 
@@ -41,7 +41,7 @@ const QUEUED_CHANGES_MAX = 256;
 /** How long a revocation waits for the nodes to confirm it. Shorter than the default timeout of a call. */
 const CONFIRM_TIMEOUT_MS = 3_000;
 /** How long any other change waits for the nodes to load it. */
-const REFRESH_TIMEOUT_MS = 1_000;
+const REFRESH_TIMEOUT_MS = LOAD_DELAY_MS_MAX + 500;
 
 /**
  * Handles requests to list or change users and their tokens, on any node. All users are stored in one replicated value,
@@ -120,8 +120,9 @@ export class UserHandler {
 
   /** Loads the latest user table, and with `durably`, waits until this node's store has flushed it. */
   async #refresh(durably: boolean): Promise<void> {
+    const deadline = this.#context.clock.now() + CONFIRM_TIMEOUT_MS;
     await this.#refresher?.refresh();
-    if (durably && (await this.#refresher?.waitUntilDurable(CONFIRM_TIMEOUT_MS)) === false)
+    if (durably && (await this.#refresher?.waitUntilDurable(deadline)) === false)
       throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not written the latest user table to disk yet');
   }
 
@@ -148,7 +149,7 @@ export class UserHandler {
       // `table.changes` holds the ids of recent changes. If this id is among them, the request is a retry.
       if (table.changes.includes(request.change)) return { table, isRevocation: mayRevokeAccess(request, undefined) };
       // Loading the table closes the callers whose rights it revokes. The sender of this request may be one of them.
-      this.#refresher?.loadIfNewer({ revision, table });
+      await this.#refresher?.loadIfNewer({ revision, table });
       if (pending.requester.caller?.isClosed)
         throw new EraftError(
           'ERAFT_FORBIDDEN',

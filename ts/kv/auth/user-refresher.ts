@@ -6,8 +6,10 @@ import { UserStore, type VersionedUserTable } from './user-store.js';
 
 const LOCAL_POLL_MS = 200;
 const LEADER_POLL_MS = 2_000;
-/** How often `waitUntilDurable` checks the local store. */
+/** How often the local store is checked while a table waits for the disk. */
 const DURABLE_POLL_MS = 5;
+/** How long a new table waits for the disk before it is loaded anyway. */
+export const LOAD_DELAY_MS_MAX = 1_000;
 const ignore = (): void => undefined;
 
 /**
@@ -33,6 +35,8 @@ export class UserRefresher {
   readonly #access: AccessControl;
   /** The revision of the loaded user table, or -1 before the first load. */
   #revision = -1;
+  /** The highest revision that is loaded, or is waiting for the disk. */
+  #seenRevision = -1;
   /** The applied index at the last poll of the local store. */
   #polledAppliedIndex = 0;
   /** The latest table revision and configuration index in the local store, and an applied index that includes both. */
@@ -62,19 +66,24 @@ export class UserRefresher {
   /** Loads the latest user table with a linearizable read. The accounts then count as up to date for a limited time. */
   async refresh(): Promise<void> {
     const now = this.#context.clock.now();
-    if ((await this.#userStore.latestRevision()) > this.#revision) this.loadIfNewer(await this.#userStore.readLatest());
+    if ((await this.#userStore.latestRevision()) > this.#revision)
+      await this.loadIfNewer(await this.#userStore.readLatest());
     this.#accounts.markConfirmed(now);
   }
 
   /**
-   * Waits until the loaded table, or a newer one, would also be loaded after a crash. Returns false if that takes
-   * longer than `timeoutMs`.
+   * Waits until the loaded table, or a newer one, would also be loaded after a crash. Returns false if that has not
+   * happened by `deadline`.
    */
-  async waitUntilDurable(timeoutMs: number): Promise<boolean> {
-    const { clock } = this.#context;
-    const [revision, deadline] = [this.#revision, clock.now() + timeoutMs];
+  waitUntilDurable(deadline: number): Promise<boolean> {
+    return this.#waitUntilFlushed(this.#revision, () => this.#context.clock.now() >= deadline);
+  }
+
+  async #waitUntilFlushed(revision: number, shouldGiveUp: () => boolean): Promise<boolean> {
+    const { clock, multiRaft } = this.#context;
     while (this.#stored.revision < revision || !this.#isStoredFlushed) {
-      if (clock.now() >= deadline) return false;
+      // The store of a diverged replica is not read, so waiting would not help.
+      if (shouldGiveUp() || multiRaft.metaReplica.isDiverged) return false;
       if (!this.#isPollingLocal) this.#pollLocal().catch(ignore);
       await new Promise<void>((resolve) => clock.after(DURABLE_POLL_MS, resolve));
     }
@@ -95,9 +104,11 @@ export class UserRefresher {
     this.#isPollingLocal = true;
     try {
       const revision = await this.#userStore.localRevision();
-      if (revision > this.#revision) this.loadIfNewer(await this.#userStore.readLocal());
+      const newTable = revision > this.#seenRevision ? await this.#userStore.readLocal() : undefined;
       this.#flushIfChanged(revision, membership.index <= applied ? membership.index : this.#stored.confIndex);
       this.#polledAppliedIndex = applied;
+      // The load is not awaited, because it may need further polls.
+      if (newTable !== undefined) this.loadIfNewer(newTable).catch(ignore);
     } finally {
       this.#isPollingLocal = false;
     }
@@ -125,7 +136,16 @@ export class UserRefresher {
     }
   }
 
-  loadIfNewer({ revision, table }: VersionedUserTable): void {
+  /**
+   * Loads a table once it is durable, so that a crash cannot bring back an older one. If the disk is full, stalled or
+   * too slow, the table is loaded without that guarantee, because the node would otherwise keep granting revoked access.
+   */
+  async loadIfNewer({ revision, table }: VersionedUserTable): Promise<void> {
+    if (revision <= this.#revision) return;
+    this.#seenRevision = Math.max(this.#seenRevision, revision);
+    const { clock, multiRaft } = this.#context;
+    const deadline = clock.now() + LOAD_DELAY_MS_MAX;
+    await this.#waitUntilFlushed(revision, () => multiRaft.metaReplica.isDiskUnhealthy || clock.now() >= deadline);
     if (revision <= this.#revision) return;
     this.#revision = revision;
     this.#accounts.setUsers(table.users);
