@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
+import { assertMentions, rejectionMessage } from '../support/messages.js';
 import { ShardedHarness } from '../support/simulated/sharded-harness.js';
 import { fillDisk } from '../support/simulated/simulation.js';
 
@@ -67,3 +68,21 @@ for (const [disk, limitMs] of [
     await harness.runUntilDone(removal);
   });
 }
+
+test('a revocation names the rebuild that a diverged replica needs before it can confirm', async () => {
+  await using harness = await open(7203);
+  const { users, cluster } = harness.client;
+  await harness.runUntilDone(harness.textKv.put('k', 'b'));
+  const acceptsEve = await addUser(harness, 'eve');
+  harness.sim.node(3).hasAlteredData = true;
+  assert.equal(harness.sim.node(3).storage?.alterValue(1, 'k'), true);
+  await harness.runUntilDone(cluster.check());
+  for (const call of [() => users.remove('eve'), () => users.confirm()])
+    assertMentions(
+      await rejectionMessage(harness.runUntilDone(call()), 'ERAFT_UNCONFIRMED'),
+      'eraft shard rebuild 1 3',
+    );
+  assert.equal(acceptsEve(), false);
+  await harness.runUntilDone(cluster.rebuild(1, 3));
+  await harness.runUntilDone(users.confirm());
+});

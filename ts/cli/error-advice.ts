@@ -38,7 +38,7 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_UNAUTHENTICATED:
     'provide a valid token (token, --token-file or ERAFT_TOKEN). An administrator can create one with eraft user token',
   ERAFT_FORBIDDEN: 'ask a cluster administrator for the permission named in the error message',
-  ERAFT_UNCONFIRMED: 'stop those nodes or bring them back, then run eraft user confirm',
+  ERAFT_UNCONFIRMED: 'stop, bring back or repair those nodes, then run eraft user confirm',
   ERAFT_TLS: 'correct the certificate or option named in the error message',
   ERAFT_CONFIG: 'correct the option named in the error message',
   ERAFT_DATA_LOCKED: 'stop the process named in the error message, or use another data directory',

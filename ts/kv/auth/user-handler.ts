@@ -1,5 +1,6 @@
 import { EraftError } from '../../base/errors.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
+import { isDiverged } from '../../proto/group-conf.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
 import type { KvContext } from '../context.js';
@@ -108,14 +109,19 @@ export class UserHandler {
       const { table, isRevocation } = await this.#enqueue(() => this.#applyChange(request, pending));
       const unconfirmedNodes = await this.#refreshAllNodes(/* durably */ isRevocation);
       const users = table.users.filter(({ name }) => name === request.name).map(toUser);
-      return { users, unconfirmedNodes: isRevocation ? unconfirmedNodes : [] };
+      return { users, ...this.#describeUnconfirmed(isRevocation ? unconfirmedNodes : []) };
     }
     if (request.type === 'whoami') return pending.requester.caller?.whoami ?? ANONYMOUS_USER;
     if (request.type === 'list') return { users: (await this.#userStore.readLatest()).table.users.map(toUser) };
-    if (request.type === 'confirm') return { unconfirmedNodes: await this.#refreshAllNodes(/* durably */ true) };
+    if (request.type === 'confirm') return this.#describeUnconfirmed(await this.#refreshAllNodes(/* durably */ true));
     // A peer sends `refresh` or `persist` after it has changed a user.
     await this.#refresh(/* durably */ request.type === 'persist');
     return {};
+  }
+
+  #describeUnconfirmed(unconfirmedNodes: readonly number[]): object {
+    const { conf } = this.#context.multiRaft.membership;
+    return { unconfirmedNodes, divergedNodes: unconfirmedNodes.filter((node) => isDiverged(conf, node)) };
   }
 
   /** Loads the latest user table, and with `durably`, waits until this node's store has flushed it. */
