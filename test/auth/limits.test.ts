@@ -2,9 +2,9 @@
 // clients. The permission `read: ['']` covers all keys, because every key has the empty prefix.
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
 import { systemClock } from '../../ts/base/clock.js';
-import { FairShare, Quota } from '../../ts/kv/auth/quota.js';
+import { FairShare, Quota, WORK_PER_REQUEST } from '../../ts/kv/auth/quota.js';
 import { authNodeTest, bearerHeader, createUserWithToken, HOUR_MS, ROOT_TOKEN } from '../support/access-control.js';
 import { connectRaw, TestWebSocket } from '../support/http.js';
 import { sendInlineCommands } from '../support/redis.js';
@@ -48,6 +48,32 @@ authNodeTest("the work of a script counts towards its user's request quota", asy
   const unlimited = node.redis(await createUserWithToken(node.store, 'unlimited', { read: [''] }));
   await assert.rejects(unlimited.eval(EXPENSIVE_SCRIPT, 0), /^ReplyError: ERR/);
   assert.equal(await unlimited.eval('return 1', 0), 1);
+});
+
+authNodeTest("range deletions and appends count towards their user's request quota by their work", async (node) => {
+  const charges = mock.method(Quota.prototype, 'charge');
+  using _ = { [Symbol.dispose]: () => charges.mock.restore() };
+  const requestsChargedFor = async (call: () => Promise<unknown>): Promise<number> => {
+    charges.mock.resetCalls();
+    await call();
+    return charges.mock.calls.reduce((sum, { arguments: [requests] }) => sum + requests, 0);
+  };
+  await Promise.all(Array.from({ length: 2_560 }, (_, i) => node.store.put(`k${i}`, '')));
+  await node.store.put('large', 'x'.repeat(10 * WORK_PER_REQUEST));
+  const token = await createUserWithToken(node.store, 'ada', { write: [''], limits: { requestsPerSecond: 1_000 } });
+  const client = await node.client(token);
+  await client.put('a', 'opens the session');
+  assert.equal(await requestsChargedFor(() => client.deleteRange({ prefix: 'k' })), 1 + 10);
+  assert.equal(await requestsChargedFor(() => node.httpRequest(token, 'POST /v1/kv/large?op=append x')), 1 + 10);
+  // One batch that names five keys, and copies the large value once.
+  const batch = () =>
+    Promise.all([
+      client.transact([{ put: 'a', value: '' }], { when: [{ key: 'a', exists: false }] }),
+      client.increment('n', 1e9),
+      client.append('large', 'x'),
+      client.append('large', 'x'),
+    ]);
+  assert.equal(await requestsChargedFor(batch), 5 + 10);
 });
 
 authNodeTest("a user's pipelined scripts keep their order among other commands while they wait", async (node) => {

@@ -295,6 +295,13 @@ export interface DecodedCommand {
   readonly number: number;
 }
 
+/** Returns whether a command or sub-command has one of `kinds`, without decoding the commands. */
+export function hasCommandKind(body: Uint8Array, kinds: readonly number[]): boolean {
+  const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
+  for (let i = 0; i < count; i++) if (kinds.includes(body[start + i * COMMAND_HEADER_BYTES] ?? 0)) return true;
+  return false;
+}
+
 /**
  * Decodes all commands and sub-commands of a batch, in order.
  *

@@ -260,6 +260,10 @@ export class Caller {
     return this.#identity.permits === 'everything' ? undefined : (this.#identity.aclScope ?? { read: [], write: [] });
   }
 
+  get hasQuota(): boolean {
+    return this.#identity.quota !== undefined;
+  }
+
   get fairShare(): FairShare | undefined {
     return this.#identity.fairShare;
   }
@@ -326,8 +330,16 @@ export class Caller {
    */
   chargeWork(work: number): void {
     if (work < WORK_PER_REQUEST) return;
-    this.#identity.quota?.charge(Math.floor(work / WORK_PER_REQUEST), /* bytes */ 0);
+    this.chargeWorkToQuota(work);
     this.#identity.fairShare?.chargeWork(work);
+  }
+
+  /**
+   * Like `chargeWork`, for listeners that do not wait for `FairShare.workDelayMs`. Their work would make that delay grow
+   * without bound.
+   */
+  chargeWorkToQuota(work: number): void {
+    this.#identity.quota?.charge(Math.floor(work / WORK_PER_REQUEST), /* bytes */ 0);
   }
 
   /** Returns ERAFT_OVERLOADED if `additional` more watches would exceed the caller's quota. */

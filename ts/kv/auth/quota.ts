@@ -12,6 +12,8 @@ type CountedResource = 'connections' | 'watches';
  * byte (native/core/src/store/apply/cost.rs).
  */
 export const WORK_PER_REQUEST = 64 * KiB;
+/** The work of scanning one key, as the state machine counts it. */
+export const KEY_WORK = 256;
 /** The cost budget of a script, which takes about 0.1 s to use up. */
 export const SCRIPT_WORK_MAX = 64 * MiB;
 /** A user's share of the state machine: about 40% of its time. */

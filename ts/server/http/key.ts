@@ -140,6 +140,8 @@ async function write(context: RequestContext, query: Query, httpWrite: HttpWrite
   const writer = selectWriter(context);
   const writeResult = await writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);
+  // An append copies the whole value.
+  if (writeResult.length !== undefined) context.caller.chargeWorkToQuota(writeResult.length);
   const { ok: _, ...result } = writeResult;
   return jsonResponse(200, result, { ETag: `"${result.revision}"` });
 }

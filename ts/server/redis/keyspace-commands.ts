@@ -5,6 +5,7 @@ import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
+import { KEY_WORK } from '../../kv/auth/quota.js';
 import { type Command, type Commands, requireReadAll, requireWriteAll } from './command.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { withReplyAccounting } from './key-commands.js';
@@ -24,8 +25,6 @@ import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
 const PAGE_BYTES = 32 * KiB;
-/** The work of scanning one key, as the state machine counts it. */
-const KEY_WORK = 256;
 const COUNT_DEFAULT = 10;
 const COUNT_MAX = 10_000;
 

@@ -13,6 +13,7 @@ import type { SendCapacity } from '../../base/send-capacity.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { FrameAuditor } from '../../kv/auth/frame-auditor.js';
 import { framePermissions } from '../../kv/auth/frame-permissions.js';
+import { WorkMeter } from '../../kv/auth/work-meter.js';
 import type { Requester } from '../../kv/requester.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { FRAME, type FrameHeader, META_GROUP, readFrameHeader, readRequestId } from '../../proto/frame.js';
@@ -65,6 +66,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #authError: EraftError | undefined;
   /** Tracks the administrative requests in flight, and writes their outcomes to the audit log. */
   readonly #adminRequests = new FrameAuditor();
+  /** Undefined if the caller has no quota. */
+  readonly #workMeter: WorkMeter | undefined;
   /** Maps the id of each request in flight to the size of its frame. */
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
@@ -82,6 +85,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     const caller = hub.authenticate(socket, () => this.#closeAfterRevocation());
     if (EraftError.is(caller)) this.#authError = caller;
     else this.caller = caller;
+    if (this.caller?.hasQuota) this.#workMeter = new WorkMeter(this.caller);
     this.#handshakeTimer = hub.clock.after(hub.limits.handshakeMs, () => this.#onHandshakeTimeout());
   }
 
@@ -169,6 +173,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     // After the credentials were revoked, only responses to administrative requests are still sent.
     if (!completesAdminRequest && this.caller?.isClosed) return;
     this.caller?.recordBytesSent(frame.length);
+    this.#workMeter?.onResponse(frame);
     // A leader announcement is unsolicited, so it completes no request.
     if (kind === FRAME.leader) this.#leaderSent = true;
     else this.#release(readRequestId(frame));
@@ -314,6 +319,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       return;
     }
     this.#adminRequests.onRequest(caller, bytes);
+    this.#workMeter?.onRequest(bytes);
     if (isWatch) {
       this.#watches.add(header.request, true);
       caller.setWatchCount(this.#watches.size);

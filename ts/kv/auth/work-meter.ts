@@ -1,0 +1,71 @@
+// Charges range deletions and appends to a user's quota. Their work is known only from their results.
+import { toLatin1 } from '../../base/bytes.js';
+import { LIMITS } from '../../base/limits.js';
+import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
+import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
+import { COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { isSystemRequest } from '../../proto/system-frames.js';
+import type { Caller } from './access-control.js';
+import { KEY_WORK } from './quota.js';
+
+const METERED_KINDS = [COMMAND.deleteRange, COMMAND.append];
+
+/** Matches the write frames of one connection with their responses. */
+export class WorkMeter {
+  readonly #caller: Caller;
+  /** For each request in flight that has metered commands, the result of `meteredKindsOf`. */
+  readonly #pending = new Map<number, readonly (number | undefined)[]>();
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** Called after `Caller.authorize`, which has validated the commands of every write except a system request. */
+  onRequest(frame: Uint8Array): void {
+    if (frame[0] !== FRAME.write) return;
+    const body = frameBody(frame);
+    if (!isSystemRequest(FRAME.write, body) && hasCommandKind(body, METERED_KINDS))
+      this.#pending.set(readRequestId(frame), meteredKindsOf(body));
+  }
+
+  onResponse(frame: Uint8Array): void {
+    if (this.#pending.size === 0) return;
+    const requestId = readRequestId(frame);
+    const kinds = this.#pending.get(requestId);
+    this.#pending.delete(requestId);
+    if (kinds === undefined || frame[0] !== FRAME.writeReply) return;
+    const results = new ResultReader(frameBody(frame));
+    for (const kind of kinds) {
+      if (!results.next()) return;
+      this.#caller.chargeWorkToQuota(workOf(kind, results));
+      if (results.commandStatus === COMMAND_STATUS.conditionFailed)
+        for (let left = results.conditionCount; left > 0; left--) results.next();
+    }
+  }
+}
+
+/**
+ * Returns the kind of each command that has a result, which excludes sub-commands. A repeated append to a key is
+ * undefined, because only the first one copies the value.
+ */
+function meteredKindsOf(body: Uint8Array): (number | undefined)[] {
+  const kinds: (number | undefined)[] = [];
+  const appendedKeys = new Set<string>();
+  let partsLeft = 0;
+  for (const { kind, key, parts } of decodeCommands(body)) {
+    if (partsLeft-- > 0) continue;
+    partsLeft = parts;
+    const isAppend = kind === COMMAND.append;
+    kinds.push(isAppend && appendedKeys.has(toLatin1(key)) ? undefined : kind);
+    if (isAppend) appendedKeys.add(toLatin1(key));
+  }
+  return kinds;
+}
+
+function workOf(kind: number | undefined, { commandStatus, number }: ResultReader): number {
+  // A command that exceeds its limit has read up to that limit.
+  const isOverLimit = commandStatus === COMMAND_STATUS.overLimit;
+  if (kind === COMMAND.deleteRange) return KEY_WORK * (isOverLimit ? LIMITS.deleteRangeKeysMax : number);
+  if (kind === COMMAND.append) return isOverLimit ? LIMITS.valueBytesMax : number;
+  return 0;
+}
