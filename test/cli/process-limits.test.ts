@@ -1,11 +1,17 @@
 // Tests `eraft serve` under real limits of the operating system.
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { readdirSync } from 'node:fs';
 import { test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
+import { Client } from '../../ts/client.js';
 import { CLI_PATH, cleanEnvironment } from '../support/cli.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
+import { eventually } from '../support/eventually.js';
+import { connectRaw } from '../support/http.js';
 import { assertMentions } from '../support/messages.js';
+import { freePort } from '../support/ports.js';
 
 for (const [limit, flags, mention] of [
   ['--nofile=100', [], 'ulimit -n'],
@@ -20,3 +26,30 @@ for (const [limit, flags, mention] of [
       assertMentions(stderr, 'ERAFT_CONFIG', mention);
     }));
 }
+
+test(
+  'with 256 descriptors, new connections are refused while a connected client keeps writing',
+  { timeout: TEST_TIMEOUT_MS },
+  () =>
+    withTempDir(async (dir) => {
+      const [limit, port] = [256, await freePort()];
+      const serve = [CLI_PATH, 'serve', '--data-dir', dir, '--listen', `127.0.0.1:${port}`, '--server', 'ws'];
+      const options = { stdio: 'ignore', env: cleanEnvironment() } as const;
+      const node = spawn('prlimit', [`--nofile=${limit}`, process.execPath, ...serve], options);
+      const exited = once(node, 'exit');
+      try {
+        await using client = await Client.connect(`127.0.0.1:${port}`, { timeoutMs: 30_000 });
+        await client.put('k', 'before');
+        const sockets = await Promise.all(Array.from({ length: limit }, async () => (await connectRaw(port)).resume()));
+        // Connections are accepted in order, so the node has seen all of them once it has refused the last.
+        await eventually(() => assert.ok(sockets.at(-1)?.destroyed));
+        assert.ok(readdirSync(`/proc/${node.pid}/fd`).length < 0.9 * limit);
+        // A snapshot flushes the store, which needs new files.
+        await client.snapshot();
+        await client.put('k', 'after');
+      } finally {
+        node.kill('SIGKILL');
+        await exited;
+      }
+    }),
+);
