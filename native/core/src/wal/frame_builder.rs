@@ -16,7 +16,7 @@
 //!          with the last record of its submission.
 //! Assumes: terms never decrease, and the vote never changes within a term. `submit` rejects a
 //!          violation of either.
-//! Tested:  tests/wal/votes.rs (a_vote_that_overtakes_records_carries_the_old_commit_index).
+//! Tested:  tests/wal/votes.rs (a_vote_that_overtakes_entries_carries_the_old_commit_index).
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,9 +1,13 @@
 //! Tests each validation rule for client requests, and that input which passes validation is safe
 //! to apply.
 //!
-//! A client sends its commands in *batches*. It may open a *session*, which it protects with a
-//! secret number. In a session, each batch has a sequence number, so that a retry is applied only
-//! once, and acknowledges the replies that the client has received so far.
+//! A client sends its commands in *batches*. It may open a *session*, with a secret number that
+//! keeps other clients from using it. In a session, each batch has a sequence number, so that a
+//! retry is applied only once. A batch also *acknowledges* the last sequence number whose reply has
+//! arrived (0 by default). A key's *revision* identifies the command that last wrote it, as in
+//! etcd.
+//!
+//! `verify_batch` and the `parse_...` functions all validate; the latter also return the contents.
 
 use eraft_core::command::{
     BatchError, BatchSummary, COMMAND_HEADER_BYTES, LOCK_REQUEST_ID_BYTES, flag, kind, limits,
@@ -13,7 +17,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use crate::support::batches::{Batch, Command, ScanRequest, UNBOUNDED, encode_read_batch};
+use crate::support::batches::{Batch, Command, ScanRequest, UNBOUNDED, encode_read_request};
 use crate::support::seeds;
 
 // Error codes of the wire protocol.
@@ -23,18 +27,20 @@ const VALUE_TOO_LARGE: u16 = 22;
 const BATCH_TOO_LARGE: u16 = 23;
 const BAD_REQUEST: u16 = 25;
 
+/// Clients are written in JavaScript, so numbers must not exceed `Number.MAX_SAFE_INTEGER`.
 const TOO_LARGE_FOR_JAVASCRIPT: u64 = 1 << 53;
 const SESSION_ID: u64 = 7;
 const OPEN_SESSION: u8 = kind::REGISTER;
 const NO_SECRET: u64 = 0;
 /// How far the sequence number of a batch may be ahead of the one that it acknowledges.
 const UNACKNOWLEDGED_BATCHES_MAX: u64 = 256;
-/// A range that ends just after the longest key needs one more byte.
+/// A range's end is exclusive. To include a key of the maximum length, the end is that key plus a
+/// zero byte.
 const RANGE_BOUND_BYTES_MAX: usize = limits::KEY_BYTES_MAX + 1;
 /// What the encoding may add to the commands' headers, keys and values.
 const ENCODING_OVERHEAD_BYTES_MAX: usize = 128;
 
-fn bytes(length: usize) -> Vec<u8> {
+fn bytes_of_length(length: usize) -> Vec<u8> {
     vec![b'k'; length]
 }
 
@@ -84,7 +90,12 @@ fn valid_batches_pass_and_report_their_command_count() {
     assert_valid_with_command_count(1, Batch::new().put(b"k", b""));
     assert_valid_with_command_count(1, Batch::new().delete_returning_previous(b"k"));
     let first_in_session = Batch::in_session(SESSION_ID).sequence(1);
-    assert_valid_with_command_count(2, first_in_session.increment(b"k", -5).append(b"k", b"x"));
+    assert_valid_with_command_count(
+        2,
+        first_in_session
+            .increment(b"k", -5)
+            .append_to_value(b"k", b"x"),
+    );
     assert_valid_with_command_count(
         2,
         Batch::new()
@@ -105,8 +116,10 @@ fn a_transaction_counts_as_one_command() {
 
 #[test]
 fn keys_values_and_range_bounds_are_limited_in_length() {
-    let (longest_key, longest_value) =
-        (bytes(limits::KEY_BYTES_MAX), bytes(limits::VALUE_BYTES_MAX));
+    let (longest_key, longest_value) = (
+        bytes_of_length(limits::KEY_BYTES_MAX),
+        bytes_of_length(limits::VALUE_BYTES_MAX),
+    );
     assert_valid_with_command_count(
         2,
         Batch::new()
@@ -115,18 +128,18 @@ fn keys_values_and_range_bounds_are_limited_in_length() {
     );
     assert_rejected(
         KEY_TOO_LARGE,
-        Batch::new().put(&bytes(limits::KEY_BYTES_MAX + 1), b"v"),
+        Batch::new().put(&bytes_of_length(limits::KEY_BYTES_MAX + 1), b"v"),
     );
     assert_rejected(
         VALUE_TOO_LARGE,
-        Batch::new().put(b"k", &bytes(limits::VALUE_BYTES_MAX + 1)),
+        Batch::new().put(b"k", &bytes_of_length(limits::VALUE_BYTES_MAX + 1)),
     );
     assert_rejected(EMPTY_KEY, Batch::new().put(b"", b"v"));
     assert_rejected(EMPTY_KEY, Batch::new().transaction(|t| t.if_exists(b"")));
 
     let (longest_bound, too_long) = (
-        bytes(RANGE_BOUND_BYTES_MAX),
-        bytes(RANGE_BOUND_BYTES_MAX + 1),
+        bytes_of_length(RANGE_BOUND_BYTES_MAX),
+        bytes_of_length(RANGE_BOUND_BYTES_MAX + 1),
     );
     assert_valid_with_command_count(
         1,
@@ -161,24 +174,27 @@ fn unknown_kinds_and_inapplicable_fields_are_rejected() {
     for unknown_kind in [0, 99] {
         assert_bad_command(command_on_key(unknown_kind));
     }
-    let flag_unknown_to_put = 4;
-    assert_bad_command(command_on_key(kind::PUT).flags(flag_unknown_to_put));
+    let flag_only_for_redis_commands = flag::RESP3;
+    assert_bad_command(command_on_key(kind::PUT).flags(flag_only_for_redis_commands));
+    // Only a put or a delete can return the previous value.
     let return_previous_value = flag::PREVIOUS;
     assert_bad_command(command_on_key(kind::APPEND).flags(return_previous_value));
+    // Unlike a transaction, a put has no nested commands.
     assert_bad_command(command_on_key(kind::PUT).sub_commands(1));
     assert_bad_command(command_on_key(kind::DELETE).value(b"v"));
 }
 
 #[test]
 fn a_batch_for_client_keys_cannot_replace_the_user_accounts() {
-    // Only a batch for the cluster's metadata may hold this command.
+    // A batch addresses either client keys (the default) or the cluster's metadata, which includes
+    // the accounts.
     let replace_user_accounts = Command::new(kind::USERS).value(b"{}");
     assert_bad_command(replace_user_accounts);
 }
 
 #[test]
 fn a_range_deletion_with_an_invalid_limit_is_rejected() {
-    // A limit of -1 is valid, and means no limit.
+    // The limit is the most keys to delete: 0 to `DELETE_RANGE_KEYS_MAX`, or -1 for no limit.
     assert_bad_request(Batch::new().delete_all().limit(-2));
     assert_bad_request(
         Batch::new()
@@ -191,11 +207,11 @@ fn a_range_deletion_with_an_invalid_limit_is_rejected() {
 
 #[test]
 fn invalid_ttls_and_lock_requests_are_rejected() {
-    // `operand` is a command's numeric argument. An increment needs it for its amount, and so
-    // carries its TTL in the value.
+    // A command has one numeric argument, `operand`. For a put, it is the TTL.
     let put_with_ttl = |ttl_ms| command_on_key(kind::PUT).value(b"v").operand(ttl_ms);
     assert_bad_command(put_with_ttl(-1));
 
+    // The operand of an increment is the amount, so its TTL is a u64 in the value.
     let increment_with_ttl = |encoded_ttl| {
         command_on_key(kind::INCREMENT)
             .operand(1)
@@ -204,6 +220,7 @@ fn invalid_ttls_and_lock_requests_are_rejected() {
     let half_of_a_u64 = &[1; 4];
     assert_bad_command(increment_with_ttl(half_of_a_u64));
 
+    // Acquiring a lock takes a fixed-size id for the attempt, and a positive TTL.
     let lock = |request_id, ttl_ms| command_on_key(kind::LOCK).value(request_id).operand(ttl_ms);
     let request_id = [1; LOCK_REQUEST_ID_BYTES];
     assert_bad_command(lock(
@@ -221,6 +238,7 @@ fn increments_and_revisions_out_of_range_are_rejected() {
     assert_bad_transaction(|t| t.command(command_on_key(kind::REVISION_IS).operand(-1)));
 }
 
+/// A *simple write* changes one key, and does not return the previous value.
 #[test]
 fn a_transaction_holds_only_conditions_followed_by_simple_writes() {
     assert_bad_transaction(|empty| empty);
@@ -285,6 +303,7 @@ fn session_ids_and_sequence_numbers_out_of_range_are_rejected() {
     };
     assert_valid_with_command_count(1, batch(UNACKNOWLEDGED_BATCHES_MAX));
     assert_bad_request(batch(UNACKNOWLEDGED_BATCHES_MAX + 1));
+    // A batch cannot acknowledge its own reply.
     assert_bad_request(batch(5).acknowledging(5));
     assert_bad_request(batch(TOO_LARGE_FOR_JAVASCRIPT).acknowledging(TOO_LARGE_FOR_JAVASCRIPT - 1));
     assert_bad_request(Batch {
@@ -296,7 +315,8 @@ fn session_ids_and_sequence_numbers_out_of_range_are_rejected() {
 #[test]
 fn malformed_encodings_are_rejected() {
     let valid = || Batch::new().put(b"k", b"v");
-    // `data` holds the concatenated keys and values, here "kv".
+    // `data` holds the concatenated keys and values, here "kv". Its length must be what the
+    // commands' headers declare.
     assert_bad_request(Batch {
         data: b"kvx".to_vec(),
         ..valid()
@@ -329,12 +349,12 @@ fn malformed_encodings_are_rejected() {
 
 #[test]
 fn invalid_reads_are_rejected() {
-    let read_error = |keys: &[&[u8]]| error_of(parse_read(&encode_read_batch(keys)));
+    let read_error = |keys: &[&[u8]]| error_of(parse_read(&encode_read_request(keys)));
     assert_eq!(read_error(&[b"a", b"bc"]), None);
     assert_eq!(read_error(&[]), None);
     assert_eq!(read_error(&[b"a", b""]), Some(EMPTY_KEY));
     assert_eq!(
-        read_error(&[&bytes(limits::KEY_BYTES_MAX + 1)]),
+        read_error(&[&bytes_of_length(limits::KEY_BYTES_MAX + 1)]),
         Some(KEY_TOO_LARGE)
     );
     let too_many_keys = vec![&b"k"[..]; limits::READ_KEYS_MAX + 1];
@@ -351,11 +371,11 @@ fn invalid_scans_are_rejected() {
     };
     assert_eq!(scan_error(|_| {}), None);
     assert_eq!(
-        scan_error(|scan| scan.first = bytes(RANGE_BOUND_BYTES_MAX)),
+        scan_error(|scan| scan.first = bytes_of_length(RANGE_BOUND_BYTES_MAX)),
         None
     );
     assert_eq!(
-        scan_error(|scan| scan.end = bytes(RANGE_BOUND_BYTES_MAX + 1)),
+        scan_error(|scan| scan.end = bytes_of_length(RANGE_BOUND_BYTES_MAX + 1)),
         Some(KEY_TOO_LARGE)
     );
     assert_eq!(scan_error(|scan| scan.limit = 0), Some(BAD_REQUEST));
@@ -363,7 +383,8 @@ fn invalid_scans_are_rejected() {
         scan_error(|scan| scan.limit = limits::SCAN_PAGE_ENTRIES_MAX as u32 + 1),
         Some(BAD_REQUEST)
     );
-    let truncated_read = &encode_read_batch(&[b"x"])[..16];
+    // Arbitrary bytes that are not a scan request.
+    let truncated_read = &encode_read_request(&[b"x"])[..16];
     assert!(parse_scan(truncated_read).is_err());
 }
 
@@ -400,11 +421,10 @@ prop_compose! {
 }
 
 fn is_known_top_level_kind(command_kind: u8) -> bool {
-    // Kinds are numbers, and each of these two families is a contiguous range.
-    let single_shard_kinds = kind::PUT..=kind::USERS;
-    let cross_shard_transaction_kinds = kind::JOURNAL..=kind::FORGET;
-    single_shard_kinds.contains(&command_kind)
-        || cross_shard_transaction_kinds.contains(&command_kind)
+    // Kinds are numbers. Those between these two ranges are unused, or valid only as sub-commands.
+    let lower_range = kind::PUT..=kind::USERS;
+    let upper_range = kind::JOURNAL..=kind::FORGET;
+    lower_range.contains(&command_kind) || upper_range.contains(&command_kind)
 }
 
 /// If `bytes` passes validation, checks the invariants that the state machine relies on.
@@ -418,6 +438,7 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
     while let Some(command) = commands.next() {
         top_level_count += 1;
         prop_assert!(is_known_top_level_kind(command.kind));
+        // The key field of a range deletion holds the start of the range.
         prop_assert!(command.key.len() <= RANGE_BOUND_BYTES_MAX);
         prop_assert!(command.value.len() <= limits::VALUE_BYTES_MAX);
         let mut has_seen_write = false;
@@ -443,14 +464,14 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
 }
 
 fn batch_with_many_kinds() -> Batch {
-    Batch::in_session(9)
+    Batch::in_session(SESSION_ID)
         .sequence(4)
         .acknowledging(2)
         .put(b"key", b"value")
         .transaction(|t| {
             t.if_revision_is(b"k", 3)
                 .if_value_is(b"v", b"w")
-                .append(b"x", b"yz")
+                .append_to_value(b"x", b"yz")
         })
         .delete_range(b"a", b"b")
         .limit(5)
@@ -490,7 +511,7 @@ proptest! {
 
     #[test]
     fn mutated_reads_that_pass_satisfy_the_invariants(changes in vec(any::<(Index, u8)>(), 0..4)) {
-        let bytes = overwrite_bytes(encode_read_batch(&[b"a", b"bcd", b"ef"]), changes);
+        let bytes = overwrite_bytes(encode_read_request(&[b"a", b"bcd", b"ef"]), changes);
         if let Ok(read) = parse_read(&bytes) {
             prop_assert_eq!(read.keys().count(), read.count());
             prop_assert!(read.keys().all(|key| !key.is_empty()));

@@ -1,8 +1,10 @@
 //! The storage engine applies log entries once and in log order, on the calling thread or on the
-//! apply thread. On request it queues each entry's *result*: the replies to the entry's commands.
+//! apply thread. An entry holds one or more *batches*, each with the commands of one client
+//! request. With `KeepResults`, the engine queues each entry's *result*, which has one reply per
+//! batch. *Revisions* number the applied commands from 1.
 //!
-//! Unless a test uses `with_threads`, the background work runs only in calls such as
-//! `run_until_idle`.
+//! Unless a test uses `with_threads`, the engine has no background threads, and `run_until_idle`
+//! does their work.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,10 +14,14 @@ use eraft_core::engine::ErrorCode;
 use crate::support::batches::GROUP;
 use crate::support::data_dirs::DataDir;
 use crate::support::engine_requests::decode_entry_results;
-use crate::support::engines::error_code;
+use crate::support::engines::{CALLING_THREAD_WRITE_BYTES_MAX, error_code};
+use crate::support::test_engine::ResultMode::{DiscardResults, KeepResults};
 use crate::support::test_engine::Work::{DoneOnCallingThread, QueuedForApplyThread};
 use crate::support::test_engine::{TestEngine, key, put, value};
 use crate::support::waiting::wait_until;
+
+/// A RocksDB write that includes a value of this size is left to the apply thread.
+const LARGE_VALUE_BYTES: usize = CALLING_THREAD_WRITE_BYTES_MAX + 2000;
 
 fn engine_with_unapplied_entries(dir: DataDir, count: u64) -> TestEngine {
     let mut engine = dir.open();
@@ -32,19 +38,20 @@ fn an_entry_is_not_applied_before_it_is_locally_durable() {
     let wal_write = engine.submit_entry(put("a", "1"));
     assert!(!engine.is_durable(wal_write));
     assert_eq!(
-        error_code(engine.start_apply_with_results_up_to(1)),
+        error_code(engine.try_start_apply_up_to(1, KeepResults)),
         ErrorCode::BadRequest
     );
 
     engine.run_until_idle();
     assert!(engine.is_durable(wal_write));
+    let index_beyond_the_log = 2;
     assert_eq!(
-        error_code(engine.start_apply_with_results_up_to(2)),
+        error_code(engine.try_start_apply_up_to(index_beyond_the_log, KeepResults)),
         ErrorCode::BadRequest
     );
     assert_eq!(
-        engine.start_apply_with_results_up_to(1),
-        Ok(DoneOnCallingThread)
+        engine.start_apply_up_to(1, KeepResults),
+        DoneOnCallingThread
     );
 }
 
@@ -52,38 +59,38 @@ fn an_entry_is_not_applied_before_it_is_locally_durable() {
 fn applying_an_entry_again_does_nothing() {
     let engine = engine_with_unapplied_entries(DataDir::in_memory(), 1);
     assert_eq!(
-        engine.start_apply_with_results_up_to(1),
-        Ok(DoneOnCallingThread)
+        engine.start_apply_up_to(1, KeepResults),
+        DoneOnCallingThread
     );
     assert_eq!(
-        engine.start_apply_with_results_up_to(1),
-        Ok(DoneOnCallingThread)
+        engine.start_apply_up_to(1, KeepResults),
+        DoneOnCallingThread
     );
 
     assert_eq!(engine.take_indexes_of_results(), [1]);
     assert_eq!(engine.applied_index(), 1);
-    // The revision counts the applied commands.
     assert_eq!(engine.revision(GROUP), Ok(1));
 }
 
 #[test]
 fn small_entries_are_applied_on_the_calling_thread_unless_a_large_one_is_queued() {
     let mut engine = TestEngine::in_memory();
-    let small = engine.append_durably([put("a", "first"), put("b", "first")]);
-    let large = engine.append_durably(put("large", [1; 8000]));
+    let two_batches = [put("a", "first"), put("b", "first")];
+    let small = engine.append_durably(two_batches);
+    let large = engine.append_durably(put("large", [1; LARGE_VALUE_BYTES]));
     let small_after_large = engine.append_durably(put("a", "last"));
 
     assert_eq!(
-        engine.start_apply_with_results_up_to(small),
-        Ok(DoneOnCallingThread)
+        engine.start_apply_up_to(small, KeepResults),
+        DoneOnCallingThread
     );
     assert_eq!(
-        engine.start_apply_with_results_up_to(large),
-        Ok(QueuedForApplyThread)
+        engine.start_apply_up_to(large, KeepResults),
+        QueuedForApplyThread
     );
     assert_eq!(
-        engine.start_apply_with_results_up_to(small_after_large),
-        Ok(QueuedForApplyThread)
+        engine.start_apply_up_to(small_after_large, KeepResults),
+        QueuedForApplyThread
     );
     assert_eq!(engine.applied_index(), small);
 
@@ -93,12 +100,9 @@ fn small_entries_are_applied_on_the_calling_thread_unless_a_large_one_is_queued(
     let results = engine.take_entry_results();
     assert!(results.iter().all(|result| result.group == GROUP));
     assert!(results.iter().map(|result| result.index).eq(1..=3));
-    assert!(
-        results
-            .iter()
-            .map(|result| result.replies.len())
-            .eq([2, 1, 1])
-    );
+    let replies_per_entry = results.iter().map(|result| result.replies.len());
+    assert!(replies_per_entry.eq([2, 1, 1]));
+    // A reply has the revision of the first command in its batch.
     let reply_to_fourth_put = &results[2].replies[0];
     assert_eq!(reply_to_fourth_put.first_revision, 4);
 }
@@ -106,8 +110,8 @@ fn small_entries_are_applied_on_the_calling_thread_unless_a_large_one_is_queued(
 #[test]
 fn results_are_queued_only_when_requested() {
     let engine = engine_with_unapplied_entries(DataDir::in_memory(), 3);
-    engine.start_apply_up_to(2);
-    engine.start_apply_with_results_up_to(3).unwrap();
+    engine.start_apply_up_to(2, DiscardResults);
+    engine.start_apply_up_to(3, KeepResults);
     assert_eq!(engine.take_indexes_of_results(), [3]);
 }
 
@@ -115,46 +119,46 @@ fn results_are_queued_only_when_requested() {
 fn a_small_buffer_receives_only_whole_results() {
     const GROUP_ID_BYTES: usize = 8;
     let engine = engine_with_unapplied_entries(DataDir::in_memory(), 4);
-    engine.start_apply_with_results_up_to(4).unwrap();
-    let queued_bytes_per_result = engine.poll().results_bytes as usize / 4;
-    // The group id is added to a result when it leaves the queue.
-    let result_bytes = queued_bytes_per_result + GROUP_ID_BYTES;
+    engine.start_apply_up_to(4, KeepResults);
+    // The four results have equal sizes. `take_results` adds the id of the Raft group to each.
+    let one_result_len = engine.result_queue_bytes() as usize / 4 + GROUP_ID_BYTES;
 
-    // A return value of -n asks for a buffer of n bytes.
-    assert_eq!(engine.take_results(&mut []), -(result_bytes as i64));
+    // `take_results` returns the number of bytes written, or -n if it needs a buffer of n bytes.
+    assert_eq!(engine.take_results(&mut []), -(one_result_len as i64));
 
-    let mut buffer = vec![0; result_bytes + 3];
+    // The buffer has room for one result and a fraction of the next.
+    let mut buffer = vec![0; one_result_len + 3];
     for index in 1..=4 {
-        assert_eq!(engine.take_results(&mut buffer), result_bytes as i64);
+        assert_eq!(engine.take_results(&mut buffer), one_result_len as i64);
         assert_eq!(
-            decode_entry_results(&buffer[..result_bytes])[0].index,
+            decode_entry_results(&buffer[..one_result_len])[0].index,
             index
         );
     }
     assert_eq!(engine.take_results(&mut buffer), 0);
-    assert_eq!(engine.poll().results_bytes, 0);
+    assert_eq!(engine.result_queue_bytes(), 0);
 }
 
+/// The results of two puts fill the queue.
 fn dir_with_tiny_result_queue() -> DataDir {
     DataDir::in_memory().with_options(|options| options.results_bytes_max = 100)
 }
 
 #[test]
 fn apply_pauses_while_the_result_queue_is_full() {
-    let engine = engine_with_unapplied_entries(dir_with_tiny_result_queue(), 200);
-    // The results of entries 1 and 2 fill the queue.
-    engine.start_apply_with_results_up_to(2).unwrap();
+    let engine = engine_with_unapplied_entries(dir_with_tiny_result_queue(), 4);
+    engine.start_apply_up_to(2, KeepResults);
 
     assert_eq!(
-        engine.start_apply_with_results_up_to(3),
-        Ok(QueuedForApplyThread)
+        engine.start_apply_up_to(3, KeepResults),
+        QueuedForApplyThread
     );
     engine.run_until_idle();
     assert_eq!(engine.applied_index(), 2);
 
     assert_eq!(engine.take_indexes_of_results(), [1, 2]);
     assert_eq!(
-        engine.start_apply_up_to(4),
+        engine.start_apply_up_to(4, DiscardResults),
         QueuedForApplyThread,
         "entry 4 waits for entry 3"
     );
@@ -171,12 +175,12 @@ fn the_apply_thread_resumes_when_results_are_taken() {
         .open();
     for n in 1..=50 {
         let index = engine.append_durably(put(key(n), value(n)));
-        engine.start_apply_with_results_up_to(index).unwrap();
+        engine.start_apply_up_to(index, KeepResults);
     }
 
     let mut indexes = Vec::new();
     while indexes.len() < 50 {
-        engine.wait_until(|| engine.poll().results_bytes > 0);
+        engine.wait_until(|| engine.result_queue_bytes() > 0);
         indexes.extend(engine.take_indexes_of_results());
     }
     assert_eq!(indexes, Vec::from_iter(1..=50));
@@ -190,15 +194,16 @@ fn applies_on_the_calling_thread_and_on_the_apply_thread_keep_log_order() {
     let mut expected_history = String::new();
     for index in 1..=ENTRIES {
         let is_large = index % 3 == 1;
-        let padding = vec![0; if is_large { 6000 } else { 10 }];
+        let padding = vec![0; if is_large { LARGE_VALUE_BYTES } else { 10 }];
         let suffix = format!("{index},");
         expected_history += &suffix;
-        let wal_write =
-            engine.submit_entry(put("padding", padding).append(b"history", suffix.as_bytes()));
-        // Applies several entries at a time, so that small and large ones are mixed.
+        let wal_write = engine
+            .submit_entry(put("padding", padding).append_to_value(b"history", suffix.as_bytes()));
+        // Each call covers up to seven entries, both small and large. Whether it does work on the
+        // calling thread depends on how far the apply thread has got.
         if index % 7 == 1 || index == ENTRIES {
             engine.wait_until_durable(wal_write);
-            engine.start_apply_with_results_up_to(index).unwrap();
+            engine.start_apply_up_to(index, KeepResults);
         }
     }
     engine.wait_until(|| engine.applied_index() == ENTRIES);
@@ -207,12 +212,13 @@ fn applies_on_the_calling_thread_and_on_the_apply_thread_keep_log_order() {
         engine.take_indexes_of_results(),
         Vec::from_iter(1..=ENTRIES)
     );
-    let history = engine.read_from_memory(GROUP, &["history"]);
+    let history = engine.read_without_disk_io(GROUP, &["history"]);
     assert_eq!(history.revision, ENTRIES * COMMANDS_PER_ENTRY);
     assert_eq!(history.first_value(), Some(expected_history));
 }
 
-/// A background thread notifies the caller when it has made progress, such as a WAL write.
+/// A background thread notifies the caller when it has made progress, such as a WAL write. The
+/// caller then reads that progress with `poll`.
 #[test]
 fn progress_notifications_are_coalesced_until_the_next_poll() {
     let notification_count = Arc::new(AtomicUsize::new(0));
@@ -227,8 +233,8 @@ fn progress_notifications_are_coalesced_until_the_next_poll() {
         last_write = engine.submit_entry(put(key(n), value(n)));
     }
     engine.wait_for_notification();
-    // `is_durable` calls `poll`, which would allow another notification. Each handle to the engine
-    // has its own notifications, so polling a second handle does not affect the count.
+    // `engine.is_durable` would poll, and so allow another notification. A second handle to the
+    // same engine can poll without that effect.
     let observer = engine.second_handle();
     wait_until(|| observer.is_durable(last_write) && notification_count.load(Ordering::SeqCst) > 0);
     assert_eq!(notification_count.load(Ordering::SeqCst), 1);

@@ -1,7 +1,8 @@
 //! A backup stream yields the state at the time it was opened, in the format of a Raft snapshot
 //! file. It is independent of any snapshot file that the engine is creating.
 //!
-//! The engine has no threads here: `step` runs one unit of its work.
+//! The engine has no background threads here. Each call of `step` does one unit of their work, such
+//! as one RocksDB write, and returns whether it made progress.
 
 use eraft_core::engine::{EngineError, ErrorCode};
 
@@ -11,12 +12,18 @@ use crate::support::engines::error_code;
 use crate::support::snapshot_files::{parse_snapshot, snapshot_file_name};
 use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put};
 
+/// The engine's fixed limit.
 const OPEN_STREAMS_MAX: usize = 8;
 
+/// Snapshots and streams are produced in chunks of about 256 KiB, so 20 of these entries take
+/// several steps.
 fn apply_large_entries(engine: &mut TestEngine, count: u64) {
     for _ in 0..count {
         let index = engine.last_log_index() + 1;
-        engine.append_durably(put(key(index), incompressible_bytes(50_000, index)));
+        engine.append_durably(put(
+            key(index),
+            incompressible_bytes(50_000, /* seed */ index),
+        ));
     }
     engine.apply_whole_log();
 }
@@ -29,6 +36,7 @@ fn engine_with_large_entries(count: u64) -> TestEngine {
 
 /// Returns the stream's id.
 fn open_stream(engine: &TestEngine) -> Result<u32, EngineError> {
+    // Any other value would be the id of a point-in-time view that was taken earlier.
     const AT_CURRENT_STATE: u64 = 0;
     let response = engine
         .request_and_wait(|request_id| engine.open_stream(GROUP, AT_CURRENT_STATE, request_id))?;
@@ -57,15 +65,15 @@ fn a_stream_contains_the_state_at_the_time_it_was_opened() {
     assert!(!engine.has_response(), "the snapshot file is incomplete");
 
     apply_large_entries(&mut engine, 1);
-    let stream_at_21 = open_stream(&engine).unwrap();
-    let mut backup_at_21 = read_chunk(&engine, stream_at_21).unwrap();
+    let stream_at_index_21 = open_stream(&engine).unwrap();
+    let mut backup_at_index_21 = read_chunk(&engine, stream_at_index_21).unwrap();
     apply_large_entries(&mut engine, 20);
-    let stream_at_41 = open_stream(&engine).unwrap();
-    backup_at_21.extend(read_to_end(&engine, stream_at_21));
-    let backup_at_41 = read_to_end(&engine, stream_at_41);
+    let stream_at_index_41 = open_stream(&engine).unwrap();
+    backup_at_index_21.extend(read_to_end(&engine, stream_at_index_21));
+    let backup_at_index_41 = read_to_end(&engine, stream_at_index_41);
 
-    assert_eq!(parse_snapshot(&backup_at_21).header.index, 21);
-    assert_eq!(parse_snapshot(&backup_at_41).header.index, 41);
+    assert_eq!(parse_snapshot(&backup_at_index_21).header.index, 21);
+    assert_eq!(parse_snapshot(&backup_at_index_41).header.index, 41);
     // The engine has finished the snapshot file while it served the streams.
     let snapshot = engine.latest_snapshot(GROUP).unwrap().unwrap();
     assert_eq!(snapshot.index, 20);
@@ -93,6 +101,7 @@ fn streams_are_limited_in_number_and_released_when_closed() {
     let closed_stream = streams[3];
     engine.close_stream(closed_stream).unwrap();
     assert!(open_stream(&engine).is_ok());
+    // Closing the stream has released the RocksDB snapshot from which it read.
     assert_eq!(
         error_code(read_chunk(&engine, closed_stream)),
         ErrorCode::SnapshotLost
@@ -109,9 +118,11 @@ fn dropping_a_handle_closes_its_streams() {
     assert_eq!(error_code(open_stream(&engine)), ErrorCode::Overloaded);
 
     drop(second_handle);
-    assert_ne!(open_stream(&engine).unwrap(), abandoned_stream_id);
+    let new_stream_id = open_stream(&engine).expect("there is room for a stream again");
+    assert_ne!(new_stream_id, abandoned_stream_id);
 }
 
+/// The test fails by hanging.
 #[test]
 fn open_streams_do_not_block_a_shutdown() {
     let engine = engine_with_large_entries(1);
@@ -125,6 +136,7 @@ fn a_busy_backup_stream_does_not_starve_snapshot_creation() {
     let engine = engine_with_large_entries(20);
     let stream = open_stream(&engine).unwrap();
     engine.start_snapshot_creation();
+    // A stream read is waiting at every step, so the snapshot completes only if the two take turns.
     for _ in 0..30 {
         engine.start_request(|request_id| engine.read_stream(stream, request_id));
         engine.step().unwrap();

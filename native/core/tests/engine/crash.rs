@@ -2,7 +2,8 @@
 //! reported as durable, and its store (the state machine on RocksDB) must match a prefix of the
 //! log.
 //!
-//! The engine starts no threads here. Each call of `step` does one unit of its background work.
+//! The engine has no background threads here. Each call of `step` does one unit of their work, such
+//! as one RocksDB write, and returns whether it made progress.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +13,21 @@ use eraft_core::wal::HardState;
 
 use crate::support::batches::{Batch, GROUP};
 use crate::support::data_dirs::DataDir;
+use crate::support::test_engine::ResultMode::{DiscardResults, KeepResults};
 use crate::support::test_engine::{TestEngine, key, put, value};
 
 const TERMS: u64 = 4;
 const ENTRIES_PER_TERM: u64 = 10;
+const PADDING_BYTES: usize = 700;
 
-/// What the workload submitted, and what the engine reported before the power loss.
+/// Runs the workload, and records what it submitted and what the engine reported before the power
+/// loss.
 #[derive(Default)]
-struct History {
+struct Workload {
     /// A random id that the data directory gets when it is first opened.
     directory_id: Option<u64>,
-    /// A durable flag that a node sets before its first vote.
-    is_cluster_member: bool,
+    /// Whether the engine has stored the mark that a node must set before its first vote.
+    is_marked_as_having_voted: bool,
     wal_writes: Vec<WalWrite>,
     submitted_index: u64,
     durable_term: u64,
@@ -39,10 +43,12 @@ struct WalWrite {
     entry_index: Option<u64>,
 }
 
+/// Each `Batch` is one client request. The padding makes the log span several WAL segments.
 fn commands_of_entry(index: u64) -> [Batch; 2] {
     [
         put(key(index), value(index)).put(b"last index", index.to_string().as_bytes()),
-        put("padding", [index as u8; 700]).append(b"all indexes", &[index as u8]),
+        put("padding", [index as u8; PADDING_BYTES])
+            .append_to_value(b"all indexes", &[index as u8]),
     ]
 }
 
@@ -51,7 +57,7 @@ fn expected_state_after(last_index: u64) -> BTreeMap<String, Option<Vec<u8>>> {
     for index in 1..=last_index {
         state.insert(key(index), Some(value(index).into()));
         state.insert("last index".into(), Some(index.to_string().into()));
-        state.insert("padding".into(), Some(vec![index as u8; 700]));
+        state.insert("padding".into(), Some(vec![index as u8; PADDING_BYTES]));
         state.insert("all indexes".into(), Some((1..=index as u8).collect()));
     }
     state
@@ -64,7 +70,7 @@ fn new_dir() -> DataDir {
         .with_background_store_writes_above_bytes(2_000)
 }
 
-impl History {
+impl Workload {
     fn submit_vote(&mut self, engine: &mut TestEngine, term: u64) -> Result<(), EngineError> {
         let commit = engine.last_log_index();
         let seq = engine.submit_hard_state(
@@ -110,7 +116,7 @@ impl History {
         }
         self.applied_index = self
             .applied_index
-            .max(engine.applied_index_of(GROUP).unwrap_or(0));
+            .max(engine.applied_index_for_group(GROUP).unwrap_or(0));
         engine.failure().map_or(Ok(did_work), Err)
     }
 
@@ -123,26 +129,32 @@ impl History {
         self.submit_vote(engine, term)?;
         for _ in 0..ENTRIES_PER_TERM {
             self.submit_next_entry(engine)?;
+            // Applies every third entry together with those before it.
             if self.submitted_index.is_multiple_of(3) {
                 self.run_until_idle(engine)?;
-                // An entry's results are the replies to its commands. Requesting them is optional.
-                let want_results = self.submitted_index.is_multiple_of(2);
-                engine.start_apply_in(GROUP, self.durable_index, want_results)?;
+                // Alternates between keeping and discarding the replies to the commands.
+                let mode = if self.submitted_index.is_multiple_of(2) {
+                    KeepResults
+                } else {
+                    DiscardResults
+                };
+                engine.try_start_apply_up_to(self.durable_index, mode)?;
             }
         }
         self.run_until_idle(engine)?;
-        engine.start_apply_in(GROUP, self.durable_index, /* want_results */ true)?;
+        engine.try_start_apply_up_to(self.durable_index, KeepResults)?;
         self.run_until_idle(engine)?;
-        // RocksDB has not flushed these entries yet, so the engine must keep them for now.
+        // Allows too much on purpose: the engine must still keep the log entries whose changes
+        // RocksDB has not flushed.
         engine.allow_compaction(GROUP, self.applied_index)?;
         self.run_until_idle(engine)
     }
 
-    fn run_workload(&mut self, dir: &DataDir) -> Result<(), EngineError> {
+    fn run(&mut self, dir: &DataDir) -> Result<(), EngineError> {
         let mut engine = dir.try_open()?;
         self.directory_id = Some(engine.identity()?.directory_id);
-        engine.mark_as_cluster_member()?;
-        self.is_cluster_member = true;
+        engine.mark_as_having_voted()?;
+        self.is_marked_as_having_voted = true;
         for term in 1..=TERMS {
             self.run_term(&mut engine, term)?;
             if term.is_multiple_of(2) {
@@ -161,7 +173,7 @@ fn assert_state_after(engine: &TestEngine, index: u64) {
     }
     let expected = expected_state_after(index);
     let found = engine
-        .read_from_memory_or_disk(&Vec::from_iter(expected.keys()))
+        .read_allowing_disk_io(&Vec::from_iter(expected.keys()))
         .values();
     assert_eq!(
         found,
@@ -170,16 +182,16 @@ fn assert_state_after(engine: &TestEngine, index: u64) {
     );
 }
 
-fn assert_recovers(dir: &DataDir, history: &History) {
+fn assert_recovers(dir: &DataDir, workload: &Workload) {
     let mut engine = dir.open();
-    if let Some(directory_id) = history.directory_id {
+    if let Some(directory_id) = workload.directory_id {
         assert_eq!(engine.identity().unwrap().directory_id, directory_id);
     }
-    if history.is_cluster_member {
-        assert!(engine.is_cluster_member());
+    if workload.is_marked_as_having_voted {
+        assert!(engine.is_marked_as_having_voted());
     }
-    if engine.groups_at_open().is_empty() {
-        assert_eq!((history.durable_term, history.durable_index), (0, 0));
+    if engine.recovered_groups().is_empty() {
+        assert_eq!((workload.durable_term, workload.durable_index), (0, 0));
         return;
     }
 
@@ -188,13 +200,14 @@ fn assert_recovers(dir: &DataDir, history: &History) {
         applied,
         flushed: flushed_index,
         ..
-    } = engine.state_at_open().clone();
+    } = engine.recovered_state().clone();
     assert!(
-        log.hard_state.term >= history.durable_term,
+        log.hard_state.term >= workload.durable_term,
         "a vote was lost"
     );
-    assert!((history.durable_index..=history.submitted_index).contains(&log.last_index));
+    assert!((workload.durable_index..=workload.submitted_index).contains(&log.last_index));
     assert!((log.compacted_index..=log.last_index).contains(&flushed_index));
+    // Only what RocksDB has flushed survives a restart. The rest is applied again from the log.
     assert_eq!(applied.index, flushed_index);
     assert_state_after(&engine, applied.index);
 
@@ -210,14 +223,14 @@ fn assert_recovers(dir: &DataDir, history: &History) {
 
 #[test]
 fn the_workload_completes_and_compacts_the_log_without_faults() {
-    let (dir, mut history) = (new_dir(), History::default());
-    history.run_workload(&dir).unwrap();
+    let (dir, mut workload) = (new_dir(), Workload::default());
+    workload.run(&dir).unwrap();
 
     let last_index = TERMS * ENTRIES_PER_TERM;
-    assert_eq!(history.durable_term, TERMS);
-    assert_eq!(history.durable_index, last_index);
-    assert_eq!(history.applied_index, last_index);
-    let state = dir.open().state_at_open().clone();
+    assert_eq!(workload.durable_term, TERMS);
+    assert_eq!(workload.durable_index, last_index);
+    assert_eq!(workload.applied_index, last_index);
+    let state = dir.open().recovered_state().clone();
     assert!(state.log.compacted_index > 0);
     assert_eq!(state.applied.index, last_index);
     let flushed_index = state.flushed;
@@ -227,15 +240,16 @@ fn the_workload_completes_and_compacts_the_log_without_faults() {
 #[test]
 fn a_power_loss_at_any_file_operation_loses_nothing_acknowledged() {
     let fault_free_dir = new_dir();
-    History::default().run_workload(&fault_free_dir).unwrap();
+    Workload::default().run(&fault_free_dir).unwrap();
     for operation in 1..=fault_free_dir.file_system().operation_count() {
         println!("power loss at file operation {operation}");
-        let (dir, mut history) = (new_dir(), History::default());
+        let (dir, mut workload) = (new_dir(), Workload::default());
         dir.file_system().fail_at(operation, Fault::PowerLoss);
         // The workload may succeed if the power fails during one of its last operations.
-        let _ = history.run_workload(&dir);
+        let _ = workload.run(&dir);
+        // The fault only makes file operations fail. This call discards unsynced data.
         dir.lose_unsynced_writes(/* seed */ operation);
-        assert_recovers(&dir, &history);
+        assert_recovers(&dir, &workload);
     }
 }
 
@@ -244,16 +258,17 @@ fn a_power_loss_between_any_two_steps_loses_nothing_acknowledged() {
     for step_count in 0..60 {
         println!("power loss after {step_count} steps");
         let mut engine = new_dir().open();
-        let mut history = History {
+        let mut workload = Workload {
             directory_id: Some(engine.identity().unwrap().directory_id),
-            ..History::default()
+            ..Workload::default()
         };
-        history.submit_vote(&mut engine, /* term */ 1).unwrap();
+        workload.submit_vote(&mut engine, /* term */ 1).unwrap();
         for step in 1..=step_count {
-            history.submit_next_entry(&mut engine).unwrap();
-            history.step(&engine).unwrap();
+            workload.submit_next_entry(&mut engine).unwrap();
+            workload.step(&engine).unwrap();
+            // The intervals are arbitrary. They mix applies and flushes with the WAL writes.
             if step % 4 == 0 {
-                engine.start_apply_up_to(history.durable_index);
+                engine.start_apply_up_to(workload.durable_index, DiscardResults);
             }
             if step % 10 == 0 {
                 engine.start_store_flush().unwrap();
@@ -261,7 +276,7 @@ fn a_power_loss_between_any_two_steps_loses_nothing_acknowledged() {
         }
         engine.cut_power(/* seed */ step_count);
         assert_eq!(engine.poll().failure_code, ErrorCode::Closed.wire_code());
-        assert_recovers(&engine.dir, &history);
+        assert_recovers(&engine.dir, &workload);
     }
 }
 
@@ -277,6 +292,7 @@ fn entries_accepted_on_a_full_disk_become_durable_once_space_is_free() {
         engine.run_until_idle();
     }
     assert!(!engine.has_failed());
+    // An entry that was durable before the disk filled up can still be applied and read.
     engine.apply_up_to(1);
     assert_eq!(engine.get(key(1)), Some(value(1)));
 

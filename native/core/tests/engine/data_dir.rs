@@ -1,5 +1,5 @@
-//! The data directory as a whole: missing, foreign or removed directories, opening on a full disk,
-//! and detecting that the directory was replaced by an older copy.
+//! The data directory as a whole: directories that are missing, removed or used by another program,
+//! opening on a full disk, and detecting that the directory was replaced by an older copy.
 //!
 //! An *incarnation* is a random id for one start of a node. The directory lists all of its
 //! incarnations in a file, and the node's peers remember the latest one. A peer thus notices a
@@ -17,7 +17,7 @@ use crate::support::engines::{MIB, assert_error};
 use crate::support::test_engine::put;
 
 #[test]
-fn must_exist_does_not_create_a_missing_directory() {
+fn opening_with_must_exist_does_not_create_a_missing_directory() {
     let parent = DataDir::on_real_disk();
     let dir = parent.with_options(|options| options.dir.push("nested"));
     let must_exist = dir.with_options(|options| options.must_exist = true);
@@ -50,16 +50,17 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
         let dir = DataDir::on_real_disk();
         let mut engine = dir.open();
         engine.submit_entry(put("a", "1"));
-        engine.flush_store_and_wait();
+        engine.run_store_flush();
         assert!(!engine.has_failed());
 
         fs::rename(dir.path(), dir.path().with_file_name("elsewhere")).unwrap();
         if is_replaced {
             fs::create_dir(dir.path()).unwrap();
+            // A file with the name of the engine's lock file must not be mistaken for the original.
             fs::write(dir.join("LOCK"), "another node").unwrap();
         }
         // The engine notices the change during a flush.
-        engine.flush_store_and_wait();
+        engine.run_store_flush();
         assert_error(
             &engine.failure().unwrap(),
             ErrorCode::Failed,
@@ -74,19 +75,25 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
 fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     let dir = DataDir::in_memory().with_options(|options| options.segment_bytes = 4 * MIB as u64);
     let mut engine = dir.open();
+    // Lets the engine finish creating its files, and then leaves no free space.
     engine.run_until_idle();
     dir.file_system()
         .set_capacity(Some(dir.file_system().used_bytes()));
     // `queued_bytes` counts the WAL writes that are submitted but not yet durable.
     let is_wal_blocked = |progress: Progress| progress.disk_full && progress.queued_bytes > 0;
     while !is_wal_blocked(engine.poll()) {
-        engine.append_durably(put("key", [7; 20_000]));
+        engine.submit_entry(put("key", [7; 20_000]));
+        engine.run_until_idle();
     }
 
     let durable_index = engine.durable_log(GROUP).unwrap().last_index;
-    for (term, last_index) in (1..20).zip(durable_index..) {
+    for entries_added in 0..19 {
+        let term = 1 + entries_added;
         engine = engine.restart();
-        assert_eq!(engine.state_at_open().log.last_index, last_index);
+        assert_eq!(
+            engine.recovered_state().log.last_index,
+            durable_index + entries_added
+        );
         let vote = HardState {
             term,
             vote: 1,
@@ -98,7 +105,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     }
 }
 
-/// Repair mode is the configuration of a node with peers, which also records its incarnations.
+/// `in_repair_mode` also turns on the option `track_incarnations`.
 fn dir_that_tracks_incarnations() -> DataDir {
     DataDir::in_memory().in_repair_mode()
 }
@@ -144,15 +151,15 @@ fn a_suspected_rollback_marks_the_log_as_damaged_until_it_is_repaired() {
     engine.run_until_idle();
 
     let engine = engine.restart_after_power_loss(/* seed */ 1);
-    let damage = engine.state_at_open().log.damage.clone().unwrap();
+    let damage = engine.recovered_state().log.damage.clone().unwrap();
     assert_eq!(damage.description, "it is an old copy");
     assert!(!damage.is_exact, "the number of lost entries is unknown");
 
     engine.set_repaired(GROUP).unwrap();
-    assert_eq!(engine.restart().state_at_open().log.damage, None);
+    assert_eq!(engine.restart().recovered_state().log.damage, None);
 }
 
-/// All three calls update the incarnations file, some of them on a background thread.
+/// The three calls in the loop update the incarnations file, some of them on a background thread.
 #[test]
 fn concurrent_updates_of_the_incarnations_file_succeed() {
     let engine = DataDir::on_real_disk()
@@ -167,7 +174,7 @@ fn concurrent_updates_of_the_incarnations_file_succeed() {
 }
 
 #[test]
-fn a_suspected_rollback_is_written_again_after_a_failed_write() {
+fn recording_a_suspected_rollback_is_retried_after_a_failed_write() {
     const AFTER_THE_RETRY_DELAY_MS: u64 = 10_000;
     for fault in [Fault::Full, Fault::Error] {
         let mut engine = dir_that_tracks_incarnations().open();
@@ -178,6 +185,6 @@ fn a_suspected_rollback_is_written_again_after_a_failed_write() {
         engine.set_clock_ms_and_run(AFTER_THE_RETRY_DELAY_MS);
 
         let engine = engine.restart_after_power_loss(/* seed */ 1);
-        assert!(engine.state_at_open().log.damage.is_some(), "{fault:?}");
+        assert!(engine.recovered_state().log.damage.is_some(), "{fault:?}");
     }
 }

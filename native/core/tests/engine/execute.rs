@@ -3,7 +3,12 @@
 //! entry by writing the changes to the store, RocksDB. These tests cover reads between the two
 //! stages, failed writes and crashes.
 //!
-//! An engine without threads does the apply thread's work in `step` and `run_until_idle`.
+//! An entry holds *batches* of commands, and its result has one reply per batch. *Revisions* number
+//! the commands from 1.
+//!
+//! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
+//! then does one unit of their work, such as one RocksDB write, and returns whether it made
+//! progress.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +17,16 @@ use eraft_core::engine::{Cause, ErrorCode};
 use crate::support::batches::{Batch, CommandResult, GROUP, Reply};
 use crate::support::data_dirs::DataDir;
 use crate::support::engine_requests::CacheLookup;
-use crate::support::engines::{MIB, assert_error, error_code};
+use crate::support::engines::{CALLING_THREAD_WRITE_BYTES_MAX, MIB, assert_error, error_code};
+use crate::support::test_engine::ResultMode::{DiscardResults, KeepResults};
 use crate::support::test_engine::Work::{DoneOnCallingThread, QueuedForApplyThread};
 use crate::support::test_engine::{TestEngine, key, put, value};
 
-/// Only the apply thread may write a value of this size.
-const LARGE_VALUE: [u8; 5000] = [7; 5000];
+/// The calling thread can execute a put of this value, but leaves the RocksDB write to the
+/// background apply thread.
+const LARGE_VALUE: &[u8] = &[7; CALLING_THREAD_WRITE_BYTES_MAX + 1000];
+/// The engine fails once a RocksDB write has failed this many times in a row.
+const WRITE_ATTEMPTS_MAX: u32 = 5;
 
 /// Appends an entry with one batch of commands, executes it, and returns the reply to the batch.
 fn append_and_execute(engine: &mut TestEngine, batch: Batch) -> Reply {
@@ -33,8 +42,9 @@ fn append_and_execute(engine: &mut TestEngine, batch: Batch) -> Reply {
 fn execute_returns_results_without_advancing_the_applied_index() {
     let mut engine = TestEngine::in_memory();
     let index = engine.append_durably(put("a", "1"));
+    let index_beyond_the_log = index + 1;
     assert_eq!(
-        error_code(engine.execute(GROUP, index + 1)),
+        error_code(engine.execute(GROUP, index_beyond_the_log)),
         ErrorCode::BadRequest
     );
 
@@ -44,15 +54,15 @@ fn execute_returns_results_without_advancing_the_applied_index() {
         DoneOnCallingThread,
         "a repeated call does nothing"
     );
-    // Each command gets the next revision, as in etcd.
+    // A reply has the revision of the first command in its batch.
     assert_eq!(engine.take_entry_results()[0].replies[0].first_revision, 1);
     engine.run_until_idle();
     assert_eq!(engine.applied_index(), 0);
     assert_eq!(engine.revision(GROUP), Ok(0));
 
     assert_eq!(
-        engine.start_apply_with_results_up_to(index),
-        Ok(DoneOnCallingThread)
+        engine.start_apply_up_to(index, KeepResults),
+        DoneOnCallingThread
     );
     assert_eq!(engine.applied_index(), 1);
     assert_eq!(engine.revision(GROUP), Ok(1));
@@ -68,19 +78,25 @@ fn apply_writes_executed_entries_of_any_size() {
     for n in 1..=3 {
         append_and_execute(&mut engine, put(key(n), value(n)));
     }
-    assert_eq!(engine.start_apply_up_to(3), DoneOnCallingThread);
+    assert_eq!(
+        engine.start_apply_up_to(3, DiscardResults),
+        DoneOnCallingThread
+    );
     assert_eq!(engine.applied_index(), 3);
 
     append_and_execute(&mut engine, put("large", LARGE_VALUE));
-    assert_eq!(engine.start_apply_up_to(4), QueuedForApplyThread);
+    assert_eq!(
+        engine.start_apply_up_to(4, DiscardResults),
+        QueuedForApplyThread
+    );
     assert_eq!(engine.applied_index(), 3);
     engine.run_until_idle();
     assert_eq!(engine.applied_index(), 4);
     assert_eq!(engine.get(key(3)), Some(value(3)));
 }
 
-/// A cache lookup is a read that must be answered at once, from memory. Any read first makes the
-/// engine apply the entries whose results it has returned.
+/// A read first applies the entries whose results were returned. If they are too large to apply at
+/// once, a cache lookup, which cannot wait, declines to answer.
 #[test]
 fn a_read_never_misses_a_write_whose_result_was_returned() {
     let mut engine = TestEngine::in_memory();
@@ -110,7 +126,10 @@ fn a_pending_write_whose_result_was_not_returned_does_not_block_cached_reads() {
     append_and_execute(&mut engine, put("a", "old"));
     engine.append_and_apply(put("a", "new"));
     let index = engine.append_durably(put("large", LARGE_VALUE));
-    assert_eq!(engine.start_apply_up_to(index), QueuedForApplyThread);
+    assert_eq!(
+        engine.start_apply_up_to(index, DiscardResults),
+        QueuedForApplyThread
+    );
 
     assert_eq!(
         engine.look_up_in_cache("a"),
@@ -121,13 +140,15 @@ fn a_pending_write_whose_result_was_not_returned_does_not_block_cached_reads() {
 #[test]
 fn a_failed_store_write_is_retried_without_losing_data() {
     let mut engine = TestEngine::in_memory();
-    for failure_count in 1..=4 {
+    for failure_count in 1..WRITE_ATTEMPTS_MAX {
         let text = failure_count.to_string();
         let applied_before = engine.applied_index();
         append_and_execute(&mut engine, put("before the failure", &text));
         engine.dir.fail_next_store_writes(failure_count);
+        // The first attempt fails on the calling thread, which leaves the retries to the apply
+        // thread.
         assert_eq!(
-            engine.start_apply_up_to(engine.last_log_index()),
+            engine.start_apply_up_to(engine.last_log_index(), DiscardResults),
             QueuedForApplyThread
         );
         for _failing_retry in 1..failure_count {
@@ -138,9 +159,10 @@ fn a_failed_store_write_is_retried_without_losing_data() {
 
         // A put reads nothing, so it can be executed while the failed write is pending.
         append_and_execute(&mut engine, put("during the retries", &text));
-        // An APPEND command reads the store, so it must wait for that write.
-        let last_index = engine.append_durably(Batch::new().append(b"history", text.as_bytes()));
-        // Appending runs the engine, so a retry may have succeeded by now.
+        // Extending a value reads the store, so it must wait for the failed write.
+        let last_index =
+            engine.append_durably(Batch::new().append_to_value(b"history", text.as_bytes()));
+        // `append_durably` calls `step`, so a retry may have succeeded by now.
         let is_write_pending = engine.applied_index() == applied_before;
         let execution = engine.start_execute_up_to(last_index);
         if is_write_pending {
@@ -162,28 +184,36 @@ fn a_failed_store_write_is_retried_without_losing_data() {
 fn a_failed_store_write_is_retried_before_the_entries_that_depend_on_it() {
     let mut engine = TestEngine::in_memory();
     append_and_execute(&mut engine, put("a", "1"));
-    let entry_that_reads_the_store = engine.append_durably(Batch::new().append(b"history", b"x"));
+    let entry_that_reads_the_store =
+        engine.append_durably(Batch::new().append_to_value(b"history", b"x"));
     engine.dir.fail_next_store_writes(2);
-    assert_eq!(engine.start_apply_up_to(1), QueuedForApplyThread);
+    assert_eq!(
+        engine.start_apply_up_to(1, DiscardResults),
+        QueuedForApplyThread
+    );
     let made_progress = engine.step().unwrap();
     assert!(!made_progress);
 
     assert_eq!(
-        engine.start_apply_up_to(entry_that_reads_the_store),
+        engine.start_apply_up_to(entry_that_reads_the_store, DiscardResults),
         QueuedForApplyThread
     );
-    // The number of steps matters: each step without progress makes a real apply thread sleep.
+    // Allows only a few steps, so that the engine cannot waste many on the blocked entry. After
+    // each wasted step, a real apply thread would sleep.
     engine.run_steps(5);
     assert_eq!(engine.applied_index(), entry_that_reads_the_store);
 }
 
 #[test]
 fn a_store_write_that_keeps_failing_fails_the_engine_without_data_loss() {
-    const STEPS_TO_USE_UP_RETRIES: u32 = 10;
+    const STEPS_TO_USE_UP_RETRIES: u32 = 2 * WRITE_ATTEMPTS_MAX;
     let mut engine = TestEngine::in_memory();
     append_and_execute(&mut engine, put("a", "1"));
     engine.dir.fail_next_store_writes(u32::MAX);
-    assert_eq!(engine.start_apply_up_to(1), QueuedForApplyThread);
+    assert_eq!(
+        engine.start_apply_up_to(1, DiscardResults),
+        QueuedForApplyThread
+    );
     engine.run_steps(STEPS_TO_USE_UP_RETRIES);
     assert_error(
         &engine.failure().unwrap(),
@@ -192,9 +222,9 @@ fn a_store_write_that_keeps_failing_fails_the_engine_without_data_loss() {
     );
 
     engine.close();
-    engine.dir.fail_next_store_writes(0);
+    engine.dir.stop_failing_store_writes();
     let engine = engine.dir.open();
-    assert_eq!(engine.state_at_open().log.last_index, 1);
+    assert_eq!(engine.recovered_state().log.last_index, 1);
     engine.apply_whole_log();
     assert_eq!(engine.get("a").unwrap(), "1");
 }
@@ -203,9 +233,9 @@ fn a_store_write_that_keeps_failing_fails_the_engine_without_data_loss() {
 fn a_failed_flush_fails_the_engine_without_data_loss() {
     let mut engine = TestEngine::in_memory();
     append_and_execute(&mut engine, put("a", "1"));
-    engine.start_apply_up_to(1);
+    engine.start_apply_up_to(1, DiscardResults);
     engine.dir.fail_next_store_flush();
-    engine.flush_store_and_wait();
+    engine.run_store_flush();
     assert_error(
         &engine.failure().unwrap(),
         ErrorCode::Failed,
@@ -220,6 +250,7 @@ fn a_failed_flush_fails_the_engine_without_data_loss() {
 #[test]
 fn the_log_is_not_compacted_before_executed_entries_are_applied_and_flushed() {
     let mut engine = TestEngine::in_memory();
+    // Writes about 200 KB, to fill several WAL segments of 64 KiB.
     for n in 1..=200 {
         append_and_execute(
             &mut engine,
@@ -242,7 +273,7 @@ fn a_clean_shutdown_writes_executed_entries() {
     append_and_execute(&mut engine, put("a", "1"));
 
     let engine = engine.restart();
-    let flushed_index = engine.state_at_open().flushed;
+    let flushed_index = engine.recovered_state().flushed;
     assert_eq!(flushed_index, 1);
     assert_eq!(engine.get("a").unwrap(), "1");
 }
@@ -255,7 +286,7 @@ fn crash_and_replay(
 ) -> TestEngine {
     let last_index = engine.last_log_index();
     let engine = engine.restart_after_power_loss(seed);
-    assert_eq!(engine.state_at_open().log.last_index, last_index);
+    assert_eq!(engine.recovered_state().log.last_index, last_index);
     assert!(
         engine.applied_index() < last_index,
         "the crash must lose executed entries"
@@ -263,9 +294,12 @@ fn crash_and_replay(
 
     // Half of the runs also check that the replay produces the original replies.
     let want_results = seed.is_multiple_of(2);
-    engine
-        .start_apply_in(GROUP, last_index, want_results)
-        .unwrap();
+    let mode = if want_results {
+        KeepResults
+    } else {
+        DiscardResults
+    };
+    engine.start_apply_up_to(last_index, mode);
     engine.run_until_idle();
     let results = engine.take_entry_results();
     assert_eq!(!results.is_empty(), want_results);
@@ -299,11 +333,13 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
             assert_eq!(*counter, CommandResult::number(number as i64));
             replies_by_index.insert(engine.last_log_index(), reply.clone());
             original_replies.push((number, reply));
+            // Applies and flushes at different intervals, so that crashes find entries in every
+            // stage.
             if number % 5 == 0 {
-                engine.start_apply_up_to(engine.last_log_index());
+                engine.start_apply_up_to(engine.last_log_index(), DiscardResults);
             }
             if number % 7 == 0 {
-                engine.flush_store_and_wait();
+                engine.run_store_flush();
             }
             if number == crash_after {
                 engine = crash_and_replay(engine, &replies_by_index, /* seed */ number);
@@ -328,35 +364,31 @@ fn assert_read_sees_only_whole_entries(engine: &TestEngine) {
     if applied_revision == 0 {
         return;
     }
-    let read = engine.read_from_memory(GROUP, &["counter"]);
+    let read = engine.read_without_disk_io(GROUP, &["counter"]);
     assert!(read.revision >= applied_revision);
     assert!(read.revision.is_multiple_of(2));
     let counter = read.entries[0].as_ref().unwrap();
-    assert_eq!(counter.revision, read.revision - 1);
+    let revision_of_last_increment = read.revision - 1;
+    assert_eq!(counter.revision, revision_of_last_increment);
 }
 
 #[test]
 fn execution_concurrent_with_store_writes_keeps_log_order() {
     const ENTRIES: u64 = 600;
-    const CALLING_THREAD_BYTES_MAX: usize = 512;
+    const SMALL_WRITE_BYTES: usize = 512;
     let dir = DataDir::in_memory()
         .with_threads()
         .with_options(|options| {
+            // Large enough that untaken results never pause the engine.
             options.results_bytes_max = 8 * MIB;
         })
-        .with_background_store_writes_above_bytes(CALLING_THREAD_BYTES_MAX);
+        .with_background_store_writes_above_bytes(SMALL_WRITE_BYTES);
     let mut engine = dir.open();
     let mut results = Vec::new();
     // The intervals are arbitrary. They mix large and small entries, executes, applies and reads.
     for index in 1..=ENTRIES {
-        let padding = vec![
-            0;
-            if index % 5 == 0 {
-                6 * CALLING_THREAD_BYTES_MAX
-            } else {
-                10
-            }
-        ];
+        let is_large = index % 5 == 0;
+        let padding = vec![0; if is_large { 6 * SMALL_WRITE_BYTES } else { 10 }];
         let wal_write = engine.submit_entry(
             Batch::new()
                 .increment(b"counter", 1)
@@ -367,7 +399,7 @@ fn execution_concurrent_with_store_writes_keeps_log_order() {
             engine.start_execute_up_to(index);
         }
         if index % 21 == 0 {
-            engine.start_apply_with_results_up_to(index).unwrap();
+            engine.start_apply_up_to(index, KeepResults);
         }
         if index % 10 == 0 {
             assert_read_sees_only_whole_entries(&engine);
@@ -375,7 +407,7 @@ fn execution_concurrent_with_store_writes_keeps_log_order() {
         results.extend(engine.take_entry_results());
     }
     while results.len() < ENTRIES as usize {
-        engine.wait_until(|| engine.poll().results_bytes > 0);
+        engine.wait_until(|| engine.result_queue_bytes() > 0);
         results.extend(engine.take_entry_results());
     }
 

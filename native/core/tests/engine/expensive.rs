@@ -1,12 +1,18 @@
-//! Log entries that take long to apply, here endless Lua scripts, must not delay other Raft groups.
-//! They must also cause a RocksDB flush, so that a restart does not have to replay many of them.
+//! Log entries that take long to apply, here Lua scripts that loop until they hit a resource limit,
+//! must not delay other Raft groups. They must also cause a RocksDB flush, so that a restart does
+//! not have to replay many of them.
+//!
+//! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
+//! then does one unit of their work, such as one RocksDB write, and returns whether it made
+//! progress.
 
 use eraft_core::command::kind;
 
 use crate::support::batches::{Batch, Command, GROUP};
 use crate::support::data_dirs::DataDir;
 use crate::support::engines::MIB;
-use crate::support::test_engine::{TestEngine, empty_log_of, put};
+use crate::support::test_engine::ResultMode::KeepResults;
+use crate::support::test_engine::{TestEngine, log_builder_for_group, put};
 use crate::support::waiting::wait_until;
 
 const OTHER_GROUP: u32 = GROUP + 1;
@@ -17,13 +23,14 @@ fn encode_list(items: &[&[u8]]) -> Vec<u8> {
     items.iter().flat_map(encode).collect()
 }
 
-/// Returns a Redis EVAL command that runs until the engine aborts it for its cost.
+/// Returns a Redis EVAL command that runs until it hits a resource limit.
 fn expensive_script() -> Batch {
     let source = b"local s = ('x'):rep(1e4) while true do s = s .. s end";
     let key_count = b"0";
     let eval = encode_list(&[b"eval", source, key_count]);
     let redis_commands = encode_list(&[&eval]);
-    // A `REDIS` command carries a list of Redis commands as its value.
+    // The engine's `REDIS` command has a list of Redis commands as its value. The script does not
+    // use the key.
     Batch::new().command(Command::new(kind::REDIS).key(b"key").value(&redis_commands))
 }
 
@@ -32,18 +39,15 @@ fn a_cheap_entry_overtakes_the_expensive_entries_of_another_group() {
     let mut engine = TestEngine::in_memory();
     engine.append_durably(expensive_script());
     engine.append_durably(expensive_script());
-    let mut other_log = empty_log_of(OTHER_GROUP);
-    engine.append_durably_to(&mut other_log, put("cheap", "1"));
+    let mut other_log = log_builder_for_group(OTHER_GROUP);
+    engine.append_durably_for_group(&mut other_log, put("cheap", "1"));
 
-    engine
-        .start_apply_with_results_up_to(engine.last_log_index())
-        .unwrap();
-    engine.queue_apply_up_to(OTHER_GROUP, other_log.index);
-    // This engine has no threads. Each `step` does one unit of its background work.
-    while engine.applied_index_of(OTHER_GROUP) == Ok(0) {
+    engine.start_apply_up_to(engine.last_log_index(), KeepResults);
+    engine.queue_apply_for_group(OTHER_GROUP, other_log.index);
+    while engine.applied_index_for_group(OTHER_GROUP) == Ok(0) {
         assert!(engine.step().unwrap());
     }
-    // The engine queues a result for each entry of `GROUP` that it has finished.
+    // Because of `KeepResults`, each finished script would have left a result to take.
     assert!(
         engine.take_indexes_of_results().is_empty(),
         "no script has finished yet"
@@ -56,7 +60,8 @@ fn a_cheap_entry_overtakes_the_expensive_entries_of_another_group() {
 
 #[test]
 fn small_but_expensive_entries_cause_a_flush() {
-    // The engine flushes RocksDB after applying this many bytes. The entries are far smaller.
+    // The engine flushes RocksDB after applying this many bytes. The entries are far smaller, but
+    // the engine converts their execution cost into additional bytes.
     let dir = DataDir::in_memory().with_options(|options| options.flush_log_bytes = 8 * MIB as u64);
     let mut engine = dir.with_threads().open();
     for _ in 0..3 {
@@ -64,7 +69,7 @@ fn small_but_expensive_entries_cause_a_flush() {
     }
     let flushes_before = engine.poll().flush_count;
 
-    engine.start_apply_with_results_up_to(3).unwrap();
+    engine.start_apply_up_to(3, KeepResults);
     wait_until(|| engine.applied_index() == 3);
     wait_until(|| engine.poll().flush_count > flushes_before);
 }

@@ -1,7 +1,11 @@
 //! Errors that stop the whole storage engine (unknown entry kinds, disk errors, panics), and errors
 //! that only reject a request (overload, invalid input).
 //!
-//! An engine without threads works only in calls such as `run_until_idle`.
+//! A stopped engine reports its error through `failure`, and the error's numeric form (`wire_code`)
+//! through `poll`. It rejects further work with `ErrorCode::Failed`.
+//!
+//! Unless a test uses `with_threads`, the engine has no background threads, and `run_until_idle`
+//! does their work.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,6 +16,7 @@ use eraft_core::sys::Fault;
 use crate::support::batches::GROUP;
 use crate::support::data_dirs::DataDir;
 use crate::support::engines::{assert_error, error_code};
+use crate::support::test_engine::ResultMode::KeepResults;
 use crate::support::test_engine::{TestEngine, put};
 
 #[track_caller]
@@ -24,11 +29,11 @@ fn an_unknown_entry_kind_fails_the_engine_and_stays_in_the_log() {
     const UNKNOWN_KIND: u8 = 99;
     let mut engine = TestEngine::in_memory();
     let first_index = engine.append_durably(put("a", "1"));
-    let unknown_entry = engine.encode_next_entry(UNKNOWN_KIND, /* payload */ b"");
+    let unknown_entry = engine.encode_next_entry_of_kind(UNKNOWN_KIND, /* payload */ b"");
     engine.submit_encoded(&unknown_entry).unwrap();
     let last_index = engine.append_durably(put("a", "2"));
 
-    engine.start_apply_with_results_up_to(last_index).unwrap();
+    engine.start_apply_up_to(last_index, KeepResults);
     engine.run_until_idle();
 
     // The three entries are applied together, and the error names the first of them.
@@ -43,7 +48,7 @@ fn an_unknown_entry_kind_fails_the_engine_and_stays_in_the_log() {
     );
     assert_rejects_wal_writes(&mut engine);
     assert_eq!(
-        error_code(engine.start_apply_with_results_up_to(last_index)),
+        error_code(engine.try_start_apply_up_to(last_index, KeepResults)),
         ErrorCode::Failed
     );
     let (no_read_requests, mut buffer) = ([], [0; 64]);
@@ -53,7 +58,7 @@ fn an_unknown_entry_kind_fails_the_engine_and_stays_in_the_log() {
     );
 
     let engine = engine.restart();
-    assert_eq!(engine.state_at_open().log.last_index, last_index);
+    assert_eq!(engine.recovered_state().log.last_index, last_index);
     assert!(!engine.has_failed());
 }
 
@@ -105,7 +110,7 @@ fn assert_fails_with_panic_in(mut engine: TestEngine, thread_name: &str) {
 fn a_panic_in_the_apply_thread_fails_the_engine_but_not_the_process() {
     let mut engine = engine_that_panics_in("eraft-apply");
     let index = engine.append_durably(put("a", "1"));
-    engine.start_apply_with_results_up_to(index).unwrap();
+    engine.start_apply_up_to(index, KeepResults);
     assert_fails_with_panic_in(engine, "eraft-apply");
 }
 
@@ -113,19 +118,19 @@ fn a_panic_in_the_apply_thread_fails_the_engine_but_not_the_process() {
 fn a_panic_in_a_read_thread_fails_the_engine_but_not_the_process() {
     let mut engine = engine_that_panics_in("eraft-read-0");
     engine.append_and_apply(put("a", "1"));
-    // A thread sends a notification only if `poll` has been called since the previous one.
+    // The panic happens in a notification, and the engine sends the next one only after a `poll`.
     engine.poll();
     // A read thread serves this request for log entries.
     engine.start_log_fetch(1..=1, /* bytes_max */ 1000);
     assert_fails_with_panic_in(engine, "eraft-read-0");
 }
 
-/// A record is an encoded log entry.
 #[test]
-fn a_full_wal_queue_rejects_records_but_accepts_votes() {
+fn a_full_wal_queue_rejects_entries_but_accepts_votes() {
     let mut engine = DataDir::in_memory()
         .with_options(|options| options.queue_bytes_max = 1000)
         .open();
+    // The limit applies to what is already queued, so this first entry may exceed it.
     engine.submit_entry(put("fills the queue", [0; 2000]));
 
     assert_eq!(
@@ -140,7 +145,7 @@ fn a_full_wal_queue_rejects_records_but_accepts_votes() {
 }
 
 #[test]
-fn invalid_records_are_rejected_and_not_queued() {
+fn invalid_entries_are_rejected_and_not_queued() {
     let mut engine = TestEngine::in_memory();
     let garbage = [1; 100];
     assert_eq!(
@@ -149,12 +154,13 @@ fn invalid_records_are_rejected_and_not_queued() {
     );
 
     engine.skip_log_indexes(5);
-    let entry_after_a_gap = engine.encode_next_entry(KIND_NOOP, /* payload */ b"");
+    let entry_after_a_gap = engine.encode_next_entry_of_kind(KIND_NOOP, /* payload */ b"");
     assert_eq!(
         error_code(engine.submit_encoded(&entry_after_a_gap)),
         ErrorCode::BadRequest
     );
 
+    // Nothing is waiting to be written to the WAL.
     assert_eq!(engine.poll().queued_bytes, 0);
     assert!(!engine.has_failed());
 }

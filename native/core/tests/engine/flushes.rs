@@ -1,6 +1,6 @@
 //! A node is slow while it flushes RocksDB's memtable. All nodes receive the same writes, so they
-//! would all be slow at once. To avoid that, each node picks a random flush threshold between half
-//! of the configured size and that size.
+//! would all be slow at once. To avoid that, each node picks a random flush threshold between 50%
+//! and 100% of the configured one.
 //!
 //! Two sizes trigger a flush: that of the memtable (`memtable_bytes`), and that of the Raft log
 //! entries applied since the last flush (`flush_log_bytes`).
@@ -13,20 +13,20 @@ use crate::support::data_dirs::DataDir;
 use crate::support::engines::MIB;
 use crate::support::test_engine::{key, put};
 
-const ENTRY_BYTES: u64 = 24 * 1024;
+const VALUE_BYTES: u64 = 24 * 1024;
 
-fn entries_until_first_flush(dir: DataDir) -> u64 {
+fn log_index_at_first_flush(dir: DataDir) -> u64 {
     let mut engine = dir.open();
     engine.submit_vote_in_term(1).unwrap();
     let flushes_before = engine.poll().flush_count;
     while engine.poll().flush_count == flushes_before {
-        engine.append_and_apply(put(key(engine.last_log_index()), [7; ENTRY_BYTES as usize]));
+        engine.append_and_apply(put(key(engine.last_log_index()), [7; VALUE_BYTES as usize]));
     }
     engine.last_log_index()
 }
 
 /// Returns the distinct log indexes at which three nodes flush for the first time.
-fn first_flush_indexes(configure: impl Fn(&mut Options)) -> BTreeSet<u64> {
+fn flush_points_of_three_nodes(configure: impl Fn(&mut Options)) -> BTreeSet<u64> {
     let new_node = |seed| {
         DataDir::on_real_disk()
             .with_random_seed(seed)
@@ -34,31 +34,32 @@ fn first_flush_indexes(configure: impl Fn(&mut Options)) -> BTreeSet<u64> {
     };
     (1..=3)
         .map(new_node)
-        .map(entries_until_first_flush)
+        .map(log_index_at_first_flush)
         .collect()
 }
 
 #[test]
 fn flushes_triggered_by_log_size_are_staggered_across_nodes() {
-    const LOG_BYTES: u64 = MIB as u64;
-    let indexes = first_flush_indexes(|options| options.flush_log_bytes = LOG_BYTES);
+    const CONFIGURED_THRESHOLD: u64 = MIB as u64;
+    let distinct_indexes =
+        flush_points_of_three_nodes(|options| options.flush_log_bytes = CONFIGURED_THRESHOLD);
 
-    assert!(indexes.len() > 1, "{indexes:?}");
-    let index_at_full_size = LOG_BYTES.div_ceil(ENTRY_BYTES);
+    assert!(distinct_indexes.len() > 1, "{distinct_indexes:?}");
+    let index_at_threshold = CONFIGURED_THRESHOLD.div_ceil(VALUE_BYTES);
     assert!(
-        indexes
+        distinct_indexes
             .iter()
-            .all(|index| (index_at_full_size / 2..=index_at_full_size).contains(index)),
-        "{indexes:?}"
+            .all(|index| (index_at_threshold / 2..=index_at_threshold).contains(index)),
+        "{distinct_indexes:?}"
     );
 }
 
 #[test]
 fn flushes_triggered_by_memtable_size_are_staggered_across_nodes() {
-    let indexes = first_flush_indexes(|options| {
+    let distinct_indexes = flush_points_of_three_nodes(|options| {
         options.memtable_bytes = 6 * MIB;
         // High enough that the memtable fills up first.
         options.flush_log_bytes = 64 * MIB as u64;
     });
-    assert!(indexes.len() > 1, "{indexes:?}");
+    assert!(distinct_indexes.len() > 1, "{distinct_indexes:?}");
 }

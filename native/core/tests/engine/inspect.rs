@@ -13,7 +13,8 @@ use crate::support::engines::error_code;
 use crate::support::test_engine::{key, put, value};
 
 /// Returns a closed directory and the path of its snapshot. Entries 1 to 9 are puts, and entry 10
-/// opens a client session. These are flushed and in the snapshot. Entry 11 is only in the WAL.
+/// opens a client session. All ten are flushed to RocksDB and are in the snapshot. Entry 11 is only
+/// in the WAL.
 fn closed_dir_with_snapshot() -> (DataDir, PathBuf) {
     // All nodes of a cluster share the bootstrap id, like etcd's initial cluster token.
     let dir =
@@ -28,7 +29,7 @@ fn closed_dir_with_snapshot() -> (DataDir, PathBuf) {
     engine.save_conf(GROUP, conf_index, &raft_conf).unwrap();
     engine.run_until_idle();
     let snapshot = dir.snapshot_path(&engine.create_snapshot_and_wait());
-    engine.flush_store_and_wait();
+    engine.run_store_flush();
     engine.append_durably(put("a", "1"));
     engine.close_without_flush();
     (dir, snapshot)
@@ -64,10 +65,12 @@ fn inspect_reports_the_contents_without_changing_any_file() {
         &snapshot,
         &[
             r#"{"kind":"snapshot","version":5,"#,
-            // No leader has assigned a cluster id yet.
+            // "cluster" is a second id, which the first leader assigns. There was no leader here.
             r#""bootstrapId":"07070707070707070707070707070707","cluster":"","group":1,"#,
-            // The test gives entry n the timestamp 1000 + n. A revision numbers a command.
+            // `TestEngine` gives entry n the timestamp 1000 + n. The revision counts the applied
+            // commands.
             r#""index":10,"term":3,"time":1010,"revision":10,"nextRevision":11,"#,
+            // The Raft configuration is printed in hex.
             r#""confIndex":4,"conf":"4142","#,
             // A chunk is a block of RocksDB rows. Each key and each session is one row.
             r#""chunks":1,"rows":10,"#,
@@ -89,7 +92,8 @@ fn inspect_reports_the_contents_without_changing_any_file() {
             r#""nodeId":1,"directoryId":""#,
             r#","log":{"kind":"log","#,
             r#""store":[{"group":1,"index":10,"term":3,"revision":10,"cluster":"","#,
-            // The group serves all keys, and is not the one that holds the cluster's metadata.
+            // An empty "start" and "end" mean that the group serves all keys. "system" would mark
+            // the group that holds the cluster's metadata.
             r#""start":"","end":"","system":false,"keys":9,"sessions":1,"#,
             r#""snapshots":[{"kind":"snapshot","#,
         ],
@@ -98,7 +102,7 @@ fn inspect_reports_the_contents_without_changing_any_file() {
 }
 
 #[test]
-fn inspect_rejects_damaged_foreign_and_missing_paths() {
+fn inspect_rejects_damaged_unrelated_and_missing_paths() {
     let (dir, snapshot) = closed_dir_with_snapshot();
     let mut corrupted = fs::read(&snapshot).unwrap();
     let arbitrary_offset = 300;

@@ -2,7 +2,11 @@
 //! other requests during the installation.
 //!
 //! The *revision* counts the applied commands, as in etcd. Every entry here has one command, unless
-//! the test says otherwise. An engine without threads works only in calls such as `step`.
+//! the test says otherwise. The revision therefore equals the log index.
+//!
+//! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
+//! then does one unit of their work, such as one RocksDB write, and returns whether it made
+//! progress.
 
 use eraft_core::engine::{ErrorCode, GroupRecovery};
 
@@ -14,12 +18,14 @@ use crate::support::install_fixtures::{
     LEADER_CONF_INDEX, LEADER_LAST_INDEX, LEADER_SESSION_ID, LEADER_TERM, empty_follower, leader,
     outdated_follower,
 };
+use crate::support::test_engine::ResultMode::KeepResults;
 use crate::support::test_engine::{TestEngine, key, put};
 
-/// Installs the leader's snapshot, and returns the follower.
+/// Installs the leader's snapshot, and returns the follower. Its next entry will follow the
+/// leader's last one.
 fn install_on(mut follower: TestEngine, leader: &TestEngine) -> TestEngine {
     follower.receive_and_install(&leader.export_snapshot());
-    follower.continue_log_of(leader);
+    follower.number_new_entries_after(leader);
     follower
 }
 
@@ -73,7 +79,7 @@ fn after_an_install_and_a_restart_the_log_starts_at_the_snapshot() {
     let mut follower = install_on(outdated_follower(), &leader());
     follower.append_and_apply(put("a", "1"));
 
-    let log = follower.restart().state_at_open().log.clone();
+    let log = follower.restart().recovered_state().log.clone();
     assert_eq!(log.compacted_index, LEADER_LAST_INDEX);
     assert_eq!(log.compacted_term, LEADER_TERM);
     assert_eq!(log.last_index, LEADER_LAST_INDEX + 1);
@@ -92,7 +98,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
     for seed in 0..40 {
         println!("seed {seed}");
         let mut follower = install_on(empty_follower(), &leader);
-        // Adds entries after the snapshot, for the corruption to hit.
+        // Adds entries after the snapshot, over several restarts, for the corruption to hit.
         for n in 0..3 {
             follower.append_durably(put(key(n), "first"));
             follower.append_durably(put(key(n), "second"));
@@ -109,11 +115,12 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
             applied,
             store_ahead: log_ended_before_snapshot,
             ..
-        } = follower.state_at_open();
+        } = follower.recovered_state();
         assert!(log.damage.is_some());
         assert_eq!(applied.index, LEADER_LAST_INDEX);
         assert_eq!(applied.revision, LEADER_LAST_INDEX);
         assert_eq!(log.next_revision, log.last_index + 1);
+        // The remaining checks are for the seeds that cut the log exactly at the snapshot.
         if log.last_index > LEADER_LAST_INDEX || *log_ended_before_snapshot {
             continue;
         }
@@ -123,7 +130,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
         // Clears `log.damage`, as a node does once its peers have resent the lost entries.
         follower.set_repaired(GROUP).unwrap();
         follower.close();
-        let log = dir.open().state_at_open().log.clone();
+        let log = dir.open().recovered_state().log.clone();
         assert_eq!(log.damage, None);
         assert_eq!(log.last_index, LEADER_LAST_INDEX);
         assert_eq!(log.last_time, snapshot_time);
@@ -136,7 +143,8 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
 fn an_install_on_an_empty_replica_can_replace_the_raft_configuration() {
     let (leader, mut follower) = (leader(), empty_follower());
     follower.receive_whole_snapshot(&leader.export_snapshot());
-    let new_conf = Some((LEADER_CONF_INDEX + 2, b"other members".to_vec()));
+    let new_conf_index = LEADER_CONF_INDEX + 2;
+    let new_conf = Some((new_conf_index, b"other members".to_vec()));
 
     follower
         .request_and_wait(|request_id| {
@@ -150,14 +158,12 @@ fn an_install_on_an_empty_replica_can_replace_the_raft_configuration() {
         })
         .unwrap();
     assert_eq!(follower.state_hash(), leader.state_hash());
-    follower.continue_log_of(&leader);
-    assert_eq!(
-        follower.append_and_apply_for_replies(put("a", "1")).len(),
-        1
-    );
+    follower.number_new_entries_after(&leader);
+    let replies = follower.append_and_apply_for_replies(put("a", "1"));
+    assert_eq!(replies.len(), 1);
 
     let last_index = follower.last_log_index();
-    let state = follower.restart().state_at_open().clone();
+    let state = follower.restart().recovered_state().clone();
     let flushed_index = state.flushed;
     assert_eq!(flushed_index, last_index);
     assert_eq!(state.applied.revision, last_index);
@@ -171,10 +177,11 @@ fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
     follower.submit_vote_in_term(LEADER_TERM).unwrap();
     let leader_entries = leader.cached_log_entries(1..=LEADER_LAST_INDEX);
     follower.submit_encoded(&leader_entries).unwrap();
-    follower.continue_log_of(&leader);
+    follower.number_new_entries_after(&leader);
     for text in ["1", "2", "3"] {
         follower.append_durably(put("after the snapshot", text));
     }
+    // The follower has the snapshot's last entry in its log, but has not applied that far.
     follower.apply_up_to(4);
 
     follower.receive_and_install(&leader.export_snapshot());
@@ -193,14 +200,18 @@ fn reads_during_an_install_see_the_old_or_the_new_state() {
     // The engine responds to the request when the installation is complete.
     while !follower.has_response() {
         assert!(follower.step().unwrap());
-        let read = follower.read_from_memory(GROUP, &[KEY_ONLY_ON_FOLLOWER, KEY_ONLY_ON_LEADER]);
+        let read =
+            follower.read_without_disk_io(GROUP, &[KEY_ONLY_ON_FOLLOWER, KEY_ONLY_ON_LEADER]);
         match &read.entries[..] {
             [Some(_), None] => reads_of_old_state += 1,
             [None, Some(_)] => reads_of_new_state += 1,
             mixed => panic!("neither the old state nor the new one: {mixed:?}"),
         }
     }
-    assert!(reads_of_old_state > 2);
+    assert!(
+        reads_of_old_state > 2,
+        "the installation takes several steps"
+    );
     assert!(reads_of_new_state > 0);
     follower.await_response(install).unwrap();
 }
@@ -222,10 +233,12 @@ fn a_scan_that_began_before_an_install_still_sees_the_old_state() {
     assert_eq!(follower.get(KEY_ONLY_ON_LEADER).unwrap(), "new");
 }
 
-/// The installation cancels a snapshot creation that is under way, and rejects later requests. A
-/// request to apply old entries must not change the installed state.
+/// The installation cancels a snapshot creation that is under way, and rejects later snapshot
+/// requests, both with `Overloaded`. A request to apply old entries must not change the installed
+/// state.
 #[test]
-fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
+fn an_install_rejects_other_snapshot_requests_and_ignores_old_entries() {
+    // An installation first verifies the snapshot file, and then stops the applying of entries.
     const STEPS_UNTIL_APPLY_IS_SUSPENDED: u32 = 8;
     let (leader, follower) = (leader(), outdated_follower());
     let snapshot = leader.export_snapshot();
@@ -237,9 +250,7 @@ fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
     let later_creation = follower.start_snapshot_creation();
     let second_install = follower.start_install(&snapshot);
     follower.run_steps(STEPS_UNTIL_APPLY_IS_SUSPENDED);
-    follower
-        .start_apply_with_results_up_to(FOLLOWER_LAST_INDEX)
-        .unwrap();
+    follower.start_apply_up_to(FOLLOWER_LAST_INDEX, KeepResults);
     follower.run_until_idle();
 
     assert_eq!(

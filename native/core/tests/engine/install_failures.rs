@@ -3,7 +3,10 @@
 //!
 //! A transfer starts with an *announcement* that describes the snapshot, and continues with the
 //! numbered *parts* of its file. The follower answers each with the number of the next part that
-//! it needs. The engines have no threads here: `step` runs one unit of their work.
+//! it needs. Parts are numbered from 0.
+//!
+//! The engine has no background threads here. Each call of `step` does one unit of their work, such
+//! as one RocksDB write, and returns whether it made progress.
 
 use eraft_core::engine::{Cause, ErrorCode};
 
@@ -15,6 +18,7 @@ use crate::support::install_fixtures::{
     outdated_follower,
 };
 use crate::support::snapshot_files::snapshot_file_name;
+use crate::support::test_engine::ResultMode::DiscardResults;
 use crate::support::test_engine::{TestEngine, key, put, value};
 
 fn append_entries_up_to(follower: &mut TestEngine, last_index: u64) {
@@ -60,7 +64,7 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
 }
 
 #[test]
-fn a_snapshot_overtaken_by_apply_during_verification_is_rejected() {
+fn a_snapshot_is_rejected_if_the_applied_index_reaches_it_during_verification() {
     let snapshot = leader().export_snapshot();
     let index = snapshot.info.index;
     let mut follower = follower_with_entries_of_term(LEADER_TERM);
@@ -70,7 +74,7 @@ fn a_snapshot_overtaken_by_apply_during_verification_is_rejected() {
     let install = follower.start_install(&snapshot);
     // An installation begins by verifying the snapshot file, and entries can be applied meanwhile.
     follower.step().unwrap();
-    follower.start_apply_up_to(index);
+    follower.start_apply_up_to(index, DiscardResults);
 
     assert_eq!(
         error_code(follower.await_response(install)),
@@ -88,7 +92,7 @@ fn a_missing_or_corrupted_snapshot_is_rejected_without_changing_state() {
     assert_eq!(
         error_code(follower.install(&snapshot)),
         ErrorCode::Io,
-        "nothing was received"
+        "the snapshot file has not been received"
     );
 
     let length = snapshot.file_bytes().len();
@@ -159,6 +163,7 @@ fn a_transfer_resumes_after_a_restart_until_another_snapshot_is_announced() {
         [snapshot_file_name(&newer.info) + ".part"]
     );
 
+    // The first snapshot can still be transferred again.
     follower.receive_whole_snapshot(&snapshot);
     assert_eq!(
         follower.receive_announcement(&snapshot),
@@ -215,6 +220,7 @@ fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
     let own_last_index = follower.last_log_index();
     let follower = follower.restart();
     let has_new_state = follower.state_hash() == leader.state_hash();
+    // The applied index can be lower than before, because a restart loses unflushed changes.
     let has_old_state = follower.applied_index() <= own_last_index;
     assert!(has_new_state || has_old_state);
 }
@@ -227,8 +233,14 @@ fn an_install_waits_for_an_apply_that_is_blocked_by_a_full_disk() {
     follower.dir.fill_store_disk();
     // After a flush has hit the full disk, RocksDB rejects writes.
     follower.start_store_flush().unwrap();
-    follower.append_and_apply(put("blocked", "1"));
-    assert_eq!(follower.applied_index(), FOLLOWER_LAST_INDEX);
+    let blocked_index = follower.append_durably(put("blocked", "1"));
+    follower.start_apply_up_to(blocked_index, DiscardResults);
+    follower.run_until_idle();
+    assert_eq!(
+        follower.applied_index(),
+        FOLLOWER_LAST_INDEX,
+        "the new entry is not applied"
+    );
 
     let install = follower.start_install(&snapshot);
     follower.run_until_idle();

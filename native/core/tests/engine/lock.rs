@@ -21,7 +21,8 @@ fn lock_in_another_process(lock_file: &Path) -> Child {
         .spawn()
         .expect("flock from util-linux is installed");
     let mut output = BufReader::new(child.stdout.as_mut().unwrap());
-    let _locked = output.read_line(&mut String::new()).unwrap();
+    // Waits for the line "locked".
+    output.read_line(&mut String::new()).unwrap();
     child
 }
 
@@ -30,12 +31,13 @@ fn a_directory_locked_by_another_process_cannot_be_opened() {
     let dir = DataDir::on_real_disk();
     dir.open().close();
     let lock_file = dir.join("LOCK");
-    // For error messages, the lock file names its owner: a process id, followed by the host name,
+    // For error messages, the lock file names its holder: a process id, followed by the host name,
     // the Linux boot id and the PID namespace.
-    let own_text = fs::read_to_string(&lock_file).unwrap();
-    let (own_pid, own_host_details) = own_text.split_once(' ').unwrap();
-    let mut owner = lock_in_another_process(&lock_file);
+    let text_written_by_this_process = fs::read_to_string(&lock_file).unwrap();
+    let (own_pid, own_host_details) = text_written_by_this_process.split_once(' ').unwrap();
+    let mut lock_holder = lock_in_another_process(&lock_file);
 
+    // flock(1) writes nothing to the file, so the test makes up a holder.
     let other_pid = 4121;
     fs::write(&lock_file, format!("{other_pid} {own_host_details}")).unwrap();
     assert_error(
@@ -57,11 +59,12 @@ fn a_directory_locked_by_another_process_cannot_be_opened() {
     assert_error(&error, ErrorCode::DataLocked, Cause::Locked { pid: None });
     assert!(error.message.contains(host_name), "{error}");
 
-    drop(owner.stdin.take());
-    owner.wait().unwrap();
+    drop(lock_holder.stdin.take());
+    lock_holder.wait().unwrap();
     dir.open();
 }
 
+/// Root would create files that the owner of the directory could not write later.
 #[test]
 fn root_cannot_open_the_directory_of_another_user() {
     const USER_NOBODY: u32 = 65534;

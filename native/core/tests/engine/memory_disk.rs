@@ -1,7 +1,8 @@
 //! Fault injection on in-memory disks: bit rot, copies, capacity limits and power losses. A disk
 //! holds the WAL and the store (the state machine on RocksDB) of one storage engine.
 //!
-//! The engine has no threads here: `step` and `run_until_idle` do its work.
+//! The engine has no background threads here. Each call of `step` does one unit of their work, such
+//! as one RocksDB write, and returns whether it made progress.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +12,7 @@ use eraft_core::wal::HardState;
 use crate::support::batches::GROUP;
 use crate::support::data_dirs::DataDir;
 use crate::support::engines::error_code;
+use crate::support::test_engine::ResultMode::DiscardResults;
 use crate::support::test_engine::{TestEngine, key, put, value};
 
 fn write_entries_and_close(dir: &DataDir) {
@@ -34,6 +36,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
     for seed in 0..60 {
         let dir = dir_with_entries();
         let operations_before = dir.file_system().operation_count();
+        // Flips bits in the WAL, and describes where.
         let description = dir.corrupt_wal(seed).unwrap();
 
         assert_eq!(
@@ -53,6 +56,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
         assert_eq!(dir_with_entries().corrupt_wal(seed).unwrap(), description);
         distinct_descriptions.insert(description);
     }
+    // Nearly all of the 60 seeds must cause different damage.
     assert!(
         distinct_descriptions.len() > 50,
         "{distinct_descriptions:?}"
@@ -60,7 +64,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
 }
 
 #[test]
-fn bit_rot_is_rejected_on_an_open_disk_and_does_nothing_on_an_empty_one() {
+fn injecting_bit_rot_fails_on_a_disk_in_use_and_does_nothing_on_an_empty_one() {
     const SEED: u64 = 1;
     // `corrupt_wal` returns a description of the damage that it did.
     const NO_DAMAGE: &str = "";
@@ -78,6 +82,7 @@ fn bit_rot_is_rejected_on_an_open_disk_and_does_nothing_on_an_empty_one() {
 #[test]
 fn a_missing_or_open_disk_cannot_be_copied() {
     let (original, copy) = (DataDir::in_memory(), DataDir::in_memory());
+    // The data directory does not exist until it is first opened.
     assert_eq!(error_code(original.copy_to(&copy)), ErrorCode::DataMissing);
     let _engine = original.open();
     assert_eq!(error_code(original.copy_to(&copy)), ErrorCode::DataLocked);
@@ -88,7 +93,7 @@ fn a_copied_disk_has_the_same_contents_and_is_independent() {
     let write_key = |dir: &DataDir, key: &str| {
         let mut engine = dir.open();
         engine.append_and_apply(put(key, "1"));
-        engine.flush_store_and_wait();
+        engine.run_store_flush();
         assert_eq!(engine.flushed_index(), engine.last_log_index());
         engine.close();
     };
@@ -106,6 +111,7 @@ fn a_copied_disk_has_the_same_contents_and_is_independent() {
     original.copy_to(&copy).unwrap();
     write_key(&original, "b");
     write_key(&copy, "c");
+    // Replaces the whole original, which loses "b".
     copy.copy_to(&original).unwrap();
     write_key(&original, "d");
 
@@ -125,9 +131,11 @@ fn free_disk(engine: &TestEngine) {
 #[test]
 fn a_full_disk_is_reported_and_wal_writes_resume_when_space_is_free() {
     let mut engine = TestEngine::in_memory();
+    // Lets the engine finish creating its files.
     engine.run_until_idle();
     fill_disk(&engine);
     let mut last_write = 0;
+    // Writes more than fits in the WAL segments (64 KiB each) that are already allocated.
     for _ in 0..10 {
         last_write = engine.submit_entry(put("key", [7; 20_000]));
         engine.run_until_idle();
@@ -147,16 +155,17 @@ fn after_a_flush_hits_a_full_disk_the_store_rejects_writes_until_space_is_free()
     engine.append_and_apply(put("a", "1"));
     engine.append_durably(put("a", "2"));
     fill_disk(&engine);
-    engine.flush_store_and_wait();
+    engine.run_store_flush();
     assert!(engine.poll().disk_full);
     assert_eq!(engine.flushed_index(), 0);
-    engine.apply_up_to(2);
-    assert_eq!(engine.applied_index(), 1);
+    engine.start_apply_up_to(2, DiscardResults);
+    engine.run_until_idle();
+    assert_eq!(engine.applied_index(), 1, "entry 2 is blocked");
 
     free_disk(&engine);
     engine.run_until_idle();
     assert_eq!(engine.applied_index(), 2);
-    engine.flush_store_and_wait();
+    engine.run_store_flush();
     assert_eq!(engine.flushed_index(), 2);
     assert!(!engine.poll().disk_full && !engine.has_failed());
 }
@@ -174,7 +183,7 @@ fn a_full_store_detects_free_space_without_a_new_write() {
     let mut engine = TestEngine::in_memory();
     engine.append_and_apply(put("a", "1"));
     fill_disk(&engine);
-    engine.flush_store_and_wait();
+    engine.run_store_flush();
     assert!(engine.poll().disk_full);
     engine.set_clock_ms_and_run(1_000);
     assert!(engine.poll().disk_full);
@@ -187,7 +196,7 @@ fn a_full_store_detects_free_space_without_a_new_write() {
     );
     engine.set_clock_ms_and_run(2_000);
     assert!(!engine.poll().disk_full && !engine.has_failed());
-    assert_eq!(engine.flushed_index(), 1);
+    assert_eq!(engine.flushed_index(), 1, "the failed flush was retried");
 }
 
 #[test]
@@ -206,6 +215,8 @@ fn a_power_loss_preserves_everything_reported_as_durable() {
                 commit: n,
             };
             engine.submit_entry_with_hard_state(put(key(n), value(n)), hard_state);
+            // Steps only now and then, so that the power loss can find writes that are not yet
+            // durable.
             if n % 3 == 0 {
                 engine.step().unwrap();
             }
@@ -217,12 +228,12 @@ fn a_power_loss_preserves_everything_reported_as_durable() {
         }
 
         let engine = engine.restart_after_power_loss(/* seed */ entry_count);
-        let was_nothing_recovered = engine.groups_at_open().is_empty();
+        let was_nothing_recovered = engine.recovered_groups().is_empty();
         if was_nothing_recovered {
             assert_eq!(reported.last_index, 0);
             continue;
         }
-        let recovered = &engine.state_at_open().log;
+        let recovered = &engine.recovered_state().log;
         assert!(recovered.last_index >= reported.last_index);
         assert!(recovered.hard_state.term >= reported.hard_state.term);
         assert!(recovered.hard_state.commit >= reported.hard_state.commit);

@@ -3,6 +3,8 @@
 //!
 //! A shard is a key range that one Raft group serves. A split moves the upper keys of a *parent*
 //! shard to a new *child* shard, whose log continues from the index of the split entry.
+//!
+//! A `LogBuilder` encodes the entries of one group, and remembers the index of the last one.
 
 use eraft_core::command::kind;
 use eraft_core::engine::{BackupDefect, Cause, ErrorCode};
@@ -11,7 +13,7 @@ use crate::support::batches::{Batch, Command, GROUP, LogBuilder, START_TIME};
 use crate::support::data_dirs::DataDir;
 use crate::support::engines::{assert_error, error_code};
 use crate::support::snapshot_files::parse_snapshot;
-use crate::support::test_engine::{TestEngine, empty_log_of, put, split_entry};
+use crate::support::test_engine::{TestEngine, log_builder_for_group, put, split_entry};
 
 /// Appends a split to the parent's log, without applying it. Returns the builder that encodes the
 /// child's entries.
@@ -24,21 +26,26 @@ fn append_split(engine: &TestEngine, parent: &mut LogBuilder, first_child_key: &
     LogBuilder { group, ..*parent }
 }
 
-fn split(engine: &TestEngine, parent: &mut LogBuilder, first_child_key: &str) -> LogBuilder {
+fn split_and_apply(
+    engine: &TestEngine,
+    parent: &mut LogBuilder,
+    first_child_key: &str,
+) -> LogBuilder {
     let child = append_split(engine, parent, first_child_key);
-    engine.apply_whole_log_of(parent);
+    engine.apply_whole_log_for_group(parent);
     child
 }
 
 fn append_and_apply(engine: &TestEngine, log: &mut LogBuilder, batches: impl AsRef<[Batch]>) {
-    engine.append_durably_to(log, batches);
-    engine.apply_whole_log_of(log);
+    engine.append_durably_for_group(log, batches);
+    engine.apply_whole_log_for_group(log);
 }
 
 /// Returns each key and its stored value. Asserts that the engine has a single shard, and that its
-/// state has nothing but client keys. In particular, a merge must drop client sessions.
+/// state has nothing but client keys. In particular, a merge must drop the sessions with which
+/// clients deduplicate their retries.
 fn merged_keys(engine: &TestEngine) -> Vec<String> {
-    assert_eq!(engine.groups_at_open().len(), 1);
+    assert_eq!(engine.recovered_groups().len(), 1);
     let rows = parse_snapshot(&engine.export_snapshot().file_bytes()).rows;
     let format_row = |row| {
         let (key, value) = as_client_key(row).expect("only client keys");
@@ -47,7 +54,8 @@ fn merged_keys(engine: &TestEngine) -> Vec<String> {
     rows.iter().map(format_row).collect()
 }
 
-/// Returns `None` for RocksDB rows of other kinds.
+/// Decodes a RocksDB row into the key and value that a client wrote. Returns `None` for internal
+/// rows, such as sessions.
 fn as_client_key((key, value): &(Vec<u8>, Vec<u8>)) -> Option<(&[u8], &[u8])> {
     const CLIENT_KEY_PREFIX: &[u8] = &[3];
     const VALUE_HEADER_BYTES: usize = 9;
@@ -65,15 +73,16 @@ struct Backup {
 
 fn backup_of_shards_split_at_h_and_p() -> Backup {
     let engine = TestEngine::in_memory();
-    let mut first = empty_log_of(GROUP);
-    engine.append_durably_to(&mut first, [put("a", "1"), put("h", "2"), put("p", "3")]);
-    let mut second = split(&engine, &mut first, "h");
-    let mut third = split(&engine, &mut second, "p");
+    let mut first = log_builder_for_group(GROUP);
+    engine.append_durably_for_group(&mut first, [put("a", "1"), put("h", "2"), put("p", "3")]);
+    let mut second = split_and_apply(&engine, &mut first, "h");
+    let mut third = split_and_apply(&engine, &mut second, "p");
     append_and_apply(&engine, &mut first, [Batch::open_session(), put("b", "4")]);
     append_and_apply(&engine, &mut third, [Batch::open_session(), put("q", "4")]);
     append_and_apply(&engine, &mut third, [put("r", "5"), put("q", "6")]);
     Backup {
-        shards: [first, second, third].map(|log| engine.export_snapshot_of(log.group).file_bytes()),
+        shards: [first, second, third]
+            .map(|log| engine.export_snapshot_for_group(log.group).file_bytes()),
         longest_log: third,
     }
 }
@@ -85,18 +94,19 @@ fn a_backup_of_several_shards_is_restored_as_one_shard() {
         longest_log,
     } = backup_of_shards_split_at_h_and_p();
     let dir = DataDir::in_memory();
-    dir.restore(&shards.concat()).unwrap();
+    dir.save_and_restore_backup(&shards.concat()).unwrap();
 
     let engine = dir.open();
     assert_eq!(
         merged_keys(&engine),
         ["a=1", "b=4", "h=2", "p=3", "q=6", "r=5"]
     );
-    let log = &engine.state_at_open().log;
+    let log = &engine.recovered_state().log;
     assert_eq!(log.group, GROUP);
     // The merged shard continues from the highest index of any shard.
     assert_eq!(log.last_index, longest_log.index);
-    // Revisions number the commands. The old cluster may have used more of them after the backup.
+    // Revisions number the commands. A restore skips ahead, so that it reuses none that the old
+    // cluster assigned after the backup.
     const SKIPPED_REVISIONS: u64 = 1 << 32;
     assert_eq!(
         log.next_revision,
@@ -108,6 +118,7 @@ fn a_backup_of_several_shards_is_restored_as_one_shard() {
 fn an_incomplete_backup_is_rejected_with_the_affected_key_range() {
     let backup = backup_of_shards_split_at_h_and_p();
     let [first, second, third] = backup.shards.each_ref().map(Vec::as_slice);
+    // A range that starts at "" or ends at `None` is unbounded on that side.
     let missing = |start: &str, end: Option<&str>| BackupDefect::MissingKeys {
         start: start.into(),
         end: end.map(Vec::from),
@@ -123,7 +134,9 @@ fn an_incomplete_backup_is_rejected_with_the_affected_key_range() {
         (vec![first, second, second], duplicate("h")),
         (vec![first, second, third, third], duplicate("p")),
     ] {
-        let error = DataDir::in_memory().restore(&shards.concat()).unwrap_err();
+        let error = DataDir::in_memory()
+            .save_and_restore_backup(&shards.concat())
+            .unwrap_err();
         assert_error(&error, ErrorCode::DataDamaged, Cause::InvalidBackup(defect));
     }
 }
@@ -138,7 +151,7 @@ fn a_backup_that_is_corrupted_or_truncated_in_a_later_shard_is_rejected() {
     let inside_third_shard = file.len() - 8;
     for length in inside_second_shard.into_iter().chain([inside_third_shard]) {
         assert_eq!(
-            error_code(DataDir::in_memory().restore(&file[..length])),
+            error_code(DataDir::in_memory().save_and_restore_backup(&file[..length])),
             ErrorCode::DataDamaged,
             "{length}"
         );
@@ -146,10 +159,13 @@ fn a_backup_that_is_corrupted_or_truncated_in_a_later_shard_is_rejected() {
 
     let corrupted_offset = second_shard.end - 50;
     file[corrupted_offset] ^= 1;
-    let error = DataDir::in_memory().restore(&file).unwrap_err();
+    let error = DataDir::in_memory()
+        .save_and_restore_backup(&file)
+        .unwrap_err();
     let Some(Cause::SnapshotDamaged { offset, .. }) = error.cause else {
         panic!("{error:?}")
     };
+    // The reported offset counts from the start of the whole file, not from that of the shard.
     assert!(
         (second_shard.start..=corrupted_offset).contains(&(offset as usize)),
         "{error}"
@@ -162,28 +178,28 @@ fn keys_after_unsafe_recovery(engine: TestEngine) -> Vec<String> {
 }
 
 #[test]
-fn recovery_merges_all_shards_including_unapplied_entries() {
+fn unsafe_recovery_merges_all_shards_including_unapplied_entries() {
     for is_split_applied in [false, true] {
-        let engine = DataDir::on_real_disk().open_as_cluster_member();
-        let mut parent = empty_log_of(GROUP);
+        let engine = DataDir::on_real_disk().open_and_mark_as_having_voted();
+        let mut parent = log_builder_for_group(GROUP);
         append_and_apply(
             &engine,
             &mut parent,
             [put("a", "1"), put("m", "2"), Batch::open_session()],
         );
         let mut child = append_split(&engine, &mut parent, "m");
-        engine.append_durably_to(
+        engine.append_durably_for_group(
             &mut parent,
             [
                 put("b", "3"),
                 put("n", "rejected: the key belongs to the child"),
             ],
         );
-        engine.append_durably_to(&mut parent, put("c", "4"));
+        engine.append_durably_for_group(&mut parent, put("c", "4"));
 
         if is_split_applied {
-            engine.apply_whole_log_of(&parent);
-            engine.append_durably_to(&mut child, [Batch::new().delete(b"m"), put("o", "5")]);
+            engine.apply_whole_log_for_group(&parent);
+            engine.append_durably_for_group(&mut child, [Batch::new().delete(b"m"), put("o", "5")]);
             assert_eq!(
                 keys_after_unsafe_recovery(engine),
                 ["a=1", "b=3", "c=4", "o=5"]
@@ -200,13 +216,13 @@ fn recovery_merges_all_shards_including_unapplied_entries() {
 #[test]
 fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
     let first_entry = [put("a", "1"), put("m", "old"), put("n", "old")];
-    let mut lagging = DataDir::on_real_disk().open_as_cluster_member();
-    lagging.append_and_apply(&first_entry);
+    let mut lagging_node = DataDir::on_real_disk().open_and_mark_as_having_voted();
+    lagging_node.append_and_apply(&first_entry);
 
     let leader = TestEngine::in_memory();
-    let mut parent = empty_log_of(GROUP);
-    leader.append_durably_to(&mut parent, &first_entry);
-    let mut child = split(&leader, &mut parent, "m");
+    let mut parent = log_builder_for_group(GROUP);
+    leader.append_durably_for_group(&mut parent, &first_entry);
+    let mut child = split_and_apply(&leader, &mut parent, "m");
     append_and_apply(
         &leader,
         &mut child,
@@ -214,34 +230,37 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
     );
 
     // The lagging node gets the child shard, while its parent shard still has the old "m" and "n".
-    lagging.receive_and_install(&leader.export_snapshot_of(child.group));
-    assert_eq!(keys_after_unsafe_recovery(lagging), ["a=1", "n=new"]);
+    lagging_node.receive_and_install(&leader.export_snapshot_for_group(child.group));
+    assert_eq!(keys_after_unsafe_recovery(lagging_node), ["a=1", "n=new"]);
 }
 
-/// A shard's clock is the timestamp of its last entry. In this test, each entry adds 1 ms.
+/// A shard's clock is the timestamp of its last entry. In this test, each entry adds 1 ms. The
+/// merged shard takes the latest clock, here that of the child.
 #[test]
 fn keys_keep_their_remaining_ttl_when_shards_have_different_clocks() {
     const TTL_MS: u64 = 10;
     let clock_ms = |log: &LogBuilder| START_TIME + log.index;
     let engine = TestEngine::in_memory();
-    let mut parent = empty_log_of(GROUP);
+    let mut parent = log_builder_for_group(GROUP);
     let put_with_ttl = Command::new(kind::PUT)
         .key(b"a")
         .operand(/* TTL */ TTL_MS as i64);
-    engine.append_durably_to(&mut parent, Batch::new().command(put_with_ttl));
+    engine.append_durably_for_group(&mut parent, Batch::new().command(put_with_ttl));
     let original_expiry_ms = clock_ms(&parent) + TTL_MS;
-    let mut child = split(&engine, &mut parent, "h");
+    let mut child = split_and_apply(&engine, &mut parent, "h");
     for _ in 0..50 {
-        engine.append_durably_to(&mut child, put("p", "advances the child's clock"));
+        engine.append_durably_for_group(&mut child, put("p", "advances the child's clock"));
     }
-    engine.apply_whole_log_of(&child);
+    engine.apply_whole_log_for_group(&child);
 
-    let shards = [parent, child].map(|log| engine.export_snapshot_of(log.group).file_bytes());
+    let shards =
+        [parent, child].map(|log| engine.export_snapshot_for_group(log.group).file_bytes());
     let dir = DataDir::in_memory();
-    dir.restore(&shards.concat()).unwrap();
+    dir.save_and_restore_backup(&shards.concat()).unwrap();
 
     let rows = parse_snapshot(&dir.open().export_snapshot().file_bytes()).rows;
-    // A key with a TTL is stored with its expiry time before its value. This value is empty.
+    // A key with a TTL is stored with its expiry time before its value. The value of "a" is empty,
+    // so only the time remains.
     let (key, stored_expiry) = rows.iter().find_map(as_client_key).unwrap();
     let remaining_ttl_ms = original_expiry_ms - clock_ms(&parent);
     assert_eq!(key, b"a");

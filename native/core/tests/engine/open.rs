@@ -29,30 +29,31 @@ fn write_ten_flushed_entries(engine: &mut TestEngine) {
     }
     engine.run_until_idle();
     engine.apply_whole_log();
-    engine.flush_store_and_wait();
+    engine.run_store_flush();
     assert_eq!(engine.flushed_index(), 10);
 }
 
 fn closed_dir_with_ten_entries() -> DataDir {
     let dir = DataDir::on_real_disk();
-    let mut engine = dir.open_as_cluster_member();
+    let mut engine = dir.open_and_mark_as_having_voted();
     write_ten_flushed_entries(&mut engine);
     engine.close();
     dir
 }
 
 #[test]
-fn a_directory_is_formatted_once_and_keeps_its_identity() {
+fn a_directory_is_set_up_once_and_keeps_its_identity() {
+    // The parent of the directory does not exist either.
     let dir = DataDir::on_real_disk().with_options(|options| options.dir.push("nested"));
     let mut engine = dir.open();
     let identity = engine.identity().unwrap();
     assert_eq!(Some(identity.bootstrap_id), dir.options.bootstrap_id);
     assert_eq!(identity.node_id, dir.options.node_id);
-    assert!(engine.groups_at_open().is_empty());
-    // The identity file also has a flag that a node sets before its first vote.
-    assert!(!engine.is_cluster_member());
-    engine.mark_as_cluster_member().unwrap();
-    assert!(engine.is_cluster_member());
+    assert!(engine.recovered_groups().is_empty());
+    // The identity file also has a mark that a node sets before its first vote.
+    assert!(!engine.is_marked_as_having_voted());
+    engine.mark_as_having_voted().unwrap();
+    assert!(engine.is_marked_as_having_voted());
     write_ten_flushed_entries(&mut engine);
     engine.close();
 
@@ -66,9 +67,9 @@ fn a_directory_is_formatted_once_and_keeps_its_identity() {
         engine.identity().unwrap().directory_id,
         identity.directory_id
     );
-    assert!(engine.is_cluster_member());
-    assert_eq!(engine.state_at_open().log.last_index, 10);
-    assert_eq!(engine.state_at_open().applied.index, 10);
+    assert!(engine.is_marked_as_having_voted());
+    assert_eq!(engine.recovered_state().log.last_index, 10);
+    assert_eq!(engine.recovered_state().applied.index, 10);
     assert_eq!(engine.get(key(7)), Some(value(7)));
 }
 
@@ -102,7 +103,7 @@ fn a_different_cluster_or_node_id_is_rejected_without_changes() {
 #[test]
 fn a_directory_cannot_be_opened_twice_in_one_process() {
     let dir = DataDir::on_real_disk();
-    // The directory is named `data`.
+    // The path ends in `data`, so `data/../data` is the same directory.
     let same_dir_by_another_path = dir.with_options(|options| options.dir.push("../data"));
     let engine = dir.open();
 
@@ -148,7 +149,8 @@ fn a_corrupted_or_newer_identity_file_is_rejected() {
         error_code(open_with_identity_file(truncated)),
         ErrorCode::DataDamaged
     );
-    let newer = with_format_version(&intact, 2);
+    const CURRENT_VERSION: u8 = 1;
+    let newer = with_format_version(&intact, CURRENT_VERSION + 1);
     assert_eq!(
         error_code(open_with_identity_file(&newer)),
         ErrorCode::DataVersion
@@ -215,10 +217,11 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
     let dir = closed_dir_with_ten_entries();
     fs::remove_dir_all(dir.join("store")).unwrap();
     let mut engine = dir.open();
-    assert_eq!(engine.state_at_open().applied.index, 0);
+    assert_eq!(engine.recovered_state().applied.index, 0);
     engine.apply_whole_log();
     assert_eq!(engine.get(key(10)), Some(value(10)));
 
+    // Once the first entries are compacted away, the log can no longer rebuild the store.
     while engine.compacted_index(GROUP) == Ok(0) {
         assert!(engine.last_log_index() < 1000, "the log is never compacted");
         engine.append_and_apply(put("large", [1; 8192]));
@@ -243,6 +246,7 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
 
 #[test]
 fn a_store_from_another_directory_is_rejected() {
+    // Different seeds give the directories different ids.
     let [dir, other_dir] = [1, 2].map(|seed| DataDir::on_real_disk().with_random_seed(seed));
     dir.open().close();
     other_dir.open().close();
@@ -252,7 +256,7 @@ fn a_store_from_another_directory_is_rejected() {
 }
 
 #[test]
-fn a_directory_without_permission_is_an_io_error() {
+fn a_directory_that_cannot_be_created_is_an_io_error() {
     let dir = DataDir::on_real_disk();
     // SAFETY: geteuid has no arguments and no effects.
     if unsafe { libc::geteuid() } == 0 {
@@ -284,6 +288,7 @@ fn without_a_node_id_only_an_existing_directory_is_opened() {
 
 #[test]
 fn invalid_options_are_rejected() {
+    // An engine with threads needs 1 to 64 read threads. WAL segments consist of 4 KiB blocks.
     const READ_THREADS_MAX: usize = 64;
     const NOT_A_MULTIPLE_OF_4_KIB: u64 = 5000;
     for invalid in [

@@ -2,7 +2,9 @@
 //! keys are in memory. Other requests run in the background and are answered through a response
 //! queue, with the id that the caller gave them.
 //!
-//! The engine has no threads here: `step` and `run_until_idle` do its background work.
+//! A *log fetch* reads Raft log entries from disk. The engine has no background threads here. Each
+//! call of `step` does one unit of their work, such as one RocksDB write, and returns whether it
+//! made progress.
 
 use eraft_core::engine::ReadOutcome::{NeedsBytes, Written};
 use eraft_core::engine::{EngineError, ErrorCode, ReadOutcome};
@@ -10,16 +12,18 @@ use eraft_core::engine::{EngineError, ErrorCode, ReadOutcome};
 use crate::support::batches::{Batch, GROUP, parse_records};
 use crate::support::data_dirs::DataDir;
 use crate::support::engine_requests::{
-    CacheLookup, READ_HEADER_BYTES, ReadResult, ScanAt, read_request, send_reads, with_read_header,
+    CacheLookup, READ_HEADER_BYTES, ReadData, ScanAt, read_request, send_reads, with_read_header,
 };
 use crate::support::engines::{MIB, error_code};
+use crate::support::test_engine::ResultMode::{DiscardResults, KeepResults};
 use crate::support::test_engine::{TestEngine, key, put, value};
 
 /// Returns a restarted engine, in which entry n has set `key(n)` to `value(n)`.
 fn engine_with_keys_only_on_disk(count: u64) -> TestEngine {
     let mut engine = TestEngine::in_memory();
     for n in 1..=count {
-        // The filler keeps the other keys out of the RocksDB blocks that are read at startup.
+        // Opening the engine caches a few RocksDB blocks. The large filler values keep `key(n)` out
+        // of those blocks.
         let filler = put(format!("filler-{n}"), [n as u8; 8_192]);
         engine.submit_entry([put(key(n), value(n)), filler]);
     }
@@ -35,7 +39,7 @@ fn write_before_queued_reads_run(engine: &mut TestEngine, batch: Batch) {
     while !engine.is_durable(wal_write) {
         assert!(engine.step().unwrap());
     }
-    engine.start_apply_up_to(engine.last_log_index());
+    engine.start_apply_up_to(engine.last_log_index(), DiscardResults);
 }
 
 #[test]
@@ -51,19 +55,19 @@ fn a_read_from_disk_completes_later_but_sees_the_state_at_its_start() {
         read_request(DISK_READ_ID, &[key(3)]),
         read_request(MEMORY_READ_ID, &["in the memtable"]),
     ];
-    // Every read gets an immediate answer. It has no result if the read needs the disk.
+    // Every read gets an immediate answer. It has no data if the read needs the disk.
     let answers = send_reads(&engine, GROUP, &requests.concat());
     assert_eq!(answers[0].request_id, DISK_READ_ID);
-    assert!(answers[0].result.is_none());
+    assert!(answers[0].data.is_none());
     assert_eq!(answers[1].request_id, MEMORY_READ_ID);
-    assert!(answers[1].result.is_some());
+    assert!(answers[1].data.is_some());
 
     write_before_queued_reads_run(&mut engine, put(key(3), "overwritten"));
     engine.run_until_idle();
     let responses = engine.take_all_responses();
     assert_eq!(responses.len(), 1);
     assert_eq!(responses[0].request_id, DISK_READ_ID);
-    let disk_read = ReadResult::decode(responses[0].outcome.as_ref().unwrap());
+    let disk_read = ReadData::decode(responses[0].outcome.as_ref().unwrap());
     assert_eq!(disk_read.revision, revision_at_start);
     assert_eq!(disk_read.first_value(), Some(value(3)));
     assert_eq!(engine.get(key(3)).unwrap(), "overwritten");
@@ -97,7 +101,10 @@ fn a_read_serves_only_the_requests_whose_answers_fit_the_buffer() {
         read_into_buffer_of(first_answer_bytes, &engine, &requests),
         Ok(Written(first_answer_bytes))
     );
-    assert!(!engine.has_response());
+    assert!(
+        !engine.has_response(),
+        "the invalid request has not been looked at"
+    );
 
     // The answer to an invalid request is only a header. Its error goes to the response queue.
     assert_eq!(
@@ -141,11 +148,12 @@ fn immediate_answers_are_bounded_by_the_buffer_size() {
 }
 
 #[test]
-fn a_scan_reads_from_its_rocksdb_snapshot_until_that_is_closed() {
+fn a_scan_reads_from_its_rocksdb_snapshot_until_the_snapshot_is_closed() {
     let mut engine = engine_with_keys_only_on_disk(10);
     let page = engine
         .scan_first_two_keys(ScanAt::NewRocksDbSnapshot)
         .unwrap();
+    // Keys sort as bytes, so "filler-10" comes before "filler-2".
     assert_eq!(page.keys(), [&b"filler-1"[..], b"filler-10"]);
     assert!(page.has_more);
     let at_snapshot = ScanAt::RocksDbSnapshot(page.snapshot_id);
@@ -208,13 +216,20 @@ fn log_entries_that_are_not_cached_are_fetched_from_disk() {
     };
     assert!(engine.cached_log_entries(1..=30).is_empty());
 
-    assert_eq!(fetch(5..=9, 100_000).unwrap(), [5, 6, 7, 8, 9]);
     assert_eq!(
-        fetch(5..=30, 1).unwrap(),
+        fetch(5..=9, /* bytes_max */ 100_000).unwrap(),
+        [5, 6, 7, 8, 9]
+    );
+    assert_eq!(
+        fetch(5..=30, /* bytes_max */ 1).unwrap(),
         [5],
         "one entry may exceed the byte limit"
     );
-    assert_eq!(error_code(fetch(31..=40, 100_000)), ErrorCode::BadRequest);
+    let beyond_the_log = 31..=40;
+    assert_eq!(
+        error_code(fetch(beyond_the_log, /* bytes_max */ 100_000)),
+        ErrorCode::BadRequest
+    );
 }
 
 #[test]
@@ -222,7 +237,8 @@ fn recent_log_entries_are_read_from_the_cache() {
     let mut engine = engine_with_keys_only_on_disk(1);
     engine.submit_entry(put("a", "1"));
     engine.submit_entry(put("a", "2"));
-    let (first, last) = (2, 3);
+    let last = engine.last_log_index();
+    let first = last - 1;
 
     let entries = engine.cached_log_entries(first..=last);
     assert_eq!(indexes_of(&entries), [first, last]);
@@ -234,16 +250,19 @@ fn recent_log_entries_are_read_from_the_cache() {
     );
 }
 
-fn engine_with_response_queue_of(bytes: usize) -> TestEngine {
+/// The engine rejects new requests once the queue has reached this size.
+const RESPONSE_QUEUE_BYTES: usize = 1000;
+
+fn engine_with_small_response_queue() -> TestEngine {
     DataDir::in_memory()
-        .with_options(|options| options.responses_bytes_max = bytes)
+        .with_options(|options| options.responses_bytes_max = RESPONSE_QUEUE_BYTES)
         .open()
 }
 
 #[test]
 fn a_full_response_queue_rejects_new_requests() {
-    let mut engine = engine_with_response_queue_of(1000);
-    engine.append_durably(put("a", [1; 2000]));
+    let mut engine = engine_with_small_response_queue();
+    engine.append_durably(put("a", [1; 2 * RESPONSE_QUEUE_BYTES]));
     let fetch_the_entry = || engine.start_log_fetch(1..=1, /* bytes_max */ MIB);
     let fills_the_queue = fetch_the_entry();
     engine.run_until_idle();
@@ -251,7 +270,7 @@ fn a_full_response_queue_rejects_new_requests() {
     let rejected = fetch_the_entry();
     // Given too small a buffer, the engine returns -n to ask for n bytes.
     let needed_bytes = -engine.take_responses(&mut [0; 20]);
-    assert!(needed_bytes > 2000);
+    assert!(needed_bytes > 2 * RESPONSE_QUEUE_BYTES as i64);
     assert_eq!(
         engine.take_request_outcomes(),
         [
@@ -265,10 +284,11 @@ fn a_full_response_queue_rejects_new_requests() {
 
 #[test]
 fn pending_requests_count_towards_the_response_limit() {
-    let mut engine = engine_with_response_queue_of(1000);
+    let mut engine = engine_with_small_response_queue();
     engine.append_and_apply(put("a", "1"));
-    // Until it completes, the fetch counts with its `bytes_max`.
-    let pending_fetch = engine.start_log_fetch(1..=1, /* bytes_max */ 2000);
+    // Until it completes, the fetch reserves `bytes_max` bytes of the queue.
+    let pending_fetch =
+        engine.start_log_fetch(1..=1, /* bytes_max */ 2 * RESPONSE_QUEUE_BYTES);
 
     let scan = engine.start_scan(ScanAt::CurrentState);
     assert_eq!(
@@ -280,7 +300,7 @@ fn pending_requests_count_towards_the_response_limit() {
     assert!(engine.scan_first_two_keys(ScanAt::CurrentState).is_ok());
 }
 
-/// A cache lookup reads one key, and is never continued in the background.
+/// A cache lookup looks for one key in RocksDB's memtables and block cache.
 #[test]
 fn a_cache_lookup_never_reads_the_disk() {
     let mut engine = engine_with_keys_only_on_disk(3);
@@ -301,10 +321,10 @@ fn a_cache_lookup_never_reads_the_disk() {
     assert_eq!(engine.look_up_in_cache(key(2)), CacheLookup::Absent);
 }
 
-/// Several callers can share one engine, each through its own handle. Applying an entry *with
-/// results* queues the replies to its commands for the handle that asked.
+/// Several callers can share one engine, each through its own handle. Applying an entry with
+/// `KeepResults` queues its *result* (the replies to its commands) for the handle that asked.
 #[test]
-fn each_handle_gets_only_its_own_responses_and_replies() {
+fn each_handle_gets_only_its_own_responses_and_results() {
     let mut first_handle = TestEngine::in_memory();
     let second_handle = first_handle.second_handle();
     first_handle.append_durably(put("a", "1"));
@@ -312,7 +332,7 @@ fn each_handle_gets_only_its_own_responses_and_replies() {
     let handles_and_their_indexes = [(&first_handle, 1), (&second_handle, 2)];
 
     for (handle, index) in handles_and_their_indexes {
-        handle.start_apply_with_results_up_to(index).unwrap();
+        handle.start_apply_up_to(index, KeepResults);
         handle.start_log_fetch(index..=index, /* bytes_max */ MIB);
     }
     first_handle.run_until_idle();

@@ -3,8 +3,11 @@
 //! data.
 //!
 //! The tests use `SplitScenario`, a fixed workload in which group 1 splits off group 2, and group 2
-//! splits off group 3. They remove group 2. The engine has no threads: `step` runs one unit of
-//! its work.
+//! splits off group 3. They remove group 2. Its variant `with_flushes` also flushes RocksDB and
+//! compacts the logs as it goes.
+//!
+//! The engine has no background threads here. Each call of `step` does one unit of their work, such
+//! as one RocksDB write, and returns whether it made progress.
 
 use std::collections::BTreeMap;
 
@@ -19,21 +22,21 @@ use crate::support::test_engine::TestEngine;
 
 const REMOVED_GROUP: u32 = 2;
 const OTHER_GROUPS: [u32; 2] = [1, 3];
-/// A tombstone records the id of the removed replica: the node id (1) in the low 32 bits, and an
-/// arbitrary number in the high ones.
-const REPLICA_ID: u64 = 7 << 32 | 1;
+/// The id of the removed replica, which its tombstone records. The value is arbitrary, but needs
+/// more than 32 bits.
+const REPLICA_ID: u64 = 0x7_0000_0001;
 
 /// Runs the part of the workload that the engine has not applied yet.
 fn finish_scenario(scenario: &mut SplitScenario, engine: &TestEngine) {
-    let mut unused_progress = BTreeMap::new();
-    scenario.run(engine, &mut unused_progress).unwrap();
+    let mut ignored_durable_indexes = BTreeMap::new();
+    scenario.run(engine, &mut ignored_durable_indexes).unwrap();
 }
 
 fn engine_with_three_groups(scenario: &mut SplitScenario) -> TestEngine {
     let engine = DataDir::in_memory_with_small_buffers().open();
     finish_scenario(scenario, &engine);
     // A snapshot file gives the removal more to delete.
-    engine.export_snapshot_of(REMOVED_GROUP);
+    engine.export_snapshot_for_group(REMOVED_GROUP);
     engine
 }
 
@@ -45,13 +48,13 @@ fn remove(engine: &TestEngine) -> Result<(), EngineError> {
     try_await_response(engine, start_removal(engine)).map(drop)
 }
 
-fn is_in_rocksdb(engine: &TestEngine) -> bool {
+fn is_group_2_in_rocksdb(engine: &TestEngine) -> bool {
     engine.key_range_and_size(REMOVED_GROUP).unwrap().is_some()
 }
 
 fn only_tombstone_remains(engine: &TestEngine) -> bool {
     engine.tombstones().unwrap() == [(REMOVED_GROUP, REPLICA_ID)]
-        && !is_in_rocksdb(engine)
+        && !is_group_2_in_rocksdb(engine)
         && engine.durable_log(REMOVED_GROUP).unwrap().last_index == 0
         && engine.latest_snapshot(REMOVED_GROUP).unwrap().is_none()
 }
@@ -62,10 +65,10 @@ fn only_tombstone_remains(engine: &TestEngine) -> bool {
 fn assert_at_end_of_scenario(scenario: &mut SplitScenario, engine: &TestEngine, groups: &[u32]) {
     for &group in groups {
         assert_eq!(
-            engine.applied_index_of(group),
+            engine.applied_index_for_group(group),
             Ok(LAST_INDEXES[group as usize - 1])
         );
-        scenario.check_digest(engine, group).unwrap();
+        scenario.check_state_hash(engine, group).unwrap();
     }
 }
 
@@ -78,18 +81,16 @@ fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     };
     let mut scenario = SplitScenario::without_flushes();
     let engine = engine_with_three_groups(&mut scenario);
-    let snapshot = engine.export_snapshot_of(REMOVED_GROUP);
-    let original_state = engine.state_hash_of(REMOVED_GROUP);
+    let snapshot = engine.export_snapshot_for_group(REMOVED_GROUP);
+    let original_state = engine.state_hash_for_group(REMOVED_GROUP);
     engine
         .submit_hard_state(REMOVED_GROUP, vote_for(/* candidate */ 10, /* term */ 9))
         .unwrap();
 
     remove(&engine).unwrap();
     assert!(only_tombstone_remains(&engine));
-    assert!(
-        only_tombstone_remains(&engine),
-        "the queries of the first check did not recreate the group"
-    );
+    // Checks again, because merely asking about a removed group must not recreate it.
+    assert!(only_tombstone_remains(&engine));
     assert_at_end_of_scenario(&mut scenario, &engine, &OTHER_GROUPS);
 
     // The new replica knows nothing of term 9, so it can vote in a lower term.
@@ -107,10 +108,11 @@ fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     );
 
     engine.receive_and_install(&snapshot);
-    assert_eq!(engine.state_hash_of(REMOVED_GROUP), original_state);
+    assert_eq!(engine.state_hash_for_group(REMOVED_GROUP), original_state);
+    // The tombstone stays, because it refers to the old replica.
     assert_eq!(engine.tombstones().unwrap(), [(REMOVED_GROUP, REPLICA_ID)]);
     let engine = engine.restart();
-    assert_eq!(engine.state_hash_of(REMOVED_GROUP), original_state);
+    assert_eq!(engine.state_hash_for_group(REMOVED_GROUP), original_state);
     assert_at_end_of_scenario(&mut scenario, &engine, &[1, 2, 3]);
 }
 
@@ -154,11 +156,14 @@ fn assert_intact_or_fully_removed(
         assert_eq!(
             engine.tombstones().unwrap(),
             [],
-            "the replica is only partly removed"
+            "a replica that is not fully removed must have no tombstone"
         );
         &[1, 2, 3]
     };
-    let groups = engine.groups_at_open().iter().map(|state| state.log.group);
+    let groups = engine
+        .recovered_groups()
+        .iter()
+        .map(|state| state.log.group);
     assert_eq!(Vec::from_iter(groups), expected_groups);
     finish_scenario(scenario, &engine);
     assert_at_end_of_scenario(scenario, &engine, expected_groups);
@@ -172,7 +177,10 @@ fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
     let operation_count = engine
         .dir
         .count_file_operations(|| remove(&engine).unwrap());
-    assert!(operation_count > 5, "{operation_count}");
+    assert!(
+        operation_count > 5,
+        "too few operations to test: {operation_count}"
+    );
     engine.cut_power(/* seed */ 0);
     assert_intact_or_fully_removed(&engine.dir, &mut scenario, /* was_acknowledged */ true);
 
@@ -183,6 +191,7 @@ fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
             .dir
             .fail_nth_file_operation_from_now(operation, fault);
         let was_acknowledged = remove(&engine).is_ok();
+        // The fault only makes file operations fail. This call discards unsynced data.
         engine.cut_power(/* seed */ operation);
         assert_intact_or_fully_removed(&engine.dir, &mut scenario, was_acknowledged);
     }
@@ -215,7 +224,7 @@ fn removal_is_atomic_under_a_power_loss_or_shutdown_between_any_two_steps() {
         }
         assert_intact_or_fully_removed(&engine.dir, &mut scenario, was_acknowledged);
         if became_idle {
-            assert!(step_count > 5);
+            assert!(step_count > 5, "a removal takes several steps");
             break;
         }
     }
@@ -224,7 +233,7 @@ fn removal_is_atomic_under_a_power_loss_or_shutdown_between_any_two_steps() {
 fn dir_with_interrupted_removal(scenario: &mut SplitScenario) -> DataDir {
     let engine = engine_with_three_groups(scenario);
     start_removal(&engine);
-    while is_in_rocksdb(&engine) {
+    while is_group_2_in_rocksdb(&engine) {
         engine.step().unwrap();
     }
     engine.cut_power(/* seed */ 1);
@@ -241,6 +250,7 @@ fn a_removal_resumed_at_startup_survives_another_power_loss() {
         println!("power loss at file operation {operation}");
         let dir = dir_with_interrupted_removal(&mut scenario);
         dir.fail_nth_file_operation_from_now(operation, Fault::PowerLoss);
+        // The fault only makes file operations fail. Both branches discard unsynced data.
         match dir.try_open() {
             Ok(engine) => engine.cut_power(/* seed */ operation),
             Err(_) => dir.lose_unsynced_writes(/* seed */ operation),
@@ -249,6 +259,7 @@ fn a_removal_resumed_at_startup_survives_another_power_loss() {
     }
 }
 
+/// `Overloaded` is the code for a request that the engine is too busy to accept.
 #[test]
 fn requests_for_a_group_that_is_being_removed_are_rejected() {
     let engine = engine_with_three_groups(&mut SplitScenario::without_flushes());

@@ -1,8 +1,10 @@
 //! Opening a directory with a corrupted WAL in repair mode. The engine truncates the log at the
 //! damage, and keeps it consistent with the store (the state machine on RocksDB). It reports the
-//! corruption in `log.damage` at every start, until `set_repaired` is called.
+//! corruption in `log.damage` at every start, until the node calls `set_repaired` to say that its
+//! peers have resent the lost entries.
 //!
-//! Entry n sets `key(n)` to `value(n)`, and has revision n (as in etcd) and time `START_TIME + n`.
+//! Entry n sets `key(n)` to `value(n)`, and has the revision (command number) n and the timestamp
+//! `START_TIME + n`.
 
 use std::ops::RangeInclusive;
 
@@ -30,21 +32,23 @@ fn append_next_entry(engine: &mut TestEngine, term: u64, commit: u64) {
     engine.run_until_idle();
 }
 
-/// Returns an engine with `ENTRIES` entries, of which only the first `flushed_index` are applied.
+/// Returns an engine with `ENTRIES` entries, of which only the first `flushed_index` are applied
+/// and flushed to disk by RocksDB.
 fn engine_flushed_up_to(flushed_index: u64) -> TestEngine {
-    let mut engine = DataDir::in_memory().open_as_cluster_member();
+    let mut engine = DataDir::in_memory().open_and_mark_as_having_voted();
     for index in 1..=ENTRIES {
         let (term, commit) = (1 + index / ENTRIES_PER_TERM, index - 1);
         append_next_entry(&mut engine, term, commit);
         if index == flushed_index {
             engine.apply_whole_log();
-            engine.flush_store_and_wait();
+            engine.run_store_flush();
         }
     }
     engine
 }
 
-/// Stops the engine, by a power loss for every third seed, and corrupts its WAL.
+/// Stops the engine and corrupts its WAL. `seed` selects the place of the damage, and whether the
+/// stop is a power loss or a clean shutdown.
 fn stop_and_corrupt(engine: TestEngine, seed: u64) -> DataDir {
     if seed.is_multiple_of(3) {
         engine.cut_power(/* seed */ 1)
@@ -70,8 +74,8 @@ fn has_no_entries(log: &GroupState) -> bool {
 }
 
 /// Returns the state that the engine found on disk, after checking that log and store agree.
-fn consistent_state(engine: &TestEngine) -> GroupRecovery {
-    let state = engine.state_at_open();
+fn checked_recovered_state(engine: &TestEngine) -> GroupRecovery {
+    let state = engine.recovered_state();
     let GroupRecovery { log, applied, .. } = state;
     assert!(
         (log.compacted_index..=log.last_index).contains(&applied.index),
@@ -94,15 +98,12 @@ fn was_log_discarded(state: &GroupRecovery) -> bool {
 
 fn assert_has_keys_up_to(engine: &TestEngine, last_index: u64) {
     for index in 1..=last_index {
-        assert_eq!(
-            engine.get_from_memory_or_disk(key(index)),
-            Some(value(index))
-        );
+        assert_eq!(engine.get_allowing_disk_io(key(index)), Some(value(index)));
     }
 }
 
-/// The engine reports how far the log reached before the damage. That is a lower bound, unless the
-/// engine declares it exact.
+/// `damage` has the highest index and term that the log had before the corruption, and the vote in
+/// that term. Unless `is_exact` is set, the true index and term may be higher.
 fn assert_reports_original_extent(log: &GroupState) {
     let damage = log.damage.as_ref().expect("damaged");
     assert!(damage.highest_index <= ENTRIES);
@@ -114,8 +115,9 @@ fn assert_reports_original_extent(log: &GroupState) {
 }
 
 fn receive_entries_from_new_leader(engine: &mut TestEngine, last_index: u64) {
-    let commit = engine.state_at_open().log.hard_state.commit;
-    let new_leader_term = LAST_TERM + 4;
+    let commit = engine.recovered_state().log.hard_state.commit;
+    let missed_elections = 4;
+    let new_leader_term = LAST_TERM + missed_elections;
     engine.set_term_of_new_entries(new_leader_term);
     let hard_state = HardState {
         term: new_leader_term,
@@ -133,12 +135,14 @@ fn receive_entries_from_new_leader(engine: &mut TestEngine, last_index: u64) {
 #[test]
 fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
     let mut discarded_logs = 0;
-    for (seed, flushed_index) in (0..120).zip([0, 12, 25, ENTRIES].into_iter().cycle()) {
+    // The store has none, some or all of the entries.
+    let flushed_indexes = [0, 12, 25, ENTRIES].into_iter().cycle();
+    for (seed, flushed_index) in (0..120).zip(flushed_indexes) {
         let dir = stop_and_corrupt(engine_flushed_up_to(flushed_index), seed);
         assert_eq!(dir.open_error().code, ErrorCode::DataDamaged);
 
         let engine = dir.in_repair_mode().open();
-        let state = consistent_state(&engine);
+        let state = checked_recovered_state(&engine);
         assert_eq!(state.applied.index, flushed_index);
         assert_has_keys_up_to(&engine, flushed_index);
         assert_reports_original_extent(&state.log);
@@ -151,17 +155,21 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         // Once the log is truncated, the directory also opens without repair mode.
         engine.cut_power(seed);
         let mut engine = dir.open();
-        let log_after_restart = consistent_state(&engine).log;
+        let log_after_restart = checked_recovered_state(&engine).log;
         assert_eq!(log_after_restart.damage, state.log.damage);
         assert_eq!(log_after_restart.last_index, state.log.last_index);
         assert_eq!(log_after_restart.hard_state, state.log.hard_state);
 
-        receive_entries_from_new_leader(&mut engine, ENTRIES + 2);
+        let leaders_last_index = ENTRIES + 2;
+        receive_entries_from_new_leader(&mut engine, leaders_last_index);
         engine.set_repaired(GROUP).unwrap();
-        assert_has_keys_up_to(&engine, ENTRIES + 2);
-        assert_eq!(consistent_state(&engine.restart()).log.damage, None);
+        assert_has_keys_up_to(&engine, leaders_last_index);
+        assert_eq!(checked_recovered_state(&engine.restart()).log.damage, None);
     }
-    assert!(discarded_logs > 20, "{discarded_logs}");
+    assert!(
+        discarded_logs > 20,
+        "too few seeds cover this case: {discarded_logs}"
+    );
 }
 
 /// A leader with an empty log can catch up a follower only by sending it a snapshot.
@@ -171,7 +179,7 @@ fn a_replica_that_lost_its_whole_log_can_create_a_snapshot_of_its_applied_state(
     for seed in 0..60 {
         let dir = stop_and_corrupt(engine_flushed_up_to(ENTRIES), seed);
         let engine = dir.in_repair_mode().open();
-        if !has_no_entries(&consistent_state(&engine).log) {
+        if !has_no_entries(&checked_recovered_state(&engine).log) {
             continue;
         }
         empty_logs += 1;
@@ -180,19 +188,23 @@ fn a_replica_that_lost_its_whole_log_can_create_a_snapshot_of_its_applied_state(
         engine.close();
 
         let engine = dir.open();
-        let log = consistent_state(&engine).log;
+        let log = checked_recovered_state(&engine).log;
         assert_eq!(log.damage, None);
         assert!(has_no_entries(&log));
         let snapshot = engine.create_snapshot_and_wait();
         assert_eq!(snapshot.index, ENTRIES);
         assert_eq!(snapshot.time, START_TIME + ENTRIES);
     }
-    assert!(empty_logs > 20, "{empty_logs}");
+    assert!(
+        empty_logs > 20,
+        "too few seeds cover this case: {empty_logs}"
+    );
 }
 
-/// Entries that are already in the log at these indexes are replaced.
-fn write_uncommitted_entries(engine: &mut TestEngine, term: u64, indexes: RangeInclusive<u64>) {
-    engine.set_next_entry(
+/// Writes entries at `indexes`, replacing any that the log has there. The stored commit index stays
+/// 0.
+fn write_entries_at(engine: &mut TestEngine, term: u64, indexes: RangeInclusive<u64>) {
+    engine.set_next_index_and_revision(
         /* index */ *indexes.start(),
         /* revision */ *indexes.start(),
     );
@@ -201,32 +213,37 @@ fn write_uncommitted_entries(engine: &mut TestEngine, term: u64, indexes: RangeI
     }
 }
 
+/// The WAL is append-only, so it still holds the old entries 8 to 10. Truncating it before their
+/// replacements must not bring them back, because the store has applied the new 8 and 9.
 #[test]
 fn replaced_entries_do_not_reappear_below_the_applied_index() {
     let (old_term, new_term) = (1, 2);
     let mut discarded_logs = 0;
     for seed in 0..60 {
         let dir = DataDir::in_memory();
-        let mut engine = dir.open_as_cluster_member();
-        write_uncommitted_entries(&mut engine, old_term, 1..=10);
-        write_uncommitted_entries(&mut engine, new_term, 8..=14);
+        let mut engine = dir.open_and_mark_as_having_voted();
+        write_entries_at(&mut engine, old_term, 1..=10);
+        write_entries_at(&mut engine, new_term, 8..=14);
         engine.apply_up_to(9);
-        engine.flush_store_and_wait();
+        engine.run_store_flush();
         engine.cut_power(/* seed */ 1);
         println!("seed {seed}: {}", dir.corrupt_wal(seed).unwrap());
 
         let engine = dir.in_repair_mode().open();
-        let state = consistent_state(&engine);
+        let state = checked_recovered_state(&engine);
         assert_eq!((state.applied.index, state.applied.term), (9, new_term));
         discarded_logs += u32::from(was_log_discarded(&state) && state.log.last_index == 9);
 
         engine.cut_power(seed);
         assert_eq!(
-            consistent_state(&dir.open()).log.hard_state,
+            checked_recovered_state(&dir.open()).log.hard_state,
             state.log.hard_state
         );
     }
-    assert!(discarded_logs > 5, "{discarded_logs}");
+    assert!(
+        discarded_logs > 5,
+        "too few seeds cover this case: {discarded_logs}"
+    );
 }
 
 #[test]
@@ -235,13 +252,14 @@ fn a_repair_works_with_background_threads() {
     dir.corrupt_wal(/* seed */ 3).unwrap();
 
     let engine = dir.in_repair_mode().with_threads().open();
-    let log = consistent_state(&engine).log;
+    let log = checked_recovered_state(&engine).log;
     assert!(log.damage.is_some());
+    // The store has all entries, so the log continues after them wherever the damage is.
     assert_eq!(log.last_index, ENTRIES);
 
     engine.set_repaired(GROUP).unwrap();
     engine.close();
-    assert_eq!(consistent_state(&dir.open()).log.damage, None);
+    assert_eq!(checked_recovered_state(&dir.open()).log.damage, None);
 }
 
 #[test]
@@ -249,7 +267,7 @@ fn repair_mode_does_not_change_an_intact_directory() {
     let dir = engine_flushed_up_to(12).close_and_get_dir();
 
     let engine = dir.in_repair_mode().open();
-    let state = consistent_state(&engine);
+    let state = checked_recovered_state(&engine);
     assert_eq!(state.log.last_index, ENTRIES);
     assert_eq!(state.log.damage, None);
     assert!(!was_log_discarded(&state));

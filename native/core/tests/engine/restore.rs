@@ -27,12 +27,14 @@ fn backup() -> Vec<u8> {
     for n in 1..BACKUP_INDEX {
         engine.append_durably(put(key(n), value(n)));
     }
+    // A client session is state other than keys that the backup must carry.
     engine.append_and_apply(Batch::open_session());
     engine.export_snapshot().file_bytes()
 }
 
 /// Returns a directory that does not exist yet, on a disk that holds the backup file.
 fn new_dir_with_backup_file(backup: &[u8]) -> DataDir {
+    // Both the bootstrap id and the node id differ from those of the node that made the backup.
     let dir = DataDir::in_memory().in_another_cluster().with_node_id(3);
     dir.save_backup_file(backup);
     dir
@@ -47,15 +49,17 @@ fn restored_dir(backup: &[u8]) -> DataDir {
 #[test]
 fn a_restored_directory_has_a_new_identity() {
     let dir = restored_dir(&backup());
+    // As in a real start, the random seed differs from that of the restore.
     let engine = dir.with_random_seed(5).open();
     let identity = engine.identity().unwrap();
     assert_eq!(identity.node_id, dir.options.node_id);
-    assert!(!engine.is_cluster_member(), "the node has not voted yet");
+    assert!(!engine.is_marked_as_having_voted());
     // The new bootstrap id is derived from both the configured one and the backup. A node that was
     // not restored from this backup therefore cannot join.
     assert_ne!(Some(identity.bootstrap_id), dir.options.bootstrap_id);
     engine.close();
 
+    // The configured bootstrap id must still be the one that was given to the restore.
     assert_error(
         &dir.in_another_cluster().open_error(),
         ErrorCode::DataMismatch,
@@ -71,7 +75,7 @@ fn a_restored_directory_has_the_old_state_and_an_empty_log_after_it() {
     let restored_state = parse_snapshot(&engine.export_snapshot().file_bytes());
     // `rows` are the snapshot's RocksDB keys and values.
     assert_eq!(restored_state.rows, parse_snapshot(&backup).rows);
-    let GroupRecovery { log, applied, .. } = engine.state_at_open();
+    let GroupRecovery { log, applied, .. } = engine.recovered_state();
     assert_eq!(log.compacted_index, BACKUP_INDEX);
     assert_eq!(log.compacted_term, BACKUP_TERM);
     assert_eq!(log.last_index, BACKUP_INDEX);
@@ -116,7 +120,10 @@ fn a_corrupted_backup_is_rejected_before_the_directory_is_created() {
             panic!("{error}")
         };
         assert_eq!(file, Path::new(BACKUP_PATH));
-        assert!(dir.file_system().list(dir.path()).is_err());
+        assert!(
+            dir.file_system().list(dir.path()).is_err(),
+            "the directory must not exist"
+        );
     }
 }
 
@@ -142,7 +149,8 @@ fn count_operations_of_restore(dir: &DataDir) -> u64 {
     dir.count_file_operations(|| dir.restore_backup_file().unwrap())
 }
 
-/// A restore creates `RESTORING_FILE` as a marker, and deletes it when it is done.
+/// A restore creates `RESTORING_FILE` as a marker, and deletes it when it is done. Every usable
+/// directory has an `IDENTITY_FILE`, with the node's ids.
 fn is_restore_complete(dir: &DataDir) -> bool {
     let names = dir.file_system().list(dir.path()).unwrap_or_default();
     names.contains(&IDENTITY_FILE.into()) && !names.contains(&RESTORING_FILE.into())
@@ -168,7 +176,10 @@ fn a_restore_that_hit_a_full_disk_can_be_retried_without_cleanup() {
         }
         assert_eq!(dir.open().state_hash(), expected_state);
     }
-    assert!(failed_restores > 20, "{failed_restores}");
+    assert!(
+        failed_restores > 20,
+        "too few faults had an effect: {failed_restores}"
+    );
 }
 
 #[test]
@@ -184,6 +195,7 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
         let dir = new_dir_with_backup_file(&backup);
         dir.fail_nth_file_operation_from_now(operation, Fault::PowerLoss);
         let restore_outcome = dir.restore_backup_file();
+        // The fault only makes file operations fail. This call discards unsynced data.
         dir.lose_unsynced_writes(/* seed */ operation);
         match dir.try_open() {
             Err(error) => {
@@ -191,14 +203,14 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
                 rejected += 1;
             }
             Ok(engine) if engine.applied_index() == 0 => {
-                assert!(engine.groups_at_open().is_empty());
+                assert!(engine.recovered_groups().is_empty());
                 assert!(restore_outcome.is_err());
                 empty += 1;
             }
             Ok(engine) => {
                 assert_eq!(engine.state_hash(), expected_state);
                 assert_eq!(
-                    engine.state_at_open().log.conf,
+                    engine.recovered_state().log.conf,
                     Some((BACKUP_INDEX, NEW_RAFT_CONF.to_vec()))
                 );
                 complete += 1;
@@ -207,6 +219,6 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
     }
     assert!(
         rejected > 0 && empty > 0 && complete > 0,
-        "{rejected}, {empty}, {complete}"
+        "each outcome must occur: {rejected}, {empty}, {complete}"
     );
 }

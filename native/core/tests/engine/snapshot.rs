@@ -1,8 +1,11 @@
 //! The storage engine creates Raft snapshots in the background. Each is a file with the complete
 //! state at one log index, and is read in numbered *parts*. The engine keeps only the newest
-//! snapshot, except that it does not delete one that a caller *holds*.
+//! snapshot, and any that a caller *holds*: has protected with `hold_snapshot` and not yet
+//! released.
 //!
-//! An engine without threads works only in calls such as `step` and `run_until_idle`.
+//! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
+//! then does one unit of their work, such as one RocksDB write, and returns whether it made
+//! progress.
 
 use eraft_core::engine::{EngineError, ErrorCode, SnapshotInfo};
 use eraft_core::sys::{self, Fault, FileSystem, OpenMode};
@@ -12,7 +15,11 @@ use crate::support::data_dirs::DataDir;
 use crate::support::engine_requests::EMPTY_BODY;
 use crate::support::engines::{MIB, error_code};
 use crate::support::snapshot_files::{SnapshotContents, parse_snapshot, snapshot_file_name};
+use crate::support::test_engine::ResultMode::DiscardResults;
 use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put, value};
+
+/// The number of distinct keys that `apply_large_entries` writes.
+const KEY_COUNT: u64 = 40;
 
 fn new_engine() -> TestEngine {
     DataDir::in_memory().with_large_wal_segments().open()
@@ -23,10 +30,14 @@ fn apply_small_entry(engine: &mut TestEngine) {
     engine.append_and_apply(put(key(index), value(index)));
 }
 
-/// Writes 100 KB per entry, so that creating a snapshot takes many steps.
+/// Writes 100 KB per entry. A snapshot is written in parts of about 256 KiB, so creating one then
+/// takes many steps.
 fn apply_large_entries(engine: &mut TestEngine, count: u64) {
     for n in 0..count {
-        engine.append_and_apply(put(key(n % 40), incompressible_bytes(100_000, n)));
+        engine.append_and_apply(put(
+            key(n % KEY_COUNT),
+            incompressible_bytes(100_000, /* seed */ n),
+        ));
     }
 }
 
@@ -61,6 +72,7 @@ fn a_snapshot_records_its_position_and_configuration() {
     for _ in 0..3 {
         engine.append_and_apply([put("a", "1"), put("b", "2")]);
     }
+    // The snapshot will be at index 3, between these two Raft configurations.
     engine
         .save_conf(GROUP, /* index */ 2, b"current members")
         .unwrap();
@@ -76,6 +88,7 @@ fn a_snapshot_records_its_position_and_configuration() {
     assert_eq!(info.conf, b"current members");
     assert_eq!(info.bytes, snapshot.file_bytes().len() as u64);
     let header = only_snapshot(&engine).header;
+    // The bootstrap id identifies the cluster, like etcd's initial cluster token.
     assert_eq!(Some(header.bootstrap_id), engine.dir.options.bootstrap_id);
     assert_eq!(header.group, GROUP);
     // Revisions number the commands, as in etcd, and there were six puts.
@@ -89,6 +102,7 @@ fn a_snapshot_records_its_position_and_configuration() {
 
 #[test]
 fn writes_applied_during_creation_are_not_in_the_snapshot() {
+    // `idle` gets no concurrent writes, and provides the expected snapshot.
     let (mut busy, mut idle) = (new_engine(), new_engine());
     apply_large_entries(&mut busy, 60);
     apply_large_entries(&mut idle, 60);
@@ -99,10 +113,10 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
     while !busy.has_response() {
         concurrent_writes += 1;
         assert!(concurrent_writes < 500, "the snapshot never completed");
-        // The snapshot has both of these keys.
-        busy.submit_entry(put(key(7), "new").delete(key(39).as_bytes()));
+        // Changes two keys that the snapshot must contain with their old values.
+        busy.submit_entry(put(key(7), "new").delete(key(KEY_COUNT - 1).as_bytes()));
         busy.run_steps(3);
-        busy.start_apply_up_to(busy.durable_log(GROUP).unwrap().last_index);
+        busy.start_apply_up_to(busy.durable_log(GROUP).unwrap().last_index, DiscardResults);
     }
     assert!(concurrent_writes >= 3, "{concurrent_writes}");
     assert_eq!(busy.await_response(creation), Ok(EMPTY_BODY));
@@ -132,6 +146,7 @@ fn term_and_timestamp_are_those_of_the_last_applied_entry_also_after_a_restart()
     dir.file_system()
         .remove(&dir.snapshot_path(&original))
         .unwrap();
+    // Another seed makes the engine generate other snapshot ids.
     let engine = dir.with_random_seed(4).open();
     assert_eq!(engine.latest_snapshot(GROUP), Ok(None));
 
@@ -160,7 +175,7 @@ fn assert_replaced(engine: &TestEngine, old: &SnapshotInfo, new: &SnapshotInfo) 
 }
 
 #[test]
-fn a_new_snapshot_replaces_the_old_one_unless_that_is_held() {
+fn a_new_snapshot_replaces_an_old_one_that_is_not_held() {
     let mut engine = new_engine();
     let first = apply_entry_and_create_snapshot(&mut engine);
     assert!(engine.hold_snapshot(&first.id).unwrap());
@@ -204,6 +219,7 @@ fn a_failed_creation_leaves_only_the_older_snapshot() {
     apply_small_entry(&mut engine);
 
     let files = engine.dir.file_system();
+    // Leaves 100 KB free for a snapshot of 2 MB.
     files.set_capacity(Some(files.used_bytes() + 100_000));
     assert_eq!(
         error_code(engine.await_response(engine.start_snapshot_creation())),
@@ -212,6 +228,7 @@ fn a_failed_creation_leaves_only_the_older_snapshot() {
     files.set_capacity(None);
     assert_only_file_is(&engine, &older);
 
+    // Fails each of the first file operations in turn, until a creation succeeds despite the fault.
     for operation in 1..12 {
         let creation = engine.start_snapshot_creation();
         engine
@@ -234,6 +251,7 @@ fn a_failed_creation_leaves_only_the_older_snapshot() {
 fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
     let mut engine = new_engine();
     let older = apply_entry_and_create_snapshot(&mut engine);
+    // The hold keeps the older file on disk until the engine closes.
     engine.hold_snapshot(&older.id).unwrap();
     let newest = apply_entry_and_create_snapshot(&mut engine);
     let dir = engine.close_and_get_dir();
@@ -244,6 +262,7 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
             ..newest.clone()
         })
     };
+    // These names claim higher indexes than that of `newest`, but none is a complete snapshot.
     let empty_file = name_at_index(7);
     let partly_received = name_at_index(8) + ".part";
     let partly_created = name_at_index(9) + ".tmp";
@@ -266,7 +285,7 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
 
 fn write_and_compact_several_wal_segments(engine: &mut TestEngine) {
     apply_large_entries(engine, 40);
-    engine.flush_store_and_wait();
+    engine.run_store_flush();
     engine.run_log_compaction_up_to(engine.last_log_index());
 }
 
@@ -314,6 +333,7 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     let mut engine = dir.with_threads().open();
     for n in 1..=300 {
         let wal_write = engine.submit_entry(put(key(n), [n as u8; 20_000]));
+        // Waits now and then, so that the queue of WAL writes does not overflow.
         if n % 10 == 0 {
             engine.wait_until_durable(wal_write);
             engine.apply_whole_log();
@@ -327,5 +347,8 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
 
     engine.await_response(creation).unwrap();
     assert!(only_snapshot(&engine).header.index >= 300);
-    assert!(engine.latest_snapshot(GROUP).unwrap().unwrap().part_count > 5);
+    assert!(
+        engine.latest_snapshot(GROUP).unwrap().unwrap().part_count > 5,
+        "the snapshot must be large enough to overlap with the writes"
+    );
 }

@@ -5,6 +5,7 @@
 //!
 //! `SplitScenario` is a fixed workload of puts in term 1. Group 1 splits off group 2 at key "h",
 //! and group 2 later splits off group 3. `LAST_INDEXES` has the three groups' final log indexes.
+//! The variant `with_flushes` also flushes RocksDB and compacts the logs as it goes.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ const EARLY_VOTE: HardState = HardState {
     vote: CANDIDATE_ID,
     commit: 0,
 };
-/// An arbitrary id that does not fit in 32 bits.
+/// Larger than 32 bits, to check that a vote is stored in full.
 const CANDIDATE_ID: u64 = 0x5_0000_0001;
 
 /// For each group, the last log index that the WAL has reported as durable.
@@ -49,7 +50,7 @@ fn engine_with_early_vote() -> TestEngine {
 fn run_group_1_up_to(index: u64, scenario: &mut SplitScenario, engine: &TestEngine) {
     while engine.applied_index() < index {
         let has_applied_an_entry = scenario
-            .advance(engine, GROUP_1, &mut DurableIndexes::new())
+            .apply_next_record(engine, GROUP_1, &mut DurableIndexes::new())
             .unwrap();
         assert!(has_applied_an_entry);
     }
@@ -58,11 +59,16 @@ fn run_group_1_up_to(index: u64, scenario: &mut SplitScenario, engine: &TestEngi
 #[test]
 fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
     let engine = engine_with_early_vote();
-    assert_eq!(engine.key_range_of(GROUP_1), None, "nothing is applied yet");
+    assert_eq!(
+        engine.key_range_for_group(GROUP_1),
+        None,
+        "nothing is applied yet"
+    );
     let mut scenario = SplitScenario::without_flushes();
     run_group_1_up_to(FIRST_SPLIT_INDEX - 1, &mut scenario, &engine);
     assert_eq!(engine.poll().split_count, 0);
     assert!(engine.take_split_children().unwrap().is_empty());
+    // The revision counts the applied commands. The child continues its parent's count.
     let revision_before_split = engine.revision(GROUP_1).unwrap();
 
     run_group_1_up_to(FIRST_SPLIT_INDEX, &mut scenario, &engine);
@@ -77,14 +83,17 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
     assert_eq!(child.applied.index, FIRST_SPLIT_INDEX);
     assert_eq!(child.applied.term, 1);
     assert_eq!(child.applied.revision, revision_before_split);
-    assert_eq!(engine.applied_index_of(child.group), Ok(FIRST_SPLIT_INDEX));
+    assert_eq!(
+        engine.applied_index_for_group(child.group),
+        Ok(FIRST_SPLIT_INDEX)
+    );
     assert_eq!(engine.compacted_index(child.group), Ok(FIRST_SPLIT_INDEX));
     let hard_state = engine.durable_log(child.group).unwrap().hard_state;
     assert_eq!(
         (hard_state.term, hard_state.vote),
         (EARLY_VOTE.term, EARLY_VOTE.vote)
     );
-    let range = engine.key_range_of(child.group).unwrap();
+    let range = engine.key_range_for_group(child.group).unwrap();
     assert_eq!(range.start, b"h");
     assert_eq!(range.end, UNBOUNDED);
 }
@@ -100,7 +109,7 @@ fn split_children_survive_a_restart_and_are_not_reported_again() {
     let children = engine.take_split_children().unwrap();
     assert!(children.iter().map(|child| child.group).eq([2, 3]));
     assert_eq!(
-        engine.durable_log(3).unwrap().hard_state.term,
+        engine.durable_log(/* group */ 3).unwrap().hard_state.term,
         1,
         "group 3 has the term of its split entry"
     );
@@ -108,7 +117,7 @@ fn split_children_survive_a_restart_and_are_not_reported_again() {
     let engine = engine.restart();
     assert_eq!(engine.poll().split_count, 0);
     assert!(engine.take_split_children().unwrap().is_empty());
-    let states = engine.groups_at_open();
+    let states = engine.recovered_groups();
     assert!(states.iter().map(|state| state.log.group).eq([1, 2, 3]));
     assert!(
         states
@@ -136,7 +145,7 @@ fn assert_recovers_and_finishes(
     durable_indexes: DurableIndexes,
 ) {
     let log_of = |group| {
-        let mut logs = engine.groups_at_open().iter().map(|state| &state.log);
+        let mut logs = engine.recovered_groups().iter().map(|state| &state.log);
         logs.find(|log| log.group == group)
             .expect("no group is lost")
     };
@@ -144,11 +153,11 @@ fn assert_recovers_and_finishes(
     for (group, durable_index) in durable_indexes {
         assert!(log_of(group).last_index >= durable_index, "group {group}");
     }
-    for GroupRecovery { log, applied, .. } in engine.groups_at_open() {
+    for GroupRecovery { log, applied, .. } in engine.recovered_groups() {
         let is_child = log.group != GROUP_1;
         if applied.index > 0 {
             // The state's hash must equal the one that `scenario` recorded at this index.
-            scenario.check_digest(&engine, log.group).unwrap();
+            scenario.check_state_hash(&engine, log.group).unwrap();
         } else if is_child {
             assert_eq!(
                 log.last_index, 0,
@@ -159,7 +168,7 @@ fn assert_recovers_and_finishes(
 
     scenario.run(&engine, &mut DurableIndexes::new()).unwrap();
     assert_eq!(
-        [1, 2, 3].map(|group| engine.applied_index_of(group).unwrap()),
+        [1, 2, 3].map(|group| engine.applied_index_for_group(group).unwrap()),
         LAST_INDEXES
     );
 }
@@ -169,7 +178,10 @@ fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
     let operation_count = engine
         .dir
         .count_file_operations(|| scenario.run(&engine, &mut durable_indexes).unwrap());
-    assert!(operation_count > 60, "{operation_count}");
+    assert!(
+        operation_count > 60,
+        "too few operations to test: {operation_count}"
+    );
     let engine = engine.restart_after_power_loss(/* seed */ 1);
     assert_recovers_and_finishes(engine, &mut scenario, durable_indexes);
 
@@ -180,6 +192,7 @@ fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
             .dir
             .fail_nth_file_operation_from_now(operation, fault);
         let _may_fail = scenario.run(&engine, &mut durable_indexes);
+        // The fault only makes file operations fail. This call discards unsynced data.
         let engine = engine.restart_after_power_loss(/* seed */ operation);
         assert_recovers_and_finishes(engine, &mut scenario, durable_indexes);
     }
@@ -224,19 +237,25 @@ fn snapshots_of_split_children_can_be_installed_on_another_node() {
     let follower = new_dir().with_node_id(2).open();
 
     for group in [3, 2] {
-        follower.receive_and_install(&leader.export_snapshot_of(group));
-        assert_eq!(follower.state_hash_of(group), leader.state_hash_of(group));
+        follower.receive_and_install(&leader.export_snapshot_for_group(group));
         assert_eq!(
-            follower.key_range_of(group).unwrap(),
-            leader.key_range_of(group).unwrap()
+            follower.state_hash_for_group(group),
+            leader.state_hash_for_group(group)
+        );
+        assert_eq!(
+            follower.key_range_for_group(group).unwrap(),
+            leader.key_range_for_group(group).unwrap()
         );
     }
-    assert_eq!(follower.key_range_of(GROUP_1), None);
-    assert_eq!(follower.restart().state_hash_of(2), leader.state_hash_of(2));
+    assert_eq!(follower.key_range_for_group(GROUP_1), None);
+    assert_eq!(
+        follower.restart().state_hash_for_group(2),
+        leader.state_hash_for_group(2)
+    );
 }
 
 /// *Executing* an entry computes its changes in memory, and *applying* it writes them to RocksDB.
-/// The engine applies other kinds of entries only when the caller asks for it.
+/// An executed entry normally waits for a separate request to apply it. A split does not.
 #[test]
 fn a_split_is_applied_as_soon_as_it_is_executed() {
     const CHILD_GROUP: u32 = 2;
@@ -261,7 +280,7 @@ fn a_thousand_groups_are_recovered_on_open() {
     const GROUPS: u32 = 1000;
     let dir = DataDir::in_memory().with_options(|options| options.segment_bytes = 4 * MIB as u64);
     let mut engine = dir.open();
-    // Group 1 splits off its highest keys each time, so the children are created in reverse order.
+    // Child n takes the keys >= `key(n)` that group 1 still has, so the highest n must go first.
     for child in (2..=GROUPS).rev() {
         let first_key = key(child.into());
         engine.submit_entry(put(&first_key, "1"));
@@ -278,8 +297,12 @@ fn a_thousand_groups_are_recovered_on_open() {
     for close in [TestEngine::close_without_flush, TestEngine::close] {
         close(&engine);
         engine = dir.open();
-        assert_eq!(engine.groups_at_open().len(), GROUPS as usize);
+        assert_eq!(engine.recovered_groups().len(), GROUPS as usize);
+        // The first split is entry 2, after one put.
         let (first_child, its_split_index) = (GROUPS, 2);
-        assert_eq!(engine.applied_index_of(first_child), Ok(its_split_index));
+        assert_eq!(
+            engine.applied_index_for_group(first_child),
+            Ok(its_split_index)
+        );
     }
 }

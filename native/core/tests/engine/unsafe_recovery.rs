@@ -25,12 +25,13 @@ const LAST_INDEX: u64 = 3;
 /// Recovery skips revisions that the old cluster may have used.
 const SKIPPED_REVISIONS: u64 = 1 << 32;
 
-/// Returns a node with one applied entry, and two more that are not known to be committed.
+/// Returns a node with one applied entry, and two more that are not known to be committed. It has
+/// the durable mark that a node sets before its first vote.
 fn surviving_node() -> TestEngine {
-    let mut survivor = DataDir::on_real_disk().open_as_cluster_member();
+    let mut survivor = DataDir::on_real_disk().open_and_mark_as_having_voted();
     survivor.submit_vote_in_term(3).unwrap();
     survivor.append_and_apply(put("applied", "1"));
-    survivor.flush_store_and_wait();
+    survivor.run_store_flush();
     let revision_of_next_put = survivor.next_revision();
     survivor.append_durably(put("unapplied", "original"));
     survivor.append_durably(Batch::new().transaction(|t| {
@@ -45,13 +46,14 @@ fn open_old_data(dir: &DataDir, old_data_path: PathBuf) -> TestEngine {
         .open()
 }
 
-/// The transaction in the last entry succeeds only if the put before it gets its original revision.
-/// Recovery must therefore apply the log first, and skip revisions afterwards.
+/// The transaction in `surviving_node` succeeds only if the put before it gets the revision that it
+/// would have had in the old cluster. Recovery must therefore apply the log first, and skip
+/// revisions afterwards.
 #[track_caller]
 fn assert_whole_log_is_applied(engine: &TestEngine) {
-    assert_eq!(engine.get_from_memory_or_disk("applied").unwrap(), "1");
+    assert_eq!(engine.get_allowing_disk_io("applied").unwrap(), "1");
     assert_eq!(
-        engine.get_from_memory_or_disk("unapplied").unwrap(),
+        engine.get_allowing_disk_io("unapplied").unwrap(),
         "replaced"
     );
 }
@@ -63,7 +65,7 @@ fn recovery_applies_the_whole_log_and_starts_a_new_one() {
     let engine = survivor.restart();
 
     assert_whole_log_is_applied(&engine);
-    let GroupRecovery { log, applied, .. } = engine.state_at_open();
+    let GroupRecovery { log, applied, .. } = engine.recovered_state();
     assert_eq!(log.compacted_index, LAST_INDEX);
     assert_eq!(log.last_index, LAST_INDEX);
     // `recover_unsafely` passes `NEW_RAFT_CONF` as the membership of the new cluster.
@@ -86,10 +88,10 @@ fn recovery_replaces_every_id_except_the_node_id() {
     assert_ne!(new.directory_id, old.directory_id);
     // Nodes form a cluster only if they share a bootstrap id, like etcd's initial cluster token.
     assert_ne!(new.bootstrap_id, old.bootstrap_id);
-    // The first leader of the new cluster will assign the cluster id.
-    assert_eq!(engine.state_at_open().applied.cluster_id, UNASSIGNED);
+    // The cluster id is a separate, random id, which the first leader will assign.
+    assert_eq!(engine.recovered_state().applied.cluster_id, UNASSIGNED);
     assert!(
-        !engine.is_cluster_member(),
+        !engine.is_marked_as_having_voted(),
         "the node has not voted in the new cluster yet"
     );
 }
@@ -100,12 +102,13 @@ fn recovery_preserves_the_old_data_even_if_it_is_repeated() {
     let (old_state, old_identity) = (survivor.state_hash(), survivor.identity());
     let old_data_path = survivor.recover_unsafely().unwrap();
     let engine = survivor.restart();
+    // Until the node votes in the new cluster, a repeated recovery does nothing.
     assert_eq!(engine.recover_unsafely(), Ok(old_data_path.clone()));
 
     let old = open_old_data(&engine.close_and_get_dir(), old_data_path);
     assert_eq!(old.state_hash(), old_state);
     assert_eq!(old.identity(), old_identity);
-    assert_eq!(old.state_at_open().log.last_index, LAST_INDEX);
+    assert_eq!(old.recovered_state().log.last_index, LAST_INDEX);
 }
 
 #[test]
@@ -114,15 +117,15 @@ fn recovery_uses_a_snapshot_that_was_received_but_not_installed() {
     survivor.receive_whole_snapshot(&snapshot);
 
     survivor
-        .recover_unsafely_using(&[snapshot.info.id])
+        .recover_unsafely_with_snapshots(&[snapshot.info.id])
         .unwrap();
     let engine = survivor.restart();
 
     assert_eq!(
-        engine.get_from_memory_or_disk(KEY_ONLY_ON_LEADER).unwrap(),
+        engine.get_allowing_disk_io(KEY_ONLY_ON_LEADER).unwrap(),
         "new"
     );
-    let log = &engine.state_at_open().log;
+    let log = &engine.recovered_state().log;
     assert_eq!(log.last_index, snapshot.info.index);
     assert_eq!(log.hard_state.term, snapshot.info.term);
 }
@@ -180,19 +183,21 @@ fn opening_completes_an_interrupted_directory_swap() {
         let crashing_fs = CrashingFs {
             changes_left: AtomicU32::new(changes_before_crash),
         };
+        // Runs the swap that the next start would run.
         let finished_before_crash = complete_dir_swap(&crashing_fs, dir.path()).is_ok();
         if finished_before_crash {
-            assert!(changes_before_crash > 10);
+            assert!(changes_before_crash > 10, "a swap makes many changes");
             break;
         }
 
-        // `must_exist` makes the open fail if it finds no RocksDB database.
+        // `must_exist` rejects a directory without a RocksDB database, but must accept one whose
+        // database is in the middle of the swap.
         let engine = dir.with_options(|options| options.must_exist = true).open();
         assert_whole_log_is_applied(&engine);
-        assert!(!engine.is_cluster_member());
+        assert!(!engine.is_marked_as_having_voted());
         engine.close();
         let old = open_old_data(&dir, old_data_path);
-        assert_eq!(old.state_at_open().log.last_index, LAST_INDEX);
+        assert_eq!(old.recovered_state().log.last_index, LAST_INDEX);
     }
 }
 
@@ -201,7 +206,8 @@ fn a_recovery_that_fails_because_of_invalid_options_leaves_no_files() {
     let mut survivor = surviving_node();
     let file_count = |dir: &DataDir| fs::read_dir(dir.path()).unwrap().count();
     let files_before = file_count(&survivor.dir);
-    // Recovery uses the options in `survivor.dir`. An engine with threads needs a read thread.
+    // Recovery uses the options in `survivor.dir`. These are invalid, because an engine with
+    // threads needs at least one read thread.
     survivor.dir = survivor
         .dir
         .with_threads()

@@ -4,6 +4,9 @@
 //!
 //! The storage engine (a WAL and a RocksDB store) has no threads here. Each *step* performs one
 //! unit of its background work.
+//!
+//! `Fault::PowerLoss` makes a file operation and all later ones fail. `cut_power` stops the engine
+//! and discards some of the unsynced writes, which its seed selects.
 
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
@@ -37,11 +40,11 @@ struct Leader {
 }
 
 impl Leader {
-    /// Returns the snapshot of a leader that has applied `workload`. So that it holds more than
-    /// keys, it also has a client session, which saves each reply in order to deduplicate
-    /// retries.
+    /// Returns a leader that has applied `workload`. It also has a client session with a saved
+    /// reply (for deduplicating retries), so that its snapshot holds more than keys and values.
     fn after(workload: Workload) -> Leader {
         let mut engine = DataDir::in_memory()
+            // A log entry may fill at most half a WAL segment.
             .with_options(|options| options.segment_bytes = 256 * 1024)
             .open();
         engine.set_term_of_new_entries(LEADER_TERM);
@@ -72,8 +75,8 @@ enum Expected {
 }
 
 impl Expected {
-    fn new_state_if(is_acknowledged: bool) -> Expected {
-        if is_acknowledged {
+    fn new_state_if(install_was_acknowledged: bool) -> Expected {
+        if install_was_acknowledged {
             Expected::NewState
         } else {
             Expected::OldOrNewState
@@ -82,7 +85,8 @@ impl Expected {
 }
 
 impl Follower {
-    /// Returns a follower with entries of an older term, of which the first two are flushed.
+    /// Returns a follower that has applied five entries of an older term. Only the first two are
+    /// flushed, so its old state is partly on disk and partly in RocksDB's memtable.
     fn new() -> Follower {
         let mut engine = DataDir::in_memory()
             .with_node_id(2)
@@ -90,7 +94,7 @@ impl Follower {
             .with_options(|options| options.memtable_bytes = FOLLOWER_MEMTABLE_BYTES)
             .open();
         // Records on disk that the node is not new: it may have voted or acknowledged entries.
-        engine.mark_as_cluster_member().unwrap();
+        engine.mark_as_having_voted().unwrap();
         let hard_state = HardState {
             term: LEADER_TERM,
             ..HardState::default()
@@ -99,7 +103,7 @@ impl Follower {
         engine.set_term_of_new_entries(LEADER_TERM - 1);
         engine.submit_entry(Batch::open_session());
         engine.append_and_apply(put(key(2), value(2)));
-        engine.flush_store_and_wait();
+        engine.run_store_flush();
         for index in 3..=FOLLOWER_LAST_INDEX {
             engine.submit_entry(put(key(index), value(index)));
         }
@@ -122,7 +126,7 @@ impl Follower {
     fn assert_recovers(&self, expected: Expected, leader: &Leader, context: &str) {
         let snapshot = &leader.snapshot.info;
         let engine = self.engine.dir.try_open().expect(context);
-        let log = &engine.state_at_open().log;
+        let log = &engine.recovered_state().log;
         let has_new_state = engine.applied_index() >= snapshot.index;
         if has_new_state {
             assert_eq!(log.compacted_index, snapshot.index, "{context}");
@@ -138,6 +142,7 @@ impl Follower {
             assert_eq!(log.compacted_index, 0, "{context}");
             assert_eq!(log.last_index, FOLLOWER_LAST_INDEX, "{context}");
             engine.apply_up_to(FOLLOWER_LAST_INDEX);
+            // Replaying the log has restored what the memtable lost.
             assert_eq!(engine.state_hash(), self.old_state, "{context}");
             try_receive_and_install(&engine, &leader.snapshot).expect(context);
         }
@@ -148,8 +153,8 @@ impl Follower {
 
 fn assert_accepts_entry_after(snapshot: &Snapshot, mut engine: TestEngine, context: &str) {
     engine.set_term_of_new_entries(snapshot.info.term);
-    // The revision is the store's command counter, as in etcd.
-    engine.set_next_entry(snapshot.info.index + 1, snapshot.info.next_revision);
+    // The new entry continues the snapshot's index and revision (a command counter, as in etcd).
+    engine.set_next_index_and_revision(snapshot.info.index + 1, snapshot.info.next_revision);
 
     engine.append_and_apply(put("new key", "new value"));
 
@@ -166,7 +171,7 @@ fn assert_atomic_with_fault_at_each_operation(leader: &Leader, fault: Fault) {
     let operations = fault_free.dir.file_system().count_operations(|| {
         try_receive_and_install(&fault_free, &leader.snapshot).unwrap();
     });
-    assert!(operations > 30, "{operations}");
+    assert!(operations > 30, "the install is too short: {operations}");
 
     for operation in 1..=operations {
         let follower = Follower::new();
@@ -217,9 +222,9 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
         engine.start_install(&leader.snapshot);
         let step_finds_work = || engine.step().unwrap();
         let became_idle = (0..steps).any(|_| !step_finds_work());
-        let is_acknowledged = !engine.take_all_responses().is_empty();
+        let install_was_acknowledged = !engine.take_all_responses().is_empty();
 
-        // A power loss discards the memtable with the partly installed state; `close` flushes it.
+        // Alternates between losing the partly installed state in the memtable, and flushing it.
         if steps % 2 == 0 {
             engine.cut_power(/* seed */ steps);
         } else {
@@ -227,9 +232,13 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
         }
 
         let context = format!("after {steps} steps");
-        follower.assert_recovers(Expected::new_state_if(is_acknowledged), &leader, &context);
+        follower.assert_recovers(
+            Expected::new_state_if(install_was_acknowledged),
+            &leader,
+            &context,
+        );
         if became_idle {
-            assert!(steps > 8, "{steps}");
+            assert!(steps > 8, "the install is too short: {steps}");
             return;
         }
     }
@@ -253,6 +262,7 @@ fn fill_disk_until_wal_writes_wait(engine: &mut TestEngine) {
 /// An install first replaces the state in RocksDB, and then writes the log's new start to the WAL.
 #[test]
 fn an_install_that_waits_for_the_wal_is_not_acknowledged_but_completes_at_startup() {
+    // The snapshot must be ahead of the follower's log, which gets up to 60 entries.
     let leader = Leader::after(Workload {
         entries: 80,
         value_bytes: 50,
@@ -274,8 +284,8 @@ fn an_install_that_waits_for_the_wal_is_not_acknowledged_but_completes_at_startu
     follower.assert_recovers(Expected::NewState, &leader, "after a full disk");
 }
 
-/// Cuts the power as soon as the follower shows the snapshot's state. The rest of the install is
-/// left to the next startup.
+/// Cuts the power as soon as the follower's RocksDB store has the snapshot's state. Writing the
+/// log's new start to the WAL is left to the next startup.
 fn follower_with_unfinished_install(leader: &Leader) -> Follower {
     let follower = Follower::having_received(&leader.snapshot);
     follower.engine.start_install(&leader.snapshot);
@@ -300,7 +310,8 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
         dir.file_system()
             .fail_nth_next_operation(operation, Fault::PowerLoss);
         let seed = operation;
-        // The startup may succeed in spite of the fault. Both branches discard unsynced writes.
+        // Completes the power loss by discarding unsynced writes. If the startup has ignored the
+        // failed operation, its engine must be stopped too.
         match dir.try_open() {
             Ok(opened) => _ = opened.engine().crash(seed),
             Err(_) => dir.lose_unsynced_writes(seed),

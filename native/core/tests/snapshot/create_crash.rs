@@ -10,17 +10,23 @@ use crate::support::snapshot_files::parse_snapshot;
 use crate::support::snapshots::{Workload, try_await_response};
 use crate::support::test_engine::TestEngine;
 
-/// Returns a storage engine that has applied entries 1 to 9, and its snapshot at index 8.
+const OLD_SNAPSHOT_INDEX: u64 = 8;
+const NEW_SNAPSHOT_INDEX: u64 = 9;
+
+/// Returns a storage engine that has applied the log up to `NEW_SNAPSHOT_INDEX`, and the snapshot
+/// that it created earlier.
 fn engine_with_old_snapshot() -> (TestEngine, SnapshotInfo) {
     let workload = |entries| Workload {
         entries,
         value_bytes: 200,
     };
     let mut engine = TestEngine::in_memory();
-    workload(8).apply_to(&mut engine);
-    engine.flush_store_and_wait();
+    workload(OLD_SNAPSHOT_INDEX).apply_to(&mut engine);
+    // A snapshot needs no flush. With only this one, the test covers both a snapshot of flushed
+    // state (the old one) and a snapshot of unflushed state (the new one).
+    engine.run_store_flush();
     let old_snapshot = engine.create_snapshot_and_wait();
-    workload(1).apply_to(&mut engine);
+    workload(NEW_SNAPSHOT_INDEX - OLD_SNAPSHOT_INDEX).apply_to(&mut engine);
     (engine, old_snapshot)
 }
 
@@ -33,6 +39,7 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
 
     for operation in 1..=operations {
         let (engine, old_snapshot) = engine_with_old_snapshot();
+        // The disk stops working: this operation and all later ones fail.
         engine
             .dir
             .file_system()
@@ -40,15 +47,18 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
         let request_id = engine.start_snapshot_creation();
         let was_reported_complete = try_await_response(&engine, request_id).is_ok();
 
-        // The seed decides which unsynced writes survive.
+        // The disk works again, but has lost some unsynced writes, which the seed selects.
         let engine = engine.restart_after_power_loss(/* seed */ operation);
 
         let latest = engine.latest_snapshot(GROUP).unwrap().unwrap();
         let context = format!("operation {operation}: {latest:?}");
         if was_reported_complete {
-            assert_eq!(latest.index, 9, "{context}");
+            assert_eq!(latest.index, NEW_SNAPSHOT_INDEX, "{context}");
         } else {
-            assert!(latest.index == 9 || latest == old_snapshot, "{context}");
+            assert!(
+                latest.index == NEW_SNAPSHOT_INDEX || latest == old_snapshot,
+                "{context}"
+            );
         }
         assert_eq!(engine.dir.snapshot_files().len(), 1, "{context}");
         let file = engine

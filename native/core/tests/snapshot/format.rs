@@ -12,14 +12,16 @@ const FILE: &str = "/snapshots/a.snap";
 const TEMP_FILE: &str = "/snapshots/a.tmp";
 
 const FORMAT_VERSION: u32 = 5;
+/// The writer's size limit for a chunk, which it states in the file's header.
 const CHUNK_BYTES_MAX: u32 = 2 << 20;
 const LZ4_COMPRESSION: u32 = 1;
-/// Marks a snapshot of cluster metadata. It is the top bit of the field for the start key's length.
+/// The encoding of `Header::system`. It shares a 32-bit field with the lengths of the range's keys.
 const SYSTEM_FLAG: u32 = 1 << 31;
+/// The value of an unused field.
 const RESERVED: u32 = 0;
 
 // The layout of the header that `sample_header` returns.
-const HEADER_BYTES: usize = 160;
+const FILE_HEADER_BYTES: usize = 160;
 const VERSION_OFFSET: usize = 8;
 const HEADER_SIZE_OFFSET: usize = 12;
 const CONF_SIZE_OFFSET: usize = 120;
@@ -40,7 +42,7 @@ fn sample_header() -> Header {
         id: [9; 16],
         index: 90,
         term: 4,
-        // Three clock values, which this file only stores and reads back.
+        // The replicated clock, how much real time that clock has missed, and the wall clock.
         time: 1234,
         downtime: 56,
         unix_time: 7890,
@@ -70,11 +72,12 @@ fn row(number: u8) -> Row {
     const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
     let key = [&DATA_KEY_PREFIX, format!("key-{number:04}").as_bytes()].concat();
     let arbitrary_bytes = [1, number];
-    let value = [&arbitrary_bytes[..], &[0; 7]].concat();
+    let compressible_bytes = [0; 7];
+    let value = [&arbitrary_bytes[..], &compressible_bytes].concat();
     Row { key, value }
 }
 
-/// Appends `noise_bytes` pseudo-random, and therefore incompressible, bytes to each value.
+/// Returns `count` rows whose values end in `noise_bytes` incompressible bytes.
 fn rows_with_noise(count: u8, noise_bytes: usize) -> Vec<Row> {
     const LCG_MULTIPLIER: u64 = 6_364_136_223_846_793_005;
     let mut rows: Vec<Row> = (0..count).map(row).collect();
@@ -103,6 +106,7 @@ fn write_file(header: &Header, chunks: &[&[Row]]) -> Vec<u8> {
     let disk = empty_disk();
     let mut writer = Writer::begin(&disk, Path::new(FILE), Path::new(TEMP_FILE), header).unwrap();
     for (number, rows) in chunks.iter().enumerate() {
+        // Ends the previous chunk. `finish` ends the last one.
         if number > 0 {
             writer.end_chunk().unwrap();
         }
@@ -154,7 +158,7 @@ fn verify_and_read(file: &[u8]) -> Result<Contents, SnapshotError> {
     })
 }
 
-/// `open_single` opens a file that holds exactly one snapshot.
+/// Opens a file with a single snapshot. (A backup file may hold several.)
 fn open_reader(file: &[u8]) -> Reader {
     Reader::open_single(&disk_with(file), Path::new(FILE)).unwrap()
 }
@@ -236,14 +240,14 @@ fn u64s(numbers: &[u64]) -> Vec<u8> {
 }
 
 /// A part that the test builds by hand, as the specification describes it.
-struct SpecifiedPart {
+struct HandBuiltPart {
     bytes: Vec<u8>,
     checksum: u32,
 }
 
-fn specified_header(header: &Header) -> SpecifiedPart {
+fn hand_built_header(header: &Header) -> HandBuiltPart {
     let mut bytes = b"ERAFTSNP".to_vec();
-    bytes.extend(u32s(&[FORMAT_VERSION, HEADER_BYTES as u32]));
+    bytes.extend(u32s(&[FORMAT_VERSION, FILE_HEADER_BYTES as u32]));
     bytes.extend(u32s(&[CHUNK_BYTES_MAX, header.group]));
     bytes.extend([header.bootstrap_id, header.cluster_id, header.id].concat());
     bytes.extend(u64s(&[header.index, header.term, header.time]));
@@ -256,7 +260,7 @@ fn specified_header(header: &Header) -> SpecifiedPart {
     bytes.extend(&header.start);
     let checksum = crc32c::crc32c(&bytes);
     bytes.extend(u32s(&[checksum, RESERVED]));
-    SpecifiedPart { bytes, checksum }
+    HandBuiltPart { bytes, checksum }
 }
 
 fn uncompressed_size(rows: &[Row]) -> u32 {
@@ -265,7 +269,7 @@ fn uncompressed_size(rows: &[Row]) -> u32 {
     rows.iter().map(size).sum::<usize>() as u32
 }
 
-fn specified_first_chunk(rows: &[Row], compressed: &[u8]) -> SpecifiedPart {
+fn hand_built_first_chunk(rows: &[Row], compressed: &[u8]) -> HandBuiltPart {
     let chunk_number = 0;
     let mut header = b"eCHK".to_vec();
     header.extend(u32s(&[chunk_number, LZ4_COMPRESSION, rows.len() as u32]));
@@ -275,10 +279,10 @@ fn specified_first_chunk(rows: &[Row], compressed: &[u8]) -> SpecifiedPart {
     padded.resize(compressed.len().next_multiple_of(8), 0);
     let checksum = crc32c::crc32c(&[&header[..], &padded].concat());
     let bytes = [header, u32s(&[checksum]), padded].concat();
-    SpecifiedPart { bytes, checksum }
+    HandBuiltPart { bytes, checksum }
 }
 
-fn specified_trailer(rows: &[Row], header: &SpecifiedPart, chunk: &SpecifiedPart) -> Vec<u8> {
+fn hand_built_trailer(rows: &[Row], header: &HandBuiltPart, chunk: &HandBuiltPart) -> Vec<u8> {
     let chunk_count = 1;
     let checksum_of_checksums = crc32c::crc32c(&u32s(&[header.checksum, chunk.checksum]));
     let mut bytes = b"eSNPTAIL".to_vec();
@@ -296,7 +300,7 @@ fn the_bytes_match_the_format_specification() {
 
     // The compressed bytes depend on the LZ4 library, so they are taken from the file, and checked
     // only by reading them back.
-    let written_chunk = &file[HEADER_BYTES..];
+    let written_chunk = &file[FILE_HEADER_BYTES..];
     let size_field = written_chunk[COMPRESSED_SIZE_OFFSET..]
         .first_chunk()
         .unwrap();
@@ -304,9 +308,9 @@ fn the_bytes_match_the_format_specification() {
     let compressed = &written_chunk[CHUNK_HEADER_BYTES..][..compressed_size];
     assert_eq!(verify_and_read(&file).unwrap().rows, rows);
 
-    let header = specified_header(&sample_header());
-    let chunk = specified_first_chunk(&rows, compressed);
-    let trailer = specified_trailer(&rows, &header, &chunk);
+    let header = hand_built_header(&sample_header());
+    let chunk = hand_built_first_chunk(&rows, compressed);
+    let trailer = hand_built_trailer(&rows, &header, &chunk);
     assert_eq!(file, [header.bytes, chunk.bytes, trailer].concat());
 }
 
@@ -355,6 +359,8 @@ fn a_part_of_another_snapshot_is_detected() {
         id: [2; 16],
         ..sample_header()
     };
+    // The id and the values (11 bytes of noise, not 10) differ from `sample_file`, so every part
+    // does.
     let other_file = write_three_chunks(&other_header, &rows_with_noise(9, /* noise_bytes */ 11));
     for (number, foreign_part) in split_into_parts(&other_file).into_iter().enumerate() {
         let mut parts = split_into_parts(&sample_file());
@@ -382,12 +388,13 @@ fn a_newer_version_is_not_reported_as_corruption() {
 
 #[test]
 fn an_out_of_range_length_is_rejected() {
+    // A multiple of 8, so that it is not rejected merely for its alignment.
     const HUGE_LENGTH: u32 = 0xFFFF_FFF8;
     for length_offset in [
         HEADER_SIZE_OFFSET,
         CONF_SIZE_OFFSET,
-        HEADER_BYTES + UNCOMPRESSED_SIZE_OFFSET,
-        HEADER_BYTES + COMPRESSED_SIZE_OFFSET,
+        FILE_HEADER_BYTES + UNCOMPRESSED_SIZE_OFFSET,
+        FILE_HEADER_BYTES + COMPRESSED_SIZE_OFFSET,
     ] {
         let mut file = sample_file();
         set_u32(&mut file, length_offset, HUGE_LENGTH);

@@ -1,7 +1,10 @@
 //! Receiving a Raft snapshot. The sender first sends an *announcement* (the snapshot's id, log
 //! position and size), and then the file in *parts*: the header, the chunks of key-value rows, and
 //! the trailer. Each part is verified before it is written, an interrupted transfer resumes, and
-//! the file gets its final name only when it is complete.
+//! the file gets its final name only when it is complete. Parts are numbered from 0.
+//!
+//! The error is `Damaged` for invalid bytes, and `Rejected` for a request that does not fit the
+//! transfer.
 
 use std::path::{Path, PathBuf};
 
@@ -16,6 +19,8 @@ const PARTIAL_FILE: &str = "/snapshots/a.snap.part";
 /// A header, five chunks and a trailer.
 const PART_COUNT: u32 = 7;
 const LAST_PART: u32 = PART_COUNT - 1;
+/// The size of every part is a multiple of this, so a size that is off by this much looks valid.
+const ALIGNMENT: usize = 8;
 
 fn empty_disk() -> MemoryFileSystem {
     let disk = MemoryFileSystem::new();
@@ -23,6 +28,7 @@ fn empty_disk() -> MemoryFileSystem {
     disk
 }
 
+/// The receiver and `verify` ask a callback whether each row is valid.
 fn accept_any_row(_key_and_value: (&[u8], &[u8])) -> bool {
     true
 }
@@ -61,7 +67,7 @@ impl Snapshot {
         }
         writer.finish(&disk).unwrap();
 
-        // `open_single` opens a file that holds exactly one snapshot.
+        // The file holds a single snapshot. (A backup file may hold several.)
         let reader = Reader::open_single(&disk, path).unwrap();
         let mut parts = vec![Vec::new(); PART_COUNT as usize];
         for (number, part) in (0..).zip(&mut parts) {
@@ -168,7 +174,9 @@ fn parts_received_in_order_form_the_file() {
 fn an_unexpected_part_is_rejected_without_effect() {
     let snapshot = Snapshot::with_id(1);
     let mut transfer = Transfer::on_empty_disk(&snapshot);
-    transfer.assert_rejected_without_effect(0, Snapshot::with_id(2).part(0));
+    let other_snapshot = Snapshot::with_id(2);
+    transfer.assert_rejected_without_effect(0, other_snapshot.part(0));
+    // Part 1 is valid, but part 0 must come first.
     transfer.assert_rejected_without_effect(1, snapshot.part(1));
 
     for number in 0..PART_COUNT {
@@ -191,7 +199,10 @@ fn a_corrupted_part_is_rejected_without_effect() {
     let snapshot = Snapshot::with_id(1);
     let mut transfer = Transfer::on_empty_disk(&snapshot);
     for (number, part) in (0..).zip(&snapshot.parts) {
-        let (shortened, extended) = (&part[..part.len() - 8], [&part[..], &[0; 8]].concat());
+        let (shortened, extended) = (
+            &part[..part.len() - ALIGNMENT],
+            [&part[..], &[0; ALIGNMENT]].concat(),
+        );
         transfer.assert_rejected_without_effect(number, shortened);
         transfer.assert_rejected_without_effect(number, &extended);
         transfer.assert_rejected_without_effect(number, b"");
@@ -246,8 +257,8 @@ fn a_transfer_fails_if_the_parts_do_not_match_the_announcement() {
     let falsifications: [fn(&mut Announcement); 6] = [
         |announced| announced.part_count -= 1,
         |announced| announced.part_count += 1,
-        |announced| announced.bytes += 8,
-        |announced| announced.bytes -= 8,
+        |announced| announced.bytes += ALIGNMENT as u64,
+        |announced| announced.bytes -= ALIGNMENT as u64,
         |announced| announced.index -= 1,
         |announced| announced.term -= 1,
     ];
@@ -298,6 +309,7 @@ fn a_partial_file_of_another_snapshot_is_discarded() {
 fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
     let snapshot = Snapshot::with_id(1);
     let mut transfer = Transfer::on_empty_disk(&snapshot);
+    // The header takes 152 bytes, and each compressed chunk fewer than that.
     let room_for_only_the_first_parts = 300;
     transfer
         .disk
@@ -316,7 +328,8 @@ fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
     verify_complete_file(&resumed.disk).unwrap();
 }
 
-/// Receives the missing parts of the snapshot, and restarts the receiver before part 3.
+/// Receives the missing parts of the snapshot, and restarts the receiver halfway, so that injected
+/// faults also hit the code that resumes a transfer.
 fn receive_with_restart(disk: &MemoryFileSystem, snapshot: &Snapshot) -> Result<(), SnapshotError> {
     let mut transfer = Transfer::begin_or_resume(disk, snapshot.announcement)?;
     if transfer.receiver.is_done() {
@@ -340,6 +353,7 @@ fn a_transfer_resumes_after_a_power_loss_at_any_disk_operation() {
         for seed in (operation * 100..).take(6) {
             let context = format!("operation {operation}, seed {seed}");
             let disk = empty_disk();
+            // This operation and all later ones fail. Unsynced writes are discarded below.
             disk.fail_nth_next_operation(operation, Fault::PowerLoss);
             let _interrupted = receive_with_restart(&disk, &snapshot);
 
@@ -354,8 +368,9 @@ fn a_transfer_resumes_after_a_power_loss_at_any_disk_operation() {
     }
 }
 
-/// Returns an empty disk on which `seed` decides which writes a failed sync loses. The simulated
-/// disk uses its count of operations as the random seed, so this performs `seed` harmless ones.
+/// A failed sync loses a random subset of the unsynced writes. The simulated disk seeds that choice
+/// with the number of operations so far, so this function varies it by listing a directory `seed`
+/// times.
 fn empty_disk_with_seed(seed: u64) -> MemoryFileSystem {
     let disk = empty_disk();
     for _ in 0..seed {
@@ -375,7 +390,7 @@ fn data_from_a_failed_sync_is_not_trusted_on_resume() {
             let disk = empty_disk_with_seed(seed);
             disk.fail_nth_next_operation(operation, Fault::Error);
             if receive_with_restart(&disk, &snapshot).is_ok() {
-                continue; // The failed operation was not essential.
+                continue; // The receiver tolerated the error, so there is nothing to resume.
             }
 
             receive_with_restart(&disk, &snapshot).expect(&context);

@@ -2,7 +2,8 @@
 //! replicas.
 //!
 //! A *record* is a log entry. It holds one `Batch` of commands per client request. The records that
-//! are written to RocksDB together form an *apply batch*. Each command takes the next *revision*.
+//! are written to RocksDB together form an *apply batch*. Each command takes the next *revision*, a
+//! counter that starts at 1. Each `Batch` gets one reply, which holds its commands' results.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +14,10 @@ use eraft_core::store::{ApplyMode, StoreError};
 use crate::support::batches::{
     Batch, Command, CommandResult, Entry, GROUP, LogBuilder, encode_payload,
 };
-use crate::support::stores::{NONBLOCKING, StoreHelpers, TestStore, WITH_RESULTS, WITHOUT_RESULTS};
+use crate::support::stores::{NONBLOCKING, StoreHelpers, TestStore, WITH_REPLIES, WITHOUT_REPLIES};
 
-const UNKNOWN_KIND: u8 = 99;
+const UNKNOWN_RECORD_KIND: u8 = 99;
+const UNKNOWN_COMMAND_KIND: u8 = 99;
 /// A valid header for the second record of a log in which each record has one command.
 const SECOND_RECORD_HEADER: Header = Header {
     kind: KIND_COMMANDS,
@@ -31,23 +33,25 @@ const SECOND_RECORD_HEADER: Header = Header {
 fn noop_and_configuration_records_advance_the_applied_index() {
     let mut db = TestStore::new();
     let records = [
-        db.log.record_without_commands(KIND_NOOP, b""),
-        db.log.record(&[Batch::new().put(b"k", b"v")]),
-        db.log.record_without_commands(KIND_CONF, b"members"),
+        db.log_builder.record_without_commands(KIND_NOOP, b""),
+        db.log_builder.record(&[Batch::new().put(b"k", b"v")]),
+        db.log_builder
+            .record_without_commands(KIND_CONF, b"members"),
     ];
     let executed = db
-        .try_apply_records(&records.concat(), WITH_RESULTS)
+        .try_apply_records(&records.concat(), WITH_REPLIES)
         .unwrap();
     let reply_counts: Vec<_> = executed.replies_by_record.iter().map(Vec::len).collect();
     assert_eq!(reply_counts, [0, 1, 0]);
     assert_eq!((db.applied().index, db.applied().revision), (3, 1));
 }
 
+/// A record's header states its first revision. A restore from a backup, for example, skips ahead.
 #[test]
 fn revisions_may_leave_gaps() {
     let mut db = TestStore::new();
     db.apply(Batch::new().put(b"k", b"v"));
-    db.log.next_revision = 1000;
+    db.log_builder.next_revision = 1000;
     let reply = db.apply(Batch::new().put(b"k", b"w").put(b"l", b"w"));
     assert_eq!(reply.first_revision, 1000);
     assert_eq!(db.applied().revision, 1001);
@@ -56,7 +60,7 @@ fn revisions_may_leave_gaps() {
 #[test]
 fn an_empty_apply_batch_changes_nothing() {
     let executed = TestStore::new()
-        .try_apply_records(&[], WITH_RESULTS)
+        .try_apply_records(&[], WITH_REPLIES)
         .unwrap();
     assert_eq!(executed.position.index, 0);
     assert!(executed.replies_by_record.is_empty());
@@ -65,16 +69,16 @@ fn an_empty_apply_batch_changes_nothing() {
 #[test]
 fn commands_see_earlier_writes_of_the_same_apply_batch() {
     let mut db = TestStore::new();
-    let first = db.log.record(&[
+    let first = db.log_builder.record(&[
         Batch::new().put(b"n", b"1"),
-        Batch::new().increment(b"n", 1).append(b"n", b"0"),
+        Batch::new().increment(b"n", 1).append_to_value(b"n", b"0"),
     ]);
-    let second = db.log.record(&[
+    let second = db.log_builder.record(&[
         Batch::new().transaction(|t| t.if_value_is(b"n", b"20").increment(b"n", 5)),
         Batch::new().put_returning_previous(b"n", b"x"),
     ]);
     let executed = db
-        .try_apply_records(&[first, second].concat(), WITH_RESULTS)
+        .try_apply_records(&[first, second].concat(), WITH_REPLIES)
         .unwrap();
 
     let [_put, increment_and_append, transaction, last_put] =
@@ -87,7 +91,7 @@ fn commands_see_earlier_writes_of_the_same_apply_batch() {
     assert_eq!(transaction.results, [CommandResult::ok()]);
     let previous = Entry::with_value(b"25").at_revision(4);
     assert_eq!(last_put.results[0].entry, Some(previous));
-    assert_eq!(db.describe_entries(), ["n=x (revision 5)"]);
+    assert_eq!(db.describe_contents(), ["n=x (revision 5)"]);
 }
 
 /// The rollback includes client sessions, which number a client's batches to detect retries.
@@ -97,10 +101,10 @@ fn an_invalid_record_rolls_back_the_whole_apply_batch() {
     let session = db.apply(Batch::open_session()).session_id();
     let before = db.applied();
     let increment = Batch::in_session(session).sequence(1).increment(b"n", 1);
-    let valid = db.log.record(&[increment, Batch::open_session()]);
-    let invalid = db.log.record_of_unknown_kind();
+    let valid = db.log_builder.record(&[increment, Batch::open_session()]);
+    let invalid = db.log_builder.record_of_unknown_kind();
 
-    let outcome = db.try_apply_records(&[&valid[..], &invalid].concat(), WITH_RESULTS);
+    let outcome = db.try_apply_records(&[&valid[..], &invalid].concat(), WITH_REPLIES);
     assert!(matches!(
         outcome,
         Err(StoreError::InvalidEntry { index: 3, .. })
@@ -109,7 +113,7 @@ fn an_invalid_record_rolls_back_the_whole_apply_batch() {
     assert_eq!(db.value(b"n"), None);
     assert_eq!(db.session_count(), 1);
 
-    let retried = db.try_apply_records(&valid, WITH_RESULTS).unwrap();
+    let retried = db.try_apply_records(&valid, WITH_REPLIES).unwrap();
     let increment_reply = &retried.replies_by_record[0][0];
     assert_eq!(increment_reply.last_sequence, 1);
     assert_eq!(db.session_count(), 2);
@@ -118,7 +122,7 @@ fn an_invalid_record_rolls_back_the_whole_apply_batch() {
 #[test]
 fn a_record_with_a_wrong_index_term_group_or_kind_is_rejected() {
     let mut db = TestStore::new();
-    db.log.term = 5;
+    db.log_builder.term = 5;
     db.apply(Batch::new().put(b"k", b"v"));
     let payload = encode_payload(&[Batch::new().put(b"k", b"w")]);
     let valid = Header {
@@ -134,20 +138,20 @@ fn a_record_with_a_wrong_index_term_group_or_kind_is_rejected() {
         (
             "an unknown kind",
             Header {
-                kind: UNKNOWN_KIND,
+                kind: UNKNOWN_RECORD_KIND,
                 ..valid
             },
         ),
     ] {
         let record = record::build(&payload, &header);
-        let error = db.try_apply_records(&record, WITHOUT_RESULTS).unwrap_err();
-        // The error reports an index, which is between 1 and 3 in all of these cases.
+        let error = db.try_apply_records(&record, WITHOUT_REPLIES).unwrap_err();
+        // The error names the index that the store expected.
         assert!(
-            matches!(error, StoreError::InvalidEntry { index: 1..=3, .. }),
+            matches!(error, StoreError::InvalidEntry { index: 2, .. }),
             "{name}: {error}"
         );
         assert_eq!(error.error_code(), ErrorCode::Failed as u16);
-        assert_eq!(db.describe_entries(), ["k=v (revision 1)"], "{name}");
+        assert_eq!(db.describe_contents(), ["k=v (revision 1)"], "{name}");
     }
     assert_eq!(db.apply_records(&record::build(&payload, &valid)).index, 2);
 }
@@ -179,6 +183,7 @@ fn apply_case(name: &str, case: Case, mode: ApplyMode) -> String {
     assert_eq!(executed.position.revision, case.expected_revision, "{name}");
     assert_eq!(db.entries().len(), case.expected_puts, "{name}");
     if mode.wants_results {
+        // Each put is a batch of its own, and so has its own reply.
         assert_eq!(
             executed.replies_by_record[0].len(),
             case.expected_puts,
@@ -186,21 +191,22 @@ fn apply_case(name: &str, case: Case, mode: ApplyMode) -> String {
         );
     }
 
-    // The store must still apply a third record. The second one bypassed `db.log`, so its index is
-    // skipped here.
-    db.log.index = header.index;
+    // The store must still apply a third record. The second one was built by hand, so the builder
+    // must be told its index.
+    db.log_builder.index = header.index;
     let next = db.apply(Batch::in_session(session).sequence(1).put(b"m", b"x"));
     assert_eq!(next.first_revision, case.expected_revision + 1, "{name}");
-    db.flush_and_restart();
+    db.flush_and_reopen();
     format!("{:?}", db.checksum_of(GROUP))
 }
 
-/// A faulty leader can commit any bytes, and every restart replays them, so they must not stop a
-/// replica. Only the replica that answers the client applies `WITH_RESULTS`.
+/// A wrong index, term, group or kind is an error, but a wrong payload, revision or command count
+/// is tolerated: a faulty leader can commit those, and an error would recur at every restart.
+/// Replicas differ in that only the one that answers the client applies `WITH_REPLIES`.
 #[test]
 fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     let put = |key| Batch::new().put(key, b"w");
-    let unknown_command = Batch::new().command(Command::new(UNKNOWN_KIND).key(b"k"));
+    let unknown_command = Batch::new().command(Command::new(UNKNOWN_COMMAND_KIND).key(b"k"));
     let two_puts = encode_payload(&[put(b"k"), put(b"l")]);
     let second_put_offset = encode_payload(&[put(b"k")]).len();
     let part_of_a_put_bytes = 16;
@@ -219,8 +225,9 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
         expected_revision: 2,
         ..valid
     };
-    // A record takes as many revisions as its header counts commands. If its first revision is
-    // already used or overflows, it takes the next free ones. It stops at the first invalid batch.
+    // The header's command count decides how many revisions a record takes. If the header's first
+    // revision is already used or overflows, the record starts at the next unused one. Execution
+    // stops at the first batch that is invalid or exceeds the count.
     #[rustfmt::skip]
     let cases = [
         ("well-formed", valid),
@@ -241,7 +248,7 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     ];
     for (name, case) in cases {
         let checksum = |mode| apply_case(name, case, mode);
-        assert_eq!(checksum(WITHOUT_RESULTS), checksum(WITH_RESULTS), "{name}");
+        assert_eq!(checksum(WITHOUT_REPLIES), checksum(WITH_REPLIES), "{name}");
     }
 }
 
@@ -250,13 +257,15 @@ fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
     let mut db = TestStore::new();
     let session = db.apply(Batch::open_session()).session_id();
     let request = |sequence| Batch::in_session(session).sequence(sequence);
+    // The filler keeps "n" out of the SST blocks that opening the store reads into the cache.
     let add_filler = |batch: Batch, n: u32| batch.put(&n.to_be_bytes(), &[b'x'; 500]);
     db.apply((0..1000).fold(request(1), add_filler).put(b"n", b"1"));
-    db.flush_and_restart(); // Empties the caches.
+    db.flush_and_reopen(); // Empties the caches.
     let before = db.applied();
     let try_as_next_record = |batch| {
-        let mut copy_of_log = db.log;
-        db.try_apply_records(&copy_of_log.record(&[batch]), NONBLOCKING)
+        // The builder is copied, so that each attempt has the same log index.
+        let mut builder = db.log_builder;
+        db.try_apply_records(&builder.record(&[batch]), NONBLOCKING)
     };
 
     for needs_a_read in [
@@ -272,8 +281,8 @@ fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
     assert!(try_as_next_record(needs_no_read).is_ok());
 }
 
-/// The store may reorder writes inside the RocksDB write batch. That must not change the result,
-/// even for keys with a common prefix.
+/// The store may sort writes by key before it hands them to RocksDB. That must keep the order of
+/// the writes to each key, even among keys with a common prefix.
 #[test]
 fn the_last_write_of_a_key_wins() {
     let keys: [&[u8]; 8] = [
@@ -290,15 +299,15 @@ fn the_last_write_of_a_key_wins() {
     let mut expected = BTreeMap::new();
     let mut revision = 0;
     for round in 0..50 {
-        for step in 0..keys.len() {
+        for position in 0..keys.len() {
             // Each round visits all keys in a scrambled order, and deletes some of them.
-            let key = keys[(round * 5 + step * 3) % keys.len()];
+            let key = keys[(round * 5 + position * 3) % keys.len()];
             revision += 1;
-            if (round + step) % 7 == 0 {
+            if (round + position) % 7 == 0 {
                 batch = batch.delete(key);
                 expected.remove(key);
             } else {
-                let value = vec![round as u8, step as u8];
+                let value = vec![round as u8, position as u8];
                 batch = batch.put(key, &value);
                 expected.insert(
                     key,
@@ -321,10 +330,14 @@ fn mixed_commands(n: u8) -> [Batch; 2] {
     let (key, deleted_key, letter) = (&[n % 7], n % 5, b'a' + n % 20);
     [
         Batch::new()
-            .append(key, &[letter])
+            .append_to_value(key, &[letter])
             .increment(b"n", 1)
             .delete_range(&[deleted_key], &[deleted_key + 1]),
-        Batch::new().transaction(|t| t.if_exists(key).append(key, b"t").increment(key, 1)),
+        Batch::new().transaction(|t| {
+            t.if_exists(key)
+                .append_to_value(key, b"t")
+                .increment(key, 1)
+        }),
     ]
 }
 
@@ -332,17 +345,17 @@ fn mixed_commands(n: u8) -> [Batch; 2] {
 fn the_state_does_not_depend_on_apply_batch_boundaries() {
     let mut log = LogBuilder::default();
     let records: Vec<_> = (0..60).map(|n| log.record(&mixed_commands(n))).collect();
-    let entries_and_replies = |records_per_apply_batch: usize| {
+    let state_and_replies = |records_per_apply_batch: usize| {
         let db = TestStore::new();
         let mut replies = Vec::new();
         for chunk in records.chunks(records_per_apply_batch) {
-            let executed = db.try_apply_records(&chunk.concat(), WITH_RESULTS).unwrap();
+            let executed = db.try_apply_records(&chunk.concat(), WITH_REPLIES).unwrap();
             replies.extend(executed.replies_by_record);
         }
         (db.entries(), replies)
     };
-    let one_by_one = entries_and_replies(1);
+    let one_by_one = state_and_replies(1);
     for size in [2, 7, 60] {
-        assert!(entries_and_replies(size) == one_by_one, "{size} records");
+        assert!(state_and_replies(size) == one_by_one, "{size} records");
     }
 }

@@ -1,9 +1,10 @@
 //! Tests the contents and the retention of a Raft group's change log.
 //!
 //! The *change log* holds the group's recent key changes, and is kept only while the group is
-//! watched. A watcher reads it in pages. Its *cursor* (`position`) is a byte offset in it.
+//! watched. A watcher reads it in pages. The watcher's *position* is a byte offset in the change
+//! log. Reading from a position that is too old or invalid fails with `HistoryLost`.
 
-use eraft_core::command::limits::CHANGE_LOG_RETENTION_MS;
+use eraft_core::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
 use eraft_core::generated::command::eraft::command::ChangeHeader;
 use eraft_core::store::StoreError::HistoryLost;
 
@@ -11,12 +12,12 @@ use crate::support::batches::{Batch, GROUP, UNBOUNDED};
 use crate::support::shards::{ShardedStore, StoreHelpers};
 use crate::support::time_and_watch::Watcher;
 
-const CHANGE_LOG_BYTES_MAX: usize = 128 << 20;
+/// The change log is stored in *rows* (RocksDB key-value pairs) of this size.
 const BYTES_PER_ROW: usize = 4 << 10;
 
 /// Counts the RocksDB rows of the change log. One row holds its first and last position, and the
 /// others hold its contents. The group's remaining rows are its keys.
-fn change_log_rows(shards: &ShardedStore) -> usize {
+fn change_log_row_count(shards: &ShardedStore) -> usize {
     shards.rows_of(GROUP).len() - shards.keys(GROUP).len()
 }
 
@@ -24,24 +25,24 @@ fn change_log_rows(shards: &ShardedStore) -> usize {
 fn a_group_without_watchers_stores_no_change_log() {
     let mut shards = ShardedStore::new();
     shards.apply(GROUP, Batch::new().put(b"a", b"x"));
-    assert_eq!(change_log_rows(&shards), 0);
+    assert_eq!(change_log_row_count(&shards), 0);
 }
 
 #[test]
-fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
+fn the_change_log_reports_effects_and_keeps_each_command_on_one_page() {
     const CHILD: u32 = 2;
     let mut shards = ShardedStore::new();
     shards.apply(GROUP, Batch::new().put(b"a", b"x"));
     let mut watcher = shards.watch_from_now(GROUP);
     let batch = Batch::new()
-        .append(b"a", b"y")
+        .append_to_value(b"a", b"y")
         // This transaction is rolled back, because the value of "a" is not a number.
         .transaction(|t| t.put(b"undone", b"").increment(b"a", 1))
         .transaction(|t| t.increment(b"n", 2).put(b"b", b"z"))
         .set_ttl(b"a", /* ttl_ms */ 9)
         .delete_range(b"b", UNBOUNDED);
     shards.apply(GROUP, batch);
-    shards.split(GROUP, CHILD, b"m");
+    shards.split(GROUP, CHILD, b"m"); // Moves the keys from "m" upwards to a new group.
     shards.apply(CHILD, Batch::new().put(b"z", b"1"));
 
     // The smallest page holds the changes of one command.
@@ -52,6 +53,7 @@ fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
     assert_eq!(next_page(), ["delete b", "delete n"]);
     assert_eq!(next_page(), ["split at m"]);
     assert!(next_page().is_empty());
+    // The child of a watched group records its changes too.
     let child_page = Watcher::from_start(CHILD).next_smallest_page(&shards);
     assert_eq!(child_page.unwrap(), ["put z=1"]);
 }
@@ -75,16 +77,21 @@ fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
 
 /// Each new watch makes the group record its changes for the next `CHANGE_LOG_RETENTION_MS`.
 #[test]
-fn a_cursor_stays_valid_until_a_change_is_not_recorded() {
+fn a_position_stays_valid_until_a_change_is_not_recorded() {
     let mut shards = ShardedStore::new();
     let mut early = shards.watch_from_now(GROUP);
+    // This change takes several rows.
     shards.apply(GROUP, Batch::new().put(b"a", &[1; 10_000]));
     shards.advance_time(GROUP, CHANGE_LOG_RETENTION_MS);
     assert_eq!(early.next_changes(&shards).unwrap().len(), 1);
 
     // The retention has ended, so the next write is not recorded, and ends the change log.
     shards.apply(GROUP, Batch::new().put(b"a", b"not recorded"));
-    assert_eq!(change_log_rows(&shards), 1, "all contents are deleted");
+    assert_eq!(
+        change_log_row_count(&shards),
+        1,
+        "only the row with the positions remains"
+    );
 
     let mut late = shards.watch_from_now(GROUP);
     shards.apply(GROUP, Batch::new().put(b"a", b"2"));
@@ -97,27 +104,29 @@ fn the_change_log_is_bounded_and_equal_on_all_replicas() {
     let mut shards = ShardedStore::new();
     let mut watcher = shards.watch_from_now(GROUP);
     shards.apply(GROUP, Batch::new().put(b"a", &[b'x'; 1_000_000]));
-    shards.flush();
+    shards.flush(); // Unlike the replica below, this store reads the value from an SST file.
     // Each append records the whole 1 MB value.
-    let megabytes_of_changes = |count| Batch::each(0..count, |batch, _| batch.append(b"a", b"y"));
+    let megabytes_of_changes =
+        |count| Batch::each(0..count, |batch, _| batch.append_to_value(b"a", b"y"));
 
-    // Many log entries overflow the change log.
+    // 14 Raft log entries of 10 MB each exceed `CHANGE_LOG_BYTES_MAX`, which is 128 MiB.
     for _ in 0..14 {
         shards.apply(GROUP, megabytes_of_changes(10));
     }
     assert_eq!(watcher.next_changes(&shards), Err(HistoryLost));
     let (partial_row, positions_row) = (1, 1);
     let rows_max = CHANGE_LOG_BYTES_MAX / BYTES_PER_ROW + partial_row + positions_row;
-    assert!(change_log_rows(&shards) <= rows_max);
+    assert!(change_log_row_count(&shards) <= rows_max);
 
-    // A single log entry overflows it too.
+    // One small Raft log entry can cause 10 GB of changes, far more than the store could buffer.
     let mut watcher = shards.watch_from_now(GROUP);
     shards.apply(GROUP, megabytes_of_changes(10_000));
     assert_eq!(watcher.next_changes(&shards), Err(HistoryLost));
 
-    // A replica that applies the same Raft log all at once has the same checksum.
+    // Gives the change log some contents again, for the comparison.
     shards.watch_from_now(GROUP);
     shards.apply(GROUP, megabytes_of_changes(1));
+    // A replica that applies the same Raft log all at once reaches the same state.
     let mut replica = ShardedStore::new();
     replica.logs = std::mem::take(&mut shards.logs);
     replica.apply_pending_records(GROUP);
@@ -125,7 +134,7 @@ fn the_change_log_is_bounded_and_equal_on_all_replicas() {
 }
 
 #[test]
-fn a_cursor_inside_a_change_is_rejected() {
+fn a_position_inside_a_change_is_rejected() {
     let mut shards = ShardedStore::new();
     let mut watcher = shards.watch_from_now(GROUP);
     shards.apply(GROUP, Batch::new().put(b"a", b"x").put(b"b", b"y"));
@@ -135,7 +144,7 @@ fn a_cursor_inside_a_change_is_rejected() {
 
 /// A change is stored as a header, a key and a value. Here the value looks like a header.
 #[test]
-fn a_cursor_pointing_at_a_forged_change_header_is_rejected() {
+fn a_position_at_a_forged_change_header_is_rejected() {
     const KIND_PUT: u8 = 1;
     let mut shards = ShardedStore::new();
     let mut watcher = shards.watch_from_now(GROUP);
@@ -145,6 +154,7 @@ fn a_cursor_pointing_at_a_forged_change_header_is_rejected() {
     let arbitrary_length = 30;
     forged.set_value_length(arbitrary_length);
     forged.set_revision(1);
+    // A real header states its own position.
     forged.set_position(value_position);
     let ChangeHeader(forged_bytes) = forged;
     shards.apply(

@@ -1,7 +1,9 @@
 //! Tests the effect and the result of each command.
 //!
 //! A `Batch` holds the commands of one client request. Every command takes the next *revision*,
-//! starting at 1, and a key keeps the revision of its last write.
+//! starting at 1, and a key keeps the revision of its last write. An `Entry` is a value with that
+//! revision. A batch gets one `Reply`, which holds one result per command unless no command returns
+//! anything.
 
 use eraft_core::command::limits::VALUE_BYTES_MAX;
 use eraft_core::store::StoreLimits;
@@ -21,8 +23,8 @@ fn reply_for_revisions(
     Reply {
         status: APPLIED,
         first_revision: *revisions.start(),
-        count: revisions.count() as u32,
-        last_sequence: 0, // These requests carry no sequence numbers.
+        command_count: revisions.count() as u32,
+        last_sequence: 0, // Only set for batches that a client numbers to make retries safe.
         results: results.to_vec(),
     }
 }
@@ -53,7 +55,7 @@ fn a_batch_of_only_puts_and_deletes_has_no_command_results() {
     let reply = db.apply(Batch::new().put(b"a", b"1").put(b"b", b"").put(b"a", b"2"));
     assert_eq!(reply, reply_for_revisions(1..=3, &[]));
     assert_eq!(
-        db.describe_entries(),
+        db.describe_contents(),
         ["a=2 (revision 3)", "b= (revision 2)"]
     );
     assert_eq!(db.value(b"b").unwrap(), b"");
@@ -76,11 +78,11 @@ fn puts_and_deletes_can_return_the_previous_entry() {
         .put_returning_previous(b"c", b"y");
     let old = CommandResult::entry(Entry::with_value(b"old").at_revision(1));
     let new = CommandResult::entry(Entry::with_value(b"new").at_revision(2));
-    let no_previous = ok;
+    let no_previous = CommandResult::ok; // A success without an entry.
     let results = [old, ok(), new, no_previous(), no_previous()];
     assert_eq!(db.apply(batch), reply_for_revisions(2..=6, &results));
     assert_eq!(
-        db.describe_entries(),
+        db.describe_contents(),
         ["b=x (revision 3)", "c=y (revision 6)"]
     );
 }
@@ -89,11 +91,11 @@ fn puts_and_deletes_can_return_the_previous_entry() {
 fn append_sees_earlier_commands_of_the_batch() {
     let mut db = TestStore::new();
     let batch = Batch::new()
-        .append(b"a", b"one")
-        .append(b"a", b"+two")
+        .append_to_value(b"a", b"one")
+        .append_to_value(b"a", b"+two")
         .put(b"a", b"p")
-        .append(b"a", b"q")
-        .append(b"a", b"");
+        .append_to_value(b"a", b"q")
+        .append_to_value(b"a", b"");
     let results = [
         new_length(3),
         new_length(7),
@@ -102,13 +104,13 @@ fn append_sees_earlier_commands_of_the_batch() {
         new_length(2),
     ];
     assert_eq!(db.apply(batch), reply_for_revisions(1..=5, &results));
-    assert_eq!(db.describe_entries(), ["a=pq (revision 5)"]);
+    assert_eq!(db.describe_contents(), ["a=pq (revision 5)"]);
 
     let batch = Batch::new()
-        .append(b"a", b"r")
+        .append_to_value(b"a", b"r")
         .delete(b"a")
-        .append(b"a", b"s")
-        .append(b"a", b"t");
+        .append_to_value(b"a", b"s")
+        .append_to_value(b"a", b"t");
     let results = [new_length(3), ok(), new_length(1), new_length(2)];
     assert_eq!(db.apply_for_results(batch), results);
     assert_eq!(db.value(b"a").unwrap(), b"st");
@@ -119,9 +121,9 @@ fn append_beyond_the_value_size_limit_fails() {
     let mut db = TestStore::new();
     db.apply(Batch::new().put(b"a", &vec![b'x'; VALUE_BYTES_MAX - 2]));
     let batch = Batch::new()
-        .append(b"a", b"123")
-        .append(b"a", b"12")
-        .append(b"a", b"1");
+        .append_to_value(b"a", b"123")
+        .append_to_value(b"a", b"12")
+        .append_to_value(b"a", b"1");
     let results = [
         failed(OVER_LIMIT),
         new_length(VALUE_BYTES_MAX),
@@ -143,7 +145,7 @@ fn increment_stores_a_decimal_integer() {
     assert_eq!(db.apply_for_results(batch), results);
     let batch = Batch::new().increment(b"n", 1);
     assert_eq!(db.apply_for_results(batch), [new_value(11)]);
-    assert_eq!(db.describe_entries(), ["n=11 (revision 5)"]);
+    assert_eq!(db.describe_contents(), ["n=11 (revision 5)"]);
 }
 
 #[test]
@@ -174,6 +176,7 @@ fn increment_fails_on_overflow() {
     ];
     assert_eq!(db.apply_for_results(batch), results);
 
+    // The first sum overflows an i64. The second one is still below `-COUNTER_MAX`.
     let batch = Batch::new()
         .put(b"n", i64::MIN.to_string().as_bytes())
         .increment(b"n", -1)
@@ -236,7 +239,7 @@ fn delete_range_sees_earlier_commands_of_the_batch() {
         db.apply_for_results(batch),
         [ok(), ok(), ok(), deleted_keys(2)]
     );
-    assert_eq!(db.describe_entries(), ["c=after (revision 7)"]);
+    assert_eq!(db.describe_contents(), ["c=after (revision 7)"]);
 }
 
 #[test]
@@ -244,10 +247,14 @@ fn delete_range_does_not_see_the_puts_of_a_failed_transaction() {
     let mut db = TestStore::new();
     db.apply(put_keys(&["c"]));
     let batch = Batch::new()
-        .transaction(|t| t.put(b"c", b"no").put(b"z", b"no").increment(b"c", 1))
+        .transaction(|t| {
+            t.put(b"c", b"not a number")
+                .put(b"z", b"v")
+                .increment(b"c", 1)
+        })
         .delete_all();
-    let increment_index = 2;
-    let failure = CommandResult::transaction_failed_at(increment_index, NOT_A_NUMBER);
+    let position_of_increment = 2;
+    let failure = CommandResult::transaction_failed_at(position_of_increment, NOT_A_NUMBER);
     assert_eq!(db.apply_for_results(batch), [failure, deleted_keys(1)]);
     assert!(db.keys().is_empty());
 }

@@ -1,4 +1,6 @@
 //! Tests that RocksDB compactions free disk space and preserve the state, on real files.
+//!
+//! A `Batch` holds the commands of one client request, and a *record* is an encoded Raft log entry.
 
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::store::{AppliedPosition, Store, StoreOptions};
@@ -14,7 +16,7 @@ const COMPACTION_TRIGGER_FILES: usize = 12;
 
 struct DiskStore {
     store: Store,
-    log: LogBuilder,
+    log_builder: LogBuilder,
     dir: TempDir,
 }
 
@@ -31,13 +33,13 @@ impl DiskStore {
         let dir = tempfile::tempdir().unwrap();
         DiskStore {
             store: open(&dir),
-            log: LogBuilder::default(),
+            log_builder: LogBuilder::default(),
             dir,
         }
     }
 
     fn apply(&mut self, batch: Batch) {
-        self.store.apply_records(&self.log.record(&[batch]));
+        self.store.apply_records(&self.log_builder.record(&[batch]));
     }
 
     /// Writes 8 MiB of incompressible values. For the prefix "a", the keys of the first MiB start
@@ -58,7 +60,7 @@ impl DiskStore {
         self.store.checksum_of(GROUP)
     }
 
-    fn disk_bytes(&self) -> u64 {
+    fn sst_bytes(&self) -> u64 {
         self.store.sst_bytes()
     }
 
@@ -90,7 +92,8 @@ fn bytes_read_by_this_thread() -> u64 {
 fn a_bloom_filter_larger_than_the_cache_is_not_reread_for_each_key() {
     let mut db = DiskStore::new();
     let mut keys = (0u32..).map(u32::to_be_bytes);
-    // Compaction merges these files into one, whose Bloom filter covers 768,000 keys.
+    // Compaction merges these files into one, whose Bloom filter covers 768,000 keys. At 10 bits
+    // per key it takes 960 kB, more than the 768 KiB of `cache_bytes` that go to the block cache.
     for _file in 0..COMPACTION_TRIGGER_FILES {
         for _batch in 0..8 {
             db.apply(Batch::each(keys.by_ref().take(8_000), |batch, key| {
@@ -102,9 +105,9 @@ fn a_bloom_filter_larger_than_the_cache_is_not_reread_for_each_key() {
     db.wait_for_compaction();
 
     let before = bytes_read_by_this_thread();
-    // Each append looks up its key.
+    // Each append looks up its key. Reading the whole filter even twice would exceed 1 MiB.
     db.apply(Batch::each(0..100u32, |batch, n| {
-        batch.append(&n.to_be_bytes(), b"x")
+        batch.append_to_value(&n.to_be_bytes(), b"x")
     }));
     assert!(bytes_read_by_this_thread() - before < MIB);
 }
@@ -149,49 +152,57 @@ fn removing_a_group_frees_its_space_under_a_shared_key_prefix() {
     // The split moves the keys from "h" upwards, half of the data, to the child.
     let split = split_at(b"h", CHILD).encode();
     db.store
-        .apply_records(&db.log.record_without_commands(KIND_SPLIT, &split));
+        .apply_records(&db.log_builder.record_without_commands(KIND_SPLIT, &split));
     let parent_checksum = db.flush_and_checksum();
-    let before = db.disk_bytes();
+    let before = db.sst_bytes();
     assert!(before > 15 * MIB, "{before} bytes");
 
     db.store.remove(CHILD, /* replica_id */ 1).unwrap();
-    db.store.delete_unowned_rows();
-    wait_until(|| db.disk_bytes() <= before * 2 / 3);
+    db.store.delete_unowned_rows(); // `remove` leaves the child's data for this call to delete.
+    wait_until(|| db.sst_bytes() <= before * 2 / 3);
     assert_eq!(db.flush_and_checksum(), parent_checksum);
 }
 
-/// The store *reclaims* space by starting a compaction. `is_reclaim_due` estimates how much flushed
-/// data has been deleted, and returns true five seconds after it first finds that to be enough.
+/// The store *reclaims* the space of deleted values by compacting their key range. That is
+/// worthwhile if they take at least 4 MiB, and a quarter of the range. It becomes due five seconds
+/// after the call that first finds it worthwhile.
+fn is_reclaim_due_at_second(db: &DiskStore, second: u64) -> bool {
+    db.store
+        .is_reclaim_due(second * 1000, /* will_flush */ false)
+}
+
 #[test]
 fn deleted_values_are_reclaimed_without_further_writes() {
-    let is_due_at_second = |db: &DiskStore, second: u64| {
-        let caller_will_flush = false;
-        db.store.is_reclaim_due(second * 1000, caller_will_flush)
-    };
     let mut db = DiskStore::new();
     db.write_8_mib("a");
-    db.store.flush().unwrap();
+    db.store.flush().unwrap(); // Only values in SST files count.
 
     // Deleting absent keys and 1 MiB of values is not enough.
     db.apply(Batch::each(0..500, |batch, n| {
         batch.delete(format!("absent{n}").as_bytes())
     }));
     db.apply(Batch::new().delete_range(b"a0", b"a1"));
-    assert!(!is_due_at_second(&db, 0));
-    assert!(!is_due_at_second(&db, 60));
+    assert!(!is_reclaim_due_at_second(&db, 0));
+    assert!(!is_reclaim_due_at_second(&db, 60));
 
+    // Deleting 6 MiB more is enough.
     db.apply(Batch::new().delete_range(b"a1", b"a7"));
-    assert!(!is_due_at_second(&db, 70), "the five seconds start now");
-    assert!(is_due_at_second(&db, 80));
+    assert!(
+        !is_reclaim_due_at_second(&db, 70),
+        "the five seconds start now"
+    );
+    assert!(is_reclaim_due_at_second(&db, 80));
 
     let checksum = db.flush_and_checksum();
     db.store.start_reclaim();
-    wait_until(|| db.disk_bytes() < 2 * MIB);
-    assert!(!is_due_at_second(&db, 90));
-    assert!(!is_due_at_second(&db, 900));
+    wait_until(|| db.sst_bytes() < 2 * MIB);
+    assert!(!is_reclaim_due_at_second(&db, 90));
+    assert!(!is_reclaim_due_at_second(&db, 900));
     assert_eq!(db.flush_and_checksum(), checksum);
 }
 
+/// The 16 MiB of deleted values are less than a quarter of the 80 MiB between "a" and "z". The
+/// store must therefore consider their range without the deletion of "z".
 #[test]
 fn a_distant_deletion_does_not_prevent_reclaiming_a_large_one() {
     let mut db = DiskStore::new();
@@ -200,11 +211,10 @@ fn a_distant_deletion_does_not_prevent_reclaiming_a_large_one() {
     }
     db.apply(Batch::new().put(b"z", b"value"));
     db.store.flush().unwrap();
-    let is_flush_imminent = false;
 
     db.apply(Batch::new().delete(b"z"));
-    assert!(!db.store.is_reclaim_due(0, is_flush_imminent));
+    assert!(!is_reclaim_due_at_second(&db, 0));
     db.apply(Batch::new().delete_range(b"a", b"c"));
-    assert!(!db.store.is_reclaim_due(10_000, is_flush_imminent));
-    assert!(db.store.is_reclaim_due(20_000, is_flush_imminent));
+    assert!(!is_reclaim_due_at_second(&db, 10));
+    assert!(is_reclaim_due_at_second(&db, 20));
 }

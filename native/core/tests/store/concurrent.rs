@@ -1,8 +1,8 @@
 //! Tests reads, scans and status calls on several threads, while another thread applies *records*
 //! (Raft log entries).
 //!
-//! Record n writes the value n to every key. Each write takes one *revision*, a sequential number,
-//! so a consistent read at revision `n * KEYS` finds n in every key.
+//! Record n writes the value n to every key. The store's *revision* counts the puts, so a
+//! consistent read at revision `n * KEY_COUNT` finds n in every key.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,12 +11,12 @@ use eraft_core::store::{ReadSnapshot, Store};
 use crate::support::batches::{Batch, GROUP, ScanRequest};
 use crate::support::stores::{MemoryRead, ReadResult, StoreHelpers, TestStore};
 
-const KEYS: u64 = 20;
-const RECORDS: u64 = 2000;
+const KEY_COUNT: u64 = 20;
+const RECORD_COUNT: u64 = 2000;
 const RECORDS_PER_FLUSH: u64 = 500;
 
 fn all_keys() -> Vec<[u8; 1]> {
-    (0..KEYS as u8).map(|key| [key]).collect()
+    (0..KEY_COUNT as u8).map(|key| [key]).collect()
 }
 
 #[test]
@@ -24,8 +24,8 @@ fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
     let mut db = TestStore::new();
     let put_all = |n: u64| Batch::each(all_keys(), |batch, key| batch.put(&key, &n.to_le_bytes()));
     db.apply(put_all(1));
-    let records: Vec<_> = (2..=RECORDS)
-        .map(|n| db.log.record(&[put_all(n)]))
+    let records: Vec<_> = (2..=RECORD_COUNT)
+        .map(|n| db.log_builder.record(&[put_all(n)]))
         .collect();
     let (store, done) = (db.store(), &AtomicBool::new(false));
 
@@ -54,8 +54,8 @@ fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
         }
         done.store(true, Ordering::Release);
     });
-    assert_eq!(store.applied(GROUP).index, RECORDS);
-    assert_eq!(store.flushed_index(GROUP), RECORDS);
+    assert_eq!(store.applied(GROUP).index, RECORD_COUNT);
+    assert_eq!(store.flushed_index(GROUP), RECORD_COUNT);
 }
 
 fn snapshot(store: &Store) -> ReadSnapshot {
@@ -90,18 +90,23 @@ fn scan_all(store: &Store) -> ReadResult {
 
 /// Checks that all entries come from the same record, and returns the number of that record.
 fn check_consistent(ReadResult { revision, entries }: ReadResult) -> u64 {
-    assert_eq!(revision % KEYS, 0, "the read saw a partly applied record");
-    let record_number = revision / KEYS;
-    assert_eq!(entries.len() as u64, KEYS);
+    assert_eq!(
+        revision % KEY_COUNT,
+        0,
+        "the read saw a partly applied record"
+    );
+    let record_number = revision / KEY_COUNT;
+    assert_eq!(entries.len() as u64, KEY_COUNT);
     for entry in entries {
         assert_eq!(entry.unwrap().value.unwrap(), record_number.to_le_bytes());
     }
     record_number
 }
 
-/// A memory-only get takes no snapshot. It must return a value that was current during the call.
+/// `get_from_memory` reads the caches and memtables without a snapshot. If it finds the key, it
+/// must return a value that was current during the call.
 fn check_read_without_snapshot(store: &Store) {
-    let last_record_number = || snapshot(store).revision() / KEYS;
+    let last_record_number = || snapshot(store).revision() / KEY_COUNT;
     let before = last_record_number();
     if let MemoryRead::Found(value) = store.get_from_memory(GROUP, &all_keys()[0]) {
         let found = u64::from_le_bytes(value.try_into().unwrap());

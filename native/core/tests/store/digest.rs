@@ -1,7 +1,8 @@
 //! Tests that a Raft group's digest changes with its state, and depends on nothing else.
 //!
 //! The *digest* is a checksum of the state. A `Batch` holds the commands of one client request. A
-//! client *session* numbers its batches, so that a retry is applied only once.
+//! client *session* numbers its batches, so that a retry is applied only once. A *record* is an
+//! encoded Raft log entry.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +27,7 @@ fn digest(db: &TestStore) -> String {
     digest
 }
 
+/// Adds commands to a batch, given a random key and value.
 type AddCommands = fn(Batch, key: &[u8], value: &[u8]) -> Batch;
 
 const SESSIONLESS_COMMANDS: &[AddCommands] = &[
@@ -36,9 +38,13 @@ const SESSIONLESS_COMMANDS: &[AddCommands] = &[
 /// These commands return results, which their session stores to answer a retry.
 const SESSION_COMMANDS: &[AddCommands] = &[
     |batch, key, value| batch.put(key, value).put_returning_previous(key, b"again"),
-    |batch, key, value| batch.append(key, value).delete_returning_previous(key),
+    |batch, key, value| {
+        batch
+            .append_to_value(key, value)
+            .delete_returning_previous(key)
+    },
     |batch, _, _| batch.delete_range(b"k", b"l").limit(2),
-    |batch, key, value| batch.append(key, value).increment(b"n", 3),
+    |batch, key, value| batch.append_to_value(key, value).increment(b"n", 3),
     |batch, key, value| batch.put_returning_previous(key, value),
 ];
 
@@ -48,10 +54,11 @@ enum Request {
     Sessionless(Batch),
     InSession {
         commands: Batch,
+        /// Picks one of the sessions opened so far.
         session: prop::sample::Index,
         is_retry: bool,
         /// The number of batches, including this one, whose replies the client still awaits. It
-        /// acknowledges all earlier replies.
+        /// acknowledges all earlier replies, which lets the session discard them.
         in_flight: u64,
     },
 }
@@ -88,7 +95,7 @@ struct Session {
     last_sequence: u64,
 }
 
-/// Returns a store whose log has one unapplied entry for each request.
+/// Returns a store whose log has one unapplied record for each request.
 fn store_with_unapplied_log(requests: &[Request]) -> TestStore {
     let mut db = new_store();
     let mut sessions = Vec::new();
@@ -97,7 +104,7 @@ fn store_with_unapplied_log(requests: &[Request]) -> TestStore {
             Request::OpenSession => {
                 // Commands are numbered with revisions. A session's id is the revision of the
                 // command that opens it.
-                let id = db.log.next_revision;
+                let id = db.log_builder.next_revision;
                 sessions.push(Session {
                     id,
                     last_sequence: 0,
@@ -116,6 +123,7 @@ fn store_with_unapplied_log(requests: &[Request]) -> TestStore {
                 if !is_retry {
                     session.last_sequence += 1;
                 }
+                // Sequence numbers start at 1, even for a "retry" in an unused session.
                 Batch::in_session(session.id)
                     .sequence(session.last_sequence.max(1))
                     .acknowledging(session.last_sequence.saturating_sub(in_flight))
@@ -129,15 +137,15 @@ fn store_with_unapplied_log(requests: &[Request]) -> TestStore {
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    ApplyInOneWrite { entries: usize },
+    ApplyInOneRocksDbWrite { record_count: usize },
     Flush,
     Crash,
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let entries = prop_oneof![2 => Just(1usize), 1 => Just(2), 1 => Just(3), 1 => Just(7)];
+    let record_count = prop_oneof![2 => Just(1usize), 1 => Just(2), 1 => Just(3), 1 => Just(7)];
     prop_oneof![
-        5 => entries.prop_map(|entries| Step::ApplyInOneWrite { entries }),
+        5 => record_count.prop_map(|record_count| Step::ApplyInOneRocksDbWrite { record_count }),
         1 => Just(Step::Flush),
         1 => Just(Step::Crash),
     ]
@@ -145,7 +153,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn apply_at_once(requests: &[Request]) -> TestStore {
     let db = store_with_unapplied_log(requests);
-    db.apply_records(&db.records.concat());
+    db.apply_records(&db.log.concat());
     db
 }
 
@@ -153,13 +161,13 @@ fn apply_at_once(requests: &[Request]) -> TestStore {
 fn apply_in_steps(requests: &[Request], steps: &[Step]) -> TestStore {
     let mut db = store_with_unapplied_log(requests);
     for step in steps.iter().cycle() {
-        let unapplied = &db.records[db.applied().index as usize..];
+        let unapplied = &db.log[db.applied().index as usize..];
         if unapplied.is_empty() {
             break;
         }
         match *step {
-            Step::ApplyInOneWrite { entries } => {
-                db.apply_records(&unapplied[..entries.min(unapplied.len())].concat());
+            Step::ApplyInOneRocksDbWrite { record_count } => {
+                db.apply_records(&unapplied[..record_count.min(unapplied.len())].concat());
             }
             Step::Flush => db.flush(),
             Step::Crash => db.crash_and_reopen(),
@@ -177,7 +185,7 @@ proptest! {
         mut steps in prop::collection::vec(step(), 1..8),
     ) {
         // A crash loses the unflushed writes. These two steps let each cycle make progress anyway.
-        steps.extend([Step::ApplyInOneWrite { entries: 2 }, Step::Flush]);
+        steps.extend([Step::ApplyInOneRocksDbWrite { record_count: 2 }, Step::Flush]);
         let expected = digest(&apply_at_once(&requests));
         prop_assert_eq!(digest(&apply_in_steps(&requests, &steps)), expected);
     }
@@ -200,7 +208,7 @@ proptest! {
     }
 }
 
-/// `TestStore` runs a RocksDB compaction after each flush.
+/// `TestStore` runs a RocksDB compaction whenever flushes have produced four level-0 files.
 #[test]
 fn the_digest_does_not_depend_on_flushes_or_compactions() {
     let mut flushed = new_store();
@@ -218,7 +226,7 @@ fn the_digest_does_not_depend_on_flushes_or_compactions() {
 }
 
 #[test]
-fn every_applied_entry_changes_the_digest() {
+fn every_applied_record_changes_the_digest() {
     let mut db = new_store();
     let mut digests = BTreeSet::new();
     let mut apply_expecting_new_digest = |batch| {

@@ -1,9 +1,10 @@
 //! Tests that the time during which a cluster is down counts towards the TTLs of its keys.
 //!
-//! TTLs run on *log time*, a clock in the Raft log that stands still while no leader exists. A
+//! TTLs run on *log time*, a clock in the Raft log that stands still while the cluster is down. A
 //! leader therefore logs *clock readings*, each a lower and an upper bound on the Unix time. The
-//! store *credits* the time that log time has missed between two readings: it ages each key by it.
-//! Times are in milliseconds. In these tests, each log entry advances log time by 1 ms.
+//! store *credits* the time that log time has missed between two readings: it subtracts that time
+//! from each key's remaining TTL. Times are in milliseconds. In these tests, each log entry
+//! advances log time by 1 ms.
 
 use eraft_core::record::KIND_NOOP;
 use eraft_core::store::Deadlines;
@@ -12,7 +13,9 @@ use crate::support::batches::{Batch, GROUP};
 use crate::support::lock_commands::LOCK_KEY;
 use crate::support::shards::ShardedStore;
 
+/// The Raft group that a shard split creates. It takes the keys from the split key upwards.
 const CHILD: u32 = 2;
+/// An arbitrary Unix time.
 const NOON: u64 = 1_900_000_000_000;
 const HOUR: u64 = 3_600_000;
 
@@ -32,7 +35,7 @@ fn exactly(unix_time: u64) -> ClockReading {
     between(unix_time, unix_time)
 }
 
-fn log_clock_reading(shards: &mut ShardedStore, group: u32, reading: ClockReading) {
+fn apply_clock_reading(shards: &mut ShardedStore, group: u32, reading: ClockReading) {
     // A clock reading is a no-op entry, whose payload starts with the cluster's id.
     let cluster_id = [0; 16];
     let payload = [
@@ -49,14 +52,14 @@ fn log_clock_reading(shards: &mut ShardedStore, group: u32, reading: ClockReadin
 /// Returns a store with the key "k", which has a TTL of 10 s.
 fn store_with_key_written_at(reading: ClockReading) -> ShardedStore {
     let mut shards = ShardedStore::new();
-    log_clock_reading(&mut shards, GROUP, reading);
+    apply_clock_reading(&mut shards, GROUP, reading);
     shards.apply(GROUP, Batch::new().put_with_ttl(b"k", b"1", 10_000));
     shards
 }
 
-/// Logs an exact clock reading, and returns the keys that have not expired.
+/// Applies an exact clock reading, and returns the keys that have not expired.
 fn live_keys_at(shards: &mut ShardedStore, group: u32, unix_time: u64) -> Vec<String> {
-    log_clock_reading(shards, group, exactly(unix_time));
+    apply_clock_reading(shards, group, exactly(unix_time));
     let keys = shards.keys(group);
     let is_listed = keys.iter().any(|key| key == "k");
     assert_eq!(
@@ -70,6 +73,7 @@ fn live_keys_at(shards: &mut ShardedStore, group: u32, unix_time: u64) -> Vec<St
 #[test]
 fn downtime_is_credited_once_across_crashes_and_splits() {
     let shards = &mut store_with_key_written_at(exactly(NOON));
+    // If these 6 s were credited twice, the key would expire.
     for _ in 0..3 {
         assert_eq!(live_keys_at(shards, GROUP, NOON + 6_000), ["k"]);
         shards.flush();
@@ -80,6 +84,7 @@ fn downtime_is_credited_once_across_crashes_and_splits() {
     assert_eq!(shards.delete_expired_keys(CHILD), 0);
     assert!(live_keys_at(shards, CHILD, NOON + 10_100).is_empty());
 
+    // An expired key is invisible at once, but deleted separately.
     assert_eq!(shards.delete_expired_keys(CHILD), 1);
     // A clock that goes back does not revive the key.
     assert!(live_keys_at(shards, CHILD, NOON - HOUR).is_empty());
@@ -88,7 +93,7 @@ fn downtime_is_credited_once_across_crashes_and_splits() {
 /// Only time that has certainly passed counts: from the `latest` of one reading to the `earliest`
 /// of the next.
 #[test]
-fn clocks_that_disagree_or_are_unknown_credit_nothing() {
+fn the_uncertainty_of_a_clock_reading_is_not_credited() {
     for reading in [
         between(NOON - HOUR, NOON),
         between(NOON, NOON + HOUR),
@@ -96,7 +101,7 @@ fn clocks_that_disagree_or_are_unknown_credit_nothing() {
     ] {
         let shards = &mut store_with_key_written_at(reading);
         assert_eq!(live_keys_at(shards, GROUP, NOON + 10), ["k"]);
-        log_clock_reading(shards, GROUP, between(NOON + 20, NOON + HOUR));
+        apply_clock_reading(shards, GROUP, between(NOON + 20, NOON + HOUR));
         assert_eq!(live_keys_at(shards, GROUP, NOON + 30), ["k"]);
         assert!(live_keys_at(shards, GROUP, NOON + 11_000).is_empty());
     }
@@ -104,12 +109,13 @@ fn clocks_that_disagree_or_are_unknown_credit_nothing() {
 
 #[test]
 fn downtime_expires_neither_a_lock_nor_its_waiters() {
-    // The lock is stored under the key "lock". The numbers are TTLs, and the result is a fencing
-    // token.
+    // This distributed lock is stored under the key "lock". `lock_with_ttl` returns a fencing
+    // token, or `None` if the client has to queue. The TTL also limits the time in the queue.
     let shards = &mut store_with_key_written_at(exactly(NOON));
     let alice_token = shards.lock_with_ttl("alice", 20).unwrap();
     assert_eq!(shards.lock_with_ttl("bob", 100), None, "bob must wait");
 
+    // An hour of downtime expires "k", but not the lock.
     assert_eq!(live_keys_at(shards, GROUP, NOON + HOUR), ["lock"]);
     shards.delete_expired_keys(GROUP);
     assert_eq!(shards.renew_with_ttl("alice", 20), Some(alice_token));
@@ -122,13 +128,14 @@ fn downtime_expires_neither_a_lock_nor_its_waiters() {
     assert!(shards.lock_with_ttl("bob", 100).unwrap() > alice_token);
 }
 
-/// Merges two shards, as the restore of a backup does. Both keys expire at `NOON` + 10 s, but by
-/// the last clock reading of its shard, "a" has 5 s left and "k" has 10 s left.
+/// Merges two shards, as the restore of a backup does. One holds "a" and the other "k", and both
+/// keys expire at `NOON` + 10 s. Only the shard of "a" has seen `NOON` + 5 s, so "a" has 5 s left
+/// and "k" has 10 s left.
 fn merged_store(deadlines: Deadlines) -> ShardedStore {
     let shards = &mut store_with_key_written_at(exactly(NOON));
     shards.apply(GROUP, Batch::new().put_with_ttl(b"a", b"1", 10_000));
     shards.split(GROUP, CHILD, b"k");
-    log_clock_reading(shards, GROUP, exactly(NOON + 5_000));
+    apply_clock_reading(shards, GROUP, exactly(NOON + 5_000));
     ShardedStore::merge(&[(GROUP, shards), (CHILD, shards)], deadlines)
 }
 

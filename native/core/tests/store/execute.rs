@@ -2,21 +2,25 @@
 //!
 //! *Executing* a record computes its replies and buffers its changes in memory. *Writing* puts the
 //! buffered changes into RocksDB, where reads see them. `apply` does both. A `Batch` holds the
-//! commands of one client request.
+//! commands of one client request, and gets one reply with their results.
+//!
+//! A *session* gives a client's batches sequence numbers. It stores each reply to answer a
+//! *duplicate* (a retry of the batch), until the client acknowledges the reply. Written changes
+//! survive a crash only after a flush, because RocksDB's WAL is off.
 
 use eraft_core::store::{AppliedPosition, StoreError};
 
 use crate::support::batches::{Batch, CommandResult, GROUP, Reply, parse_records};
-use crate::support::stores::{MemoryRead, NONBLOCKING, StoreHelpers, TestStore, WITH_RESULTS};
+use crate::support::stores::{MemoryRead, NONBLOCKING, StoreHelpers, TestStore, WITH_REPLIES};
 
-fn append_and_execute(db: &mut TestStore, batch: Batch) -> Reply {
+fn log_and_execute(db: &mut TestStore, batch: Batch) -> Reply {
     let record = db.append_to_log(&[batch]);
     try_execute(db, &record).unwrap()
 }
 
 /// Executes a record that is already in the log, and returns the reply to its first batch.
 fn try_execute(db: &TestStore, record: &[u8]) -> Result<Reply, StoreError> {
-    let mut executed = db.execute_records(record, WITH_RESULTS)?;
+    let mut executed = db.execute_records(record, WITH_REPLIES)?;
     Ok(executed.replies_by_record.remove(0).remove(0))
 }
 
@@ -43,12 +47,12 @@ fn executed_records_become_visible_atomically_when_written() {
     let mut db = TestStore::new();
     db.apply(Batch::new().put(b"k", b"old"));
     let before = db.applied();
-    append_and_execute(&mut db, Batch::new().put(b"k", b"new").put(b"l", b"new"));
-    append_and_execute(&mut db, Batch::new().delete(b"l").increment(b"n", 2));
+    log_and_execute(&mut db, Batch::new().put(b"k", b"new").put(b"l", b"new"));
+    log_and_execute(&mut db, Batch::new().delete(b"l").increment(b"n", 2));
 
     assert_eq!(db.applied(), before);
     // Each command takes the next revision, starting at 1.
-    assert_eq!(db.describe_entries(), ["k=old (revision 1)"]);
+    assert_eq!(db.describe_contents(), ["k=old (revision 1)"]);
     assert_eq!(db.value(b"k").unwrap(), b"old");
     assert_eq!(
         db.get_from_memory(GROUP, b"k"),
@@ -59,7 +63,7 @@ fn executed_records_become_visible_atomically_when_written() {
     assert_eq!((written.index, written.revision), (3, 5));
     assert_eq!(db.applied(), written);
     assert_eq!(
-        db.describe_entries(),
+        db.describe_contents(),
         ["k=new (revision 2)", "n=2 (revision 5)"]
     );
 }
@@ -72,11 +76,12 @@ fn a_record_sees_earlier_records_whether_written_or_not() {
     let mut increment_three_times = |db: &mut TestStore| {
         for _ in 0..3 {
             count += 1;
-            let reply = append_and_execute(db, Batch::new().increment(b"n", 1));
+            let reply = log_and_execute(db, Batch::new().increment(b"n", 1));
             assert_eq!(reply.results, [CommandResult::number(count)]);
         }
     };
-    // Both modes of writing behave alike here, because RocksDB never stalls.
+    // A write either waits for a RocksDB write stall or fails on it. No stall occurs here, so both
+    // must succeed.
     for fail_on_write_stall in [false, true, false, true] {
         increment_three_times(&mut db);
         db.store().write(GROUP, fail_on_write_stall).unwrap();
@@ -94,14 +99,14 @@ fn a_record_sees_earlier_records_whether_written_or_not() {
 #[test]
 fn a_failed_write_is_retried_before_later_ones() {
     let mut db = TestStore::new();
-    append_and_execute(&mut db, Batch::new().put(b"k", b"1").put(b"l", b"1"));
+    log_and_execute(&mut db, Batch::new().put(b"k", b"1").put(b"l", b"1"));
     write_with_disk_error(&db);
     assert_eq!(db.applied().index, 0);
     assert!(db.keys().is_empty());
 
-    append_and_execute(&mut db, Batch::new().put(b"k", b"2"));
+    log_and_execute(&mut db, Batch::new().put(b"k", b"2"));
     write_with_disk_error(&db);
-    let reads_a_key = db.append_to_log(&[Batch::new().put(b"m", b"3").append(b"l", b"3")]);
+    let reads_a_key = db.append_to_log(&[Batch::new().put(b"m", b"3").append_to_value(b"l", b"3")]);
     assert_eq!(try_execute(&db, &reads_a_key), Err(StoreError::Busy));
 
     assert_eq!(write(&db).index, 2);
@@ -110,18 +115,18 @@ fn a_failed_write_is_retried_before_later_ones() {
     assert_eq!(reply.results, [CommandResult::ok(), new_length(2)]);
     write(&db);
     assert_eq!(
-        db.describe_entries(),
+        db.describe_contents(),
         ["k=2 (revision 3)", "l=13 (revision 5)", "m=3 (revision 4)"]
     );
 }
 
-/// A session numbers a client's batches, and stores their replies to answer duplicates.
+/// Both must read from RocksDB: a range deletion its keys, and a duplicate its stored reply.
 #[test]
 fn range_deletions_and_duplicates_wait_until_a_failed_write_is_retried() {
     let mut db = TestStore::new();
     let session = db.apply(Batch::open_session()).session_id();
     let increment = || Batch::in_session(session).sequence(1).increment(b"n", 5);
-    let original_reply = append_and_execute(&mut db, increment());
+    let original_reply = log_and_execute(&mut db, increment());
 
     let (range_deletion, duplicate) = (Batch::new().delete_all(), increment());
     for batch in [range_deletion, duplicate] {
@@ -132,9 +137,10 @@ fn range_deletions_and_duplicates_wait_until_a_failed_write_is_retried() {
         try_execute(&db, &record).unwrap();
     }
 
+    // The stored reply also survives a further failed write.
     write_with_disk_error(&db);
     write(&db);
-    assert_eq!(append_and_execute(&mut db, increment()), original_reply);
+    assert_eq!(log_and_execute(&mut db, increment()), original_reply);
     write(&db);
     assert!(
         db.keys().is_empty(),
@@ -148,7 +154,7 @@ fn replay_after_a_crash_produces_the_same_replies() {
     let session = db.apply(Batch::open_session()).session_id();
     let execute_requests =
         |db: &mut TestStore, sequences: std::ops::RangeInclusive<u64>| -> Vec<Reply> {
-            // A session stores each reply until it is acknowledged. Here it keeps the last four.
+            // The last four replies stay unacknowledged, so the session keeps them.
             let request = |n: u64| {
                 let batch = Batch::in_session(session)
                     .sequence(n)
@@ -157,36 +163,38 @@ fn replay_after_a_crash_produces_the_same_replies() {
                     .increment(b"n", 1)
                     .put_returning_previous(b"k", &[n as u8])
             };
-            sequences
-                .map(|n| append_and_execute(db, request(n)))
-                .collect()
+            sequences.map(|n| log_and_execute(db, request(n))).collect()
         };
 
-    // The first flush saves none of these requests, because they are only buffered. The second one
-    // saves requests 1 to 6, which are written by then.
+    // This flush saves no request, because they are only buffered.
     execute_requests(&mut db, 1..=4);
     db.flush();
+
+    // This flush saves requests 1 to 6, but not the buffered request 7.
     execute_requests(&mut db, 5..=6);
     let flushed = write(&db);
-    assert_eq!(flushed.index, db.log.index);
-    let mut lost_replies = execute_requests(&mut db, 7..=7);
+    assert_eq!(flushed.index, db.log_builder.index);
+    let mut unflushed_replies = execute_requests(&mut db, 7..=7);
     db.flush();
-    // Requests 7 to 9 are written but not flushed. The rest are not even written.
-    lost_replies.extend(execute_requests(&mut db, 8..=9));
-    assert_eq!(write(&db).index, db.log.index);
-    lost_replies.extend(execute_requests(&mut db, 10..=12));
-    let originals_9_to_12 = lost_replies[lost_replies.len() - 4..].to_vec();
+
+    // Requests 7 to 9 are written but not flushed.
+    unflushed_replies.extend(execute_requests(&mut db, 8..=9));
+    assert_eq!(write(&db).index, db.log_builder.index);
+
+    // Requests 10 to 12 and four duplicates are executed, but their write fails.
+    unflushed_replies.extend(execute_requests(&mut db, 10..=12));
+    let originals_9_to_12 = unflushed_replies[unflushed_replies.len() - 4..].to_vec();
     let duplicates = execute_requests(&mut db, 9..=12);
-    lost_replies.extend(duplicates);
+    unflushed_replies.extend(duplicates);
     write_with_disk_error(&db);
 
     db.crash_and_reopen();
     assert_eq!(db.applied(), flushed);
-    let lost_records = db.records[flushed.index as usize..].iter();
+    let lost_records = db.log[flushed.index as usize..].iter();
     let replayed: Vec<_> = lost_records
         .map(|record| try_execute(&db, record).unwrap())
         .collect();
-    assert_eq!(replayed, lost_replies);
+    assert_eq!(replayed, unflushed_replies);
     for (duplicate, original) in execute_requests(&mut db, 9..=12)
         .iter()
         .zip(&originals_9_to_12)
@@ -202,9 +210,10 @@ fn replay_after_a_crash_produces_the_same_replies() {
 fn only_the_last_buffered_value_of_a_key_is_stored() {
     let mut db = TestStore::new();
     let keys = ["a", "b", "c", "d", "e", "f", "g"];
-    for value in 1..=14 {
+    let last_value = 14;
+    for value in 1..=last_value {
         for key in keys {
-            append_and_execute(
+            log_and_execute(
                 &mut db,
                 Batch::new().put(key.as_bytes(), &[value]).delete(b"absent"),
             );
@@ -216,7 +225,7 @@ fn only_the_last_buffered_value_of_a_key_is_stored() {
     assert!(
         db.entries()
             .iter()
-            .all(|entry| entry.value == Some(vec![14]))
+            .all(|entry| entry.value == Some(vec![last_value]))
     );
 }
 
@@ -226,12 +235,13 @@ fn an_invalid_record_rolls_back_only_the_records_executed_together_with_it() {
     let session = db.apply(Batch::open_session()).session_id();
     let request = |sequence| Batch::in_session(session).sequence(sequence);
     db.flush();
-    let earlier = append_and_execute(&mut db, request(1).append(b"k", b"a"));
+    let earlier = log_and_execute(&mut db, request(1).append_to_value(b"k", b"a"));
     assert_eq!(earlier.results, [new_length(1)]);
-    let append = request(2).acknowledging(1).append(b"k", b"b");
+    let append = request(2).acknowledging(1).append_to_value(b"k", b"b");
     let valid = db.append_to_log(&[append, Batch::open_session()]);
-    let invalid = db.log.record_of_unknown_kind();
+    let invalid = db.log_builder.record_of_unknown_kind();
 
+    // `NONBLOCKING` forbids disk reads, which these records do not need.
     let outcome = db.execute_records(&[&valid[..], &invalid].concat(), NONBLOCKING);
     assert!(matches!(
         outcome,
@@ -251,14 +261,14 @@ fn an_invalid_record_rolls_back_only_the_records_executed_together_with_it() {
 #[test]
 fn a_panic_during_execution_becomes_an_error_and_changes_nothing() {
     let mut db = TestStore::new();
-    let first = db.append_to_log(&[Batch::new().append(b"k", b"a")]);
+    let first = db.append_to_log(&[Batch::new().append_to_value(b"k", b"a")]);
     let panicking_second = std::iter::from_fn(|| panic!("injected panic"));
     let mut records = parse_records(&first).chain(panicking_second);
     let mut output = Vec::new();
 
     let outcome = db
         .store()
-        .execute(GROUP, &mut records, WITH_RESULTS, &mut output);
+        .execute(GROUP, &mut records, WITH_REPLIES, &mut output);
     let Err(StoreError::InvalidEntry { index: 2, reason }) = outcome else {
         panic!("{outcome:?}")
     };
@@ -267,7 +277,8 @@ fn a_panic_during_execution_becomes_an_error_and_changes_nothing() {
     assert_eq!(try_execute(&db, &first).unwrap().results, [new_length(1)]);
 }
 
-/// Nonblocking execution runs on the Node.js event loop, so it must be quick.
+/// Nonblocking execution runs on the Node.js event loop, so it must be quick. One call may read at
+/// most 4 MiB, and may not scan a range.
 #[test]
 fn nonblocking_execution_returns_busy_for_expensive_commands() {
     let mut db = TestStore::new();
@@ -276,7 +287,7 @@ fn nonblocking_execution_returns_busy_for_expensive_commands() {
             .put(b"large", &vec![b'x'; 1 << 20])
             .put(b"a", b""),
     );
-    // Each condition reads the whole value.
+    // Each `if_exists` condition of the transaction reads the whole 1 MiB value.
     let large_reads = Batch::each(0..8, |batch, _| batch.if_exists(b"large"));
     let transaction = Batch::new().transaction(|t| t.extend(large_reads).put(b"a", b"1"));
     let range_deletion = Batch::new().delete_range(b"a", b"b");
@@ -312,10 +323,10 @@ fn delete_digits() -> Batch {
 fn a_put_invalidates_the_empty_range_cache() {
     let db = &mut store_with_digits();
     let deleted_count =
-        |db: &mut TestStore, deletion| append_and_execute(db, deletion).results[0].number;
+        |db: &mut TestStore, deletion| log_and_execute(db, deletion).results[0].number;
     // Each round deletes the lowest and the highest digit, puts "1" back, deletes the two lowest
     // digits, and puts "9" back.
-    for (writes_before_deleting, remaining_keys) in
+    for (is_put_written_first, remaining_keys) in
         [(true, "3456789z"), (false, "56789z"), (true, "789z")]
     {
         assert_eq!(deleted_count(db, delete_digits().limit(1)), 1);
@@ -324,16 +335,17 @@ fn a_put_invalidates_the_empty_range_cache() {
             1
         );
         // The ranges that were just emptied contain "1" and "9".
-        append_and_execute(db, Batch::new().put(b"1", b"again"));
-        if writes_before_deleting {
+        log_and_execute(db, Batch::new().put(b"1", b"again"));
+        if is_put_written_first {
             write(db);
         }
         assert_eq!(deleted_count(db, delete_digits().limit(2)), 2);
-        append_and_execute(db, Batch::new().put(b"9", b"again"));
+        log_and_execute(db, Batch::new().put(b"9", b"again"));
         write(db);
         assert_eq!(db.keys().concat(), remaining_keys);
     }
-    append_and_execute(db, Batch::new().put(b"1", b"unwritten"));
+    // The last deletion finds "1", "7", "8" and "9".
+    log_and_execute(db, Batch::new().put(b"1", b"unwritten"));
     assert_eq!(deleted_count(db, delete_digits()), 4);
 }
 
@@ -343,8 +355,8 @@ fn a_rolled_back_deletion_does_not_cache_its_range_as_empty() {
     db.apply(delete_digits());
     db.apply(Batch::new().put(b"1", b"").put(b"2", b""));
     let deletion = db.append_to_log(&[delete_digits()]);
-    let invalid = db.log.record_of_unknown_kind();
-    let outcome = db.execute_records(&[&deletion[..], &invalid].concat(), WITH_RESULTS);
+    let invalid = db.log_builder.record_of_unknown_kind();
+    let outcome = db.execute_records(&[&deletion[..], &invalid].concat(), WITH_REPLIES);
     assert!(matches!(outcome, Err(StoreError::InvalidEntry { .. })));
 
     assert_eq!(

@@ -1,12 +1,15 @@
 //! Tests keys with a TTL: their visibility, and how expired keys are found and deleted.
 //!
 //! Times are in milliseconds, on a clock that each Raft group keeps in its log. An expired key is
-//! invisible at once. The leader deletes it later with an *expire command*.
+//! invisible at once. The leader deletes it later with an *expire command*, as
+//! `delete_expired_keys` does here. A `Batch` holds the commands of one request. A key's *revision*
+//! is the number of the command that last wrote it.
 
 use crate::support::batches::{Batch, CommandResult, GROUP};
 use crate::support::shards::{ShardedStore, StoreHelpers};
 use crate::support::stores::MemoryRead;
 
+/// The Raft group that a shard split creates. It takes the keys from the split key upwards.
 const CHILD: u32 = 2;
 
 fn put_all_with_ttl(keys: &[&str], value: &[u8], ttl_ms: i64) -> Batch {
@@ -36,7 +39,7 @@ fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
     let batch = Batch::new()
         .delete_all()
         .increment(b"a", 1)
-        .append(b"b", b"xy")
+        .append_to_value(b"b", b"xy")
         .put_returning_previous(b"c", b"")
         .remove_ttl(b"d")
         .transaction(|t| {
@@ -66,33 +69,39 @@ fn append_and_increment_keep_the_ttl_while_put_and_set_ttl_replace_it() {
         "appended",
         "extended",
         "overwritten",
-        "persisted",
+        "ttl removed",
         "rolled back",
     ];
-    let (by, short_ttl, long_ttl) = (1, 10, 100);
+    let (amount, short_ttl, long_ttl) = (1, 10, 100);
     let create = put_all_with_ttl(&keys, b"x", short_ttl);
-    shards.apply(GROUP, create.increment_with_ttl(b"counter", by, short_ttl));
+    shards.apply(
+        GROUP,
+        create.increment_with_ttl(b"counter", amount, short_ttl),
+    );
     let update = Batch::new()
-        // An increment sets its TTL only on a new key, so the counter keeps the short one.
-        .increment_with_ttl(b"counter", by, long_ttl)
-        .append(b"appended", b"y")
+        // An increment sets a TTL only if the key has none, so the counter keeps the short one.
+        .increment_with_ttl(b"counter", amount, long_ttl)
+        .append_to_value(b"appended", b"y")
         .put(b"overwritten", b"y")
         .set_ttl(b"extended", long_ttl)
-        .remove_ttl(b"persisted")
+        .remove_ttl(b"ttl removed")
         // This transaction fails, because "y" is not a number.
         .transaction(|t| {
             t.put_with_ttl(b"rolled back", b"y", 1_000)
-                .increment(b"overwritten", by)
+                .increment(b"overwritten", amount)
         });
     shards.apply(GROUP, update);
     let entries_before_expiry = shards.entries(GROUP);
 
     shards.advance_time(GROUP, short_ttl as usize);
     shards.delete_expired_keys(GROUP);
-    assert_eq!(shards.keys(GROUP), ["extended", "overwritten", "persisted"]);
+    assert_eq!(
+        shards.keys(GROUP),
+        ["extended", "overwritten", "ttl removed"]
+    );
     shards.advance_time(GROUP, long_ttl as usize);
     shards.delete_expired_keys(GROUP);
-    assert_eq!(shards.keys(GROUP), ["overwritten", "persisted"]);
+    assert_eq!(shards.keys(GROUP), ["overwritten", "ttl removed"]);
     for survivor in shards.entries(GROUP) {
         assert!(
             entries_before_expiry.contains(&survivor),
@@ -106,7 +115,7 @@ fn append_and_increment_keep_the_ttl_while_put_and_set_ttl_replace_it() {
 fn changing_a_ttl_keeps_the_revision_of_the_key() {
     let mut shards = ShardedStore::new();
     shards.apply(GROUP, put_all_with_ttl(&["a", "b"], b"x", 10));
-    // An entry holds a key, its value and its revision (the number of its last write), but no TTL.
+    // An entry holds a key, its value and its revision, but no TTL.
     let before = shards.entries(GROUP);
     shards.apply(GROUP, Batch::new().set_ttl(b"a", 100).remove_ttl(b"b"));
     assert_eq!(shards.entries(GROUP), before);
@@ -131,9 +140,10 @@ fn every_key_expires_exactly_once_across_splits_and_crashes() {
     };
 
     run_for_ms(shards, 200);
+    // Moves the keys "6000" to "9999".
     shards.split(GROUP, CHILD, b"6");
     run_for_ms(shards, 200);
-    shards.flush();
+    shards.flush(); // The crash returns to this state, and replays the next 200 ms from the log.
     run_for_ms(shards, 200);
     shards.crash_and_replay();
     run_for_ms(shards, 600);
@@ -154,17 +164,20 @@ fn a_scheduled_expiry_moves_to_the_child_of_a_split() {
     assert!(has_scheduled_expiry(&shards, CHILD));
 }
 
-/// The leader repeatedly searches for expired keys, and proposes a batch of expire commands. It
-/// enlarges the batch only if many TTLs were set before both this search and the previous one.
+/// The leader repeatedly searches for expired keys, and proposes a batch of expire commands. The
+/// batch holds about 128 commands, plus two for each new TTL. To ignore a single burst, the store
+/// counts the new TTLs in each of the last two intervals between searches, and takes the lower
+/// count.
 #[test]
 fn batches_of_expire_commands_grow_only_under_sustained_load() {
     let mut shards = ShardedStore::new();
-    // Returns the size of the batch. The batch is never applied, so each search has thousands of
-    // expired keys to choose from.
+    // Returns the size in bytes of the batch of expire commands. That batch is never applied, so
+    // each search has thousands of expired keys to choose from.
     let mut set_ttls_and_search = |keys: std::ops::Range<u32>| {
         let puts = Batch::each(keys, |batch, n| {
             batch.put_with_ttl(&n.to_be_bytes(), b"", /* ttl_ms */ 1)
         });
+        // The extra put keeps the request valid when `keys` is empty.
         shards.apply(GROUP, puts.put(b"without a TTL", b""));
         shards.advance_time(GROUP, 1);
         let mut encoded_batch = Vec::new();

@@ -2,7 +2,8 @@
 //! deleted.
 //!
 //! A *row* is a RocksDB key with its value. A *session* numbers a client's batches of commands, and
-//! stores their results until the client acknowledges them. Each command takes the next *revision*.
+//! stores their results until the client acknowledges them. Each command takes the next *revision*,
+//! a counter that starts at 1. A *record* is an encoded Raft log entry.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,6 +16,7 @@ use crate::support::stores::StoreHelpers;
 
 /// Opaque bytes that a store saves when it is created, to recognize its node later.
 const IDENTITY: &[u8] = b"owner";
+/// A session's id is the revision of the command that opens it.
 const FIRST_SESSION_ID: u64 = 1;
 /// A client protects its session with a secret number. This is the SipHash-2-4 of the secret that
 /// these tests use, computed independently of eraft.
@@ -47,6 +49,7 @@ fn session_key(session_id: u64) -> Vec<u8> {
     bytes![GROUP_SESSIONS, session_tag, session_id.to_be_bytes()]
 }
 
+/// Returns the key of the stored results of the first session's batch number `sequence`.
 fn results_key(sequence: u64) -> Vec<u8> {
     let results_tag = b"r";
     bytes![
@@ -57,13 +60,14 @@ fn results_key(sequence: u64) -> Vec<u8> {
     ]
 }
 
-/// Opens the store, applies each element of `writes` in one RocksDB write, and returns all rows.
+/// Opens the store, applies records, and returns all rows. Each element of `writes` holds the
+/// records for one RocksDB write.
 fn apply_and_dump(path: &Path, writes: &[Vec<u8>]) -> Rows {
     let mut options = StoreOptions::default();
     options.limits.sessions_max = 1;
     let store = Store::open(path, IDENTITY, options).unwrap();
-    for log_entries in writes {
-        store.apply_records(log_entries);
+    for records in writes {
+        store.apply_records(records);
     }
     store.flush().unwrap();
     drop(store);
@@ -85,7 +89,6 @@ fn keys_and_values_have_their_documented_form() {
         ..LogBuilder::default()
     };
     let request = |sequence| Batch::in_session(FIRST_SESSION_ID).sequence(sequence);
-    // Each `record` is one Raft log entry.
     let revisions_1_and_2 =
         log.record(&[Batch::open_session(), Batch::new().put(b"key", b"value")]);
     let revisions_3_and_4 = log.record(&[
@@ -97,18 +100,18 @@ fn keys_and_values_have_their_documented_form() {
     let identity = bytes![/* format version */ le32(5), IDENTITY];
     let group = bytes![
         [2],                     // Encoding version.
-        le32(GROUP_KEYSPACE_ID), // For the data rows.
-        le32(GROUP_KEYSPACE_ID), // For the session rows.
+        le32(GROUP_KEYSPACE_ID), // Keyspace of the data rows.
+        le32(GROUP_KEYSPACE_ID), // Keyspace of the session rows.
         [0],                     // The group holds client keys, not cluster metadata.
         [0, 0],                  // Length of the start key of its range.
         [0, 0],                  // Length of the end key of its range.
         le64(2),                 // Applied index.
         le64(4),                 // Applied term.
-        le64(START_TIME + 2),    // Timestamp of entry 2. The test log adds 1 ms per entry.
+        le64(START_TIME + 2),    // Timestamp of record 2. `LogBuilder` adds 1 ms per record.
         le64(4),                 // Last revision.
-        [0; 16],                 // Cluster id.
-        le64(0),                 // Total downtime of the cluster.
-        le64(0),                 // Unix time, which is unknown here.
+        [0; 16],                 // Cluster id, which no record has set.
+        le64(0),                 // Total downtime of the cluster, which counts towards TTLs.
+        le64(0),                 // Unix time, which no record has reported.
     ];
     let unacknowledged_batch = |first_revision, has_stored_results: bool| {
         let command_count = 1;
@@ -157,27 +160,27 @@ fn increments(sequences: RangeInclusive<u64>, acknowledged: u64) -> Vec<Batch> {
 fn acknowledged_results_and_evicted_sessions_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogBuilder::default();
-    let session_keys_after = |writes: &[Vec<u8>]| -> Vec<Vec<u8>> {
+    let session_and_result_keys_after = |writes: &[Vec<u8>]| -> Vec<Vec<u8>> {
         let keys = apply_and_dump(dir.path(), writes).into_keys();
         keys.filter(|key| key.starts_with(GROUP_SESSIONS)).collect()
     };
     let first_session = || session_key(FIRST_SESSION_ID);
 
-    let keys = session_keys_after(&[
+    let keys = session_and_result_keys_after(&[
         log.record(&[Batch::open_session()]),
         log.record(&increments(1..=5, /* acknowledged */ 0)),
         log.record(&increments(6..=6, /* acknowledged */ 4)),
     ]);
     assert_eq!(keys, [first_session(), results_key(5), results_key(6)]);
 
-    // Results 7 and 8 are produced and acknowledged within one RocksDB write.
+    // The results of batches 7 and 8 are produced and acknowledged within one RocksDB write.
     let produce = log.record(&increments(7..=8, /* acknowledged */ 6));
     let acknowledge = log.record(&increments(9..=9, /* acknowledged */ 8));
-    let keys = session_keys_after(&[bytes![produce, acknowledge]]);
+    let keys = session_and_result_keys_after(&[bytes![produce, acknowledge]]);
     assert_eq!(keys, [first_session(), results_key(9)]);
 
     // The store has room for one session, so a second one evicts the first.
     let second_session_id = log.next_revision;
-    let keys = session_keys_after(&[log.record(&[Batch::open_session()])]);
+    let keys = session_and_result_keys_after(&[log.record(&[Batch::open_session()])]);
     assert_eq!(keys, [session_key(second_session_id)]);
 }

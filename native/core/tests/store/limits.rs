@@ -1,8 +1,9 @@
 //! Tests the store's limits on log records, range deletions and replies.
 //!
-//! A *record* is a Raft log entry. It holds one `Batch` of commands per client request. Its *cost
-//! budget* limits the bytes that its commands may read or copy. Once that is spent, such commands
-//! get the status `RETRY_LATER`.
+//! A *record* is a Raft log entry. It holds one `Batch` of commands per client request. The
+//! record's *cost budget* of 64 MiB limits the bytes that its commands may read or copy. Once that
+//! is spent, such commands get the status `RETRY_LATER`. A command that exceeds 64 MiB alone gets
+//! `OVER_LIMIT`.
 //!
 //! An *apply batch* is a run of records that are executed in memory and then written to RocksDB
 //! together.
@@ -14,11 +15,14 @@ use crate::support::batches::command_status::{OK, OVER_LIMIT, RETRY_LATER};
 use crate::support::batches::{
     Batch, CommandResult, GROUP, LogBuilder, Reply, UNBOUNDED, parse_records,
 };
-use crate::support::stores::{StoreHelpers, TestStore, WITH_RESULTS, WITHOUT_RESULTS};
+use crate::support::stores::{StoreHelpers, TestStore, WITH_REPLIES, WITHOUT_REPLIES};
 
 const MIB: usize = 1 << 20;
 const COST_BUDGET: usize = 64 * MIB;
-const RANGES_PER_RECORD_MAX: usize = 64;
+/// What a range deletion pays for each key, in addition to the key's length.
+const COST_OVERHEAD_PER_KEY: usize = 256;
+const RANGE_DELETIONS_PER_RECORD_MAX: usize = 64;
+/// The length of `key(n)`, which is arbitrary.
 const KEY_BYTES: usize = 44;
 
 /// Returns keys that sort by `n`.
@@ -46,12 +50,13 @@ fn appends_beyond_the_cost_budget_of_a_record_are_rejected() {
     for n in 0..80 {
         db.apply(Batch::new().put(&key(n), &almost_1_mib));
     }
-    let appends = Batch::each(0..80, |batch, n| batch.append(&key(n), b"y"));
+    let appends = Batch::each(0..80, |batch, n| batch.append_to_value(&key(n), b"y"));
     let found = db
         .apply(appends.put(&key(0), b"").increment(&key(0), 1))
         .command_statuses();
 
-    // 64 appends fit into the budget, and the one that crosses it is executed too.
+    // Each append copies its value. 64 copies fit into the budget, and the append that crosses the
+    // limit is executed too.
     assert_eq!(found[..80], accepted_out_of(65, 80));
     // The put reads nothing, but the increment does.
     assert_eq!(found[80..], [OK, RETRY_LATER]);
@@ -61,22 +66,24 @@ fn appends_beyond_the_cost_budget_of_a_record_are_rejected() {
 #[test]
 fn many_appends_to_one_large_value_keep_one_copy_in_memory() {
     let mut db = TestStore::new();
-    db.apply(Batch::new().put(b"log", &vec![b'x'; 900_000]));
-    let appends = || Batch::each(0..10_000, |batch, _| batch.append(b"log", b"y"));
+    db.apply(Batch::new().put(b"big", &vec![b'x'; 900_000]));
+    let appends = || Batch::each(0..10_000, |batch, _| batch.append_to_value(b"big", b"y"));
     let record = db.append_to_log(&[appends(), appends()]);
-    db.execute_records(&record, WITHOUT_RESULTS).unwrap();
+    db.execute_records(&record, WITHOUT_REPLIES).unwrap();
 
+    // The memory of the unwritten apply batch. One copy of the value takes 0.9 MB, and the
+    // bookkeeping of the 20,000 appends about 1 MB.
     let apply_batch_bytes = db.store().open_batch_bytes(GROUP);
     assert!(apply_batch_bytes < 2_000_000, "{apply_batch_bytes}");
     db.write_buffered_changes().unwrap();
-    assert_eq!(db.value(b"log").unwrap().len(), 920_000);
+    assert_eq!(db.value(b"big").unwrap().len(), 920_000);
 }
 
 #[test]
 fn conditions_on_a_large_value_count_towards_the_cost_budget() {
     let mut db = TestStore::new();
     db.apply(Batch::new().put(b"large", &vec![b'x'; MIB]));
-    // Each condition reads the whole value, even if an earlier condition has failed.
+    // Each `if_...` condition reads the whole 1 MiB value, even if an earlier one has failed.
     let many_conditions = Batch::each(0..99, |batch, _| batch.if_exists(b"large"));
     let batch = Batch::new()
         .transaction(|t| {
@@ -97,7 +104,9 @@ fn conditions_on_a_large_value_count_towards_the_cost_budget() {
     assert_eq!(db.keys(), ["c", "large"]);
 }
 
-/// Returns a batch with 16 identical range deletions, the most that one batch may hold.
+/// Returns a batch with 16 identical range deletions, the most that one batch may hold. Their limit
+/// is never reached. It only exempts them from the stricter rule for deletions without a limit,
+/// which is tested below.
 fn sixteen_deletions_from(first: &[u8]) -> Batch {
     Batch::each(0..16, |batch, _| {
         batch.delete_range(first, UNBOUNDED).limit(10_000)
@@ -107,12 +116,11 @@ fn sixteen_deletions_from(first: &[u8]) -> Batch {
 /// Each deletion pays for all keys in its range, even if the same record has already deleted them.
 #[test]
 fn range_deletions_count_towards_the_cost_budget() {
-    const OVERHEAD_PER_KEY: usize = 256;
     let mut db = TestStore::new();
     db.apply(put_keys(0..8000));
     let replies = db.apply_in_one_record(&vec![sixteen_deletions_from(UNBOUNDED); 2]);
 
-    let cost_per_deletion = 8000 * (KEY_BYTES + OVERHEAD_PER_KEY);
+    let cost_per_deletion = 8000 * (KEY_BYTES + COST_OVERHEAD_PER_KEY);
     let accepted = COST_BUDGET.div_ceil(cost_per_deletion);
     assert_eq!(statuses(&replies), accepted_out_of(accepted, 2 * 16));
 }
@@ -123,7 +131,7 @@ fn range_deletions_in_a_record_are_limited_in_number() {
     let replies = db.apply_in_one_record(&vec![sixteen_deletions_from(b"x"); 5]);
     assert_eq!(
         statuses(&replies),
-        accepted_out_of(RANGES_PER_RECORD_MAX, 5 * 16)
+        accepted_out_of(RANGE_DELETIONS_PER_RECORD_MAX, 5 * 16)
     );
 }
 
@@ -139,16 +147,18 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
     // This record changes two keys that the last record reads. In the same apply batch their values
     // are still in memory, which must not make them cheaper to read.
     let previous = log.record(&[Batch::new()
-        .append(&large_key(0), b"1")
+        .append_to_value(&large_key(0), b"1")
         .delete(b"deleted")
-        .append(b"deleted", b"")
+        .append_to_value(b"deleted", b"")
         .delete(b"deleted")]);
-    let spend_all_but_1_mib = Batch::each(0..63, |batch, n| batch.append(&large_key(n), b"2"));
-    // The first two appends cost 600 KiB each and spend the rest, so the third one is rejected.
+    let spend_all_but_1_mib =
+        Batch::each(0..63, |batch, n| batch.append_to_value(&large_key(n), b"2"));
+    // The first append creates a value of 600 KiB, and the second one copies it. That spends the
+    // rest of the budget, so the third one is rejected.
     let three_appends = Batch::new()
-        .append(b"deleted", &vec![b'y'; 600 << 10])
-        .append(b"deleted", b"3")
-        .append(b"deleted", b"4");
+        .append_to_value(b"deleted", &vec![b'y'; 600 << 10])
+        .append_to_value(b"deleted", b"3")
+        .append_to_value(b"deleted", b"4");
     let last = log.record(&[spend_all_but_1_mib, three_appends]);
 
     let statuses_of_last_record = |apply_batches: &[&[u8]]| {
@@ -159,7 +169,7 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
         let mut replies_by_record = Vec::new();
         for records in apply_batches {
             replies_by_record = db
-                .try_apply_records(records, WITH_RESULTS)
+                .try_apply_records(records, WITH_REPLIES)
                 .unwrap()
                 .replies_by_record;
         }
@@ -171,6 +181,7 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
     assert_eq!(together, separately);
 }
 
+/// This limit on the memory of an apply batch is separate from the cost budget.
 #[test]
 fn an_apply_batch_ends_after_the_record_that_reaches_64_mib() {
     let mut db = TestStore::new();
@@ -178,12 +189,12 @@ fn an_apply_batch_ends_after_the_record_that_reaches_64_mib() {
     for n in 0..100u8 {
         db.append_to_log(&[Batch::new().put(&[n], &value)]);
     }
-    let log = db.records.concat();
+    let log = db.log.concat();
     // The store takes only the records of one apply batch from this iterator.
     let mut records = parse_records(&log);
     let applied = db
         .store()
-        .apply(GROUP, &mut records, WITHOUT_RESULTS, &mut Vec::new())
+        .apply(GROUP, &mut records, WITHOUT_REPLIES, &mut Vec::new())
         .unwrap();
 
     assert_eq!(applied.index, 64);
@@ -193,14 +204,15 @@ fn an_apply_batch_ends_after_the_record_that_reaches_64_mib() {
         65,
         "no record is skipped"
     );
-    assert_eq!(db.apply_records(&db.records[64..].concat()).index, 100);
+    assert_eq!(db.apply_records(&db.log[64..].concat()).index, 100);
 }
 
 /// A range deletion without a limit on its number of keys may be large, so it starts only in a
 /// record that has cost less than 8 MiB so far. Here the first deletion costs more than that.
 #[test]
-fn a_deletion_without_a_limit_does_not_follow_a_large_one_in_the_same_record() {
+fn a_deletion_without_a_limit_is_rejected_after_a_large_one_in_the_same_record() {
     let mut db = TestStore::new();
+    // 2,000 keys, each of which costs its 4,003 bytes plus `COST_OVERHEAD_PER_KEY`: 8.1 MiB.
     let mut long_keys = (0u16..).map(|n| [&b"a"[..], &n.to_be_bytes(), &[0; 4000]].concat());
     for _ in 0..10 {
         db.apply(Batch::each(long_keys.by_ref().take(200), |batch, key| {
@@ -214,6 +226,7 @@ fn a_deletion_without_a_limit_does_not_follow_a_large_one_in_the_same_record() {
     assert_eq!(reply.command_statuses(), [OK, RETRY_LATER, OK]);
 }
 
+/// The `middle` deletion exceeds 8,192 keys, from which the store uses a RocksDB range tombstone.
 #[test]
 fn a_large_range_is_deleted_completely() {
     let mut db = TestStore::with_limits(StoreLimits {
@@ -228,7 +241,12 @@ fn a_large_range_is_deleted_completely() {
         .limit(1000)
         .highest_first();
     let lowest = Batch::new().delete_all().limit(2);
-    let results = db.apply_for_results(middle.extend(highest).extend(lowest).append(&key(4), b"+"));
+    let results = db.apply_for_results(
+        middle
+            .extend(highest)
+            .extend(lowest)
+            .append_to_value(&key(4), b"+"),
+    );
 
     let (deleted_counts, append_result) = results.split_at(3);
     assert_eq!(deleted_counts, [9995, 1000, 2].map(CommandResult::number));
@@ -251,6 +269,6 @@ fn values_that_exceed_the_reply_size_are_omitted() {
     let previous = || results.iter().map(|result| result.entry.as_ref().unwrap());
     let has_value: Vec<_> = previous().map(|entry| entry.value.is_some()).collect();
     assert_eq!(has_value, [true, true, true, false, false]);
-    // Each entry still has its revision, the number of the command that wrote it.
+    // Each result still has the key's revision, the number of the command that wrote the key.
     assert!(previous().map(|entry| entry.revision).eq(1..=5));
 }

@@ -1,8 +1,9 @@
 //! Tests the store's distributed locks: order of acquisition, fencing tokens and expiry.
 //!
-//! A lock is stored under a key. `lock_with_ttl` returns a fencing token, or `None` if the client
-//! has joined the queue of waiters. The store does not hand the lock over. It tells the first
-//! waiter to try again, by an event to the watchers of the shard. Times are in milliseconds.
+//! The lock of these tests is stored under `LOCK_KEY`, which is "lock". `lock_with_ttl` returns a
+//! fencing token, or `None` if the client has joined the queue of waiters. The store does not hand
+//! a free lock over. It tells the first waiter to try again, by an event in the Raft group's stream
+//! of changes, which a `Watcher` reads. Times are in milliseconds.
 
 use crate::support::batches::{Batch, GROUP};
 use crate::support::lock_commands::LOCK_KEY;
@@ -22,7 +23,7 @@ fn waiters_acquire_in_fifo_order_with_increasing_tokens_across_a_split() {
     assert_eq!(shards.renew_with_ttl("bob", 100), None);
     assert!(!shards.unlock("stranger"));
 
-    shards.split(GROUP, CHILD, b"l"); // Moves the key "lock" to the child.
+    shards.split(GROUP, CHILD, b"l"); // Moves the key "lock" to the new Raft group `CHILD`.
     shards.crash_and_replay();
     assert!(shards.unlock("alice"));
 

@@ -1,8 +1,9 @@
 //! Checks the store against a reference model, with random log entries (*records*) and crashes.
 //!
-//! A record holds `Batch`es, each one client's list of commands. The store handles it in two steps.
-//! *Executing* it computes its replies and buffers its changes in memory. *Writing* puts the
-//! buffered changes into RocksDB, where reads see them. Each command takes the next *revision*.
+//! A record holds `Batch`es, each one client's list of commands. The store handles a record in two
+//! phases. *Executing* it computes its replies and buffers its changes in memory. *Writing* puts
+//! the buffered changes into RocksDB, where reads see them. Each command takes the next *revision*,
+//! a counter that starts at 1. Each batch gets one reply.
 
 use eraft_core::command::verify_batch;
 use eraft_core::store::{StoreError, StoreLimits};
@@ -11,7 +12,7 @@ use proptest::prelude::*;
 use crate::support::batches::{Batch, Entry, Reply, ScanRequest};
 use crate::support::model::{Model, keys_in_range};
 use crate::support::seeds;
-use crate::support::stores::{NONBLOCKING, StoreHelpers, TestStore, WITH_RESULTS};
+use crate::support::stores::{NONBLOCKING, StoreHelpers, TestStore, WITH_REPLIES};
 use crate::support::strategies::{BatchSpec, add_command, batch_spec, scan};
 
 /// Returns limits that are small enough for random steps to reach.
@@ -19,6 +20,7 @@ fn small_limits() -> StoreLimits {
     StoreLimits {
         sessions_max: 3,
         delete_range_keys_max: 4,
+        // A range deletion of this many keys is written as a RocksDB range tombstone.
         range_tombstone_keys_min: 2,
         ..StoreLimits::default()
     }
@@ -31,14 +33,12 @@ enum Step {
     /// Executes the records that have not been executed yet.
     Execute,
     /// Writes the buffered changes to RocksDB.
-    Write {
-        succeeds: bool,
-    },
+    Write { succeeds: bool },
+    /// Flushes the memtables. Only that makes changes survive a crash, as RocksDB's WAL is off.
     Flush,
     /// Crashes, and executes the lost records again, `records_per_call` at a time.
-    Crash {
-        records_per_call: usize,
-    },
+    Crash { records_per_call: usize },
+    /// Executes and writes all records, and then compares one page of a scan with the model.
     Scan(ScanRequest),
 }
 
@@ -63,9 +63,9 @@ struct Harness {
     /// The model's replies for each record.
     expected_replies: Vec<Vec<Reply>>,
     /// The number of records executed.
-    executed: usize,
+    executed_count: usize,
     /// The number of records written to RocksDB, and so visible to reads.
-    written: usize,
+    written_count: usize,
     /// True if the last store write failed.
     write_failed: bool,
 }
@@ -82,15 +82,15 @@ impl Harness {
             model,
             session_ids: Vec::new(),
             expected_replies: Vec::new(),
-            executed: 0,
-            written: 0,
+            executed_count: 0,
+            written_count: 0,
             write_failed: false,
         }
     }
 
-    /// Builds a valid batch from `spec`, a random description that does not know the ids and
-    /// sequence numbers of the current sessions.
-    fn batch(&self, spec: &BatchSpec) -> Batch {
+    /// Builds a valid batch from the random `spec`, by filling in a real session id and sequence
+    /// number.
+    fn build_batch(&self, spec: &BatchSpec) -> Batch {
         let BatchSpec::Commands {
             session,
             sequence_offset,
@@ -109,7 +109,7 @@ impl Harness {
             .model
             .sessions
             .get(&id)
-            .map_or(0, |session| session.sequence)
+            .map_or(0, |session| session.last_sequence)
             + 1;
         // A negative offset makes the batch a duplicate, and a positive one leaves a gap.
         let sequence = next_sequence.saturating_add_signed(*sequence_offset).max(1);
@@ -122,11 +122,11 @@ impl Harness {
     }
 
     fn append_record(&mut self, specs: &[BatchSpec]) {
-        let mut revision = self.db.log.next_revision;
+        let mut revision = self.db.log_builder.next_revision;
         let mut batches = Vec::new();
         let mut expected = Vec::new();
         for spec in specs {
-            let batch = self.batch(spec);
+            let batch = self.build_batch(spec);
             verify_batch(&batch.encode()).expect("a valid batch");
             if matches!(spec, BatchSpec::OpenSession) {
                 // A session's id is the revision of the command that opens it.
@@ -142,12 +142,13 @@ impl Harness {
 
     /// Executes up to `count` further records, and compares every reply with the model's.
     fn execute(&mut self, count: usize) -> Result<(), TestCaseError> {
-        let end = self.expected_replies.len().min(self.executed + count);
-        let records = self.db.records[self.executed..end].concat();
-        // As in production, the first attempt does not wait for the disk, and the second one does.
+        let end = self.expected_replies.len().min(self.executed_count + count);
+        let records = self.db.log[self.executed_count..end].concat();
+        // As in production, the first attempt returns `Busy` instead of waiting for the disk, and
+        // the second one may wait.
         let mut outcome = self.db.execute_records(&records, NONBLOCKING);
         if outcome == Err(StoreError::Busy) {
-            outcome = self.db.execute_records(&records, WITH_RESULTS);
+            outcome = self.db.execute_records(&records, WITH_REPLIES);
         }
         // The store also returns `Busy` if it needs the changes of a write that has failed. That
         // write must be retried first.
@@ -163,18 +164,18 @@ impl Harness {
         prop_assert_eq!(outcome.position.index, end as u64);
         prop_assert_eq!(
             outcome.replies_by_record,
-            &self.expected_replies[self.executed..end]
+            &self.expected_replies[self.executed_count..end]
         );
-        self.executed = end;
-        prop_assert_eq!(self.db.applied().index, self.written as u64);
+        self.executed_count = end;
+        prop_assert_eq!(self.db.applied().index, self.written_count as u64);
         Ok(())
     }
 
     fn write(&mut self) -> Result<(), TestCaseError> {
         let written = self.db.write_buffered_changes();
         prop_assert_eq!(written, Ok(self.db.applied()));
-        (self.written, self.write_failed) = (self.executed, false);
-        prop_assert_eq!(self.db.applied().index, self.written as u64);
+        (self.written_count, self.write_failed) = (self.executed_count, false);
+        prop_assert_eq!(self.db.applied().index, self.written_count as u64);
         Ok(())
     }
 
@@ -183,10 +184,10 @@ impl Harness {
         let written = self.db.write_buffered_changes();
         // Cancels the injected failure, in case nothing was written.
         self.db.disk.fail_next_writes(0);
-        let nothing_to_write = self.written == self.executed;
+        let nothing_to_write = self.written_count == self.executed_count;
         prop_assert_eq!(written.is_ok(), nothing_to_write);
         self.write_failed = !nothing_to_write;
-        prop_assert_eq!(self.db.applied().index, self.written as u64);
+        prop_assert_eq!(self.db.applied().index, self.written_count as u64);
         Ok(())
     }
 
@@ -194,16 +195,16 @@ impl Harness {
         self.execute(self.expected_replies.len())
     }
 
-    fn apply_all(&mut self) -> Result<(), TestCaseError> {
+    fn execute_and_write_all(&mut self) -> Result<(), TestCaseError> {
         self.execute_all()?;
         self.write()
     }
 
-    fn crash(&mut self, records_per_call: usize) -> Result<(), TestCaseError> {
+    fn crash_and_reexecute(&mut self, records_per_call: usize) -> Result<(), TestCaseError> {
         self.db.crash_and_reopen(); // Loses all changes since the last flush.
-        self.written = self.db.applied().index as usize;
-        (self.executed, self.write_failed) = (self.written, false);
-        while self.executed < self.expected_replies.len() {
+        self.written_count = self.db.applied().index as usize;
+        (self.executed_count, self.write_failed) = (self.written_count, false);
+        while self.executed_count < self.expected_replies.len() {
             self.execute(records_per_call)?;
         }
         Ok(())
@@ -245,7 +246,10 @@ impl Harness {
             })
             .collect();
         prop_assert_eq!(self.db.entries(), expected);
-        prop_assert_eq!(self.db.applied().revision, self.db.log.next_revision - 1);
+        prop_assert_eq!(
+            self.db.applied().revision,
+            self.db.log_builder.next_revision - 1
+        );
         prop_assert_eq!(self.db.session_count(), self.model.sessions.len() as u64);
         Ok(())
     }
@@ -264,16 +268,18 @@ proptest! {
                 Step::Write { succeeds: false } => harness.write_with_disk_error()?,
                 Step::Write { succeeds: true } => harness.write()?,
                 Step::Flush => harness.db.flush(),
-                Step::Crash { records_per_call } => harness.crash(*records_per_call)?,
+                Step::Crash { records_per_call } => {
+                    harness.crash_and_reexecute(*records_per_call)?;
+                }
                 Step::Scan(scan) => {
-                    harness.apply_all()?;
+                    harness.execute_and_write_all()?;
                     harness.check_scan(scan)?;
                 }
             }
         }
-        harness.apply_all()?;
+        harness.execute_and_write_all()?;
         harness.check_state()?;
-        harness.crash(/* records_per_call */ 2)?;
+        harness.crash_and_reexecute(/* records_per_call */ 2)?;
         harness.write()?;
         harness.check_state()?;
     }

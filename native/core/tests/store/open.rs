@@ -2,7 +2,8 @@
 //! durability, identity checks and corruption.
 //!
 //! The store applies *records*, the encoded entries of a Raft log. It does not use RocksDB's WAL,
-//! so dropping it loses what was not flushed, as a crash does.
+//! so dropping it loses what was not flushed, as a crash does. A `Batch` holds the commands of one
+//! client request.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use eraft_core::record::KIND_NOOP;
 use eraft_core::store::{AppliedPosition, Compression, Store, StoreError, StoreOptions};
 
 use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME, ScanRequest, parse_records};
-use crate::support::stores::{IDENTITY, StoreHelpers, WITHOUT_RESULTS};
+use crate::support::stores::{IDENTITY, StoreHelpers, WITHOUT_REPLIES};
 use crate::support::waiting::wait_until;
 
 fn open(path: &Path) -> Result<Store, StoreError> {
@@ -29,7 +30,7 @@ fn open(path: &Path) -> Result<Store, StoreError> {
 
 /// Returns the index of the last record that is durable in an SST file. `Store::flushed_index`
 /// alone would miss the flushes that RocksDB starts by itself.
-fn current_flushed_index(store: &Store) -> u64 {
+fn reload_flushed_index(store: &Store) -> u64 {
     store.reload_flushed_indexes_if_stale().unwrap();
     store.flushed_index(GROUP)
 }
@@ -48,7 +49,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
     let flushed_position = AppliedPosition {
         index: 1,
         term: 3,
-        time: START_TIME + 1, // The test log adds 1 ms per record.
+        time: START_TIME + 1, // `LogBuilder` adds 1 ms per record.
         revision: 2,          // The number of commands so far.
         ..AppliedPosition::default()
     };
@@ -59,7 +60,7 @@ fn flushed_state_survives_a_restart_and_the_remainder_is_replayed() {
     assert_eq!(store.flushed_index(GROUP), 1);
     store.apply_records(&unflushed);
     assert_eq!(store.applied(GROUP).index, 2);
-    assert_eq!(current_flushed_index(&store), 1);
+    assert_eq!(reload_flushed_index(&store), 1);
 
     drop(store);
     let store = open(dir.path()).unwrap();
@@ -73,13 +74,14 @@ fn a_background_flush_advances_the_flushed_index() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
     let mut log = LogBuilder::default();
+    // 6.4 MB is several times `memtable_bytes`, so RocksDB flushes by itself.
     for n in 0..64u64 {
         store.apply_records(
             &log.record(&[Batch::new().put(&n.to_be_bytes(), &vec![n as u8; 100_000])]),
         );
     }
     // The last memtable may never fill up, so wait only for the first flush.
-    wait_until(|| current_flushed_index(&store) > 0);
+    wait_until(|| reload_flushed_index(&store) > 0);
     let flushed = store.flushed_index(GROUP);
     drop(store);
     let store = open(dir.path()).unwrap();
@@ -91,17 +93,18 @@ fn a_background_flush_advances_the_flushed_index() {
 fn each_group_keeps_its_own_state() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
+    // The large id does not fit into 16 bits.
     let (other_group, unused_group) = (70_000, 2);
     for group in [GROUP, other_group] {
         let mut log = LogBuilder {
             group,
             ..LogBuilder::default()
         };
-        // Each Raft group opens one client session. The store counts them after the restart.
+        // A client session, which detects retried requests, serves as each Raft group's state.
         let record = log.record(&[Batch::open_session()]);
         let records = &mut parse_records(&record);
         store
-            .apply(group, records, WITHOUT_RESULTS, &mut Vec::new())
+            .apply(group, records, WITHOUT_REPLIES, &mut Vec::new())
             .unwrap();
     }
     store.flush().unwrap();
@@ -178,9 +181,9 @@ fn corrupted_files_fail_the_open_and_are_not_repaired() {
             fs::remove_file(&files_with_suffix(dir, ".sst")[0]).unwrap()
         }),
         ("an SST file is truncated", |dir| {
-            let table = &files_with_suffix(dir, ".sst")[0];
-            let bytes = fs::read(table).unwrap();
-            fs::write(table, &bytes[..bytes.len() / 2]).unwrap();
+            let sst_file = &files_with_suffix(dir, ".sst")[0];
+            let bytes = fs::read(sst_file).unwrap();
+            fs::write(sst_file, &bytes[..bytes.len() / 2]).unwrap();
         }),
         ("the manifest is garbage", |dir| {
             let manifest = fs::read_to_string(dir.join("CURRENT")).unwrap();
@@ -204,14 +207,15 @@ fn corrupted_files_fail_the_open_and_are_not_repaired() {
 fn a_flipped_bit_in_an_sst_file_is_detected_on_read() {
     let dir = tempfile::tempdir().unwrap();
     create_store_with_sst_files(dir.path());
-    let table = files_with_suffix(dir.path(), ".sst")
+    // The largest file is the one with the values.
+    let sst_file = files_with_suffix(dir.path(), ".sst")
         .into_iter()
         .max_by_key(|path| fs::metadata(path).unwrap().len())
         .unwrap();
-    let mut bytes = fs::read(&table).unwrap();
+    let mut bytes = fs::read(&sst_file).unwrap();
     // An arbitrary bit in the data at the start of the file.
     bytes[200] ^= 0x10;
-    fs::write(&table, bytes).unwrap();
+    fs::write(&sst_file, bytes).unwrap();
     let scan_all = |store: Store| store.scan_group(GROUP, &ScanRequest::all_keys());
     let error = open(dir.path()).and_then(scan_all).err();
     assert!(

@@ -17,8 +17,9 @@ fn put_keys(keys: &[&str]) -> Batch {
     Batch::each(keys, |batch, key| batch.put(key.as_bytes(), b"v"))
 }
 
-/// An expired key is invisible, but stays in RocksDB until the leader removes it. A range deletion
-/// must leave it there, or replicas that delete key by key would have another checksum.
+/// An expired key is invisible, but stays in RocksDB until the leader removes it. Deleting a range
+/// key by key skips such a key. A range tombstone must spare it too, or the two methods would leave
+/// different states.
 #[test]
 fn a_range_tombstone_keeps_expired_keys_and_later_puts() {
     let mut by_range = store_with_range_tombstone_threshold(2);
@@ -29,9 +30,10 @@ fn a_range_tombstone_keeps_expired_keys_and_later_puts() {
             put_keys(&["a", "b", "d", "e", "x", "y", "z"])
                 .put_with_ttl(b"c", b"v", /* ttl_ms */ 1),
         );
-        // The store remembers this range as empty. The next deletion therefore skips it and never
-        // sees "c", so its range tombstone must not cover this range.
+        // Deletes "a" to "e", except for the expired "c". The store caches this range as empty.
         db.apply(Batch::new().delete_range(UNBOUNDED, b"f"));
+        // `delete_all` deletes keys on both sides of "c", but does not scan the cached range in
+        // RocksDB and so never sees "c". Its tombstone must cover neither "c" nor the new "y".
         db.apply(put_keys(&["a", "d"]).delete_all().put(b"y", b"v"));
     }
     assert_eq!(by_range.keys(), ["y"]);
@@ -40,7 +42,7 @@ fn a_range_tombstone_keeps_expired_keys_and_later_puts() {
 }
 
 #[test]
-fn a_large_deletion_writes_no_tombstone_for_each_key() {
+fn a_large_deletion_does_not_write_one_tombstone_per_key() {
     let mut db = store_with_range_tombstone_threshold(100);
     db.apply(Batch::each(1..=200, |batch, key| batch.put(&[key], b"v")));
     let before = db.store().written_bytes();

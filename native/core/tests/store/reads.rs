@@ -1,15 +1,17 @@
 //! Tests reads and scans: snapshots, memory-only reads, paging and size limits.
 //!
-//! Each write takes the next *revision*, starting at 1. A read returns the store's revision, and
-//! the value and revision of each key. A scan can *pin* a snapshot to read all its pages from it.
-//! A read may use the disk unless it is *memory-only*.
+//! Each write takes the next *revision*, starting at 1. A read returns the store's revision, and an
+//! `Entry` for each key: its value and the revision of its last write. A scan can *pin* a snapshot
+//! to read all its pages from it. A read may use the disk unless it is *memory-only*, which
+//! restricts it to the memtables and caches. A *get* reads one key without a snapshot.
 
+use eraft_core::command::limits::READ_KEYS_MAX;
 use eraft_core::engine::ErrorCode;
 use eraft_core::store::StoreError;
 
 use crate::support::batches::{
     Batch, Entry, GROUP, NO_SNAPSHOT, PIN_NEW_SNAPSHOT, ScanRequest, decode_scan_page,
-    encode_read_batch, encode_read_without_values,
+    encode_read_request, encode_read_without_values,
 };
 use crate::support::stores::{MemoryRead, StoreHelpers, TestStore, as_slices};
 
@@ -43,12 +45,12 @@ fn store_with_large_values(count: u64) -> TestStore {
 }
 
 fn read_with_values(db: &TestStore, keys: &[Vec<u8>]) -> Vec<Option<Entry>> {
-    db.read_in_snapshot(&db.snapshot(), keys).entries
+    db.read_in_snapshot(&db.read_snapshot(), keys).entries
 }
 
 fn read_without_values(db: &TestStore, keys: &[Vec<u8>]) -> Vec<Option<Entry>> {
     let request = encode_read_without_values(&as_slices(keys));
-    let result = db.read_encoded_in_snapshot(&db.snapshot(), &request);
+    let result = db.read_encoded_in_snapshot(&db.read_snapshot(), &request);
     result.unwrap().entries
 }
 
@@ -64,7 +66,7 @@ fn revisions(entries: &[Option<Entry>]) -> Vec<u64> {
 fn a_read_snapshot_does_not_see_later_writes() {
     let mut db = TestStore::new();
     db.apply(Batch::new().put(b"a", b"old").put(b"b", b"old"));
-    let snapshot = db.snapshot();
+    let snapshot = db.read_snapshot();
     db.apply(Batch::new().put(b"a", b"new").delete(b"b"));
 
     let old = db
@@ -85,7 +87,7 @@ fn a_read_snapshot_does_not_see_later_writes() {
 #[test]
 fn a_read_snapshot_outlives_its_store() {
     let db = store_with_keys(10);
-    let snapshot = db.snapshot();
+    let snapshot = db.read_snapshot();
     let copy = snapshot.clone();
     let read_and_drop_the_store = move || db.read_in_snapshot(&copy, &[key(1)]);
     let result = std::thread::spawn(read_and_drop_the_store).join().unwrap();
@@ -112,13 +114,15 @@ fn a_read_of_no_keys_returns_the_revision_of_the_store() {
 
 #[test]
 fn a_memory_only_read_misses_until_the_keys_are_cached() {
+    // The keys fill many SST blocks. The test avoids the first and last ones, which opening the
+    // store may read into the cache.
     let mut db = store_with_keys(20_000);
     db.flush();
     let one_key = vec![key(151)];
     let scattered_keys = keys((1..=15_000).step_by(150));
     for keys in [one_key, scattered_keys] {
         db.crash_and_reopen(); // Empties the caches.
-        let snapshot = db.snapshot();
+        let snapshot = db.read_snapshot();
         assert_eq!(db.read_in_snapshot_memory_only(&snapshot, &keys), None);
         assert_eq!(
             db.get_from_memory(GROUP, keys.last().unwrap()),
@@ -150,12 +154,12 @@ fn a_memory_only_get_sees_the_latest_applied_state() {
 fn malformed_reads_are_request_errors() {
     let db = store_with_keys(1);
     let read_error = |request: &[u8]| {
-        let result = db.read_encoded_in_snapshot(&db.snapshot(), request);
+        let result = db.read_encoded_in_snapshot(&db.read_snapshot(), request);
         result.unwrap_err().error_code()
     };
     assert_eq!(read_error(b"garbage"), ErrorCode::BadRequest as u16);
     assert_eq!(
-        read_error(&encode_read_batch(&[b""])),
+        read_error(&encode_read_request(&[b""])),
         ErrorCode::KeyEmpty as u16
     );
     let scan_error = db.scan_encoded(GROUP, b"garbage").unwrap_err();
@@ -183,6 +187,7 @@ fn keys_of_all_pages(db: &TestStore, mut scan: ScanRequest) -> Vec<Vec<u8>> {
 
 #[test]
 fn paging_returns_every_key_in_both_directions() {
+    // A page of only keys ends at `limit`, and a page with values ends at `page_bytes`.
     let db = store_with_keys(2500);
     for keys_only in [false, true] {
         let forwards = ScanRequest {
@@ -234,6 +239,7 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     let id = first.snapshot_id;
     assert!(first.has_more);
     assert!(id != NO_SNAPSHOT && id != PIN_NEW_SNAPSHOT, "a reserved id");
+    // Clients hold the id in a JavaScript number.
     assert!(id <= JAVASCRIPT_SAFE_INTEGER_MAX);
     db.apply(Batch::new().delete_all());
     let from_key_3 = || ScanRequest {
@@ -288,24 +294,26 @@ fn one_read_fetches_at_most_32_mib_from_rocksdb() {
     assert_eq!(found, Vec::from_iter(1..=40));
 }
 
+/// If each repetition were fetched, the limit of 32 MiB would leave most without their revision.
 #[test]
 fn a_repeated_key_is_fetched_only_once() {
     let db = store_with_large_values(1);
-    let repeated_key = vec![key(1); 16_384];
+    let repeated_key = vec![key(1); READ_KEYS_MAX];
     let entries = read_with_values(&db, &repeated_key);
-    assert_eq!(revisions(&entries), [1; 16_384]);
+    assert_eq!(revisions(&entries), [1; READ_KEYS_MAX]);
     let values = entries.into_iter().filter_map(|entry| entry?.value);
     assert_eq!(values.count(), 3, "only three copies fit into the reply");
     assert_eq!(
         revisions(&read_without_values(&db, &repeated_key)),
-        [1; 16_384]
+        [1; READ_KEYS_MAX]
     );
 }
 
+/// The caller passes one budget to several reads, to bound how long they occupy its thread.
 #[test]
 fn memory_only_reads_stop_when_their_shared_byte_budget_is_spent() {
     let db = store_with_large_values(1);
-    let snapshot = db.snapshot();
+    let snapshot = db.read_snapshot();
     // Each value has a small header, so the third read exceeds this.
     let mut budget_bytes = 3 * MIB;
     let try_read = |_| db.try_memory_only_read_with_budget(&snapshot, &[key(1)], &mut budget_bytes);

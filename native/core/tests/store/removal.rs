@@ -1,18 +1,19 @@
 //! Tests the removal of a Raft group's replica from the store. The groups here come from shard
 //! splits, so their keys are neighbours under one RocksDB key prefix.
 //!
-//! `remove` deletes the state and leaves a *tombstone* with the replica's id, so that the replica
-//! is not created again. `finish_removal` records that the group's Raft log is deleted too.
+//! `remove` drops the group and leaves a *tombstone*: a marker with the replica's id, so that the
+//! replica is not created again. `finish_removal` records that the group's Raft log is deleted too.
+//! Both flush. The group's *rows* (RocksDB key-value pairs) stay until `delete_unowned_rows`.
 
 use eraft_core::store::{AppliedPosition, KeyRange, Store, StoreError};
 
 use crate::support::batches::batch_status::APPLIED;
-use crate::support::batches::{Batch, GROUP as FIRST, ScanRequest};
+use crate::support::batches::{Batch, GROUP as FIRST_GROUP, ScanRequest};
 use crate::support::shards::{ShardedStore, StoreHelpers};
 use crate::support::stores::{MemoryRead, data_row, incompressible_bytes};
 
-const MIDDLE: u32 = 2;
-const LAST: u32 = 3;
+const MIDDLE_GROUP: u32 = 2;
+const LAST_GROUP: u32 = 3;
 const REPLICA_ID: u64 = 7;
 const KEYS_PER_GROUP: usize = 100;
 
@@ -23,22 +24,23 @@ fn value(n: usize) -> Vec<u8> {
 fn put_keys_with_prefix(shards: &mut ShardedStore, prefix: &str) {
     for n in 0..KEYS_PER_GROUP {
         let put = Batch::new().put(format!("{prefix}{n:03}").as_bytes(), &value(n));
-        assert_eq!(shards.apply(FIRST, put).status, APPLIED);
+        assert_eq!(shards.apply(FIRST_GROUP, put).status, APPLIED);
     }
 }
 
+/// Each split moves the keys from its split key upwards to the new group.
 fn three_equal_groups() -> ShardedStore {
     let mut shards = ShardedStore::new();
     for prefix in ["a", "h", "p"] {
         put_keys_with_prefix(&mut shards, prefix);
     }
-    shards.split(FIRST, MIDDLE, b"h").unwrap();
-    shards.split(MIDDLE, LAST, b"p").unwrap();
+    shards.split(FIRST_GROUP, MIDDLE_GROUP, b"h").unwrap();
+    shards.split(MIDDLE_GROUP, LAST_GROUP, b"p").unwrap();
     shards
 }
 
-/// Writes to RocksDB without changing any group: it stages a row, as the receiver of a Raft
-/// snapshot does, and then discards it.
+/// Writes to RocksDB without changing any group. It uses a *staged state*, which holds the rows of
+/// an incoming Raft snapshot until it is installed or discarded.
 fn write_throwaway_row(store: &Store) {
     let staged = store.create_staged_state();
     store
@@ -49,7 +51,8 @@ fn write_throwaway_row(store: &Store) {
 
 fn sst_bytes_after_compaction(shards: &ShardedStore) -> u64 {
     let store = shards.store();
-    // RocksDB compacts only after several flushes, and each flush needs something to write.
+    // The test store compacts at four level-0 files, so eight flushes make it compact twice. Each
+    // flush needs something to write.
     for _ in 0..8 {
         store.delete_unowned_rows();
         write_throwaway_row(store);
@@ -60,22 +63,23 @@ fn sst_bytes_after_compaction(shards: &ShardedStore) -> u64 {
 
 fn remove_middle_group(shards: &mut ShardedStore) {
     let store = shards.store();
-    store.remove(MIDDLE, REPLICA_ID).unwrap();
-    assert_eq!(store.key_range_of(MIDDLE), None);
-    assert_eq!(store.removed_replicas(), [(MIDDLE, REPLICA_ID)]);
-    assert_eq!(store.unfinished_removals(), [MIDDLE]);
-    store.finish_removal(MIDDLE).unwrap();
-    shards.logs.remove(&MIDDLE);
+    store.remove(MIDDLE_GROUP, REPLICA_ID).unwrap();
+    assert_eq!(store.key_range_of(MIDDLE_GROUP), None);
+    assert_eq!(store.removed_replicas(), [(MIDDLE_GROUP, REPLICA_ID)]);
+    assert_eq!(store.unfinished_removals(), [MIDDLE_GROUP]);
+    store.finish_removal(MIDDLE_GROUP).unwrap();
+    shards.logs.remove(&MIDDLE_GROUP);
 }
 
-/// Checks that only the middle group's space is free, and that removing the others frees the rest.
+/// Checks that the middle group's third of the space is free, and that removing the others frees
+/// the rest.
 fn check_space_is_freed(shards: &ShardedStore, initial_bytes: u64) {
     let bytes = sst_bytes_after_compaction(shards);
     assert!(bytes < initial_bytes * 3 / 4, "{bytes} of {initial_bytes}");
-    for group in [FIRST, LAST] {
+    for group in [FIRST_GROUP, LAST_GROUP] {
         assert_eq!(shards.keys(group).len(), KEYS_PER_GROUP);
     }
-    for group in [FIRST, LAST] {
+    for group in [FIRST_GROUP, LAST_GROUP] {
         shards.store().remove(group, REPLICA_ID).unwrap();
     }
     let bytes = sst_bytes_after_compaction(shards);
@@ -86,7 +90,7 @@ fn check_space_is_freed(shards: &ShardedStore, initial_bytes: u64) {
 fn a_removed_group_is_deleted_once_its_readers_are_done() {
     let mut shards = three_equal_groups();
     let initial_bytes = sst_bytes_after_compaction(&shards);
-    let snapshot = shards.store().read_snapshot(MIDDLE).unwrap();
+    let snapshot = shards.store().read_snapshot(MIDDLE_GROUP).unwrap();
     remove_middle_group(&mut shards);
     shards.delete_unowned_rows();
 
@@ -106,7 +110,10 @@ fn a_removed_group_is_deleted_after_a_crash() {
     remove_middle_group(&mut shards);
     shards.crash_and_replay();
 
-    assert_eq!(shards.store().removed_replicas(), [(MIDDLE, REPLICA_ID)]);
+    assert_eq!(
+        shards.store().removed_replicas(),
+        [(MIDDLE_GROUP, REPLICA_ID)]
+    );
     assert!(shards.store().unfinished_removals().is_empty());
     check_space_is_freed(&shards, initial_bytes);
 }
@@ -115,12 +122,13 @@ fn a_removed_group_is_deleted_after_a_crash() {
 fn a_group_without_state_serves_no_reads() {
     const NEVER_CREATED: u32 = 9;
     let mut shards = three_equal_groups();
-    shards.store().remove(MIDDLE, REPLICA_ID).unwrap();
-    for group in [MIDDLE, NEVER_CREATED] {
+    shards.store().remove(MIDDLE_GROUP, REPLICA_ID).unwrap();
+    for group in [MIDDLE_GROUP, NEVER_CREATED] {
         assert!(shards.store().read_snapshot(group).is_none());
         let raft_snapshot = shards.store().export(group);
         assert!(raft_snapshot.is_none());
-        // The store must not report the key as absent, because it may exist on another node.
+        // `NotInMemory` means "unknown". `Absent` would be wrong, as the key may be on another
+        // node.
         assert_eq!(
             shards.get_from_memory(group, b"h000"),
             MemoryRead::NotInMemory
@@ -150,13 +158,13 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     remove_middle_group(&mut shards); // The group has no state here yet, but gets a tombstone.
     let initial_bytes = sst_bytes_after_compaction(&shards);
 
-    let created_child = shards.split(FIRST, MIDDLE, b"h");
+    let created_child = shards.split(FIRST_GROUP, MIDDLE_GROUP, b"h");
     assert!(created_child.is_none());
-    assert_eq!(shards.key_range_of(MIDDLE), None);
+    assert_eq!(shards.key_range_of(MIDDLE_GROUP), None);
     // The parent still deletes the keys that it gave away.
     assert!(sst_bytes_after_compaction(&shards) < initial_bytes * 3 / 4);
     shards.crash_and_replay();
-    assert_eq!(shards.keys(FIRST).len(), KEYS_PER_GROUP);
+    assert_eq!(shards.keys(FIRST_GROUP).len(), KEYS_PER_GROUP);
 }
 
 #[test]
@@ -165,7 +173,6 @@ fn a_raft_snapshot_recreates_a_removed_group_and_keeps_its_tombstone() {
     remove_middle_group(&mut shards);
     shards.crash_and_replay();
     let store = shards.store();
-    // A staged state holds the rows of a Raft snapshot until it is installed.
     let empty_snapshot = store.create_staged_state();
     let range = KeyRange {
         start: b"h".to_vec(),
@@ -176,11 +183,12 @@ fn a_raft_snapshot_recreates_a_removed_group_and_keeps_its_tombstone() {
         term: 1,
         ..AppliedPosition::default()
     };
-    store.install(MIDDLE, &empty_snapshot, range, position);
-    assert_eq!(store.applied(MIDDLE), position);
-    assert_eq!(store.removed_replicas(), [(MIDDLE, REPLICA_ID)]);
+    store.install_staged_state(MIDDLE_GROUP, &empty_snapshot, range, position);
+    assert_eq!(store.applied(MIDDLE_GROUP), position);
+    assert_eq!(store.removed_replicas(), [(MIDDLE_GROUP, REPLICA_ID)]);
 
-    // A replica that is added later has a higher id. The tombstone keeps the highest one.
-    store.remove(MIDDLE, REPLICA_ID - 2).unwrap();
-    assert_eq!(store.removed_replicas(), [(MIDDLE, REPLICA_ID)]);
+    // A tombstone bans its replica id and all lower ones, so removing a lower id leaves it as it
+    // is.
+    store.remove(MIDDLE_GROUP, REPLICA_ID - 1).unwrap();
+    assert_eq!(store.removed_replicas(), [(MIDDLE_GROUP, REPLICA_ID)]);
 }

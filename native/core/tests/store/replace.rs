@@ -10,11 +10,12 @@ use std::thread;
 use eraft_core::store::{AppliedPosition, KeyRange, ReadTier, Store, StoreError};
 
 use crate::support::batches::batch_status::APPLIED;
-use crate::support::batches::{Batch, GROUP, LogBuilder, encode_read_batch};
+use crate::support::batches::{Batch, GROUP, LogBuilder, encode_read_request};
 use crate::support::stores::{
-    MemoryRead, Row, StoreHelpers, TestStore, WITHOUT_RESULTS, as_slices, collect_rows,
+    MemoryRead, Row, StoreHelpers, TestStore, WITHOUT_REPLIES, as_slices, collect_rows,
 };
 
+/// Small, so that a state is staged in several calls.
 const ROWS_PER_CHUNK: usize = 7;
 
 #[derive(Debug, PartialEq)]
@@ -62,7 +63,7 @@ fn state_of(db: &TestStore) -> State {
     }
 }
 
-fn new_state() -> State {
+fn incoming_state() -> State {
     state_of(&with_sessions(3, store_with(0..20, b"new")))
 }
 
@@ -72,13 +73,14 @@ fn replace_state(db: &TestStore, state: &State) {
         db.stage_rows(&staged, chunk).unwrap();
     }
     let all_keys = KeyRange::default();
-    db.install(GROUP, &staged, all_keys, state.applied);
+    db.install_staged_state(GROUP, &staged, all_keys, state.applied);
 }
 
 fn estimated_row_count(db: &TestStore) -> u64 {
     db.store().status().keys_estimate
 }
 
+/// Deletes the rows of replaced and abandoned states, unless a reader still uses them.
 fn delete_unowned_rows_and_flush(db: &TestStore) {
     db.delete_unowned_rows();
     db.flush();
@@ -93,16 +95,19 @@ fn an_installed_state_completely_replaces_the_old_one() {
             .all(|(key, value)| Store::is_valid_row(key, value))
     );
     let mut db = store_with(0..30, b"old");
-    // The install must also drop a change that is executed but not yet written to RocksDB, and the
-    // values that these two reads put into the cache.
-    let record = db.log.record(&[Batch::new().put(b"buffered", b"old")]);
-    db.execute_records(&record, WITHOUT_RESULTS).unwrap();
+    // The install must drop this change, which is buffered and not yet written to RocksDB.
+    let record = db
+        .log_builder
+        .record(&[Batch::new().put(b"buffered", b"old")]);
+    db.execute_records(&record, WITHOUT_REPLIES).unwrap();
+    // It must also drop the values that these reads cache. Only key 15 is in the new state.
     assert_eq!(db.value(&key(5)).unwrap(), b"old");
     assert_eq!(db.value(&key(15)).unwrap(), b"old");
 
     replace_state(&db, &new);
     assert_eq!(state_of(&db), new);
     assert_eq!(db.applied(), new.applied);
+    // An install flushes, so it survives the crash below.
     assert_eq!(db.store().flushed_index(GROUP), new.applied.index);
     assert_eq!(db.value(&key(5)), None);
     assert_eq!(db.value(&key(15)).unwrap(), b"new");
@@ -121,14 +126,14 @@ fn the_log_and_the_client_sessions_continue_after_an_install() {
     db.crash_and_reopen();
 
     // The receiver continues with the next log entry of the sender.
-    db.log = LogBuilder::starting_after(GROUP, sender.applied());
+    db.log_builder = LogBuilder::starting_after(GROUP, sender.applied());
     let reply = db.apply(Batch::in_session(session).sequence(1).put(b"k", b"v"));
     assert_eq!((reply.status, reply.last_sequence), (APPLIED, 1));
 }
 
 #[test]
 fn a_staged_state_is_invisible_and_is_deleted_after_a_crash() {
-    let new = new_state();
+    let new = incoming_state();
     let mut db = store_with(1..2, b"old");
     let staged = db.store().create_staged_state();
     db.stage_rows(&staged, &new.rows[..5]).unwrap();
@@ -136,7 +141,7 @@ fn a_staged_state_is_invisible_and_is_deleted_after_a_crash() {
     db.apply(Batch::new().put(&key(2), b"later"));
     assert_eq!(db.value(&key(2)).unwrap(), b"later");
 
-    db.flush_and_restart();
+    db.flush_and_reopen();
     assert_eq!(db.value(&key(2)).unwrap(), b"later");
     assert_eq!(db.applied().index, 2);
     let count_with_staged_rows = estimated_row_count(&db);
@@ -155,9 +160,9 @@ fn a_staged_state_is_invisible_and_is_deleted_after_a_crash() {
 #[test]
 fn a_replaced_state_is_kept_while_it_has_readers() {
     let db = store_with(0..30, b"old");
-    db.flush();
-    let (old, new) = (state_of(&db), new_state());
-    let snapshot = db.snapshot();
+    db.flush(); // Puts the old rows into an SST file.
+    let (old, new) = (state_of(&db), incoming_state());
+    let snapshot = db.read_snapshot();
     let mut export = db.store().export(GROUP).unwrap();
     replace_state(&db, &new);
     db.delete_unowned_rows();
@@ -175,10 +180,10 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
 }
 
 /// An install also saves a *log base*: opaque bytes that say where the Raft log must now begin.
-/// They are deleted once the log has been reset.
+/// The log base is *pending* until the caller has reset the log and calls `delete_log_base`.
 #[test]
-fn each_step_can_be_retried_after_a_failed_write() {
-    let new = new_state();
+fn each_step_of_an_install_can_be_retried_after_a_failed_write() {
+    let new = incoming_state();
     let db = TestStore::new();
     let store = db.store();
     let fail_once_and_retry = |step: &dyn Fn() -> Result<(), StoreError>| {
@@ -203,15 +208,15 @@ fn each_step_can_be_retried_after_a_failed_write() {
 
 const KEYS_IN_BOTH_STATES: Range<u32> = 0..80;
 
-/// Checks that a read sees only one of the two states. Returns false if the read was skipped,
-/// because it needs the disk and `tier` is `ReadTier::Memory`. `ReadTier::All` allows the disk.
+/// Checks that a read sees only one of the two states. `ReadTier::All` may read the disk and
+/// `ReadTier::Memory` may not. Returns false if the read was skipped for that reason.
 fn check_one_read(store: &Store, tier: ReadTier, old: &State) -> bool {
     // A key that is in both states must never appear to be absent.
     assert_ne!(store.get_from_memory(GROUP, &key(40)), MemoryRead::Absent);
     let keys: Vec<_> = KEYS_IN_BOTH_STATES.map(key).collect();
-    let request = encode_read_batch(&as_slices(&keys));
+    let request = encode_read_request(&as_slices(&keys));
     let snapshot = store.read_snapshot(GROUP).unwrap();
-    let Some(result) = store.read_encoded(&snapshot, &request, tier).unwrap() else {
+    let Some(result) = store.read_from_tier(&snapshot, &request, tier).unwrap() else {
         return false;
     };
     // The two states differ in their revision, the number of commands that they have applied.

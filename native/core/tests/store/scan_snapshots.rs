@@ -9,6 +9,7 @@ use crate::support::batches::{
 };
 use crate::support::stores::{StoreHelpers, TestStore};
 
+/// The current time, which the store takes from its caller.
 #[derive(Clone, Copy)]
 struct AtMs(u64);
 
@@ -19,16 +20,18 @@ fn store_with_two_keys(options: StoreOptions) -> TestStore {
     db
 }
 
-/// Reads a page with one key, and returns the id of the snapshot that it used.
-fn read_page(db: &TestStore, snapshot_id: u64, AtMs(now): AtMs) -> Result<u64, StoreError> {
+/// Reads the first of the two pages, so that the scan stays unfinished, and returns the id of the
+/// snapshot that it used.
+fn read_first_page(db: &TestStore, snapshot_id: u64, AtMs(now): AtMs) -> Result<u64, StoreError> {
     let request = ScanRequest::all_keys().limit(1).in_snapshot(snapshot_id);
     let mut page = Vec::new();
     db.store().scan(GROUP, &request.encode(), now, &mut page)?;
     Ok(decode_scan_page(&page).snapshot_id)
 }
 
+/// Starts a scan with the reserved id that asks for a new snapshot, and returns the real id.
 fn pin_snapshot(db: &TestStore, now: AtMs) -> Result<u64, StoreError> {
-    read_page(db, PIN_NEW_SNAPSHOT, now)
+    read_first_page(db, PIN_NEW_SNAPSHOT, now)
 }
 
 #[test]
@@ -48,13 +51,14 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
     assert_eq!(pin_snapshot(db, AtMs(50)), Err(TooManySnapshots));
 
     // Each page restarts the idle time of its snapshot.
-    assert!(read_page(db, active, AtMs(100)).is_ok());
-    assert_eq!(read_page(db, idle, AtMs(101)), Err(SnapshotLost));
-    assert!(read_page(db, active, AtMs(200)).is_ok());
+    assert!(read_first_page(db, active, AtMs(100)).is_ok());
+    assert_eq!(read_first_page(db, idle, AtMs(101)), Err(SnapshotLost));
+    assert!(read_first_page(db, active, AtMs(200)).is_ok());
     let _abandoned = pin_snapshot(db, AtMs(200)).unwrap();
 
     db.store().close_scan_snapshot(active);
-    assert_eq!(read_page(db, active, AtMs(200)), Err(SnapshotLost));
+    assert_eq!(read_first_page(db, active, AtMs(200)), Err(SnapshotLost));
+    // The abandoned snapshot has now been idle for 101 ms.
     db.store().expire_scan_snapshots(/* now_ms */ 301);
     assert_eq!(db.pinned_snapshot_count(), 0);
 }
@@ -69,7 +73,8 @@ fn scan_snapshot_ids_are_not_sequential() {
     }
 }
 
-/// Each start of a node uses a new seed, so an old id cannot name another client's snapshot.
+/// Ids are derived from a seed that is random for each start of a node. An id from before a restart
+/// therefore does not match a snapshot that was pinned after it.
 #[test]
 fn scan_snapshot_ids_differ_between_restarts() {
     const JAVASCRIPT_SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
@@ -83,6 +88,7 @@ fn scan_snapshot_ids_differ_between_restarts() {
     assert!(ids[0] != ids[1] && ids[1] != ids[2]);
     for id in ids {
         assert!(id != NO_SNAPSHOT && id != PIN_NEW_SNAPSHOT, "a reserved id");
+        // Clients hold the id in a JavaScript number.
         assert!(id <= JAVASCRIPT_SAFE_INTEGER_MAX);
     }
 }

@@ -2,15 +2,20 @@
 //!
 //! A *session* numbers a client's batches of commands. The store saves each batch's results to
 //! answer a retry, until a later batch *acknowledges* them. Each command uses the next *revision*,
-//! even if its batch is rejected.
+//! a counter that starts at 1, even if its batch is rejected.
+//!
+//! A batch gets one `Reply`, with the results of its commands. A *duplicate* is a retry of an
+//! applied batch. Session ids can be guessed, so each batch must carry the *secret* that the client
+//! chose for the session. A *record* is a Raft log entry, and holds one or more batches.
 
+use eraft_core::command::limits::SESSION_RESULT_BYTES_MAX;
 use eraft_core::store::StoreLimits;
 
 use crate::support::batches::batch_status::{
     APPLIED, RESULTS_DISCARDED, SEQUENCE_GAP, UNKNOWN_SESSION, WRONG_SECRET,
 };
 use crate::support::batches::{Batch, CommandResult, GROUP, Reply, SECRET};
-use crate::support::stores::{StoreHelpers, TestStore, WITH_RESULTS, WITHOUT_RESULTS};
+use crate::support::stores::{StoreHelpers, TestStore, WITH_REPLIES, WITHOUT_REPLIES};
 
 #[derive(Clone, Copy)]
 struct Session {
@@ -20,8 +25,7 @@ struct Session {
 impl Session {
     fn open(db: &mut TestStore) -> Session {
         let reply = db.apply(Batch::open_session());
-        let command_count = reply.count;
-        assert_eq!((reply.status, command_count), (APPLIED, 1));
+        assert_eq!((reply.status, reply.command_count), (APPLIED, 1));
         assert!(reply.results.is_empty());
         Session::opened_by(&reply)
     }
@@ -32,17 +36,17 @@ impl Session {
         }
     }
 
-    fn batch(self, sequence: u64) -> Batch {
+    fn empty_batch(self, sequence: u64) -> Batch {
         Batch::in_session(self.id).sequence(sequence)
     }
 
-    /// Returns a batch with an arbitrary write.
-    fn write(self, sequence: u64) -> Batch {
-        self.batch(sequence).put(b"k", b"v")
+    /// Returns a batch with an arbitrary put.
+    fn put_batch(self, sequence: u64) -> Batch {
+        self.empty_batch(sequence).put(b"k", b"v")
     }
 
-    fn write_with_wrong_secret(self, sequence: u64) -> Batch {
-        self.batch(sequence)
+    fn put_batch_with_wrong_secret(self, sequence: u64) -> Batch {
+        self.empty_batch(sequence)
             .put(b"k", b"forged")
             .with_secret(SECRET + 1)
     }
@@ -64,7 +68,7 @@ fn rejection(batch: &Batch, status: u8, LastSequence(last_sequence): LastSequenc
     Reply {
         status,
         first_revision: 0,
-        count: batch.command_count(),
+        command_count: batch.command_count(),
         last_sequence,
         results: vec![],
     }
@@ -81,7 +85,12 @@ fn batches_apply_in_sequence_and_once() {
     let db = &mut TestStore::new();
     let session = Session::open(db);
     assert_eq!(session.id, 1, "the revision of the command that opened it");
-    let increment = |sequence| session.batch(sequence).increment(b"n", 1).put(b"k", b"v");
+    let increment = |sequence| {
+        session
+            .empty_batch(sequence)
+            .increment(b"n", 1)
+            .put(b"k", b"v")
+    };
     let results_with_counter_at = |n| [CommandResult::number(n), CommandResult::ok()];
 
     let first = db.apply(increment(1));
@@ -109,10 +118,14 @@ fn batches_apply_in_sequence_and_once() {
     }
 }
 
+/// Plain puts and deletes return nothing, so their reply has no results.
 #[test]
 fn a_duplicate_of_a_batch_without_results_gets_its_original_revision() {
     let db = &mut TestStore::new();
-    let batch = Session::open(db).batch(1).put(b"k", b"v").delete(b"l");
+    let batch = Session::open(db)
+        .empty_batch(1)
+        .put(b"k", b"v")
+        .delete(b"l");
     let original = db.apply(batch.clone());
     db.apply(Batch::new().put(b"k", b"newer"));
     let revision_before = db.applied().revision;
@@ -132,40 +145,43 @@ fn a_batch_of_an_unknown_session_is_rejected() {
     let unknown = Session {
         id: Session::open(db).id + 1,
     };
-    assert_rejected(db, unknown.write(1), UNKNOWN_SESSION, NOT_REVEALED);
+    assert_rejected(db, unknown.put_batch(1), UNKNOWN_SESSION, NOT_REVEALED);
     assert!(db.keys().is_empty());
 }
 
-/// Session ids can be guessed, so a client picks a secret when it opens a session.
 #[test]
 fn a_batch_with_the_wrong_secret_is_rejected() {
     let db = &mut TestStore::new();
     let session = Session::open(db);
-    assert_eq!(db.apply(session.write(1)).status, APPLIED);
+    assert_eq!(db.apply(session.put_batch(1)).status, APPLIED);
     let (duplicate, next, gap) = (1, 2, 3);
     for sequence in [duplicate, next, gap] {
-        let forged = session.write_with_wrong_secret(sequence);
+        let forged = session.put_batch_with_wrong_secret(sequence);
         assert_rejected(db, forged, WRONG_SECRET, NOT_REVEALED);
     }
 }
 
 #[test]
-fn the_secret_is_checked_within_one_log_entry_and_after_a_restart() {
+fn the_secret_is_checked_within_one_record_and_after_a_restart() {
     let db = &mut TestStore::new();
     let session = Session::open(db);
     let replies = db.apply_in_one_record(&[
-        session.batch(1).put(b"k", b"mine"),
-        session.write_with_wrong_secret(2),
-        session.batch(2).acknowledging(1).increment(b"n", 1),
+        session.empty_batch(1).put(b"k", b"mine"),
+        session.put_batch_with_wrong_secret(2),
+        session.empty_batch(2).acknowledging(1).increment(b"n", 1),
     ]);
     let statuses: Vec<_> = replies.iter().map(|reply| reply.status).collect();
     assert_eq!(statuses, [APPLIED, WRONG_SECRET, APPLIED]);
     assert_eq!(db.value(b"k").unwrap(), b"mine");
 
-    db.flush_and_restart();
-    let forged = session.write_with_wrong_secret(3);
+    db.flush_and_reopen();
+    let forged = session.put_batch_with_wrong_secret(3);
     assert_rejected(db, forged, WRONG_SECRET, NOT_REVEALED);
-    assert_eq!(db.apply(session.write(3).acknowledging(2)).last_sequence, 3);
+    assert_eq!(
+        db.apply(session.put_batch(3).acknowledging(2))
+            .last_sequence,
+        3
+    );
 }
 
 #[test]
@@ -173,20 +189,20 @@ fn a_batch_with_the_wrong_secret_does_not_protect_a_session_from_eviction() {
     let db = &mut store_with_room_for_two_sessions();
     let oldest = Session::open(db);
     Session::open(db);
-    db.apply(oldest.write_with_wrong_secret(1));
+    db.apply(oldest.put_batch_with_wrong_secret(1));
     Session::open(db);
-    for batch in [oldest.write_with_wrong_secret(1), oldest.write(1)] {
+    for batch in [oldest.put_batch_with_wrong_secret(1), oldest.put_batch(1)] {
         assert_rejected(db, batch, UNKNOWN_SESSION, NOT_REVEALED);
     }
 }
 
 #[test]
-fn duplicates_within_one_log_entry_are_applied_once() {
+fn duplicates_within_one_record_are_applied_once() {
     let db = &mut TestStore::new();
     let session = Session::open(db);
-    let first = || session.batch(1).increment(b"n", 1);
-    let second = session.batch(2).acknowledging(1).increment(b"n", 1);
-    let fourth = || session.write(4).acknowledging(1);
+    let first = || session.empty_batch(1).increment(b"n", 1);
+    let second = session.empty_batch(2).acknowledging(1).increment(b"n", 1);
+    let fourth = || session.put_batch(4).acknowledging(1);
     let replies = db.apply_in_one_record(&[first(), first(), second, first(), fourth()]);
 
     assert_eq!(replies[1], replies[0]);
@@ -209,7 +225,7 @@ fn saved_results_and_acknowledgements_survive_a_crash() {
         let session = Session::open(db);
         db.apply(Batch::new().put(b"k", b"old"));
         let batch = session
-            .batch(1)
+            .empty_batch(1)
             .put_returning_previous(b"k", b"new")
             .increment(b"n", 4);
         let original = db.apply(batch.clone());
@@ -219,8 +235,8 @@ fn saved_results_and_acknowledgements_survive_a_crash() {
         db.crash_and_replay();
         assert_eq!(db.apply(batch.clone()), original);
 
-        db.apply(session.write(2).acknowledging(1));
-        db.flush_and_restart();
+        db.apply(session.put_batch(2).acknowledging(1));
+        db.flush_and_reopen();
         assert_rejected(db, batch, RESULTS_DISCARDED, LastSequence(2));
     }
 }
@@ -228,9 +244,10 @@ fn saved_results_and_acknowledgements_survive_a_crash() {
 #[test]
 fn results_too_large_to_save_are_discarded() {
     let db = &mut TestStore::new();
-    let batch = Session::open(db).batch(1).delete_returning_previous(b"k");
-    // A session saves at most 64 KiB of results for a batch.
-    let large_value = vec![b'x'; 70_000];
+    let batch = Session::open(db)
+        .empty_batch(1)
+        .delete_returning_previous(b"k");
+    let large_value = vec![b'x'; SESSION_RESULT_BYTES_MAX + 1];
     db.apply(Batch::new().put(b"k", &large_value));
     let original = db.apply(batch.clone());
     assert!(original.results[0].entry.as_ref().unwrap().value == Some(large_value));
@@ -245,28 +262,28 @@ fn results_too_large_to_save_are_discarded() {
 fn the_least_recently_used_session_is_evicted() {
     let db = &mut store_with_room_for_two_sessions();
     let (active, idle) = (Session::open(db), Session::open(db));
-    db.apply(active.write(1));
+    db.apply(active.put_batch(1));
     Session::open(db);
-    assert_eq!(db.apply(idle.write(1)).status, UNKNOWN_SESSION);
-    assert_eq!(db.apply(active.write(2)).status, APPLIED);
+    assert_eq!(db.apply(idle.put_batch(1)).status, UNKNOWN_SESSION);
+    assert_eq!(db.apply(active.put_batch(2)).status, APPLIED);
     assert_eq!(db.session_count(), 2);
 }
 
 #[test]
-fn sessions_are_evicted_in_order_after_a_restart_and_within_one_log_entry() {
+fn sessions_are_evicted_in_order_after_a_restart_and_within_one_record() {
     let db = &mut store_with_room_for_two_sessions();
     let (active, idle) = (Session::open(db), Session::open(db));
-    db.apply(active.write(1));
-    db.flush_and_restart();
+    db.apply(active.put_batch(1));
+    db.flush_and_reopen();
 
-    // The three new sessions evict `idle`, then `active`, and then the first of themselves.
+    // The third session evicts `idle`, the fourth evicts `active`, and the fifth evicts the third.
     let open = Batch::open_session;
-    let replies = db.apply_in_one_record(&[open(), idle.write(1), open(), open()]);
-    let [third, idle_write, fourth, fifth] = &replies[..] else {
+    let replies = db.apply_in_one_record(&[open(), idle.put_batch(1), open(), open()]);
+    let [third, idle_reply, fourth, fifth] = &replies[..] else {
         panic!("expected one reply per batch");
     };
-    assert_eq!(idle_write.status, UNKNOWN_SESSION);
-    let mut status_of = |session: Session| db.apply(session.write(1)).status;
+    assert_eq!(idle_reply.status, UNKNOWN_SESSION);
+    let mut status_of = |session: Session| db.apply(session.put_batch(1)).status;
     assert_eq!(status_of(active), UNKNOWN_SESSION);
     assert_eq!(status_of(Session::opened_by(third)), UNKNOWN_SESSION);
     assert_eq!(status_of(Session::opened_by(fourth)), APPLIED);
@@ -278,16 +295,16 @@ fn sessions_are_evicted_in_order_after_a_restart_and_within_one_log_entry() {
 fn results_are_saved_even_if_the_caller_does_not_request_them() {
     let (leader, follower) = (&mut TestStore::new(), TestStore::new());
     let batch = Session::open(leader)
-        .batch(1)
+        .empty_batch(1)
         .increment(b"n", 3)
         .put_returning_previous(b"n", b"x");
     leader.apply(batch.clone());
-    let replicated = follower.try_apply_records(&leader.records.concat(), WITHOUT_RESULTS);
+    let replicated = follower.try_apply_records(&leader.log.concat(), WITHOUT_REPLIES);
     assert!(replicated.unwrap().replies_by_record.is_empty());
 
-    let duplicate = leader.log.record(&[batch]);
+    let duplicate = leader.log_builder.record(&[batch]);
     let reply_from = |db: &TestStore| {
-        let executed = db.try_apply_records(&duplicate, WITH_RESULTS).unwrap();
+        let executed = db.try_apply_records(&duplicate, WITH_REPLIES).unwrap();
         executed.replies_by_record.concat().remove(0)
     };
     let leader_reply = reply_from(leader);
@@ -295,12 +312,12 @@ fn results_are_saved_even_if_the_caller_does_not_request_them() {
     assert_eq!(reply_from(&follower), leader_reply);
 }
 
-/// Backups contain all RocksDB rows, so those must not reveal secrets.
+/// Backups contain all rows (RocksDB keys and values), so those must not reveal secrets.
 #[test]
 fn no_row_contains_a_session_secret() {
     let db = &mut TestStore::new();
     let session = Session::open(db);
-    db.apply(session.batch(1).increment(b"n", 1));
+    db.apply(session.empty_batch(1).increment(b"n", 1));
     let rows = db.rows_of(GROUP).into_iter();
     let bytes: Vec<u8> = rows
         .flat_map(|(key, value)| [key, value].concat())

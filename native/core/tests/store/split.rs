@@ -1,8 +1,11 @@
 //! Tests shard splits in the store: key ownership, requests for another shard's keys, and crashes.
 //!
 //! A shard is a key range with its own Raft group. `PARENT` initially owns all keys. A `Batch`
-//! holds the commands of one client request, and each command takes the next *revision* of its
-//! group.
+//! holds the commands of one client request, and each command takes the next *revision*, a counter
+//! of its group. A *row* is a RocksDB key with its value.
+//!
+//! The cluster's own *metadata* has separate keys: the metadata key "a" is unrelated to the client
+//! key "a". A shard holds either client keys or metadata.
 
 use eraft_core::command::Split;
 use eraft_core::command::limits::KEY_BYTES_MAX;
@@ -40,8 +43,8 @@ fn range(start: &[u8], end: &[u8]) -> KeyRange {
     }
 }
 
-/// Deletes the data that no group owns, and restarts from the flushed state.
-fn clean_up_and_restart(shards: &mut ShardedStore) {
+/// Deletes the rows that no group owns, and restarts from the flushed state.
+fn delete_unowned_rows_and_restart(shards: &mut ShardedStore) {
     shards.delete_unowned_rows();
     shards.flush();
     shards.crash_and_replay();
@@ -55,7 +58,7 @@ fn a_split_moves_the_keys_from_the_split_key_upwards_to_the_child() {
     let raft_configuration = child.conf;
     assert_eq!(
         raft_configuration, CHILD_CONFIGURATION,
-        "as given in the split entry"
+        "the `split` helper puts this configuration into the log entry"
     );
     // The child's log continues from the position of the split entry.
     assert_eq!(child.applied, shards.store().applied(PARENT));
@@ -93,7 +96,6 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
         Batch::new().transaction(|t| t.if_exists(b"z").put(b"a", b"2")),
         Batch::new().delete_all(),
         Batch::new().delete_range(b"a", b"ma"),
-        // Cluster metadata has its own keys, which a shard of client keys does not own.
         put_keys(&["a"]).for_cluster_metadata(),
     ] {
         let reply = shards.apply(PARENT, batch.clone());
@@ -134,35 +136,38 @@ fn a_batch_may_reach_up_to_the_bounds_of_its_shard() {
 fn a_duplicate_of_a_batch_applied_before_the_split_gets_its_original_reply() {
     let mut shards = ShardedStore::new();
     let session = shards.apply(PARENT, Batch::open_session()).session_id();
-    let append = |sequence, key: &[u8]| {
+    let request = |sequence, key: &[u8]| {
         Batch::in_session(session)
             .sequence(sequence)
-            .append(key, b"x")
+            .append_to_value(key, b"x")
     };
-    let original = shards.apply(PARENT, append(1, b"z"));
+    let original = shards.apply(PARENT, request(1, b"z"));
     shards.split(PARENT, CHILD, b"m");
 
     let check_replies = |shards: &mut ShardedStore| {
-        assert_eq!(shards.apply(PARENT, append(1, b"z")), original);
-        let moved_key = shards.apply(PARENT, append(2, b"z"));
+        assert_eq!(shards.apply(PARENT, request(1, b"z")), original);
+        let moved_key = shards.apply(PARENT, request(2, b"z"));
         assert_eq!(
             (moved_key.status, moved_key.last_sequence),
             (WRONG_SHARD, 1)
         );
         // The rejected batch has not used its sequence number.
-        let third = shards.apply(PARENT, append(3, b"a"));
+        let third = shards.apply(PARENT, request(3, b"a"));
         assert_eq!((third.status, third.last_sequence), (SEQUENCE_GAP, 1));
         // The secret is checked before the key range.
-        let forged = shards.apply(PARENT, append(2, b"z").with_secret(SECRET + 1));
+        let forged = shards.apply(PARENT, request(2, b"z").with_secret(SECRET + 1));
         assert_eq!(forged.status, WRONG_SECRET);
         // Sessions stay with the parent.
-        assert_eq!(shards.apply(CHILD, append(1, b"z")).status, UNKNOWN_SESSION);
+        assert_eq!(
+            shards.apply(CHILD, request(1, b"z")).status,
+            UNKNOWN_SESSION
+        );
     };
     check_replies(&mut shards);
     shards.crash_and_replay();
     check_replies(&mut shards);
     shards.crash_and_replay();
-    let second = shards.apply(PARENT, append(2, b"a"));
+    let second = shards.apply(PARENT, request(2, b"a"));
     assert_eq!((second.status, second.last_sequence), (APPLIED, 2));
 }
 
@@ -180,7 +185,8 @@ fn reads_of_another_shards_keys_are_rejected() {
         assert_eq!(shards.scan_group(PARENT, &scan).err(), Some(WrongShard));
     }
 
-    // A memory-only read reports a miss instead of an error.
+    // `get_from_memory` only tries the caches and memtables. It reports another shard's key as a
+    // miss instead of an error.
     let found = MemoryRead::Found(b"1".to_vec());
     assert_eq!(
         shards.get_from_memory(PARENT, b"z"),
@@ -194,6 +200,7 @@ fn reads_of_another_shards_keys_are_rejected() {
 fn a_scan_whose_snapshot_predates_the_split_can_continue() {
     let mut shards = store_with_keys(&["a", "z"]);
     let one_key = || ScanRequest::all_keys().limit(1);
+    // Pinning keeps the scan's RocksDB snapshot open for later pages.
     let first_page = shards
         .scan_group(PARENT, &one_key().pinning_snapshot())
         .unwrap();
@@ -203,7 +210,7 @@ fn a_scan_whose_snapshot_predates_the_split_can_continue() {
 }
 
 /// A split at the empty key gives all client keys to the child. The parent then holds the cluster's
-/// metadata, whose keys are separate: the metadata key "a" is unrelated to the client key "a".
+/// metadata.
 #[test]
 fn a_split_at_the_empty_key_leaves_only_cluster_metadata_in_the_parent() {
     let mut shards = ShardedStore::new();
@@ -229,12 +236,13 @@ fn a_split_at_the_empty_key_leaves_only_cluster_metadata_in_the_parent() {
         assert_eq!(shards.keys(CHILD), ["a", "z"]);
     };
     check_ownership(&shards);
-    // A crash loses the unflushed deletion of the rows that no group owns.
+    // Cleaning up after the split harms neither group, whether a crash undoes the cleanup (first)
+    // or the cleanup is flushed (second).
     shards.flush();
     shards.delete_unowned_rows();
     shards.crash_and_replay();
     check_ownership(&shards);
-    clean_up_and_restart(&mut shards);
+    delete_unowned_rows_and_restart(&mut shards);
     check_ownership(&shards);
 
     assert!(
@@ -288,7 +296,7 @@ fn install_child_snapshot(shards: &ShardedStore, value: &[u8], position: Applied
     shards
         .stage_rows(&snapshot, &[data_row(b"m", value, position.revision)])
         .unwrap();
-    shards.install(CHILD, &snapshot, range(b"m", UNBOUNDED), position);
+    shards.install_staged_state(CHILD, &snapshot, range(b"m", UNBOUNDED), position);
 }
 
 /// On a lagging node, a Raft snapshot may create the child before the parent applies the split. The
@@ -296,6 +304,7 @@ fn install_child_snapshot(shards: &ShardedStore, value: &[u8], position: Applied
 #[test]
 fn a_late_split_does_not_change_an_existing_child() {
     let mut shards = store_with_keys(&["a", "m", "z"]);
+    // Any position after the split will do.
     let position = AppliedPosition {
         index: 90,
         term: 1,
@@ -312,6 +321,6 @@ fn a_late_split_does_not_change_an_existing_child() {
         assert_eq!(shards.keys(CHILD), ["m"]);
     };
     check_state(&shards);
-    clean_up_and_restart(&mut shards);
+    delete_unowned_rows_and_restart(&mut shards);
     check_state(&shards);
 }

@@ -1,7 +1,9 @@
 //! Checks splits and removals of Raft groups (shards) against a reference model, with crashes.
 //!
 //! A `Batch` holds the commands of one client request. A *session* numbers a client's batches to
-//! detect retries. Each command takes the next *revision* of its group, even if it is rejected.
+//! detect retries. Each command takes the next *revision*, a counter of its group, even if it is
+//! rejected. A split moves the keys from its split key upwards from a *parent* group to a new
+//! *child* group.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -23,12 +25,13 @@ type Selector = usize;
 const CHILD_IDS: std::ops::Range<u32> = 1..7;
 
 #[derive(Clone, Debug)]
-enum Operation {
+enum Command {
     Put(Key),
     Delete(Key),
     DeleteRange(Key, Key),
 }
 
+/// Whether a batch repeats its session's last sequence number, takes the next one, or skips one.
 #[derive(Clone, Copy, Debug)]
 enum Sequence {
     Duplicate,
@@ -40,9 +43,9 @@ enum Sequence {
 struct Write {
     group: Selector,
     session: Option<(Selector, Sequence)>,
-    operations: Vec<Operation>,
-    /// Sends client keys to a group that holds cluster metadata, or the reverse.
-    misrouted: bool,
+    commands: Vec<Command>,
+    /// A group holds either client keys or the cluster's metadata. This addresses the other kind.
+    is_for_wrong_kind_of_keys: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -96,15 +99,15 @@ fn rejected(status: u8, last_sequence: u64) -> ReplySummary {
 
 /// The expected state of one group.
 #[derive(Clone, Debug, Default)]
-struct Model {
+struct GroupModel {
     /// The group owns the keys in `start..end`. An empty bound means no limit on that side.
     start: Key,
     end: Key,
     /// True once the group has handed all client keys to a child. It then accepts only batches for
     /// the cluster's metadata, which has its own keys.
     holds_cluster_metadata: bool,
-    /// Maps each key to its revision.
-    entries: BTreeMap<Key, u64>,
+    /// The revision of each key's last write.
+    revisions_by_key: BTreeMap<Key, u64>,
     /// For each session id, the first revision of each batch that the session has applied.
     sessions: BTreeMap<u64, Vec<u64>>,
 
@@ -113,7 +116,7 @@ struct Model {
     expected_replies: Vec<ReplySummary>,
 }
 
-impl Model {
+impl GroupModel {
     fn contains(&self, key: &[u8]) -> bool {
         key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..])
     }
@@ -123,40 +126,44 @@ impl Model {
         (self.start.is_empty() || first >= &self.start[..]) && ends_inside
     }
 
-    fn is_routed_correctly(&self, operations: &[Operation], is_for_cluster_metadata: bool) -> bool {
+    fn is_routed_correctly(&self, commands: &[Command], is_for_cluster_metadata: bool) -> bool {
         is_for_cluster_metadata == self.holds_cluster_metadata
-            && operations.iter().all(|operation| match operation {
-                Operation::Put(key) | Operation::Delete(key) => self.contains(key),
-                Operation::DeleteRange(first, end) => self.contains_range(first, end),
+            && commands.iter().all(|command| match command {
+                Command::Put(key) | Command::Delete(key) => self.contains(key),
+                Command::DeleteRange(first, end) => self.contains_range(first, end),
             })
     }
 
-    /// Applies `batch`, which consists of `operations`, and returns the expected reply.
-    fn write(&mut self, batch: &Batch, operations: &[Operation]) -> ReplySummary {
+    /// Applies `batch`, which consists of `commands`, and returns the expected reply.
+    fn write(&mut self, batch: &Batch, commands: &[Command]) -> ReplySummary {
         let first_revision = self.next_revision;
-        self.next_revision += operations.len() as u64;
-        let routed_correctly = self.is_routed_correctly(operations, batch.is_for_cluster_metadata);
+        self.next_revision += commands.len() as u64;
+        let routed_correctly = self.is_routed_correctly(commands, batch.is_for_cluster_metadata);
         let has_session = batch.session != 0;
         if has_session {
-            let Some(history) = self.sessions.get_mut(&batch.session) else {
+            let Some(first_revisions) = self.sessions.get_mut(&batch.session) else {
                 return rejected(UNKNOWN_SESSION, 0);
             };
-            let last = history.len() as u64;
-            match batch.sequence.cmp(&(last + 1)) {
-                Ordering::Less => return applied(history[batch.sequence as usize - 1], last),
-                Ordering::Greater => return rejected(SEQUENCE_GAP, last),
-                Ordering::Equal if !routed_correctly => return rejected(WRONG_SHARD, last),
-                Ordering::Equal => history.push(first_revision),
+            let last_sequence = first_revisions.len() as u64;
+            match batch.sequence.cmp(&(last_sequence + 1)) {
+                Ordering::Less => {
+                    return applied(first_revisions[batch.sequence as usize - 1], last_sequence);
+                }
+                Ordering::Greater => return rejected(SEQUENCE_GAP, last_sequence),
+                Ordering::Equal if !routed_correctly => {
+                    return rejected(WRONG_SHARD, last_sequence);
+                }
+                Ordering::Equal => first_revisions.push(first_revision),
             }
         } else if !routed_correctly {
             return rejected(WRONG_SHARD, 0);
         }
-        for (revision, operation) in (first_revision..).zip(operations) {
-            match operation {
-                Operation::Put(key) => _ = self.entries.insert(key.clone(), revision),
-                Operation::Delete(key) => _ = self.entries.remove(key),
-                Operation::DeleteRange(first, end) => self
-                    .entries
+        for (revision, command) in (first_revision..).zip(commands) {
+            match command {
+                Command::Put(key) => _ = self.revisions_by_key.insert(key.clone(), revision),
+                Command::Delete(key) => _ = self.revisions_by_key.remove(key),
+                Command::DeleteRange(first, end) => self
+                    .revisions_by_key
                     .retain(|key, _| key < first || (!end.is_empty() && key >= end)),
             }
         }
@@ -165,37 +172,38 @@ impl Model {
 
     /// Splits at `key` and returns the child, or `None` if the split is invalid. An empty `key` is
     /// valid only for the first split, and hands all client keys to the child.
-    fn split(&mut self, key: &Key) -> Option<Model> {
+    fn split(&mut self, key: &Key) -> Option<GroupModel> {
         let owns_all_keys =
             self.start.is_empty() && self.end.is_empty() && !self.holds_cluster_metadata;
         let is_inside = !key.is_empty() && self.contains(key) && *key > self.start;
         if !(is_inside || key.is_empty() && owns_all_keys) {
             return None;
         }
-        let split_off = Model {
+        let split_off = GroupModel {
             start: key.clone(),
             end: self.end.clone(),
             holds_cluster_metadata: self.holds_cluster_metadata,
-            entries: self.entries.split_off(key),
+            revisions_by_key: self.revisions_by_key.split_off(key),
             next_revision: self.next_revision,
-            ..Model::default()
+            ..GroupModel::default()
         };
-        (self.end, self.holds_cluster_metadata) =
-            (key.clone(), self.holds_cluster_metadata || key.is_empty());
+        self.end = key.clone();
+        self.holds_cluster_metadata |= key.is_empty();
         Some(split_off)
     }
 }
 
 struct Harness {
     shards: ShardedStore,
-    models: BTreeMap<u32, Model>,
+    models: BTreeMap<u32, GroupModel>,
+    /// The session ids of all groups, so a batch may name a session that its group does not know.
     sessions: Vec<u64>,
     /// All group ids that were ever assigned, including those of removed groups.
     used_group_ids: Vec<u32>,
 }
 
 impl Harness {
-    fn group(&self, selector: Selector) -> u32 {
+    fn select_group(&self, selector: Selector) -> u32 {
         *self
             .models
             .keys()
@@ -203,7 +211,7 @@ impl Harness {
             .unwrap()
     }
 
-    fn apply(&mut self, group: u32) {
+    fn apply_and_check(&mut self, group: u32) {
         let model = self.models.get_mut(&group).unwrap();
         let expected = std::mem::take(&mut model.expected_replies);
         let replies = self.shards.apply_pending_records(group).into_iter();
@@ -215,18 +223,18 @@ impl Harness {
             })
             .collect();
         assert_eq!(actual, expected, "group {group}");
-        self.check(group);
+        self.check_state(group);
     }
 
-    fn check(&self, group: u32) {
+    fn check_state(&self, group: u32) {
         let model = &self.models[&group];
         if self.shards.store().applied(group).index == 0 {
             // The store has no state for a group that has applied nothing.
-            return assert!(model.entries.is_empty());
+            return assert!(model.revisions_by_key.is_empty());
         }
         let found = self.shards.entries(group).into_iter();
         let found: BTreeMap<_, _> = found.map(|entry| (entry.key, entry.revision)).collect();
-        assert_eq!(found, model.entries, "group {group}");
+        assert_eq!(found, model.revisions_by_key, "group {group}");
         let key_range = self.shards.key_range_of(group).unwrap();
         let holds_cluster_metadata = key_range.system;
         let bounds = (key_range.start, key_range.end, holds_cluster_metadata);
@@ -245,14 +253,14 @@ impl Harness {
     fn run_step(&mut self, step: &Step) {
         match step {
             Step::Write(write) => self.write(write),
-            Step::OpenSession { group } => self.open_session(self.group(*group)),
+            Step::OpenSession { group } => self.open_session(self.select_group(*group)),
             Step::Split {
                 parent,
                 child_id,
                 key,
-            } => self.split(self.group(*parent), *child_id, key),
-            Step::ApplyLog { group } => self.apply(self.group(*group)),
-            Step::Remove { group } => self.remove(self.group(*group)),
+            } => self.split(self.select_group(*parent), *child_id, key),
+            Step::ApplyLog { group } => self.apply_and_check(self.select_group(*group)),
+            Step::Remove { group } => self.remove(self.select_group(*group)),
             Step::Flush => self.shards.flush(),
             Step::DeleteUnownedRows => self.shards.delete_unowned_rows(),
             Step::Crash => self.crash(),
@@ -260,33 +268,33 @@ impl Harness {
     }
 
     fn write(&mut self, write: &Write) {
-        let group = self.group(write.group);
+        let group = self.select_group(write.group);
         let model = self.models.get_mut(&group).unwrap();
         let mut batch = Batch::new();
         if let Some((selector, sequence)) = write.session
             && !self.sessions.is_empty()
         {
             let id = self.sessions[selector % self.sessions.len()];
-            let last = model.sessions.get(&id).map_or(0, Vec::len) as u64;
+            let last_sequence = model.sessions.get(&id).map_or(0, Vec::len) as u64;
             batch = Batch::in_session(id).sequence(match sequence {
-                Sequence::Duplicate => last.max(1),
-                Sequence::Next => last + 1,
-                Sequence::Gap => last + 2,
+                Sequence::Duplicate => last_sequence.max(1),
+                Sequence::Next => last_sequence + 1,
+                Sequence::Gap => last_sequence + 2,
             });
         }
-        batch.is_for_cluster_metadata = if write.misrouted {
+        batch.is_for_cluster_metadata = if write.is_for_wrong_kind_of_keys {
             !model.holds_cluster_metadata
         } else {
             model.holds_cluster_metadata
         };
-        for operation in &write.operations {
-            batch = match operation {
-                Operation::Put(key) => batch.put(key, b"value"),
-                Operation::Delete(key) => batch.delete(key),
-                Operation::DeleteRange(first, end) => batch.delete_range(first, end),
+        for command in &write.commands {
+            batch = match command {
+                Command::Put(key) => batch.put(key, b"value"),
+                Command::Delete(key) => batch.delete(key),
+                Command::DeleteRange(first, end) => batch.delete_range(first, end),
             };
         }
-        let reply = model.write(&batch, &write.operations);
+        let reply = model.write(&batch, &write.commands);
         model.expected_replies.push(reply);
         self.shards.log(group).append(&[batch]);
     }
@@ -307,11 +315,11 @@ impl Harness {
     }
 
     fn remove(&mut self, group: u32) {
-        let is_initial_group = group == GROUP;
-        if is_initial_group {
+        // The initial group stays, so that later steps always have a group to select.
+        if group == GROUP {
             return;
         }
-        self.apply(group);
+        self.apply_and_check(group);
         let store = self.shards.store();
         store.remove(group, /* replica_id */ 1).unwrap();
         store.finish_removal(group).unwrap(); // Records that the group's Raft log is deleted too.
@@ -321,17 +329,19 @@ impl Harness {
 
     fn crash(&mut self) {
         for group in self.group_ids() {
-            self.apply(group);
+            self.apply_and_check(group);
         }
         self.shards.crash_and_replay();
         for group in self.group_ids() {
-            self.check(group);
+            self.check_state(group);
         }
     }
 
-    /// A split creates no child if it is invalid, or if `child_id` belongs to a removed group.
+    /// An invalid split changes nothing. If `child_id` belongs to a removed group, the parent gives
+    /// up the keys, but no child is created.
     fn split(&mut self, parent: u32, mut child_id: u32, key: &Key) {
-        // A real cluster never reuses the id of a live group, so the test picks a fresh one.
+        // A real cluster never reuses the id of another live group, so the test picks a fresh one.
+        // The parent's own id is kept, to test an invalid split.
         if child_id != parent && self.models.contains_key(&child_id) {
             child_id = CHILD_IDS.end + self.used_group_ids.len() as u32;
         }
@@ -348,13 +358,13 @@ impl Harness {
         self.shards
             .log(parent)
             .append_without_commands(KIND_SPLIT, &payload);
-        self.apply(parent);
+        self.apply_and_check(parent);
         let child = self.shards.create_log_for_new_child();
         assert_eq!(child.is_some(), expected_child.is_some());
         if let Some(model) = expected_child {
             self.used_group_ids.push(child_id);
             self.models.insert(child_id, model);
-            self.check(child_id);
+            self.check_state(child_id);
         }
     }
 }
@@ -368,11 +378,11 @@ fn bound() -> impl Strategy<Value = Key> {
     prop::collection::vec(prop::sample::select(&b"acegi"[..]), 0..2)
 }
 
-fn operation() -> impl Strategy<Value = Operation> {
+fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
-        5 => key().prop_map(Operation::Put),
-        2 => key().prop_map(Operation::Delete),
-        1 => (bound(), bound()).prop_map(|(first, end)| Operation::DeleteRange(first, end)),
+        5 => key().prop_map(Command::Put),
+        2 => key().prop_map(Command::Delete),
+        1 => (bound(), bound()).prop_map(|(first, end)| Command::DeleteRange(first, end)),
     ]
 }
 
@@ -380,14 +390,14 @@ fn step() -> impl Strategy<Value = Step> {
     let group = || 0usize..6;
     let sequence = prop::sample::select(&[Sequence::Duplicate, Sequence::Next, Sequence::Gap][..]);
     let session = prop::option::weighted(0.5, (0usize..4, sequence));
-    let operations = prop::collection::vec(operation(), 1..3);
-    let misrouted = prop::bool::weighted(0.05);
-    let write = (group(), session, operations, misrouted).prop_map(
-        |(group, session, operations, misrouted)| Write {
+    let commands = prop::collection::vec(command(), 1..3);
+    let is_for_wrong_kind_of_keys = prop::bool::weighted(0.05);
+    let write = (group(), session, commands, is_for_wrong_kind_of_keys).prop_map(
+        |(group, session, commands, is_for_wrong_kind_of_keys)| Write {
             group,
             session,
-            operations,
-            misrouted,
+            commands,
+            is_for_wrong_kind_of_keys,
         },
     );
     let split = (group(), CHILD_IDS, bound()).prop_map(|(parent, child_id, key)| Step::Split {
@@ -414,9 +424,9 @@ proptest! {
     fn random_splits_removals_and_crashes_match_the_model(
         steps in prop::collection::vec(step(), 1..60),
     ) {
-        let model = Model {
+        let model = GroupModel {
             next_revision: 1,
-            ..Model::default()
+            ..GroupModel::default()
         };
         let mut harness = Harness {
             shards: ShardedStore::new(),

@@ -1,7 +1,9 @@
-//! Tests transactions: conditions, operations that see each other's writes, and rollback.
+//! Tests transactions within one shard. A transaction has `if_...` *conditions*, and *operations*
+//! (writes) that run only if all conditions hold. A `Batch` holds the commands of one request.
 //!
-//! Each transaction, and each command outside one, takes the next *revision*, even if it fails. A
-//! key keeps the revision of its last write.
+//! Each transaction, and each command outside one, takes the next *revision* (a counter that starts
+//! at 1), even if it fails. A key keeps the revision of its last write. An `Entry` is a value with
+//! that revision.
 
 use crate::support::batches::batch_status::APPLIED;
 use crate::support::batches::command_status::{CONDITION_FAILED, NOT_A_NUMBER, OVER_LIMIT};
@@ -14,15 +16,14 @@ const REVISION_OF_ABSENT_KEY: u64 = 0;
 /// each failed condition.
 fn failed_condition_count(count: u16) -> CommandResult {
     CommandResult {
-        count,
+        failed_condition_count: count,
         ..CommandResult::status(CONDITION_FAILED)
     }
 }
 
 fn condition_failed_at(index: u16, current_entry: Option<Entry>) -> CommandResult {
     CommandResult {
-        is_condition: true,
-        count: index, // In a condition's result, this field holds its position in the transaction.
+        condition_index: Some(index),
         entry: current_entry,
         ..CommandResult::status(CONDITION_FAILED)
     }
@@ -42,7 +43,10 @@ fn a_failed_compare_and_swap_returns_the_current_entry() {
     let created = db.apply(put_if_revision_is(REVISION_OF_ABSENT_KEY));
     assert_eq!(created.status, APPLIED);
     assert_eq!(created.first_revision, 2);
-    assert_eq!(created.count, 1, "a transaction counts as one command");
+    assert_eq!(
+        created.command_count, 1,
+        "a transaction counts as one command"
+    );
     assert_eq!(created.results, [CommandResult::ok()]);
 
     let current = Entry::with_value(b"v").at_revision(2);
@@ -52,7 +56,7 @@ fn a_failed_compare_and_swap_returns_the_current_entry() {
         db.apply_for_results(put_if_revision_is(2)),
         [CommandResult::ok()]
     );
-    assert_eq!(db.describe_entries(), ["k=v (revision 4)"]);
+    assert_eq!(db.describe_contents(), ["k=v (revision 4)"]);
 }
 
 #[test]
@@ -92,13 +96,13 @@ fn operations_of_a_transaction_see_each_other_and_share_a_revision() {
         t.if_absent(b"n")
             .increment(b"n", 2)
             .increment(b"n", 3)
-            .append(b"s", b"a")
-            .append(b"s", b"b")
+            .append_to_value(b"s", b"a")
+            .append_to_value(b"s", b"b")
             .delete(b"x")
     });
     assert_eq!(db.apply_for_results(batch), [CommandResult::ok()]);
     assert_eq!(
-        db.describe_entries(),
+        db.describe_contents(),
         ["n=5 (revision 1)", "s=ab (revision 1)"]
     );
 }
@@ -106,26 +110,26 @@ fn operations_of_a_transaction_see_each_other_and_share_a_revision() {
 #[test]
 fn a_failing_operation_undoes_the_whole_transaction() {
     let mut db = TestStore::new();
-    db.apply(Batch::new().put(b"s", b"text").append(b"t", b"12"));
+    db.apply(Batch::new().put(b"s", b"text").append_to_value(b"t", b"12"));
     let batch = Batch::new()
-        .append(b"t", b"34")
+        .append_to_value(b"t", b"34")
         .transaction(|t| {
-            t.append(b"t", b"lost")
+            t.append_to_value(b"t", b"lost")
                 .put(b"u", b"lost")
                 .delete(b"s")
                 .put(b"s", b"not a number")
                 .increment(b"s", 1)
         })
-        .append(b"t", b"56");
+        .append_to_value(b"t", b"56");
     let new_length = CommandResult::number;
-    let increment_index = 4;
-    let failure = CommandResult::transaction_failed_at(increment_index, NOT_A_NUMBER);
+    let position_of_increment = 4;
+    let failure = CommandResult::transaction_failed_at(position_of_increment, NOT_A_NUMBER);
     assert_eq!(
         db.apply_for_results(batch),
         [new_length(4), failure, new_length(6)]
     );
     assert_eq!(
-        db.describe_entries(),
+        db.describe_contents(),
         ["s=text (revision 1)", "t=123456 (revision 5)"]
     );
 }
@@ -133,11 +137,12 @@ fn a_failing_operation_undoes_the_whole_transaction() {
 #[test]
 fn an_overflowing_increment_undoes_the_whole_transaction() {
     let mut db = TestStore::new();
+    // Counters are limited to JavaScript's safe integers.
     let counter_max = ((1u64 << 53) - 1).to_string();
     let batch =
         Batch::new().transaction(|t| t.put(b"n", counter_max.as_bytes()).increment(b"n", 1));
-    let increment_index = 1;
-    let failure = CommandResult::transaction_failed_at(increment_index, OVER_LIMIT);
+    let position_of_increment = 1;
+    let failure = CommandResult::transaction_failed_at(position_of_increment, OVER_LIMIT);
     assert_eq!(db.apply_for_results(batch), [failure]);
     assert_eq!(db.value(b"n"), None);
 }

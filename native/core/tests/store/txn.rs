@@ -6,7 +6,8 @@
 //! 4. Resolve: the participant applies the write set and unlocks the keys.
 //! 5. Forget: the coordinator deletes its record of the transaction.
 //!
-//! Each shard numbers its commands with *revisions*. Times are in milliseconds.
+//! Each shard is a Raft group, and numbers its commands with *revisions*. Each step is one command.
+//! A `Batch` holds the commands of one request. Times are in milliseconds.
 
 use eraft_core::command::{flag, kind};
 use eraft_core::store::{Deadlines, Store, StoreError};
@@ -21,7 +22,7 @@ const CHILD: u32 = 3;
 
 /// Identifies the keys that one prepare has locked. A read set starts with it.
 struct LockId(Vec<u8>);
-/// The Raft term of the coordinator in which it asked for the lock.
+/// The coordinator's Raft term at the time of the prepare. All test logs start in term 1.
 struct Term(i64);
 /// The index of one chunk of a write set.
 struct Chunk(i64);
@@ -45,16 +46,17 @@ impl ShardedStore {
         reply.results.remove(0).entry?.value
     }
 
-    /// Returns the read set.
+    /// Returns the read set, or `None` if a key is already locked.
     fn prepare(&mut self, keys: &[&str]) -> Option<Vec<u8>> {
-        const RETURN_VALUE: u8 = 1;
+        const INCLUDE_VALUE_IN_READ_SET: u8 = 1;
         let mut requests = Vec::new();
         for key in keys {
-            requests.push(RETURN_VALUE);
+            requests.push(INCLUDE_VALUE_IN_READ_SET);
             requests.extend((key.len() as u16).to_le_bytes());
             requests.extend(key.as_bytes());
         }
-        // The command's key only selects the shard. Its value lists the keys to lock.
+        // The command's key only selects the shard. Its value lists the keys to lock, and its
+        // operand names the coordinator.
         let command = Command::new(kind::PREPARE)
             .key(keys[0].as_bytes())
             .value(&requests);
@@ -84,7 +86,8 @@ impl ShardedStore {
     }
 
     /// Fetches one chunk from the coordinator, and applies it to `group`. Returns `None` if either
-    /// step was rejected. If some locked keys have moved to another shard, returns its first key.
+    /// step was rejected. Otherwise returns the end of `group`'s key range, which tells the caller
+    /// where to continue if a split has moved some of the locked keys.
     fn decide_and_resolve(
         &mut self,
         lock: &LockId,
@@ -94,11 +97,11 @@ impl ShardedStore {
         let decide = Command::new(kind::DECIDE).value(&lock.0).operand(chunk);
         let writes = self.apply_step(COORDINATOR, decide)?;
         self.raise_revision_to_highest(group);
-        let first_key_of_group = if group == CHILD { b"b" } else { b"a" };
+        let any_key_of_group = if group == CHILD { b"b" } else { b"a" };
         self.apply_step(
             group,
             Command::new(kind::RESOLVE)
-                .key(first_key_of_group)
+                .key(any_key_of_group)
                 .value(&writes),
         )
     }
@@ -128,7 +131,8 @@ impl ShardedStore {
 
 #[test]
 fn the_coordinator_cannot_write_a_key_that_it_has_not_imported() {
-    // `KEY_LOCKED` is also the status for a key whose lock the transaction does not hold.
+    // `KEY_LOCKED` means that the batch may not use the key. Either a transaction has locked the
+    // key or, as here, a cross-shard batch lacks the lock.
     assert_eq!(two_shards().execute_on_copies(increment(b"a")), KEY_LOCKED);
 }
 
@@ -168,8 +172,8 @@ fn a_transaction_completes_across_restarts_and_a_split_of_the_participant() {
     }
 
     shards.split(PARTICIPANT, CHILD, b"b");
-    let first_key_of_next_shard = shards.decide_and_resolve(lock, Chunk(0), PARTICIPANT);
-    assert_eq!(first_key_of_next_shard.unwrap(), b"b");
+    let end_of_participant_range = shards.decide_and_resolve(lock, Chunk(0), PARTICIPANT);
+    assert_eq!(end_of_participant_range.unwrap(), b"b");
     shards.validate_and_restart();
     // The coordinator has decided, but the child has not resolved yet, so neither may use "c".
     assert_eq!(shards.execute_on_copies(increment(b"c")), KEY_LOCKED);
@@ -200,15 +204,16 @@ fn an_import_requires_the_current_term_and_a_later_revision() {
     assert!(shards.import(read_set, Term(2)));
 }
 
+/// A watcher reads the stream of changes to a shard's keys.
 #[test]
 fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
     let mut shards = two_shards();
     let mut watcher = shards.watch_from_now(PARTICIPANT);
     let lock = &shards.prepare_and_import(&["a"]);
-    // The value is so large that each of the two writes needs its own chunk.
+    // A chunk holds about 1 MiB, so each of the two writes needs its own chunk.
     let value = "x".repeat(600_000);
     shards.execute_on_copies(Batch::new().put(b"a", value.as_bytes()));
-    shards.execute_on_copies(Batch::new().append(b"a", b"y"));
+    shards.execute_on_copies(Batch::new().append_to_value(b"a", b"y"));
 
     let mut is_accepted = |chunk| {
         shards
@@ -216,6 +221,7 @@ fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
             .is_some()
     };
     assert!(!is_accepted(Chunk(1)), "chunk 0 must come first");
+    // A repeated chunk is accepted, but has no effect.
     for chunk in [Chunk(0), Chunk(0), Chunk(1), Chunk(0)] {
         assert!(is_accepted(chunk));
     }
@@ -235,7 +241,7 @@ fn keys_expire_by_the_participants_clock_and_not_while_locked() {
     let lock = &shards.prepare_and_import(&["a", "b", "c"]);
     shards.execute_on_copies(increment(b"a"));
     shards.execute_on_copies(Batch::new().put_with_ttl(b"c", b"new", 200));
-    // "b" is due but locked, so the store postpones its deletion by 250 ms.
+    // At time 50, "b" has expired but is locked, so the store postpones its deletion by 250 ms.
     let mut now = 50;
     shards.advance_time(PARTICIPANT, now);
     shards.delete_expired_keys(PARTICIPANT);
@@ -268,6 +274,8 @@ fn merging_shards_keeps_unresolved_transaction_writes() {
     assert_eq!(merged.value(PARTICIPANT, b"a").unwrap(), b"2");
 }
 
+/// A backup may copy each shard from a different node. Here the participant comes from a node that
+/// has not applied the split, and so still has an old, locked copy of the child's key "c".
 #[test]
 fn merging_a_lagging_shard_does_not_overwrite_keys_of_its_split_child() {
     let start_transaction = |shards: &mut ShardedStore| {

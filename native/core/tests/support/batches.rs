@@ -1,7 +1,8 @@
-//! Builds client requests, and the Raft log records that hold them.
+//! Builds client requests, and the *records* (encoded Raft log entries) that hold them.
 //!
 //! A *batch* holds the commands of one write request. A *session* numbers a client's batches, so
-//! that a retry is applied only once. Each command gets a sequential number, its *revision*.
+//! that a retry is applied only once. Each command gets the next *revision*, a counter of its Raft
+//! group.
 
 use eraft_core::command::{Split, flag, kind, push_batch};
 use eraft_core::generated::command::eraft::command as wire;
@@ -43,7 +44,7 @@ impl<'a> Command<'a> {
         Command { flags, ..self }
     }
 
-    /// Declares how many of the following commands are nested in this one.
+    /// Makes the next `sub_commands` commands part of this one, such as the body of a transaction.
     pub fn sub_commands(self, sub_commands: u16) -> Self {
         Command {
             sub_commands,
@@ -74,6 +75,7 @@ pub struct Batch {
     /// The last sequence number whose reply the client has received.
     pub acknowledged: u64,
     pub secret: u64,
+    /// Addresses the cluster's own metadata keys, which are separate from the clients' keys.
     pub is_for_cluster_metadata: bool,
     /// One header per command. `data` holds their keys and values in the same order.
     pub headers: Vec<wire::CommandHeader>,
@@ -100,6 +102,7 @@ impl Batch {
             .with_secret(SECRET)
     }
 
+    /// Starts an empty batch in a session that `open_session` has opened. The id 0 means none.
     pub fn in_session(session_id: u64) -> Batch {
         Batch {
             session: session_id,
@@ -136,6 +139,7 @@ impl Batch {
         let mut header = wire::CommandHeader::default();
         header.set_kind(command.kind);
         header.set_flags(command.flags);
+        // The wire format calls the sub-commands `parts`, and the operand `number`.
         header.set_parts(command.sub_commands);
         header.set_key_length(command.key.len() as u32);
         header.set_value_length(command.value.len() as u32);
@@ -151,10 +155,11 @@ impl Batch {
     }
 
     pub fn put_returning_previous(self, key: &[u8], value: &[u8]) -> Batch {
-        self.put(key, value).flag_last_command(flag::PREVIOUS)
+        self.put(key, value)
+            .set_flags_of_last_command(flag::PREVIOUS)
     }
 
-    pub fn append(self, key: &[u8], suffix: &[u8]) -> Batch {
+    pub fn append_to_value(self, key: &[u8], suffix: &[u8]) -> Batch {
         self.command(Command::new(kind::APPEND).key(key).value(suffix))
     }
 
@@ -163,7 +168,7 @@ impl Batch {
     }
 
     pub fn delete_returning_previous(self, key: &[u8]) -> Batch {
-        self.delete(key).flag_last_command(flag::PREVIOUS)
+        self.delete(key).set_flags_of_last_command(flag::PREVIOUS)
     }
 
     pub fn increment(self, key: &[u8], by: i64) -> Batch {
@@ -189,10 +194,10 @@ impl Batch {
 
     /// Makes the preceding range deletion start at the end of its range.
     pub fn highest_first(self) -> Batch {
-        self.flag_last_command(flag::FROM_END)
+        self.set_flags_of_last_command(flag::FROM_END)
     }
 
-    fn flag_last_command(mut self, flags: u8) -> Batch {
+    fn set_flags_of_last_command(mut self, flags: u8) -> Batch {
         self.headers.last_mut().unwrap().set_flags(flags);
         self
     }
@@ -211,7 +216,7 @@ impl Batch {
         self
     }
 
-    /// Holds if `key` was last written at `revision`. An absent key has revision 0.
+    /// Adds the condition that `key` was last written at `revision`. An absent key has revision 0.
     pub fn if_revision_is(self, key: &[u8], revision: u64) -> Batch {
         self.command(
             Command::new(kind::REVISION_IS)
@@ -267,7 +272,7 @@ impl Batch {
     }
 }
 
-/// Builds consecutive log records for one group.
+/// Builds consecutive log records for one group. It does not keep them.
 #[derive(Clone, Copy)]
 pub struct LogBuilder {
     pub group: u32,
@@ -314,8 +319,9 @@ impl LogBuilder {
         self.raw_record(KIND_COMMANDS, &encode_payload(batches), count)
     }
 
-    /// Builds the next record from an arbitrary kind and payload. It uses `count` revisions.
-    pub fn raw_record(&mut self, kind: u8, payload: &[u8], count: u32) -> Vec<u8> {
+    /// Builds the next record from an arbitrary kind and payload. Its header claims `command_count`
+    /// commands, whatever the payload holds.
+    pub fn raw_record(&mut self, kind: u8, payload: &[u8], command_count: u32) -> Vec<u8> {
         self.index += 1;
         let header = Header {
             kind,
@@ -324,13 +330,14 @@ impl LogBuilder {
             term: self.term,
             time: START_TIME + self.index,
             first_revision: self.next_revision,
-            count,
+            count: command_count,
         };
-        self.next_revision += u64::from(count);
+        self.next_revision += u64::from(command_count);
         record::build(payload, &header)
     }
 }
 
+/// Returns the payload of a record that holds `batches`.
 pub fn encode_payload(batches: &[Batch]) -> Vec<u8> {
     let mut payload = Vec::new();
     for batch in batches {
@@ -356,16 +363,16 @@ pub fn parse_records(bytes: &[u8]) -> impl Iterator<Item = RecordView<'_>> {
     record::records(bytes).map(|record| record.expect("a valid record"))
 }
 
-pub fn encode_read_batch(keys: &[&[u8]]) -> Vec<u8> {
-    encode_read(keys, /* flags */ 0)
+pub fn encode_read_request(keys: &[&[u8]]) -> Vec<u8> {
+    encode_read_with_flags(keys, /* flags */ 0)
 }
 
 pub fn encode_read_without_values(keys: &[&[u8]]) -> Vec<u8> {
     const OMIT_VALUES: u8 = 1;
-    encode_read(keys, OMIT_VALUES)
+    encode_read_with_flags(keys, OMIT_VALUES)
 }
 
-fn encode_read(keys: &[&[u8]], flags: u8) -> Vec<u8> {
+fn encode_read_with_flags(keys: &[&[u8]], flags: u8) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     let data = builder.create_vector(&keys.concat());
     let lengths: Vec<u32> = keys.iter().map(|key| key.len() as u32).collect();
@@ -381,9 +388,10 @@ fn encode_read(keys: &[&[u8]], flags: u8) -> Vec<u8> {
     builder.finished_data().to_vec()
 }
 
-/// Makes a scan read the current state.
+/// A reserved snapshot id, which makes a scan read the current state.
 pub const NO_SNAPSHOT: u64 = 0;
-/// Makes a scan keep a RocksDB snapshot open for its later pages.
+/// A reserved snapshot id, which makes a scan *pin* (keep open) a RocksDB snapshot for its later
+/// pages.
 pub const PIN_NEW_SNAPSHOT: u64 = 1;
 
 /// A builder for a scan request. By default it scans all client keys in ascending order.
@@ -394,7 +402,7 @@ pub struct ScanRequest {
     pub end: Vec<u8>,
     pub reverse: bool,
     pub keys_only: bool,
-    /// The maximum number of entries in one page.
+    /// The maximum number of keys in one page.
     pub limit: u32,
     /// The maximum size of one page.
     pub page_bytes: u32,

@@ -1,16 +1,20 @@
 //! Data directories for tests of the storage engine, which is a node's WAL and RocksDB store.
+//!
+//! An in-memory disk is registered in the process under a name. It has two separate parts: one for
+//! the files of the store, and one for all other files. *File operations* are the calls to the
+//! second part.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use eraft_core::engine::{self, Engine, EngineError, Options};
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::{Wal, WalOptions};
 use tempfile::TempDir;
 
-use super::engines::{MIB, disk_name, memory_options, options};
-use super::split_scenario::small_options;
+use super::engines::{MIB, default_options};
 use super::test_engine::TestEngine;
 
 /// A data directory, and the options with which to open it. Clones refer to the same directory,
@@ -36,25 +40,26 @@ impl Drop for Cleanup {
 
 impl DataDir {
     pub fn in_memory() -> DataDir {
-        let name = disk_name("engine");
+        static NEXT_DISK: AtomicU32 = AtomicU32::new(0);
+        let name = format!("engine-{}", NEXT_DISK.fetch_add(1, Ordering::Relaxed));
         DataDir {
-            options: memory_options(&name),
+            options: default_options(Path::new("/data"), Some(&name)),
             _cleanup: Rc::new(Cleanup::MemoryDisk { name }),
         }
     }
 
-    /// RocksDB flushes, and the WAL starts a new segment, after only a few writes.
+    /// Uses small memtables and WAL segments, so that a short test can fill them.
     pub fn in_memory_with_small_buffers() -> DataDir {
-        let mut dir = DataDir::in_memory();
-        dir.options = small_options(dir.disk_name());
-        dir
+        DataDir::in_memory()
+            .with_small_wal_segments()
+            .with_options(|options| options.memtable_bytes = 64 * 1024)
     }
 
     /// The directory does not exist until it is opened.
     pub fn on_real_disk() -> DataDir {
         let parent = tempfile::tempdir().unwrap();
         DataDir {
-            options: options(&parent.path().join("data"), /* memory_disk */ None),
+            options: default_options(&parent.path().join("data"), /* memory_disk */ None),
             _cleanup: Rc::new(Cleanup::RealDisk {
                 _deleted_on_drop: parent,
             }),
@@ -67,7 +72,8 @@ impl DataDir {
         changed
     }
 
-    /// By default an engine has no threads, and works only when the test calls `step`.
+    /// Gives the engine background threads. By default it has none, and the test does their work by
+    /// calling `step`.
     pub fn with_threads(&self) -> DataDir {
         self.with_options(|options| options.stepped = false)
     }
@@ -81,12 +87,13 @@ impl DataDir {
         self.with_options(|options| options.node_id = node_id)
     }
 
-    /// Changes the bootstrap id, which all nodes of a cluster share.
+    /// Changes the bootstrap id, which identifies a cluster like etcd's initial cluster token.
     pub fn in_another_cluster(&self) -> DataDir {
         self.with_options(|options| options.bootstrap_id.as_mut().unwrap()[0] += 1)
     }
 
-    /// By default, small entries are applied on the thread that asks for it.
+    /// Leaves all log entries to the background apply thread. By default, the calling thread
+    /// applies small ones itself.
     pub fn applying_only_on_the_apply_thread(&self) -> DataDir {
         self.with_background_store_writes_above_bytes(0)
     }
@@ -97,7 +104,8 @@ impl DataDir {
         self.with_options(|options| options.inline_bytes_max = bytes)
     }
 
-    /// Also shrinks the WAL's cache of recent entries, and the maximum size of one WAL write.
+    /// Shrinks the WAL's files (segments), its cache of recent entries (tail), and its unit of
+    /// writing (frame).
     pub fn with_small_wal_segments(&self) -> DataDir {
         self.with_options(|options| {
             options.segment_bytes = 8 * 1024;
@@ -113,8 +121,9 @@ impl DataDir {
         })
     }
 
-    /// Uses the options of a node with peers: `open` accepts a corrupted WAL, which the peers can
-    /// repair, and records an id for each start (an *incarnation*).
+    /// Makes `open` truncate a corrupted WAL instead of rejecting it, as on a node whose peers can
+    /// resend the lost entries. Such a node also records an id for each start (an *incarnation*),
+    /// so that its peers notice if the directory is replaced by an older copy.
     pub fn in_repair_mode(&self) -> DataDir {
         self.with_options(|options| {
             options.repair = true;
@@ -131,7 +140,7 @@ impl DataDir {
         self.try_open().unwrap()
     }
 
-    /// A background thread calls `callback` when it notifies the caller of its progress.
+    /// `callback` runs on a background thread of the engine whenever that thread reports progress.
     pub fn open_with_notification_callback(
         &self,
         callback: impl Fn() + Send + Sync + 'static,
@@ -140,10 +149,10 @@ impl DataDir {
         TestEngine::attach_with_callback(engine, self, callback).unwrap()
     }
 
-    /// Opens the directory, and durably records that the node may have voted.
-    pub fn open_as_cluster_member(&self) -> TestEngine {
+    /// Opens the directory, and durably sets the mark that a node must set before its first vote.
+    pub fn open_and_mark_as_having_voted(&self) -> TestEngine {
         let engine = self.open();
-        engine.mark_as_cluster_member().unwrap();
+        engine.mark_as_having_voted().unwrap();
         engine
     }
 
@@ -187,13 +196,17 @@ impl DataDir {
             .fail_next_writes(count);
     }
 
+    pub fn stop_failing_store_writes(&self) {
+        self.fail_next_store_writes(0);
+    }
+
     pub fn fail_next_store_flush(&self) {
         engine::memory_store(self.disk_name())
             .unwrap()
             .fail_next_flushes(1);
     }
 
-    /// Leaves no space for RocksDB. The WAL and the snapshots are not affected.
+    /// Leaves no space for RocksDB. The WAL and the Raft snapshots are not affected.
     pub fn fill_store_disk(&self) {
         engine::memory_store(self.disk_name())
             .unwrap()
@@ -218,7 +231,7 @@ impl DataDir {
 
     /// Bypasses the engine, and gives `group` an empty log, as if it had a snapshot at `index`.
     pub fn forge_log_that_starts_after(&self, index: u64, group: u32) {
-        // Only the sizes must match those of the engine. The other values are arbitrary.
+        // The first three options match those of the engine. The other values are arbitrary.
         let options = WalOptions {
             segment_bytes: self.options.segment_bytes,
             tail_bytes: self.options.tail_bytes,
@@ -235,9 +248,9 @@ impl DataDir {
         let on_progress = Arc::new(|| ());
         let (wal, _) =
             Wal::open(self.file_system(), &self.join("log"), options, on_progress).unwrap();
-        let (term, time, next_revision, conf) = (1, 0, 1, None);
+        let (term, timestamp, next_revision, raft_conf) = (1, 0, 1, None);
         // `rebase` replaces the group's log with an empty one.
-        wal.rebase(group, index, term, time, next_revision, conf)
+        wal.rebase(group, index, term, timestamp, next_revision, raft_conf)
             .unwrap();
         wal.close().unwrap();
     }

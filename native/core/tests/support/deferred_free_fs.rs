@@ -18,8 +18,8 @@ pub struct DeferredFreeFs {
 
 #[derive(Default)]
 struct OpenFiles {
-    /// The most recently opened handle of each path. Dropping a handle closes it, and its `Weak`
-    /// then no longer upgrades.
+    /// The handle of each path, which upgrades until the file is closed. If a file is opened twice,
+    /// only the later handle is tracked.
     open: BTreeMap<PathBuf, Weak<dyn File>>,
     /// Files that were still open when they were removed.
     removed: Vec<Weak<dyn File>>,
@@ -41,8 +41,8 @@ impl DeferredFreeFs {
         open.map(|file| file.len().unwrap()).sum()
     }
 
-    /// Lowers the capacity of `inner` by the size of the removed but open files, which `inner` no
-    /// longer counts.
+    /// `inner` frees a file's space as soon as it is removed. To compensate, this lowers the
+    /// capacity of `inner` by the size of the files that are removed but still open.
     fn update_capacity(&self) {
         let available = self.capacity.saturating_sub(self.removed_but_open_bytes());
         self.inner.set_capacity(Some(available));
@@ -94,8 +94,8 @@ impl FileSystem for DeferredFreeFs {
         self.inner.sync_dir(dir)
     }
 
-    fn lock(&self, path: &Path, text: &str) -> io::Result<Box<dyn Lock>> {
-        self.inner.lock(path, text)
+    fn lock(&self, path: &Path, holder_name: &str) -> io::Result<Box<dyn Lock>> {
+        self.inner.lock(path, holder_name)
     }
 }
 

@@ -5,23 +5,30 @@ use std::path::Path;
 
 use eraft_core::sys::{self, Fault, FileSystem, MemoryFileSystem, OpenMode};
 
+/// Test helpers for `MemoryFileSystem`. An *operation* is one file system call.
 pub trait TestDisk: Sized {
-    /// Returns a copy of the disk that has all synced writes, and only some of the others.
+    /// Returns a copy of the disk that has all synced writes, and an arbitrary but repeatable
+    /// subset of the unsynced ones.
     fn after_power_loss(&self) -> Self;
-    /// Like `after_power_loss`. The seed decides which unsynced writes survive.
+    /// Like `after_power_loss`, but `seed` decides which unsynced writes survive.
     fn after_power_loss_with_seed(&self, seed: u64) -> Self;
     /// Returns a copy of the disk on which all writes are synced.
     fn synced_copy(&self) -> Self;
-    /// Injects a fault into a later file system call. The next call is `n = 1`.
+    /// Injects `fault` into the n-th operation from now. The next operation is `n = 1`.
     fn fail_nth_next_operation(&self, n: u64, fault: Fault);
-    /// Returns the number of file system calls that `work` makes.
+    /// Returns the number of operations that `work` performs.
     fn count_operations(&self, work: impl FnOnce()) -> u64;
+    /// Sets the capacity of the disk so that exactly `bytes` are free.
     fn limit_free_bytes(&self, bytes: u64);
     fn read_file(&self, path: impl AsRef<Path>) -> Vec<u8>;
+    /// Creates a file, without syncing it.
     fn create_file(&self, path: impl AsRef<Path>, bytes: &[u8]);
+    /// Overwrites part of a file, without syncing it.
     fn overwrite_at(&self, path: &Path, offset: usize, bytes: &[u8]);
     fn flip_bit_in_byte(&self, path: &Path, offset: usize);
+    /// Truncates a file, and syncs it.
     fn truncate_file(&self, path: &Path, length: usize);
+    /// Durably exchanges the names of two files in one directory.
     fn swap_files(&self, first: &Path, second: &Path);
 }
 
@@ -67,6 +74,7 @@ impl TestDisk for MemoryFileSystem {
     }
 
     fn flip_bit_in_byte(&self, path: &Path, offset: usize) {
+        // The bit varies with the offset, so that a loop over offsets covers all bit positions.
         let mask = 1 << (offset % 8);
         self.flip_bits(path, offset as u64, mask);
     }

@@ -1,21 +1,26 @@
 //! Sends requests to a storage engine, and decodes what it returns. The engine has two output
 //! queues: *results* hold the replies to the commands of applied log entries, and *responses*
-//! answer background requests, such as a read from disk.
+//! complete background requests, such as a read from disk.
+//!
+//! A read also gets an immediate *answer*, outside these queues. The answer has the values if
+//! RocksDB has them in memory. Otherwise it is empty, and the values follow in a response.
 
 use std::ops::RangeInclusive;
 
-use eraft_core::engine::{EngineError, EngineHandle, ErrorCode, RESULT_HEADER_BYTES, ReadOutcome};
+use eraft_core::engine::{
+    EngineError, EngineHandle, ErrorCode, RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES, ReadOutcome,
+};
 
 use super::batches::{
     Entry, GROUP, Page, Reply, ScanRequest, decode_read_result, decode_reply, decode_scan_page,
-    encode_read_batch,
+    encode_read_request,
 };
-use super::engines::{MIB, take_responses, u32_at};
+use super::engines::{MIB, u32_at};
 use super::test_engine::TestEngine;
 
-/// The engine answers every read at once, but without the values if it needs the disk. A read and
-/// its answer both start with two u32 fields: their length and the request id.
+/// A read and its answer both start with two u32 fields: the length of the body and the request id.
 pub const READ_HEADER_BYTES: usize = 8;
+/// Each read, answer, reply and response is padded to a multiple of this many bytes.
 const ALIGNMENT: usize = 8;
 /// The body of a response that only reports success.
 pub const EMPTY_BODY: Vec<u8> = Vec::new();
@@ -23,7 +28,7 @@ pub const EMPTY_BODY: Vec<u8> = Vec::new();
 pub struct EntryResult {
     pub index: u64,
     pub group: u32,
-    /// One reply for each batch of commands in the entry.
+    /// One reply for each batch (the commands of one client request) in the log entry.
     pub replies: Vec<Reply>,
 }
 
@@ -32,17 +37,17 @@ pub struct Response {
     pub outcome: Result<Vec<u8>, EngineError>,
 }
 
-pub struct ReadResult {
+pub struct ReadData {
     /// The number of commands that had been applied when the keys were read.
     pub revision: u64,
     /// The value and metadata of each requested key, or `None` if the key does not exist.
     pub entries: Vec<Option<Entry>>,
 }
 
-impl ReadResult {
-    pub fn decode(bytes: &[u8]) -> ReadResult {
+impl ReadData {
+    pub fn decode(bytes: &[u8]) -> ReadData {
         let (revision, entries) = decode_read_result(bytes);
-        ReadResult { revision, entries }
+        ReadData { revision, entries }
     }
 
     pub fn values(&self) -> Vec<Option<Vec<u8>>> {
@@ -68,21 +73,21 @@ pub fn with_read_header(request_id: u32, body: &[u8]) -> Vec<u8> {
 
 pub fn read_request(request_id: u32, keys: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let keys: Vec<&[u8]> = keys.iter().map(AsRef::as_ref).collect();
-    with_read_header(request_id, &encode_read_batch(&keys))
+    with_read_header(request_id, &encode_read_request(&keys))
 }
 
 /// The engine's immediate answer to one read.
 pub struct ReadAnswer {
     pub request_id: u32,
-    /// `None` if the result will come through the response queue.
-    pub result: Option<ReadResult>,
+    /// `None` if the values will come through the response queue.
+    pub data: Option<ReadData>,
 }
 
 #[derive(Debug, PartialEq)]
 pub enum CacheLookup {
     Found(Vec<u8>),
     Absent,
-    /// The key may be on disk, or a write to it may be pending.
+    /// The key may be on disk, or an acknowledged write has not reached RocksDB yet.
     CannotAnswerFromMemory,
     NeedsBufferOf(usize),
 }
@@ -90,13 +95,13 @@ pub enum CacheLookup {
 #[derive(Clone, Copy)]
 pub enum ScanAt {
     CurrentState,
-    /// Creates a RocksDB snapshot. The returned page has its id, for use in later scans.
+    /// Creates a RocksDB snapshot. The scan returns the snapshot's id, for use in later scans.
     NewRocksDbSnapshot,
     RocksDbSnapshot(u64),
 }
 
 /// Decodes the first result in `bytes`, and advances `bytes` past it.
-fn take_entry_result(bytes: &mut &[u8]) -> EntryResult {
+fn decode_next_result(bytes: &mut &[u8]) -> EntryResult {
     const BATCH_COUNT_OFFSET: usize = 16;
     const PAYLOAD_LENGTH_OFFSET: usize = 20;
     const GROUP_OFFSET: usize = 24;
@@ -121,9 +126,29 @@ fn take_entry_result(bytes: &mut &[u8]) -> EntryResult {
 pub fn decode_entry_results(mut bytes: &[u8]) -> Vec<EntryResult> {
     let mut results = Vec::new();
     while !bytes.is_empty() {
-        results.push(take_entry_result(&mut bytes));
+        results.push(decode_next_result(&mut bytes));
     }
     results
+}
+
+/// Decodes the first response in `bytes`, and advances `bytes` past it.
+fn decode_next_response(bytes: &mut &[u8]) -> Response {
+    const SUCCESS: u32 = 0;
+    let [body_length, request_id, status] = [0, 4, 8].map(|offset| u32_at(bytes, offset));
+    let end = RESPONSE_HEADER_BYTES + body_length as usize;
+    let body = &bytes[RESPONSE_HEADER_BYTES..end];
+    *bytes = &bytes[end.next_multiple_of(ALIGNMENT)..];
+    let outcome = match status {
+        SUCCESS => Ok(body.to_vec()),
+        code => Err(EngineError::new(
+            ErrorCode::from_wire_code(code as u16),
+            String::from_utf8_lossy(body),
+        )),
+    };
+    Response {
+        request_id,
+        outcome,
+    }
 }
 
 /// Sends concatenated read requests, and returns one answer for each.
@@ -137,8 +162,8 @@ pub fn send_reads(handle: &EngineHandle, group: u32, requests: &[u8]) -> Vec<Rea
     while !bytes.is_empty() {
         let (length, request_id) = (u32_at(bytes, 0) as usize, u32_at(bytes, 4));
         let body = &bytes[READ_HEADER_BYTES..][..length];
-        let result = (length > 0).then(|| ReadResult::decode(body));
-        answers.push(ReadAnswer { request_id, result });
+        let data = (length > 0).then(|| ReadData::decode(body));
+        answers.push(ReadAnswer { request_id, data });
         bytes = &bytes[READ_HEADER_BYTES + length.next_multiple_of(ALIGNMENT)..];
     }
     answers
@@ -149,6 +174,10 @@ impl TestEngine {
         let mut buffer = vec![0; 4 * MIB];
         let length = usize::try_from(self.take_results(&mut buffer)).expect("the results fit");
         decode_entry_results(&buffer[..length])
+    }
+
+    pub fn result_queue_bytes(&self) -> u64 {
+        self.poll().results_bytes
     }
 
     pub fn take_indexes_of_results(&self) -> Vec<u64> {
@@ -171,29 +200,22 @@ impl TestEngine {
     }
 
     pub fn take_all_responses(&self) -> Vec<Response> {
-        let decode = |(request_id, status, bytes): (u32, u32, Vec<u8>)| {
-            let outcome = match status {
-                0 => Ok(bytes),
-                _ => Err(EngineError::new(
-                    ErrorCode::from_wire_code(status as u16),
-                    String::from_utf8_lossy(&bytes),
-                )),
-            };
-            Response {
-                request_id,
-                outcome,
-            }
-        };
-        take_responses(self).into_iter().map(decode).collect()
+        let mut buffer = vec![0; 4 * MIB];
+        let length = usize::try_from(self.take_responses(&mut buffer)).expect("the responses fit");
+        let mut bytes = &buffer[..length];
+        let mut responses = Vec::new();
+        while !bytes.is_empty() {
+            responses.push(decode_next_response(&mut bytes));
+        }
+        responses
     }
 
     /// Returns the request id of each queued response, and whether the request succeeded.
     pub fn take_request_outcomes(&self) -> Vec<(u32, Result<(), ErrorCode>)> {
-        let summarize =
-            |Response {
-                 request_id,
-                 outcome,
-             }| (request_id, outcome.map(drop).map_err(|error| error.code));
+        let summarize = |response: Response| {
+            let outcome = response.outcome.map(|_body| ());
+            (response.request_id, outcome.map_err(|error| error.code))
+        };
         self.take_all_responses()
             .into_iter()
             .map(summarize)
@@ -202,7 +224,7 @@ impl TestEngine {
 
     /// Waits for the response to one request, and discards all other responses.
     pub fn await_response(&self, request_id: u32) -> Result<Vec<u8>, EngineError> {
-        self.run_or_wait_until(|| self.has_response());
+        self.drive_until(|| self.has_response());
         let mut responses = self.take_all_responses().into_iter();
         let response = responses.find(|response| response.request_id == request_id);
         response
@@ -218,33 +240,34 @@ impl TestEngine {
     }
 
     fn send_read(&self, group: u32, keys: &[impl AsRef<[u8]>]) -> ReadAnswer {
+        // Cannot collide with the ids from `start_request`, which count up from 1.
         const REQUEST_ID: u32 = u32::MAX;
         let answer = send_reads(self, group, &read_request(REQUEST_ID, keys)).remove(0);
         assert_eq!(answer.request_id, REQUEST_ID);
         answer
     }
 
-    pub fn read_from_memory(&self, group: u32, keys: &[impl AsRef<[u8]>]) -> ReadResult {
+    pub fn read_without_disk_io(&self, group: u32, keys: &[impl AsRef<[u8]>]) -> ReadData {
         self.send_read(group, keys)
-            .result
+            .data
             .expect("the keys are in memory")
     }
 
-    pub fn read_from_memory_or_disk(&self, keys: &[impl AsRef<[u8]>]) -> ReadResult {
-        let ReadAnswer { request_id, result } = self.send_read(GROUP, keys);
-        result.unwrap_or_else(|| ReadResult::decode(&self.await_response(request_id).unwrap()))
+    pub fn read_allowing_disk_io(&self, keys: &[impl AsRef<[u8]>]) -> ReadData {
+        let ReadAnswer { request_id, data } = self.send_read(GROUP, keys);
+        data.unwrap_or_else(|| ReadData::decode(&self.await_response(request_id).unwrap()))
     }
 
     /// Panics if the key would have to be read from disk.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<String> {
-        self.read_from_memory(GROUP, &[key]).first_value()
+        self.read_without_disk_io(GROUP, &[key]).first_value()
     }
 
-    pub fn get_from_memory_or_disk(&self, key: impl AsRef<[u8]>) -> Option<String> {
-        self.read_from_memory_or_disk(&[key]).first_value()
+    pub fn get_allowing_disk_io(&self, key: impl AsRef<[u8]>) -> Option<String> {
+        self.read_allowing_disk_io(&[key]).first_value()
     }
 
-    /// Reads one key from memory. Unlike a read, a lookup is never continued in the background.
+    /// Looks for one key in RocksDB's memtables and block cache, and never falls back to the disk.
     pub fn look_up_in_cache(&self, key: impl AsRef<[u8]>) -> CacheLookup {
         self.look_up_in_cache_with_buffer(key, &mut vec![0; MIB])
     }
@@ -263,12 +286,13 @@ impl TestEngine {
         }
     }
 
-    /// Requests the first two keys.
+    /// Requests a scan of the two lowest keys, and returns the request id.
     pub fn start_scan(&self, at: ScanAt) -> u32 {
-        // In a scan request, the snapshot ids 0 and 1 have special meanings.
+        const NO_SNAPSHOT: u64 = 0;
+        const CREATE_SNAPSHOT: u64 = 1;
         let snapshot = match at {
-            ScanAt::CurrentState => 0,
-            ScanAt::NewRocksDbSnapshot => 1,
+            ScanAt::CurrentState => NO_SNAPSHOT,
+            ScanAt::NewRocksDbSnapshot => CREATE_SNAPSHOT,
             ScanAt::RocksDbSnapshot(id) => id,
         };
         let scan = ScanRequest {
@@ -297,7 +321,7 @@ impl TestEngine {
         buffer[..length.unwrap() as usize].to_vec()
     }
 
-    /// Requests encoded entries from the WAL on disk.
+    /// Requests encoded entries from the WAL on disk, and returns the request id.
     pub fn start_log_fetch(&self, indexes: RangeInclusive<u64>, bytes_max: usize) -> u32 {
         let (first, last) = indexes.into_inner();
         self.start_request(|id| self.fetch_records(GROUP, first, last, bytes_max, id))

@@ -1,5 +1,9 @@
-//! Moves Raft snapshots between storage engines, and provides a leader and a follower to do it
-//! with. A snapshot file is sent in numbered *parts*, after an *announcement* that describes it.
+//! A leader, several followers, and methods that send a Raft snapshot from one to another. Each of
+//! them is only a storage engine: a node's WAL and RocksDB store. A snapshot file is sent in
+//! numbered *parts*, after an *announcement* that describes it.
+//!
+//! A client *session* numbers its requests, so that a resent request takes effect only once.
+//! Sessions are part of the state in a snapshot.
 
 use eraft_core::engine::{EngineError, SnapshotInfo};
 use eraft_core::snapshot::Announcement;
@@ -8,34 +12,41 @@ use eraft_core::wal::HardState;
 use super::batches::{Batch, GROUP, Reply};
 use super::data_dirs::DataDir;
 use super::engines::u32_at;
-use super::snapshots::{announcement, create_snapshot_of, read_parts};
+use super::snapshots::{announcement, create_snapshot_for_group, read_parts};
+use super::test_engine::ResultMode::KeepResults;
 use super::test_engine::{TestEngine, key, put, value};
 
 pub const LEADER_TERM: u64 = 3;
-pub const LEADER_LAST_INDEX: u64 = 20;
+/// The leader's log has these puts, then the opening of a session, and then these increments. Each
+/// entry has one command.
+const LEADER_PUTS: u64 = 17;
+const LEADER_INCREMENTS: u64 = 2;
+pub const LEADER_LAST_INDEX: u64 = LEADER_PUTS + 1 + LEADER_INCREMENTS;
 /// A session's id is the number of the command that opened it, counted from 1.
-pub const LEADER_SESSION_ID: u64 = 18;
+pub const LEADER_SESSION_ID: u64 = LEADER_PUTS + 1;
+/// The log index at which `LEADER_CONF` takes effect.
 pub const LEADER_CONF_INDEX: u64 = 5;
-/// The engine does not interpret a Raft configuration.
+/// The leader's Raft configuration. Any bytes will do, because the engine only stores them.
 pub const LEADER_CONF: &[u8] = b"members";
 pub const KEY_ONLY_ON_LEADER: &str = "only on the leader";
 
+/// Higher than the snapshot's term, so that tests can check that an installation does not lower it.
 pub const FOLLOWER_TERM: u64 = 4;
 pub const FOLLOWER_LAST_INDEX: u64 = 6;
+/// Sorts before all other keys, so a scan returns it first.
 pub const KEY_ONLY_ON_FOLLOWER: &str = "a key only on the follower";
 
-/// Returns a leader that has applied 17 puts, opened a client session, and then incremented
-/// "counter" twice in that session.
+/// Returns a leader that has applied its whole log.
 pub fn leader() -> TestEngine {
     let mut leader = TestEngine::in_memory();
     leader.submit_vote_in_term(LEADER_TERM).unwrap();
     leader.append_and_apply(put(KEY_ONLY_ON_LEADER, "new"));
-    for n in 1..=16 {
+    for n in 1..LEADER_PUTS {
         leader.append_and_apply(put(key(n), value(n)));
     }
     let session_id = leader.append_and_apply_for_replies(Batch::open_session())[0].session_id();
     assert_eq!(session_id, LEADER_SESSION_ID);
-    for sequence in 1..=2 {
+    for sequence in 1..=LEADER_INCREMENTS {
         leader.append_and_apply(
             Batch::in_session(session_id)
                 .sequence(sequence)
@@ -66,11 +77,13 @@ pub fn follower_with_entries_of_term(term: u64) -> TestEngine {
     follower.append_and_apply(put(KEY_ONLY_ON_FOLLOWER, "old"));
     follower.append_and_apply(Batch::open_session());
     while follower.last_log_index() < FOLLOWER_LAST_INDEX {
-        follower.append_and_apply(put(key(100 + follower.last_log_index()), "old"));
+        let key_unknown_to_leader = key(100 + follower.last_log_index());
+        follower.append_and_apply(put(key_unknown_to_leader, "old"));
     }
     follower
 }
 
+/// Returns a follower whose entries conflict with the leader's, because they have an older term.
 pub fn outdated_follower() -> TestEngine {
     follower_with_entries_of_term(LEADER_TERM - 1)
 }
@@ -95,7 +108,7 @@ impl TestEngine {
     /// Appends and applies one entry, and returns one reply per batch of commands.
     pub fn append_and_apply_for_replies(&mut self, batches: impl AsRef<[Batch]>) -> Vec<Reply> {
         let index = self.append_durably(batches);
-        self.start_apply_with_results_up_to(index).unwrap();
+        self.start_apply_up_to(index, KeepResults);
         self.run_until_idle();
         self.take_entry_results().pop().expect("applied").replies
     }
@@ -106,16 +119,16 @@ impl TestEngine {
     }
 
     pub fn create_snapshot_and_wait(&self) -> SnapshotInfo {
-        create_snapshot_of(self, GROUP)
+        create_snapshot_for_group(self, GROUP)
     }
 
     /// Creates a snapshot, and reads all of its parts.
     pub fn export_snapshot(&self) -> Snapshot {
-        self.export_snapshot_of(GROUP)
+        self.export_snapshot_for_group(GROUP)
     }
 
-    pub fn export_snapshot_of(&self, group: u32) -> Snapshot {
-        let info = create_snapshot_of(self, group);
+    pub fn export_snapshot_for_group(&self, group: u32) -> Snapshot {
+        let info = create_snapshot_for_group(self, group);
         Snapshot {
             parts: read_parts(self, &info),
             info,

@@ -1,4 +1,5 @@
-//! Commands on one distributed lock. Clients are identified by name, and TTLs are in milliseconds.
+//! Commands on one distributed lock, which is stored under `LOCK_KEY`. Clients are identified by
+//! name. The holder gets a *fencing token*, a number that is higher for each new holder.
 
 use eraft_core::command::{LOCK_REQUEST_ID_BYTES, kind};
 
@@ -6,6 +7,7 @@ use super::batches::{Batch, Command, GROUP};
 use super::shards::{ShardedStore, StoreHelpers};
 
 pub const LOCK_KEY: &[u8] = b"lock";
+const NOT_THE_HOLDER: i64 = 0;
 
 impl ShardedStore {
     /// Returns the fencing token, or `None` if the client has to wait in the lock's queue.
@@ -20,20 +22,21 @@ impl ShardedStore {
 
     /// Returns true if the client held the lock.
     pub fn unlock(&mut self, client: &str) -> bool {
+        const UNLOCKED: i64 = 1;
         let result = self.apply_lock_command(Command::new(kind::UNLOCK), client);
-        assert!(matches!(result, None | Some(1)));
+        assert!(matches!(result, None | Some(UNLOCKED)));
         result.is_some()
     }
 
-    /// Returns the fencing token for a lock or renewal, and 1 for an unlock. Returns `None` if the
-    /// client does not hold the lock.
+    /// Returns the command's numeric result, or `None` if the client does not hold the lock.
     fn apply_lock_command(&mut self, command: Command, client: &str) -> Option<i64> {
         // The command must go to the Raft group (shard) that owns the key. In these tests, a shard
         // split always moves the key to the new group.
         let newest_group = *self.store().groups().last().unwrap_or(&GROUP);
+        // The store knows a holder or waiter by a fixed-size id. Here that is the padded name.
         let request_id = format!("{client:LOCK_REQUEST_ID_BYTES$}");
         let batch = Batch::new().command(command.key(LOCK_KEY).value(request_id.as_bytes()));
         let number = self.apply(newest_group, batch).results[0].number;
-        (number != 0).then_some(number)
+        (number != NOT_THE_HOLDER).then_some(number)
     }
 }

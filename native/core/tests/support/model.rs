@@ -2,7 +2,8 @@
 //! store with it. A `Batch` holds the commands of one client request.
 //!
 //! Each command gets a revision, a number that increases by one per command. A transaction counts
-//! as one command.
+//! as one command. It consists of *conditions*, and of *operations* (writes to single keys) that
+//! run only if all conditions hold.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,6 +17,7 @@ use super::batches::command_status::{CONDITION_FAILED, NOT_A_NUMBER, OK, OVER_LI
 use super::batches::{Batch, CommandResult, Entry, Reply};
 
 const NO_SESSION: u64 = 0;
+/// The operand of a range deletion that does not stop after some number of keys.
 const NO_LIMIT: i64 = -1;
 
 /// Maps each key to its (revision, value).
@@ -32,7 +34,7 @@ pub struct Model {
 #[derive(Default)]
 pub struct ModelSession {
     /// The sequence number of the last applied batch.
-    pub sequence: u64,
+    pub last_sequence: u64,
     /// The client has received the replies up to this sequence number.
     pub acknowledged: u64,
     /// The revision at which the session was last used. The least recently used one is evicted.
@@ -68,7 +70,7 @@ impl Model {
         let success = Reply {
             status: APPLIED,
             first_revision: revision,
-            count: batch.command_count(),
+            command_count: batch.command_count(),
             last_sequence: 0,
             results: vec![],
         };
@@ -95,8 +97,9 @@ impl Model {
             return rejected(UNKNOWN_SESSION, 0);
         };
         session.last_used = revision;
-        let last_sequence = session.sequence;
+        let last_sequence = session.last_sequence;
         if batch.sequence <= session.acknowledged {
+            // The store discards a reply once the client has acknowledged it.
             return rejected(RESULTS_DISCARDED, last_sequence);
         }
         if batch.sequence <= last_sequence {
@@ -115,7 +118,7 @@ impl Model {
             ..success
         };
         let session = self.sessions.get_mut(&batch.session).unwrap();
-        session.sequence = batch.sequence;
+        session.last_sequence = batch.sequence;
         session.acknowledged = session.acknowledged.max(batch.acknowledged);
         session.replies.insert(batch.sequence, reply.clone());
         reply
@@ -139,8 +142,8 @@ impl Model {
         );
     }
 
-    /// Executes the batch and returns its command results. A batch has no results if it consists
-    /// only of puts and deletes that do not ask for the previous entry.
+    /// Executes the batch and returns the result of each command. Returns no results at all if the
+    /// batch consists only of puts and deletes that do not ask for the previous entry.
     fn execute_commands(&mut self, batch: &Batch, first_revision: u64) -> Vec<CommandResult> {
         let commands = decode(batch);
         let mut results = Vec::new();
@@ -186,16 +189,14 @@ impl Model {
             .filter(|(_, condition)| !condition_holds(&self.entries, condition))
             .map(|(position, condition)| CommandResult {
                 status: CONDITION_FAILED,
-                // In the result of a condition, `count` says which condition it is.
-                count: position as u16,
-                is_condition: true,
+                condition_index: Some(position as u16),
                 entry: entry(&self.entries, &condition.key),
-                number: 0,
+                ..CommandResult::default()
             })
             .collect();
         if !failed.is_empty() {
             let summary = CommandResult {
-                count: failed.len() as u16,
+                failed_condition_count: failed.len() as u16,
                 ..CommandResult::status(CONDITION_FAILED)
             };
             return [vec![summary], failed].concat();
@@ -224,7 +225,9 @@ impl Model {
         if command.flags & flag::FROM_END != 0 {
             keys.reverse();
         }
-        keys.truncate(usize::try_from(command.operand).unwrap_or(usize::MAX));
+        if command.operand != NO_LIMIT {
+            keys.truncate(command.operand as usize);
+        }
         for key in &keys {
             self.entries.remove(key);
         }

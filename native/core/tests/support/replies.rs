@@ -1,7 +1,8 @@
 //! Decodes the store's responses to writes, reads and scans.
 //!
 //! A *batch* holds the commands of one write request. A *session* numbers a client's batches, so
-//! that a retry is applied only once. Each command gets a sequential number, its *revision*.
+//! that a retry is applied only once. Each command gets the next *revision*, a counter of its Raft
+//! group. The store answers each batch with one `Reply`, which holds the *results* of its commands.
 
 use eraft_core::generated::command::eraft::command as wire;
 
@@ -13,6 +14,7 @@ pub mod batch_status {
     pub const SEQUENCE_GAP: u8 = 2;
     /// The batch was applied earlier, but the session no longer has its results.
     pub const RESULTS_DISCARDED: u8 = 3;
+    /// The batch lacks the secret number that the client chose when it opened the session.
     pub const WRONG_SECRET: u8 = 4;
     pub const WRONG_SHARD: u8 = 5;
     /// A cross-shard transaction has locked one of the keys.
@@ -23,14 +25,16 @@ pub mod command_status {
     pub const OK: u8 = 0;
     pub const CONDITION_FAILED: u8 = 1;
     pub const NOT_A_NUMBER: u8 = 2;
+    /// The command exceeds a limit by itself, such as the maximum size of a value.
     pub const OVER_LIMIT: u8 = 3;
-    /// The command was not executed, because its log entry had already caused too much work.
+    /// The command was not executed, because earlier commands had used up the limit on the work of
+    /// one Raft log entry.
     pub const RETRY_LATER: u8 = 4;
 }
 
 // Flags of a command's result.
 const RESULT_HAS_ENTRY: u32 = 1;
-const RESULT_IS_CONDITION: u32 = 2;
+const RESULT_IS_FAILED_CONDITION: u32 = 2;
 const RESULT_VALUE_OMITTED: u32 = 4;
 
 // An entry's header packs its key length and two flags into one number.
@@ -41,18 +45,19 @@ const ENTRY_PRESENT: u32 = 1 << 31;
 /// The response to one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
+    /// One of `batch_status`.
     pub status: u8,
-    /// The revision of the batch's first command.
+    /// The revision of the batch's first command, or 0 if the batch was rejected.
     pub first_revision: u64,
-    /// The number of commands in the batch.
-    pub count: u32,
+    pub command_count: u32,
     /// The sequence number of the last applied batch of the client's session, or 0 without one.
     pub last_sequence: u64,
+    /// Empty if no command returns anything, as in a batch of plain puts and deletes.
     pub results: Vec<CommandResult>,
 }
 
 impl Reply {
-    /// Returns the id of the session that the batch has opened, which is that command's revision.
+    /// For a batch that opens a session. The session's id is the revision of the opening command.
     pub fn session_id(&self) -> u64 {
         self.first_revision
     }
@@ -62,26 +67,29 @@ impl Reply {
     }
 }
 
-/// The decoded result of one command.
+/// The decoded result of one command. A transaction is one command, whose writes run only if all
+/// its conditions hold. Its result is followed by one extra result for each condition that failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandResult {
+    /// One of `command_status`.
     pub status: u8,
-    /// The number of failed conditions of a transaction. If `is_condition` is set, the position of
-    /// that condition instead.
-    pub count: u16,
     /// The numeric result, such as the new value after an increment.
     pub number: i64,
-    /// A transaction's result is followed by one extra result for each condition that failed.
-    pub is_condition: bool,
+    /// Set in the result of a transaction.
+    pub failed_condition_count: u16,
+    /// Set in the extra result of a failed condition: its position in the transaction.
+    pub condition_index: Option<u16>,
+    /// For example, what a put has overwritten, or what a failed condition has found.
     pub entry: Option<Entry>,
 }
 
+/// A key with its value, and the revision of its last write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Empty except in scans.
     pub key: Vec<u8>,
     pub revision: u64,
-    /// `None` if the value was not requested, or did not fit into the response.
+    /// Empty if the value was not requested, and `None` if it did not fit into the response.
     pub value: Option<Vec<u8>>,
 }
 
@@ -110,9 +118,10 @@ impl CommandResult {
         CommandResult::default()
     }
 
-    pub fn transaction_failed_at(operation_index: i64, status: u8) -> CommandResult {
+    /// The result of a transaction in which the write at `write_index` has failed.
+    pub fn transaction_failed_at(write_index: i64, status: u8) -> CommandResult {
         CommandResult {
-            number: operation_index,
+            number: write_index,
             ..CommandResult::status(status)
         }
     }
@@ -152,7 +161,7 @@ pub fn decode_reply(bytes: &[u8]) -> Reply {
     Reply {
         status: batch.status(),
         first_revision: batch.first_revision(),
-        count: batch.count(),
+        command_count: batch.count(),
         last_sequence: batch.last_sequence(),
         results,
     }
@@ -170,11 +179,13 @@ fn decode_command_result(result: &wire::CommandResult, data: &mut &[u8]) -> Comm
             result.value_length()
         },
     );
+    let is_condition = flags & RESULT_IS_FAILED_CONDITION != 0;
     CommandResult {
         status: result.status(),
-        count: result.count(),
         number: result.number(),
-        is_condition: flags & RESULT_IS_CONDITION != 0,
+        // These two share the field `count` of the wire format.
+        failed_condition_count: if is_condition { 0 } else { result.count() },
+        condition_index: is_condition.then_some(result.count()),
         entry: present.then(|| Entry {
             key: Vec::new(),
             revision: result.revision(),
@@ -189,17 +200,17 @@ fn take(data: &mut &[u8], length: u32) -> Vec<u8> {
     taken.to_vec()
 }
 
-/// Decodes the index and the replies of each applied log entry. An entry's output is a header,
-/// followed by one reply per batch:
+/// Decodes the output of `Store::apply` into the index and the replies of each Raft log entry. For
+/// each log entry, the output has a header, followed by one reply per batch:
 ///
 /// ```text
 /// header | index u64 | term u64 | reply count u32 | total bytes of the replies u32 |
 /// reply  | length u32 | zero u32 | ResultBatch, padded to a multiple of 8 bytes |
 /// ```
-pub fn decode_replies(mut remaining: &[u8]) -> Vec<(u64, Vec<Reply>)> {
+pub fn decode_apply_output(mut remaining: &[u8]) -> Vec<(u64, Vec<Reply>)> {
     let u32_from = |bytes: &mut &[u8]| u32::from_le_bytes(take(bytes, 4).try_into().unwrap());
     let u64_from = |bytes: &mut &[u8]| u64::from_le_bytes(take(bytes, 8).try_into().unwrap());
-    let mut entries = Vec::new();
+    let mut decoded = Vec::new();
     while !remaining.is_empty() {
         let index = u64_from(&mut remaining);
         let _term = u64_from(&mut remaining);
@@ -214,12 +225,12 @@ pub fn decode_replies(mut remaining: &[u8]) -> Vec<(u64, Vec<Reply>)> {
             replies.push(decode_reply(&padded[..length as usize]));
         }
         assert!(body.is_empty());
-        entries.push((index, replies));
+        decoded.push((index, replies));
     }
-    entries
+    decoded
 }
 
-/// Returns the revision of the read, and the entry of each key.
+/// Returns the group's revision at the time of the read, and the entry of each key.
 pub fn decode_read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
     let result = flatbuffers::root::<wire::ReadResult>(bytes).expect("a ReadResult");
     let mut data = result.data().map_or(&[][..], |data| data.bytes());

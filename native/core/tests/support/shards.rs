@@ -1,6 +1,7 @@
 //! A test store (the RocksDB state machine) with several Raft groups, one per shard. Each group has
 //! its own in-memory log of *records*, which are encoded log entries. A `Batch` holds the commands
-//! of one client request.
+//! of one client request, and gets one `Reply`. A *split* moves the upper part of a *parent*
+//! group's keys to a new *child* group.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +11,11 @@ use eraft_core::store::{
 };
 
 use super::batches::{
-    Batch, Entry, GROUP, LogBuilder, Reply, ScanRequest, decode_replies, encode_read_batch,
+    Batch, Entry, GROUP, LogBuilder, Reply, ScanRequest, decode_apply_output, encode_read_request,
     parse_records, split_at,
 };
 pub use super::store_helpers::StoreHelpers;
-use super::store_helpers::{WITH_RESULTS, collect_rows};
+use super::store_helpers::{WITH_REPLIES, collect_rows};
 use super::stores::open_in_memory;
 
 #[derive(Default)]
@@ -68,9 +69,9 @@ impl ShardedStore {
         }
     }
 
-    /// Merges groups from several stores into the `GROUP` of a new store, as the restore of a
-    /// backup does. `sources` must be in key order. `deadlines` says whether a key with a TTL keeps
-    /// its expiry time or its remaining time.
+    /// Merges several groups into the `GROUP` of a new store, as the restore of a backup does. Each
+    /// source names a group and the store to copy it from, in the order of the groups' key ranges.
+    /// `deadlines` says whether a key with a TTL keeps its expiry time or its remaining time.
     pub fn merge(sources: &[(u32, &ShardedStore)], deadlines: Deadlines) -> ShardedStore {
         let mut merged = ShardedStore::new();
         let store = merged.store();
@@ -80,12 +81,15 @@ impl ShardedStore {
             let mut export = source.store().export(group).unwrap();
             let (range, position) = (export.key_range().clone(), export.applied());
             let is_merge_target = group == GROUP;
-            // The client keys that are added to `part` also become keys of `merged_state`.
-            let part = store
+            // Each source is first installed as a group of its own. Its staged state shares the
+            // RocksDB key prefix for client data with `merged_state`, so the data ends up there.
+            let shard_state = store
                 .stage_shard_for_merge(&merged_state, &range, is_merge_target)
                 .unwrap();
-            store.stage_rows(&part, &collect_rows(&mut export)).unwrap();
-            store.install(group, &part, range, position);
+            store
+                .stage_rows(&shard_state, &collect_rows(&mut export))
+                .unwrap();
+            store.install_staged_state(group, &shard_state, range, position);
         }
         store.merge_shards(GROUP, &merged_state, deadlines).unwrap();
         let log = GroupLog::starting_after(GROUP, store.applied(GROUP));
@@ -102,10 +106,11 @@ impl ShardedStore {
         self.apply_pending_records(group).pop().expect("a reply")
     }
 
+    /// Applies the rest of the group's log, and returns the replies to all batches in it.
     pub fn apply_pending_records(&mut self, group: u32) -> Vec<Reply> {
         let log = &self.logs[&group];
         let mut output = Vec::new();
-        // One call of `Store::apply` may stop before the last record.
+        // One call of `Store::apply` stops early after a split, or when it has done too much work.
         loop {
             let applied_count = self
                 .store()
@@ -118,15 +123,15 @@ impl ShardedStore {
             }
             let records = &mut parse_records(&pending);
             self.store()
-                .apply(group, records, WITH_RESULTS, &mut output)
+                .apply(group, records, WITH_REPLIES, &mut output)
                 .unwrap();
         }
-        let records = decode_replies(&output).into_iter();
+        let records = decode_apply_output(&output).into_iter();
         records.flat_map(|(_index, replies)| replies).collect()
     }
 
-    /// Moves the keys from `key` upwards to the group `child`. Returns the child, if it was
-    /// created.
+    /// Moves the keys from `key` upwards to the group `child`. Returns `None` if no child was
+    /// created: the split is invalid, or `child` already exists or was removed.
     pub fn split(&mut self, parent: u32, child: u32, key: &[u8]) -> Option<SplitChild> {
         self.apply_encoded_split(parent, &split_at(key, child).encode())
     }
@@ -156,15 +161,15 @@ impl ShardedStore {
     pub fn crash_and_replay(&mut self) {
         drop(self.store.take());
         self.store = Some(open_in_memory(&self.disk, StoreOptions::default()));
-        let mut waiting: Vec<u32> = self.logs.keys().copied().collect();
-        while !waiting.is_empty() {
-            // A lost child exists again only after its parent has replayed the split.
+        let mut unreplayed_groups: Vec<u32> = self.logs.keys().copied().collect();
+        while !unreplayed_groups.is_empty() {
+            // The crash undoes an unflushed split, so a child may have to wait for its parent.
             let exists = |&group: &u32| group == GROUP || self.key_range_of(group).is_some();
-            let next = waiting
+            let next = unreplayed_groups
                 .iter()
                 .position(exists)
                 .expect("a split recreates each lost group");
-            self.apply_pending_records(waiting.remove(next));
+            self.apply_pending_records(unreplayed_groups.remove(next));
         }
         // The store lists the children that the replay has recreated. They already have logs here,
         // so the list is discarded.
@@ -173,7 +178,7 @@ impl ShardedStore {
 
     pub fn read(&self, group: u32, keys: &[&[u8]]) -> Result<Vec<Option<Entry>>, StoreError> {
         let snapshot = self.store().read_snapshot(group).unwrap();
-        let result = self.read_encoded_in_snapshot(&snapshot, &encode_read_batch(keys))?;
+        let result = self.read_encoded_in_snapshot(&snapshot, &encode_read_request(keys))?;
         Ok(result.entries)
     }
 
@@ -181,11 +186,13 @@ impl ShardedStore {
         self.read(group, &[key]).unwrap().remove(0)?.value
     }
 
+    /// Returns the group's keys with their values, up to one page of a scan (1,000 keys).
     pub fn entries(&self, group: u32) -> Vec<Entry> {
         let range = self.key_range_of(group).expect("a group");
         let whole_range = ScanRequest {
             first: range.start,
             end: range.end,
+            // A `system` range holds the cluster's own metadata instead of client keys.
             is_for_cluster_metadata: range.system,
             ..ScanRequest::default()
         };

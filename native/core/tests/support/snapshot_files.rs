@@ -1,5 +1,7 @@
-//! Finds, damages and parses Raft snapshot files, and makes a new cluster from a backup (which has
-//! the same format) or from the data of a surviving node.
+//! Helpers for Raft snapshot files, and for the two ways to replace a lost cluster:
+//!
+//! - *Restore* creates a data directory from a backup, which has the format of a snapshot file.
+//! - *Unsafe recovery* creates one from the data of a surviving node, without a quorum.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -43,37 +45,40 @@ impl DataDir {
         write_backup_file(&self.file_system(), backup);
     }
 
+    /// Creates this data directory from the file at `BACKUP_PATH`.
     pub fn restore_backup_file(&self) -> Result<(), EngineError> {
         let conf = NEW_RAFT_CONF.to_vec();
         restore_data_dir(
             Path::new(BACKUP_PATH),
             conf,
-            // Keys keep their expiry time, rather than their remaining TTL.
+            // A key with a TTL expires at its original time, however old the backup is.
             Deadlines::Absolute,
             self.options.clone(),
         )
     }
 
-    pub fn restore(&self, backup: &[u8]) -> Result<(), EngineError> {
+    pub fn save_and_restore_backup(&self, backup: &[u8]) -> Result<(), EngineError> {
         self.save_backup_file(backup);
         self.restore_backup_file()
     }
 }
 
 impl TestEngine {
-    /// Turns this node's data into a new cluster, which takes effect at the next start. Returns the
-    /// path at which the old data will be kept.
+    /// Builds the data directory of a new cluster from this node's data. It replaces the node's
+    /// directory at the next start. Returns the path at which the old data will be kept.
     pub fn recover_unsafely(&self) -> Result<PathBuf, EngineError> {
-        self.recover_unsafely_using(&[])
+        self.recover_unsafely_with_snapshots(&[])
     }
 
-    /// Also uses these snapshots, which the node has received but not installed.
-    pub fn recover_unsafely_using(
+    /// Like `recover_unsafely`, but includes the data of snapshots that the node has received but
+    /// not installed.
+    pub fn recover_unsafely_with_snapshots(
         &self,
         received_snapshots: &[SnapshotId],
     ) -> Result<PathBuf, EngineError> {
-        // A new seed gives the new cluster other ids than the old one.
-        let options = self.dir.with_random_seed(9).options;
+        // With the old seed, the new directory would repeat the old one's random ids.
+        let unused_seed = 9;
+        let options = self.dir.with_random_seed(unused_seed).options;
         recover_data_dir(
             self.engine(),
             received_snapshots,
@@ -97,6 +102,7 @@ pub struct SnapshotContents {
 
 /// Panics if the file's structure or one of its checksums is wrong.
 pub fn parse_snapshot(file_bytes: &[u8]) -> SnapshotContents {
+    // `verify` reads from a file, so the bytes are first written to a scratch disk.
     let fs = MemoryFileSystem::new();
     write_backup_file(&fs, file_bytes);
     let mut rows = Vec::new();

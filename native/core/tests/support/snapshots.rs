@@ -1,6 +1,7 @@
-//! Creates and transfers Raft snapshots with storage engines that have no threads, and work only
-//! when `step` is called. A snapshot file is sent in numbered *parts*, after an *announcement* that
-//! describes it.
+//! Creates and transfers Raft snapshots between storage engines (each a WAL and a RocksDB store).
+//! The engines have no threads: each call of `step` does one unit of background work, and returns
+//! false if there is none. A snapshot file is sent in numbered *parts*, after an *announcement*
+//! that describes it.
 
 use eraft_core::engine::{EngineError, SnapshotInfo};
 use eraft_core::snapshot::Announcement;
@@ -9,7 +10,7 @@ use super::engines::u32_at;
 use super::install_fixtures::Snapshot;
 use super::test_engine::{TestEngine, incompressible_bytes, key, put, value};
 
-/// Log entries that each write one short value and one value of `value_bytes` bytes.
+/// Log entries that each write one short value and one larger value of `value_bytes` bytes.
 pub struct Workload {
     pub entries: u64,
     pub value_bytes: usize,
@@ -29,10 +30,9 @@ impl Workload {
 }
 
 /// Creates a snapshot of the group's applied state.
-pub fn create_snapshot_of(engine: &TestEngine, group: u32) -> SnapshotInfo {
-    // `request` supplies a request id, runs the engine, and returns the body of the response.
-    let response = engine.request_and_wait(|id| engine.create_snapshot(group, id));
-    assert!(response.unwrap().is_empty());
+pub fn create_snapshot_for_group(engine: &TestEngine, group: u32) -> SnapshotInfo {
+    let response = engine.request_and_wait(|request_id| engine.create_snapshot(group, request_id));
+    assert!(response.unwrap().is_empty(), "this response has no body");
     engine.latest_snapshot(group).unwrap().expect("created")
 }
 
@@ -47,8 +47,10 @@ pub fn announcement(info: &SnapshotInfo) -> Announcement {
 }
 
 pub fn read_parts(engine: &TestEngine, info: &SnapshotInfo) -> Vec<Vec<u8>> {
-    let read_part =
-        |number| engine.request_and_wait(|id| engine.read_snapshot_part(&info.id, number, id));
+    let read_part = |number| {
+        engine
+            .request_and_wait(|request_id| engine.read_snapshot_part(&info.id, number, request_id))
+    };
     (0..info.part_count)
         .map(|number| read_part(number).unwrap())
         .collect()
@@ -57,8 +59,8 @@ pub fn read_parts(engine: &TestEngine, info: &SnapshotInfo) -> Vec<Vec<u8>> {
 /// Runs the engine, and returns the body of the response to a request. Returns an error if either
 /// the request or the whole engine has failed.
 pub fn try_await_response(engine: &TestEngine, request_id: u32) -> Result<Vec<u8>, EngineError> {
-    // A full disk makes the engine pause a task and report that it is idle. It retries the task at
-    // its next step.
+    // When the disk is full, `step` returns false although the request is unfinished, and the next
+    // `step` retries it. So the engine is run a few times.
     const ATTEMPTS: usize = 3;
     let mut responses = Vec::new();
     for _ in 0..ATTEMPTS {
@@ -81,6 +83,7 @@ pub fn try_receive_and_install(
     engine: &TestEngine,
     snapshot: &Snapshot,
 ) -> Result<(), EngineError> {
+    // Only one request is pending at a time, so all can use the same id.
     const REQUEST_ID: u32 = 1;
     let SnapshotInfo {
         group,
@@ -91,7 +94,7 @@ pub fn try_receive_and_install(
     } = snapshot.info;
     // Each response starts with the number of the part that the engine needs next.
     let await_next_part_number =
-        || try_await_response(engine, REQUEST_ID).map(|body| u32_at(&body, 0));
+        || try_await_response(engine, REQUEST_ID).map(|body| u32_at(&body, /* offset */ 0));
 
     engine.receive_snapshot(group, snapshot.announcement(), REQUEST_ID)?;
     let mut next = await_next_part_number()?;
@@ -100,7 +103,7 @@ pub fn try_receive_and_install(
         next = await_next_part_number()?;
     }
 
-    // The engine uses the Raft membership configuration in the snapshot.
+    // Without a replacement, the engine takes the Raft membership from the snapshot.
     let replacement_raft_conf = None;
     engine.install_snapshot(group, index, term, replacement_raft_conf, REQUEST_ID)?;
     try_await_response(engine, REQUEST_ID).map(drop)

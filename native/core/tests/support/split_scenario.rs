@@ -1,50 +1,39 @@
 //! A scenario with two shard splits, which result in three Raft groups. It runs on an *engine*: a
-//! node's write-ahead log (WAL) together with its RocksDB store. A *record* is an encoded log
-//! entry, and a *digest* is a hash of a group's state.
+//! node's write-ahead log (WAL) together with its RocksDB store. A split is a log entry that moves
+//! the upper keys of a *parent* group to a new *child* group. A *record* is an encoded log entry.
 
 use std::collections::BTreeMap;
 
-use eraft_core::engine::{EngineError, EngineHandle, Options};
+use eraft_core::engine::EngineError;
 use eraft_core::record::KIND_SPLIT;
 
 use super::batches::{Batch, LogBuilder, split_at};
-use super::engines::*;
+use super::test_engine::TestEngine;
 
-/// The last log index of groups 1, 2 and 3. A new group continues from the index of its split
-/// entry.
+/// The last log index of groups 1, 2 and 3. A child's log does not start at 1, but right after the
+/// index of the split entry that created it.
 pub const LAST_INDEXES: [u64; 3] = [10, 13, 15];
+
+const ARBITRARY_VALUE: [u8; 300] = [7; 300];
 
 pub struct SplitScenario {
     /// Keyed by group and log index.
     records: BTreeMap<(u32, u64), Vec<u8>>,
-    /// The digest that each group had when it first reached each index. Later visits to the index,
-    /// such as after a crash, must produce the same digest.
-    digests: BTreeMap<(u32, u64), String>,
+    /// The hash of each group's state when it first applied each index. Applying that index again,
+    /// after a crash or on another engine, must produce the same hash.
+    state_hashes: BTreeMap<(u32, u64), String>,
     /// If true, the scenario flushes the store and compacts the log after every third entry.
-    pub flushes: bool,
-}
-
-/// Returns options with small memtables, so that RocksDB flushes on its own during a test.
-pub fn small_options(name: &str) -> Options {
-    Options {
-        segment_bytes: 8 * 1024,
-        // The cache of recent log records.
-        tail_bytes: 4 * 1024,
-        // The maximum size of one WAL write.
-        frame_bytes_max: 4 * 1024,
-        memtable_bytes: 64 * 1024,
-        ..memory_options(name)
-    }
+    should_flush: bool,
 }
 
 impl SplitScenario {
-    /// Builds the scenario. Group 1 splits at `h` into group 2, which then splits at `p` into group
-    /// 3.
-    pub fn new(flushes: bool) -> SplitScenario {
+    /// Builds the scenario. Group 1 gives the keys >= "h" to group 2, which later gives the keys >=
+    /// "p" to group 3.
+    fn new(should_flush: bool) -> SplitScenario {
         let mut scenario = SplitScenario {
             records: BTreeMap::new(),
-            digests: BTreeMap::new(),
-            flushes,
+            state_hashes: BTreeMap::new(),
+            should_flush,
         };
         let mut log1 = LogBuilder::default();
         scenario.add_puts(&mut log1, &["a", "h", "p", "b", "i", "q"]);
@@ -60,7 +49,7 @@ impl SplitScenario {
 
     fn add_puts(&mut self, log: &mut LogBuilder, keys: &[&str]) {
         for key in keys {
-            let record = log.record(&[Batch::new().put(key.as_bytes(), &[7; 300])]);
+            let record = log.record(&[Batch::new().put(key.as_bytes(), &ARBITRARY_VALUE)]);
             self.records.insert((log.group, log.index), record);
         }
     }
@@ -78,10 +67,11 @@ impl SplitScenario {
     }
 
     /// Runs the scenario from the engine's current state to the end. Sets `durable_indexes` to the
-    /// last index of each group that the WAL has reported as durable.
+    /// last index of each group that the WAL has reported as durable, so that the caller knows them
+    /// even after an error.
     pub fn run(
         &mut self,
-        handle: &EngineHandle,
+        engine: &TestEngine,
         durable_indexes: &mut BTreeMap<u32, u64>,
     ) -> Result<(), EngineError> {
         loop {
@@ -89,8 +79,8 @@ impl SplitScenario {
             for group in 1..=3 {
                 // Groups 2 and 3 exist only once their split entry has been applied. Until then,
                 // the engine has no key range for them.
-                if group == 1 || handle.key_range_and_size(group)?.is_some() {
-                    let has_advanced = self.advance(handle, group, durable_indexes)?;
+                if group == 1 || engine.key_range_and_size(group)?.is_some() {
+                    let has_advanced = self.apply_next_record(engine, group, durable_indexes)?;
                     is_done &= !has_advanced;
                 }
             }
@@ -100,59 +90,62 @@ impl SplitScenario {
         }
     }
 
-    /// Logs and applies the group's next record. Returns false if no record is left.
-    pub fn advance(
+    /// Writes the group's next record to the WAL, and applies it. Returns false if no record is
+    /// left.
+    pub fn apply_next_record(
         &mut self,
-        handle: &EngineHandle,
+        engine: &TestEngine,
         group: u32,
         durable_indexes: &mut BTreeMap<u32, u64>,
     ) -> Result<bool, EngineError> {
-        let index = handle.applied(group)? + 1;
+        let index = engine.applied_index_for_group(group)? + 1;
         let Some(record) = self.records.get(&(group, index)) else {
             return Ok(false);
         };
         // After a restart, the record may already be in the log.
-        if handle.durable_log(group)?.last_index < index {
-            let no_hard_state_changes = Vec::new();
-            handle.submit(record, no_hard_state_changes)?;
-            handle.start_wal_write()?;
-            run_until_idle(handle);
-            if let Some(failure) = handle.failure() {
+        if engine.durable_log(group)?.last_index < index {
+            engine.submit_encoded(record)?;
+            engine.start_wal_write()?;
+            engine.run_until_idle();
+            if let Some(failure) = engine.failure() {
                 return Err(failure);
             }
             durable_indexes.insert(group, index);
         }
-        handle.apply(group, index, /* want_results */ false)?;
-        run_until_idle(handle);
-        if handle.applied(group)? < index {
-            return Err(handle
+        engine.apply(group, index, /* want_results */ false)?;
+        engine.run_until_idle();
+        if engine.applied_index_for_group(group)? < index {
+            return Err(engine
                 .failure()
                 .expect("the entry is applied unless the engine has failed"));
         }
-        self.check_digest(handle, group)?;
-        if self.flushes && index.is_multiple_of(3) {
-            handle.flush()?;
-            run_until_idle(handle);
-            handle.allow_compaction(group, index)?; // Compacts the Raft log up to `index`.
-            run_until_idle(handle);
+        self.check_state_hash(engine, group)?;
+        if self.should_flush && index.is_multiple_of(3) {
+            engine.start_store_flush()?;
+            engine.run_until_idle();
+            engine.allow_compaction(group, index)?; // Compacts the Raft log up to `index`.
+            engine.run_until_idle();
         }
         Ok(true)
     }
 
-    /// Checks that the group's digest equals the one seen earlier at the same index: the state must
-    /// depend only on the log.
-    pub fn check_digest(&mut self, handle: &EngineHandle, group: u32) -> Result<(), EngineError> {
-        let (index, digest) = handle.digest(group)?;
-        let expected = self.digests.entry((group, index)).or_insert(digest.clone());
-        assert_eq!(*expected, digest, "group {group} after entry {index}");
+    /// Checks that the group's state hash equals the one seen earlier at the same index: the state
+    /// must depend only on the log.
+    pub fn check_state_hash(&mut self, engine: &TestEngine, group: u32) -> Result<(), EngineError> {
+        let (index, hash) = engine.digest(group)?;
+        let expected = self
+            .state_hashes
+            .entry((group, index))
+            .or_insert(hash.clone());
+        assert_eq!(*expected, hash, "group {group} after entry {index}");
         Ok(())
     }
 
     pub fn with_flushes() -> SplitScenario {
-        SplitScenario::new(/* flushes */ true)
+        SplitScenario::new(/* should_flush */ true)
     }
 
     pub fn without_flushes() -> SplitScenario {
-        SplitScenario::new(/* flushes */ false)
+        SplitScenario::new(/* should_flush */ false)
     }
 }

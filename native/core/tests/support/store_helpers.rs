@@ -1,7 +1,8 @@
 //! Wrappers around `Store`, the RocksDB state machine, that encode requests and decode responses.
 //!
 //! A *record* is an encoded Raft log entry, and a *row* is a RocksDB key with its value. Methods
-//! that name no Raft group use the default one, `GROUP`.
+//! that name no Raft group use the default one, `GROUP`. A `ReadSnapshot` is a RocksDB snapshot of
+//! one group. Reading from *memory* uses only the memtables and the caches.
 
 use eraft_core::store::{
     AppliedPosition, ApplyMode, CachedRead, Export, KeyRange, ReadSnapshot, ReadTier, StagedState,
@@ -9,20 +10,21 @@ use eraft_core::store::{
 };
 
 use super::batches::{
-    Entry, GROUP, Page, Reply, ScanRequest, decode_read_result, decode_replies, decode_scan_page,
-    encode_read_batch, parse_records,
+    Entry, GROUP, Page, Reply, ScanRequest, decode_apply_output, decode_read_result,
+    decode_scan_page, encode_read_request, parse_records,
 };
 
 /// Makes the store return a reply to each client request in the records.
-pub const WITH_RESULTS: ApplyMode = ApplyMode {
+pub const WITH_REPLIES: ApplyMode = ApplyMode {
     wants_results: true,
     no_slowdown: false,
 };
-pub const WITHOUT_RESULTS: ApplyMode = ApplyMode {
+pub const WITHOUT_REPLIES: ApplyMode = ApplyMode {
     wants_results: false,
     no_slowdown: false,
 };
-/// Returns `Busy` instead of waiting for a disk read or a RocksDB write stall.
+/// Like `WITH_REPLIES`, but fails with `StoreError::Busy` instead of waiting for a disk read or a
+/// RocksDB write stall.
 pub const NONBLOCKING: ApplyMode = ApplyMode {
     wants_results: true,
     no_slowdown: true,
@@ -32,15 +34,17 @@ pub type Row = (Vec<u8>, Vec<u8>);
 
 #[derive(Debug, PartialEq)]
 pub struct Executed {
-    /// The index, term and revision of the last record that was executed.
+    /// The log position of the last record that was executed.
     pub position: AppliedPosition,
+    /// For each record, one reply per client request in it.
     pub replies_by_record: Vec<Vec<Reply>>,
 }
 
 #[derive(Debug, PartialEq)]
 pub struct ReadResult {
-    /// Each command takes the next revision. This is that of the last command that the read sees.
+    /// The group's *revision*, a counter of its commands, at the time of the read.
     pub revision: u64,
+    /// The value and revision of each requested key, or `None` if the key is absent.
     pub entries: Vec<Option<Entry>>,
 }
 
@@ -61,6 +65,7 @@ pub trait StoreHelpers {
         decode_executed(|out| self.store().execute(GROUP, records, mode, out))
     }
 
+    /// Writes the changes that `execute_records` has buffered to RocksDB, where reads see them.
     fn write_buffered_changes(&self) -> Result<AppliedPosition, StoreError> {
         let fail_on_write_stall = false;
         self.store().write(GROUP, fail_on_write_stall)
@@ -72,24 +77,26 @@ pub trait StoreHelpers {
         decode_executed(|out| self.store().apply(GROUP, records, mode, out))
     }
 
+    /// Like `try_apply_records`, but requests no replies and panics on an error.
     fn apply_records(&self, records: &[u8]) -> AppliedPosition {
-        self.try_apply_records(records, WITHOUT_RESULTS)
+        self.try_apply_records(records, WITHOUT_REPLIES)
             .unwrap()
             .position
     }
 
-    /// Returns `None` if the read needs the disk, but `tier` allows only memory.
-    fn read_encoded(
+    /// Runs an encoded read request. Returns `None` if it needs the disk, but `tier` is
+    /// `ReadTier::Memory`.
+    fn read_from_tier(
         &self,
         snapshot: &ReadSnapshot,
         request: &[u8],
         tier: ReadTier,
     ) -> Result<Option<ReadResult>, StoreError> {
-        let (outcome, output) =
+        let (is_complete, output) =
             capture_output(|out| self.store().read(snapshot, request, tier, out));
-        if outcome != Ok(true) {
+        if is_complete != Ok(true) {
             assert!(output.is_empty(), "an incomplete read must write no output");
-            return outcome.map(|_| None);
+            return is_complete.map(|_| None);
         }
         let (revision, entries) = decode_read_result(&output);
         Ok(Some(ReadResult { revision, entries }))
@@ -101,22 +108,23 @@ pub trait StoreHelpers {
         snapshot: &ReadSnapshot,
         keys: &[impl AsRef<[u8]>],
     ) -> Option<ReadResult> {
-        let request = encode_read_batch(&as_slices(keys));
-        self.read_encoded(snapshot, &request, ReadTier::Memory)
+        let request = encode_read_request(&as_slices(keys));
+        self.read_from_tier(snapshot, &request, ReadTier::Memory)
             .unwrap()
     }
 
     fn read_in_snapshot(&self, snapshot: &ReadSnapshot, keys: &[impl AsRef<[u8]>]) -> ReadResult {
-        let request = encode_read_batch(&as_slices(keys));
+        let request = encode_read_request(&as_slices(keys));
         self.read_encoded_in_snapshot(snapshot, &request).unwrap()
     }
 
+    /// Like `read_in_snapshot`, for a request that is already encoded and may be invalid.
     fn read_encoded_in_snapshot(
         &self,
         snapshot: &ReadSnapshot,
         request: &[u8],
     ) -> Result<ReadResult, StoreError> {
-        let result = self.read_encoded(snapshot, request, ReadTier::All)?;
+        let result = self.read_from_tier(snapshot, request, ReadTier::All)?;
         Ok(result.expect("a read that may use the disk always completes"))
     }
 
@@ -128,12 +136,13 @@ pub trait StoreHelpers {
         keys: &[impl AsRef<[u8]>],
         budget_bytes: &mut usize,
     ) -> bool {
-        let request = encode_read_batch(&as_slices(keys));
+        let request = encode_read_request(&as_slices(keys));
         self.store()
             .read_cached_within(snapshot, &request, budget_bytes, &mut Vec::new())
             .unwrap()
     }
 
+    /// Reads the current value of one key, without a snapshot.
     fn get_from_memory(&self, group: u32, key: &[u8]) -> MemoryRead {
         let (outcome, value) = capture_output(|out| self.store().get_cached(group, key, out));
         match outcome.unwrap() {
@@ -143,8 +152,9 @@ pub trait StoreHelpers {
         }
     }
 
+    /// Runs an encoded scan request, and returns the encoded page of keys.
     fn scan_encoded(&self, group: u32, request: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let now_ms = 0;
+        let now_ms = 0; // The time stands still, so the snapshot of a scan never expires.
         let (outcome, page) = capture_output(|out| self.store().scan(group, request, now_ms, out));
         assert!(
             outcome.is_ok() || page.is_empty(),
@@ -187,17 +197,25 @@ pub trait StoreHelpers {
         collect_rows(&mut self.store().export(group).unwrap())
     }
 
-    /// Adds rows to `staged`, a state that readers cannot see until it is installed.
+    /// Adds rows to `staged`, which hides the rows of an incoming Raft snapshot from readers until
+    /// it is installed.
     fn stage_rows(&self, staged: &StagedState, rows: &[Row]) -> Result<(), StoreError> {
         let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
         self.store().add_rows(staged, &mut rows)
     }
 
     /// Makes `staged` the state of `group`, as the receiver of a Raft snapshot does.
-    fn install(&self, group: u32, staged: &StagedState, range: KeyRange, at: AppliedPosition) {
-        let no_raft_log_metadata = b"";
+    fn install_staged_state(
+        &self,
+        group: u32,
+        staged: &StagedState,
+        range: KeyRange,
+        at: AppliedPosition,
+    ) {
+        // A real receiver also saves where its Raft log must now begin.
+        let no_log_start = b"";
         self.store()
-            .install_state(group, staged, range, at, no_raft_log_metadata)
+            .install_state(group, staged, range, at, no_log_start)
             .unwrap();
     }
 }
@@ -212,12 +230,13 @@ pub fn as_slices(keys: &[impl AsRef<[u8]>]) -> Vec<&[u8]> {
     keys.iter().map(AsRef::as_ref).collect()
 }
 
+/// Returns all rows of `export`, the cursor over a group's rows from which a Raft snapshot is made.
 pub fn collect_rows(export: &mut Export) -> Vec<Row> {
-    const PAUSE_AFTER_ROW: bool = false;
+    const KEEP_GOING: bool = false;
     let mut rows = Vec::new();
     let is_complete = export.visit_rows(&mut |key, value| {
         rows.push((key.to_vec(), value.to_vec()));
-        PAUSE_AFTER_ROW
+        KEEP_GOING
     });
     assert!(is_complete.unwrap());
     rows
@@ -253,7 +272,8 @@ fn decode_executed(
         "a failed call must write no output"
     );
     let position = outcome?;
-    let (indexes, replies_by_record): (Vec<u64>, _) = decode_replies(&output).into_iter().unzip();
+    let (indexes, replies_by_record): (Vec<u64>, _) =
+        decode_apply_output(&output).into_iter().unzip();
     let first_index = position.index + 1 - indexes.len() as u64;
     assert_eq!(indexes, Vec::from_iter(first_index..=position.index));
     Ok(Executed {

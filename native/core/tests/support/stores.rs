@@ -1,7 +1,8 @@
 //! A store (the RocksDB state machine) on an in-memory disk, with a log for replay after a crash.
 //!
 //! A `Batch` holds the commands of one client request, and a *record* is an encoded log entry with
-//! one or more batches. Each command gets a sequential number, its *revision*.
+//! one or more batches. Each command gets a sequential number, its *revision*. An `Entry` is a key
+//! with its value and the revision of its last write. Everything here uses one Raft group, `GROUP`.
 
 use std::path::Path;
 
@@ -14,7 +15,7 @@ use super::batches::{Batch, CommandResult, Entry, GROUP, LogBuilder, Page, Reply
 pub use super::store_helpers::*;
 
 /// Opaque bytes that a store saves when it is created, and that must match at each later open.
-pub const IDENTITY: &[u8] = b"a cluster and a replica";
+pub const IDENTITY: &[u8] = b"a cluster and a node";
 
 pub fn open_in_memory(disk: &MemoryDisk, options: StoreOptions) -> Store {
     let options = StoreOptions {
@@ -31,10 +32,10 @@ pub struct TestStore {
     options: StoreOptions,
     /// `None` only during `crash_and_reopen`.
     store: Option<Store>,
-    /// Builds the next record, and tracks its index and revision.
-    pub log: LogBuilder,
-    /// The records to replay after a crash. `append_to_log` adds to them, but `log` does not.
-    pub records: Vec<Vec<u8>>,
+    /// Gives each new record its index and revisions.
+    pub log_builder: LogBuilder,
+    /// The records from `append_to_log`, which `crash_and_replay` applies again.
+    pub log: Vec<Vec<u8>>,
 }
 
 impl StoreHelpers for TestStore {
@@ -61,34 +62,37 @@ impl TestStore {
             store: Some(open_in_memory(&disk, options.clone())),
             disk,
             options,
-            log: LogBuilder::default(),
-            records: Vec::new(),
+            log_builder: LogBuilder::default(),
+            log: Vec::new(),
         }
     }
 
     /// Appends a record to the log without applying it, and returns the record.
     pub fn append_to_log(&mut self, batches: &[Batch]) -> Vec<u8> {
-        let record = self.log.record(batches);
-        self.records.push(record.clone());
+        let record = self.log_builder.record(batches);
+        self.log.push(record.clone());
         record
     }
 
+    /// Appends a record to the log and applies it. Returns one reply per batch.
     pub fn apply_in_one_record(&mut self, batches: &[Batch]) -> Vec<Reply> {
         let record = self.append_to_log(batches);
-        self.apply_to_end_of_log(&record).remove(0)
+        self.apply_rest_of_log(&record).remove(0)
     }
 
     pub fn apply(&mut self, batch: Batch) -> Reply {
         self.apply_in_one_record(&[batch]).remove(0)
     }
 
+    /// Like `apply`, but returns only the part of the reply with each command's result.
     pub fn apply_for_results(&mut self, batch: Batch) -> Vec<CommandResult> {
         self.apply(batch).results
     }
 
-    fn apply_to_end_of_log(&self, records: &[u8]) -> Vec<Vec<Reply>> {
-        let executed = self.try_apply_records(records, WITH_RESULTS).unwrap();
-        assert_eq!(executed.position.index, self.log.index);
+    /// `records` must be the whole unapplied part of the log. Returns the replies of each record.
+    fn apply_rest_of_log(&self, records: &[u8]) -> Vec<Vec<Reply>> {
+        let executed = self.try_apply_records(records, WITH_REPLIES).unwrap();
+        assert_eq!(executed.position.index, self.log_builder.index);
         assert_eq!(executed.position, self.applied());
         executed.replies_by_record
     }
@@ -108,26 +112,27 @@ impl TestStore {
         assert_eq!(self.applied().index, self.store().flushed_index(GROUP));
     }
 
-    pub fn flush_and_restart(&mut self) {
+    pub fn flush_and_reopen(&mut self) {
         self.flush();
         self.crash_and_reopen();
     }
 
     pub fn crash_and_replay(&mut self) {
         self.crash_and_reopen();
-        let lost_records = &self.records[self.applied().index as usize..];
+        let lost_records = &self.log[self.applied().index as usize..];
         if !lost_records.is_empty() {
-            self.apply_to_end_of_log(&lost_records.concat());
+            self.apply_rest_of_log(&lost_records.concat());
         }
     }
 
-    pub fn snapshot(&self) -> ReadSnapshot {
+    pub fn read_snapshot(&self) -> ReadSnapshot {
         self.store().read_snapshot(GROUP).unwrap()
     }
 
-    /// Reads the current state. As a node does, it tries memory first, and then the disk.
+    /// Reads the current state. As in production, it tries the memtables and caches before the
+    /// disk.
     pub fn read_latest(&self, keys: &[impl AsRef<[u8]>]) -> ReadResult {
-        let snapshot = self.snapshot();
+        let snapshot = self.read_snapshot();
         self.read_in_snapshot_memory_only(&snapshot, keys)
             .unwrap_or_else(|| self.read_in_snapshot(&snapshot, keys))
     }
@@ -141,7 +146,8 @@ impl TestStore {
         Some(self.read_latest(&[key]).entries.remove(0)?.revision)
     }
 
-    /// Returns one page of a scan. The page is empty if the store has applied nothing.
+    /// Returns one page of a scan. Before its first record the group does not exist and cannot be
+    /// scanned, so this returns an empty page.
     pub fn scan(&self, scan: &ScanRequest) -> Page {
         match self.applied().index {
             0 => Page::default(),
@@ -168,7 +174,7 @@ impl TestStore {
     }
 
     /// Formats each entry as "key=value (revision n)".
-    pub fn describe_entries(&self) -> Vec<String> {
+    pub fn describe_contents(&self) -> Vec<String> {
         let format = |entry: &Entry| {
             let value = entry.value.as_ref().unwrap().escape_ascii();
             format!("{}={value} (revision {})", entry.key_text(), entry.revision)
@@ -176,6 +182,7 @@ impl TestStore {
         self.entries().iter().map(format).collect()
     }
 
+    /// Counts the client sessions, with which the store detects retried batches.
     pub fn session_count(&self) -> u64 {
         self.store().status().sessions.unwrap()
     }

@@ -10,6 +10,8 @@ use super::batches::{Batch, ScanRequest};
 type Key = Vec<u8>;
 type Value = Vec<u8>;
 
+/// Describes a batch in relative terms, because session ids and sequence numbers are known only
+/// when the test runs.
 #[derive(Clone, Debug)]
 pub enum BatchSpec {
     OpenSession,
@@ -18,7 +20,7 @@ pub enum BatchSpec {
         session: Option<usize>,
         /// Added to the session's next sequence number: negative for a retry, positive for a gap.
         sequence_offset: i64,
-        /// The number of preceding batches whose replies the client has not acknowledged yet.
+        /// How many of the session's preceding batches the client still awaits a reply to.
         unacknowledged: u64,
         commands: Vec<CommandSpec>,
     },
@@ -29,14 +31,16 @@ pub enum BatchSpec {
 pub enum CommandSpec {
     Put(Key, Value),
     PutReturningPrevious(Key, Value),
-    Append(Key, Value),
+    AppendToValue(Key, Value),
     Delete(Key),
     DeleteReturningPrevious(Key),
     Increment(Key, i64),
     DeleteRange {
         first: Key,
         end: Key,
+        /// The most keys to delete.
         limit: Option<i64>,
+        /// Starts at the end of the range. This matters only with a limit.
         highest_first: bool,
     },
     /// Runs the commands if all conditions hold.
@@ -45,7 +49,7 @@ pub enum CommandSpec {
 
 #[derive(Clone, Debug)]
 pub enum Condition {
-    /// Commands are numbered with revisions. Holds if this one wrote the key last.
+    /// Holds if the key was last written at this revision. Revisions count commands from 1.
     RevisionIs(Key, u64),
     ValueIs(Key, Value),
     Exists(Key),
@@ -67,16 +71,17 @@ pub fn value() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// A command that may also appear inside a transaction.
-pub fn simple_command() -> impl Strategy<Value = CommandSpec> {
+pub fn single_key_write() -> impl Strategy<Value = CommandSpec> {
     prop_oneof![
         4 => (key(), value()).prop_map(|(key, value)| CommandSpec::Put(key, value)),
-        2 => (key(), value()).prop_map(|(key, value)| CommandSpec::Append(key, value)),
+        2 => (key(), value()).prop_map(|(key, value)| CommandSpec::AppendToValue(key, value)),
         2 => key().prop_map(CommandSpec::Delete),
         2 => (key(), -5i64..5).prop_map(|(key, by)| CommandSpec::Increment(key, by)),
     ]
 }
 
 pub fn condition() -> impl Strategy<Value = Condition> {
+    // Low revisions have a chance to match in a short test.
     prop_oneof![
         (key(), 0u64..40).prop_map(|(key, revision)| Condition::RevisionIs(key, revision)),
         (key(), value()).prop_map(|(key, value)| Condition::ValueIs(key, value)),
@@ -99,14 +104,14 @@ fn range_deletion() -> impl Strategy<Value = CommandSpec> {
 
 fn transaction() -> impl Strategy<Value = CommandSpec> {
     let conditions = prop::collection::vec(condition(), 0..2);
-    let operations = prop::collection::vec(simple_command(), 1..4);
-    (conditions, operations)
-        .prop_map(|(conditions, operations)| CommandSpec::Transaction(conditions, operations))
+    let writes = prop::collection::vec(single_key_write(), 1..4);
+    (conditions, writes)
+        .prop_map(|(conditions, writes)| CommandSpec::Transaction(conditions, writes))
 }
 
 fn any_command() -> impl Strategy<Value = CommandSpec> {
     prop_oneof![
-        8 => simple_command(),
+        8 => single_key_write(),
         1 => (key(), value())
             .prop_map(|(key, value)| CommandSpec::PutReturningPrevious(key, value)),
         1 => key().prop_map(CommandSpec::DeleteReturningPrevious),
@@ -132,28 +137,24 @@ pub fn batch_spec() -> impl Strategy<Value = BatchSpec> {
 }
 
 pub fn scan() -> impl Strategy<Value = ScanRequest> {
-    (
-        range_bound(),
-        range_bound(),
-        any::<bool>(),
-        any::<bool>(),
-        1u32..5,
-    )
-        .prop_map(|(first, end, reverse, keys_only, limit)| ScanRequest {
+    let (reverse, keys_only, limit) = (any::<bool>(), any::<bool>(), 1u32..5);
+    (range_bound(), range_bound(), reverse, keys_only, limit).prop_map(
+        |(first, end, reverse, keys_only, limit)| ScanRequest {
             first,
             end,
             reverse,
             keys_only,
             limit,
             ..ScanRequest::default()
-        })
+        },
+    )
 }
 
 pub fn add_command(batch: Batch, command_spec: &CommandSpec) -> Batch {
     match command_spec {
         CommandSpec::Put(key, value) => batch.put(key, value),
         CommandSpec::PutReturningPrevious(key, value) => batch.put_returning_previous(key, value),
-        CommandSpec::Append(key, value) => batch.append(key, value),
+        CommandSpec::AppendToValue(key, value) => batch.append_to_value(key, value),
         CommandSpec::Delete(key) => batch.delete(key),
         CommandSpec::DeleteReturningPrevious(key) => batch.delete_returning_previous(key),
         CommandSpec::Increment(key, by) => batch.increment(key, *by),
@@ -170,9 +171,9 @@ pub fn add_command(batch: Batch, command_spec: &CommandSpec) -> Batch {
                 None => batch,
             }
         }
-        CommandSpec::Transaction(conditions, operations) => batch.transaction(|t| {
+        CommandSpec::Transaction(conditions, writes) => batch.transaction(|t| {
             let t = conditions.iter().fold(t, add_condition);
-            operations.iter().fold(t, add_command)
+            writes.iter().fold(t, add_command)
         }),
     }
 }
@@ -186,6 +187,6 @@ fn add_condition(batch: Batch, condition: &Condition) -> Batch {
     }
 }
 
-/// Values that `Increment` accepts as integers (including one close to the limit of 2^53 - 1), and
-/// values that it rejects.
+/// `Increment` accepts "0", "7", "-3" and the long number, which is one below its limit of 2^53 -
+/// 1. It rejects the other values.
 const VALUES: &[&str] = &["", "0", "7", "-3", "9007199254740990", "01", "text"];

@@ -1,9 +1,13 @@
-//! Drives a storage engine (a node's WAL and RocksDB store) as the Raft code does. Methods without
-//! a group or log argument act on the default Raft group, `GROUP`.
+//! Drives a storage engine (a node's WAL and RocksDB store) as the Raft code does. Methods act on
+//! the default Raft group, `GROUP`, unless they take a group or its `LogBuilder`.
 //!
-//! The content of a log entry is one or more batches of client commands. The engine *executes* a
-//! committed entry by computing its changes and its replies in memory, and *applies* it by also
-//! writing the changes to RocksDB.
+//! A log entry holds one or more *batches*, each with the commands of one client request. The
+//! engine *executes* a committed entry by computing its changes and its *result* (one reply per
+//! batch) in memory, and *applies* it by also writing the changes to RocksDB.
+//!
+//! By default the engine is *stepped*: it has no background threads, and each call of `step` does
+//! one unit of their work, such as one RocksDB write. The methods with `run` in their name call
+//! `step`, and panic if the engine has threads.
 
 use std::cell::Cell;
 use std::ops::Deref;
@@ -14,11 +18,10 @@ use eraft_core::command::Split;
 use eraft_core::engine::{Engine, EngineError, EngineHandle, GroupRecovery};
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::store::KeyRange;
-use eraft_core::wal::HardState;
+use eraft_core::wal::{GroupState, HardState};
 
 use super::batches::{Batch, GROUP, LogBuilder};
 use super::data_dirs::DataDir;
-use super::engines::run_until_idle;
 use super::waiting::HANG_TIMEOUT;
 
 pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Batch {
@@ -45,18 +48,40 @@ pub fn incompressible_bytes(length: usize, seed: u64) -> Vec<u8> {
     std::iter::repeat_with(next_byte).take(length).collect()
 }
 
-pub fn empty_log_of(group: u32) -> LogBuilder {
+pub fn log_builder_for_group(group: u32) -> LogBuilder {
     LogBuilder {
         group,
         ..LogBuilder::default()
     }
 }
 
-/// Lets the methods below take either one batch or a list of them.
+/// Returns a builder for the entries that follow a log found on disk.
+fn builder_that_continues(log: &GroupState) -> LogBuilder {
+    // `term_runs` lists each term in the log with the index of its first entry.
+    let last_term = log
+        .term_runs
+        .last()
+        .map_or(log.compacted_term, |(_first_index, term)| *term);
+    LogBuilder {
+        group: log.group,
+        index: log.last_index,
+        term: last_term.max(log.hard_state.term).max(1),
+        next_revision: log.next_revision.max(1),
+    }
+}
+
+/// Lets the methods of `TestEngine` take either one batch or a list of them.
 impl AsRef<[Batch]> for Batch {
     fn as_ref(&self) -> &[Batch] {
         std::slice::from_ref(self)
     }
+}
+
+/// Whether the engine queues the result of each entry that it applies, for the test to take.
+#[derive(Clone, Copy, PartialEq)]
+pub enum ResultMode {
+    KeepResults,
+    DiscardResults,
 }
 
 /// Where the engine executes or applies the entries that a call asked for.
@@ -67,7 +92,7 @@ pub enum Work {
 }
 
 impl Work {
-    fn new(is_done: bool) -> Work {
+    fn from_is_done(is_done: bool) -> Work {
         if is_done {
             Work::DoneOnCallingThread
         } else {
@@ -76,12 +101,14 @@ impl Work {
     }
 }
 
+/// Dereferences to `EngineHandle`, so it also has the engine's own methods, such as `step`.
 pub struct TestEngine {
     handle: EngineHandle,
     /// Encodes the entries of `GROUP`, and remembers the index and term of the last one.
     log_builder: LogBuilder,
     pub dir: DataDir,
-    pub next_request_id: Cell<u32>,
+    /// A background request, such as a read from disk, has an id that its response repeats.
+    pub(super) next_request_id: Cell<u32>,
     /// Receives a message when a background thread reports progress.
     notifications: Receiver<()>,
 }
@@ -100,7 +127,8 @@ impl TestEngine {
         DataDir::in_memory().open()
     }
 
-    /// Creates a new handle to an open engine. Each handle has its own queues and notifications.
+    /// Creates a new handle to an open engine. Each handle receives its own results, responses and
+    /// progress notifications.
     pub fn attach(engine: Arc<Engine>, dir: &DataDir) -> Result<TestEngine, EngineError> {
         TestEngine::attach_with_callback(engine, dir, || ())
     }
@@ -117,25 +145,16 @@ impl TestEngine {
         };
         let has_threads = !dir.options.stepped;
         let handle = EngineHandle::new(engine, has_threads.then(|| Box::new(notify) as _))?;
-        // New entries continue the log that the engine found on disk.
-        let mut log = LogBuilder::default();
-        if let Some(found) = handle
+        let recovered = handle
             .recovered()
             .iter()
-            .find(|found| found.log.group == GROUP)
-        {
-            log.index = found.log.last_index;
-            let last_term = found
-                .log
-                .term_runs
-                .last()
-                .map_or(found.log.compacted_term, |(_first_index, term)| *term);
-            log.term = last_term.max(found.log.hard_state.term).max(1);
-            log.next_revision = found.log.next_revision.max(1);
-        }
+            .find(|state| state.log.group == GROUP);
+        let log_builder = recovered.map_or_else(LogBuilder::default, |state| {
+            builder_that_continues(&state.log)
+        });
         Ok(TestEngine {
             handle,
-            log_builder: log,
+            log_builder,
             dir: dir.clone(),
             next_request_id: Cell::new(1),
             notifications,
@@ -146,15 +165,16 @@ impl TestEngine {
         TestEngine::attach(self.engine().clone(), &self.dir).unwrap()
     }
 
-    /// Returns the state of every Raft group as it was found on disk.
-    pub fn groups_at_open(&self) -> &[GroupRecovery] {
+    /// Returns each Raft group's log and applied index, as found on disk when the engine opened.
+    pub fn recovered_groups(&self) -> &[GroupRecovery] {
         self.recovered()
     }
 
+    /// Like `recovered_groups`, for an engine that has exactly one group.
     #[track_caller]
-    pub fn state_at_open(&self) -> &GroupRecovery {
-        let [only_group] = self.groups_at_open() else {
-            panic!("expected one group: {:?}", self.groups_at_open())
+    pub fn recovered_state(&self) -> &GroupRecovery {
+        let [only_group] = self.recovered_groups() else {
+            panic!("expected one group: {:?}", self.recovered_groups())
         };
         only_group
     }
@@ -177,27 +197,28 @@ impl TestEngine {
         self.log_builder.term = term;
     }
 
-    pub fn set_next_entry(&mut self, index: u64, revision: u64) {
+    pub fn set_next_index_and_revision(&mut self, index: u64, revision: u64) {
         self.log_builder.index = index - 1;
         self.log_builder.next_revision = revision;
     }
 
+    /// Leaves a gap before the next entry, which makes that entry invalid.
     pub fn skip_log_indexes(&mut self, count: u64) {
         self.log_builder.index += count;
     }
 
-    /// Makes the next entry of this engine follow the last entry of `other`.
-    pub fn continue_log_of(&mut self, other: &TestEngine) {
+    /// Numbers new entries from where the log of `other` ends. Copies no entries.
+    pub fn number_new_entries_after(&mut self, other: &TestEngine) {
         self.log_builder = other.log_builder;
     }
 
     /// Encodes an entry that holds no client commands, for `submit_encoded`.
-    pub fn encode_next_entry(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
-        entry_of_kind(&mut self.log_builder, kind, payload)
+    pub fn encode_next_entry_of_kind(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
+        self.log_builder.record_without_commands(kind, payload)
     }
 
-    pub fn encode_next_split_entry(&mut self, first_key: &str, new_group: u32) -> Vec<u8> {
-        split_entry(&mut self.log_builder, first_key, new_group)
+    pub fn encode_next_split_entry(&mut self, split_key: &str, new_group: u32) -> Vec<u8> {
+        split_entry(&mut self.log_builder, split_key, new_group)
     }
 
     /// Returns the last applied index that RocksDB has flushed to disk.
@@ -205,7 +226,7 @@ impl TestEngine {
         self.flushed(GROUP).unwrap()
     }
 
-    pub fn applied_index_of(&self, group: u32) -> Result<u64, EngineError> {
+    pub fn applied_index_for_group(&self, group: u32) -> Result<u64, EngineError> {
         self.applied(group)
     }
 
@@ -215,25 +236,26 @@ impl TestEngine {
 
     /// Returns the applied index and a hash of the state.
     pub fn state_hash(&self) -> (u64, String) {
-        self.state_hash_of(GROUP)
+        self.state_hash_for_group(GROUP)
     }
 
-    pub fn state_hash_of(&self, group: u32) -> (u64, String) {
+    pub fn state_hash_for_group(&self, group: u32) -> (u64, String) {
         self.digest(group).unwrap()
     }
 
-    pub fn key_range_of(&self, group: u32) -> Option<KeyRange> {
+    pub fn key_range_for_group(&self, group: u32) -> Option<KeyRange> {
         self.key_range_and_size(group)
             .unwrap()
             .map(|(range, _size)| range)
     }
 
-    /// Durably records that the node may have voted or acknowledged entries.
-    pub fn mark_as_cluster_member(&self) -> Result<(), EngineError> {
+    /// Durably sets the mark that a node must set before it first votes or acknowledges an entry.
+    /// The engine calls a node with this mark *initialized*.
+    pub fn mark_as_having_voted(&self) -> Result<(), EngineError> {
         self.mark_initialized()
     }
 
-    pub fn is_cluster_member(&self) -> bool {
+    pub fn is_marked_as_having_voted(&self) -> bool {
         !self.identity().unwrap().uninitialized
     }
 
@@ -242,7 +264,7 @@ impl TestEngine {
     }
 
     pub fn run_until_idle(&self) {
-        run_until_idle(self);
+        while self.step().expect("an open, stepped engine") {}
     }
 
     pub fn run_steps(&self, count: u32) {
@@ -251,8 +273,8 @@ impl TestEngine {
         }
     }
 
-    /// Checks `is_done` after each notification of progress. If the engine fails to send one, the
-    /// test times out.
+    /// Blocks until `is_done`, which is checked after each notification from a background thread.
+    /// Panics if no notification arrives within `HANG_TIMEOUT`.
     pub fn wait_until(&self, is_done: impl Fn() -> bool) {
         loop {
             // After a notification, the engine sends no further one until it is polled.
@@ -268,8 +290,9 @@ impl TestEngine {
         self.notifications.recv_timeout(HANG_TIMEOUT).unwrap();
     }
 
-    /// Waits for `is_done` if the engine has threads. Otherwise runs the engine until it is idle.
-    pub fn run_or_wait_until(&self, is_done: impl Fn() -> bool) {
+    /// Waits for `is_done` if the engine has threads. A stepped engine instead runs until it is
+    /// idle, without checking `is_done`.
+    pub fn drive_until(&self, is_done: impl Fn() -> bool) {
         if self.dir.options.stepped {
             self.run_until_idle()
         } else {
@@ -282,6 +305,8 @@ impl TestEngine {
         self.submit(entries, /* hard_states */ Vec::new())
     }
 
+    /// Queues a new entry for the WAL, and returns the write's sequence number. A rejected entry
+    /// does not use up a log index.
     pub fn try_submit_entry(&mut self, batches: impl AsRef<[Batch]>) -> Result<u64, EngineError> {
         let mut extended_log = self.log_builder;
         let wal_write = self.submit_encoded(&extended_log.record(batches.as_ref()))?;
@@ -302,7 +327,7 @@ impl TestEngine {
         self.submit(/* entries */ &[], vec![(group, hard_state)])
     }
 
-    /// Submits a vote for node 1. Later entries have the same term.
+    /// Submits a vote for node 1, and makes `term` the term of new entries.
     pub fn submit_vote_in_term(&mut self, term: u64) -> Result<u64, EngineError> {
         self.log_builder.term = term;
         self.submit_hard_state(
@@ -321,10 +346,10 @@ impl TestEngine {
 
     pub fn wait_until_durable(&self, wal_write: u64) {
         if !self.dir.options.stepped {
-            // Submitting a write does not wake the WAL thread.
+            // `submit` only queues a write. This call wakes the WAL thread to perform it.
             self.start_wal_write().unwrap();
         }
-        self.run_or_wait_until(|| self.is_durable(wal_write));
+        self.drive_until(|| self.is_durable(wal_write));
     }
 
     /// Adds an entry to the log, and waits for the WAL. Returns the entry's index.
@@ -334,60 +359,51 @@ impl TestEngine {
         self.log_builder.index
     }
 
-    pub fn append_durably_to(&self, log: &mut LogBuilder, batches: impl AsRef<[Batch]>) {
+    pub fn append_durably_for_group(&self, log: &mut LogBuilder, batches: impl AsRef<[Batch]>) {
         self.wait_until_durable(self.submit_encoded(&log.record(batches.as_ref())).unwrap());
     }
 
     pub fn start_execute_up_to(&self, last_index: u64) -> Work {
-        Work::new(self.execute(GROUP, last_index).unwrap())
+        Work::from_is_done(self.execute(GROUP, last_index).unwrap())
     }
 
-    pub fn start_apply_up_to(&self, last_index: u64) -> Work {
-        self.try_start_apply_up_to(last_index).unwrap()
+    pub fn start_apply_up_to(&self, last_index: u64, mode: ResultMode) -> Work {
+        self.try_start_apply_up_to(last_index, mode).unwrap()
     }
 
-    pub fn try_start_apply_up_to(&self, last_index: u64) -> Result<Work, EngineError> {
-        self.start_apply_in(GROUP, last_index, /* want_results */ false)
-    }
-
-    pub fn start_apply_in(
+    pub fn try_start_apply_up_to(
         &self,
-        group: u32,
         last_index: u64,
-        want_results: bool,
+        mode: ResultMode,
     ) -> Result<Work, EngineError> {
-        self.apply(group, last_index, want_results).map(Work::new)
+        let want_results = mode == ResultMode::KeepResults;
+        self.apply(GROUP, last_index, want_results)
+            .map(Work::from_is_done)
     }
 
-    /// Also makes the engine queue each entry's replies, for `take_entry_results`.
-    pub fn start_apply_with_results_up_to(&self, last_index: u64) -> Result<Work, EngineError> {
-        self.start_apply_in(GROUP, last_index, /* want_results */ true)
+    /// Queues the entries for the apply thread without waking it. When the thread next runs, it can
+    /// combine the queued entries of several groups in one RocksDB write.
+    pub fn queue_apply_for_group(&self, group: u32, last_index: u64) -> Work {
+        let is_done = self.apply_deferred(group, last_index, /* want_results */ false);
+        Work::from_is_done(is_done.unwrap())
     }
 
-    /// Like `start_apply_up_to`, but does not wake the apply thread, so that it can write the
-    /// entries of several groups together.
-    pub fn queue_apply_up_to(&self, group: u32, last_index: u64) -> Work {
-        Work::new(
-            self.apply_deferred(group, last_index, /* want_results */ false)
-                .unwrap(),
-        )
+    fn apply_and_wait(&self, group: u32, last_index: u64) {
+        self.apply(group, last_index, /* want_results */ false)
+            .unwrap();
+        self.drive_until(|| self.applied(group).unwrap() >= last_index);
     }
 
-    pub fn apply_up_to(&self, index: u64) {
-        self.apply_whole_log_of(&LogBuilder {
-            index,
-            ..self.log_builder
-        });
+    pub fn apply_up_to(&self, last_index: u64) {
+        self.apply_and_wait(GROUP, last_index);
     }
 
     pub fn apply_whole_log(&self) {
-        self.apply_whole_log_of(&self.log_builder);
+        self.apply_and_wait(GROUP, self.last_log_index());
     }
 
-    pub fn apply_whole_log_of(&self, log: &LogBuilder) {
-        self.apply(log.group, log.index, /* want_results */ false)
-            .unwrap();
-        self.run_or_wait_until(|| self.applied(log.group).unwrap() >= log.index);
+    pub fn apply_whole_log_for_group(&self, log: &LogBuilder) {
+        self.apply_and_wait(log.group, log.index);
     }
 
     pub fn append_and_apply(&mut self, batches: impl AsRef<[Batch]>) {
@@ -399,12 +415,13 @@ impl TestEngine {
         self.flush()
     }
 
-    pub fn flush_store_and_wait(&self) {
+    pub fn run_store_flush(&self) {
         self.start_store_flush().unwrap();
         self.run_until_idle();
     }
 
-    /// The engine keeps the entries that RocksDB has not flushed yet.
+    /// Lets the engine discard the log entries up to `last_index`, except those whose changes
+    /// RocksDB has not flushed yet.
     pub fn run_log_compaction_up_to(&self, last_index: u64) {
         self.allow_compaction(GROUP, last_index).unwrap();
         self.run_until_idle();
@@ -428,7 +445,8 @@ impl TestEngine {
         self.engine().close(/* flush */ false);
     }
 
-    /// `seed` selects the unsynced writes that are lost.
+    /// Simulates a power loss, which also closes the engine. `seed` selects the unsynced writes
+    /// that are lost.
     pub fn cut_power(&self, seed: u64) {
         self.engine().crash(seed).unwrap();
     }
@@ -444,18 +462,13 @@ impl TestEngine {
     }
 }
 
-/// Encodes the next entry of `log`: a split that moves the keys from `first_key` on to `new_group`.
-pub fn split_entry(log: &mut LogBuilder, first_key: &str, new_group: u32) -> Vec<u8> {
+/// Encodes the next entry of `log`: a split that gives `new_group` all keys >= `split_key`.
+pub fn split_entry(log: &mut LogBuilder, split_key: &str, new_group: u32) -> Vec<u8> {
     let arbitrary_raft_conf = vec![1; 100];
     let split = Split {
         group: new_group,
-        key: first_key.into(),
+        key: split_key.into(),
         conf: arbitrary_raft_conf,
     };
-    entry_of_kind(log, KIND_SPLIT, &split.encode())
-}
-
-/// Encodes the next entry of `log`, which holds no client commands.
-fn entry_of_kind(log: &mut LogBuilder, kind: u8, payload: &[u8]) -> Vec<u8> {
-    log.raw_record(kind, payload, /* command count */ 0)
+    log.record_without_commands(KIND_SPLIT, &split.encode())
 }

@@ -1,7 +1,9 @@
 //! Helpers for tests of key expiry and watches.
 //!
 //! Expiry uses *log time*, a clock that is stored in the Raft log. In these tests, each log entry
-//! advances it by one millisecond. Watches read a group's *change log*, its recent key changes.
+//! advances it by one millisecond. A watch reports changes of keys to a client. It reads them in
+//! pages from the *change log*, a Raft group's list of recent changes. A `Batch` holds the commands
+//! of one client request.
 
 use eraft_core::command::{kind, parse_batch};
 use eraft_core::generated::command::eraft::command as wire;
@@ -21,8 +23,9 @@ impl Batch {
         )
     }
 
-    /// The TTL applies only if the increment creates the key.
+    /// The TTL applies only if the key has none yet.
     pub fn increment_with_ttl(self, key: &[u8], by: i64, ttl_ms: i64) -> Batch {
+        // A command has only one numeric operand, so the TTL goes into its value.
         let ttl = ttl_ms.to_le_bytes();
         self.command(
             Command::new(kind::INCREMENT)
@@ -37,11 +40,13 @@ impl Batch {
     }
 
     pub fn remove_ttl(self, key: &[u8]) -> Batch {
-        self.set_ttl(key, 0)
+        const NO_TTL: i64 = 0;
+        self.set_ttl(key, NO_TTL)
     }
 }
 
 impl ShardedStore {
+    /// Applies one empty log entry per millisecond.
     pub fn advance_time(&mut self, group: u32, duration_ms: usize) {
         for _ in 0..duration_ms {
             self.log(group).append(/* batches */ &[]);
@@ -63,11 +68,14 @@ impl ShardedStore {
             self.store()
                 .find_expired_keys(group, &mut encoded_batch)
                 .unwrap();
-            // `earliest_expiry` is only a lower bound, which each search makes more exact.
+            // `earliest_expiry` may be too early. A search that finds nothing corrects it, so the
+            // loop ends.
             if encoded_batch.is_empty() {
                 continue;
             }
             let found = parse_batch(&encoded_batch).unwrap();
+            // Deletions delay other commands, so a search must return few keys. The bound here is
+            // loose: the store aims at 128, unless new TTLs keep arriving.
             assert!(
                 found.count < 1_000,
                 "too many keys for one batch: {}",
@@ -84,10 +92,11 @@ impl ShardedStore {
 
     /// Turns on the group's change log, and returns a watcher at its end.
     pub fn watch_from_now(&mut self, group: u32) -> Watcher {
-        // The command starts the change log for the whole group. Its key only selects the group.
+        // The command affects the whole group, but must name some key that the group owns.
         let command = Command::new(kind::RETAIN_CHANGES).key(b"a");
         let reply = self.apply(group, Batch::new().command(command));
-        // The reply reuses the `revision` field for the position of the change log's end.
+        // The result has the form of a key-value entry, whose `revision` field holds the byte
+        // offset of the change log's end.
         let position = reply.results[0].entry.as_ref().unwrap().revision;
         Watcher {
             position,
@@ -114,7 +123,7 @@ impl Watcher {
         }
     }
 
-    /// Makes the watcher also list the current value of each key.
+    /// Makes the watcher begin with an *initial listing*, which reports each existing key as a put.
     pub fn with_initial_listing(self) -> Watcher {
         let lowest_key = vec![0];
         Watcher {
@@ -128,7 +137,8 @@ impl Watcher {
     }
 
     pub fn next_changes(&mut self, shards: &ShardedStore) -> Result<Vec<String>, StoreError> {
-        self.next_page(shards, /* page_bytes */ 3_000_000)
+        const MORE_BYTES_THAN_ANY_TEST_READS: u32 = 3_000_000;
+        self.next_page(shards, MORE_BYTES_THAN_ANY_TEST_READS)
     }
 
     /// Returns a page with the changes of one command, or with one key of the initial listing.
@@ -177,7 +187,8 @@ fn describe_changes(mut bytes: &[u8]) -> Vec<String> {
             5 => "wake lock waiter",
             other => panic!("unknown kind of change: {other}"),
         };
-        // For a client that waits for a lock, the key is the client's name, padded with spaces.
+        // "wake lock waiter" tells a client that waits for a distributed lock to try again. Its key
+        // is the client's name, padded with spaces.
         let key = key.trim_ascii_end().escape_ascii();
         changes.push(match value {
             [] => format!("{action} {key}"),

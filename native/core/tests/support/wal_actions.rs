@@ -2,10 +2,12 @@
 
 use proptest::prelude::*;
 
-/// One action on a WAL that Raft groups 1 to 3 share. `WalDriver` clamps each count and offset
-/// to what is valid for the log when it performs the action.
+/// One action on a WAL that Raft groups 1 to 3 share. Writes are only queued, until an action such
+/// as `RunSteps` or `RunUntilIdle` runs the WAL. `WalDriver` performs the actions, and clamps each
+/// count and offset to what is valid for the log at that time.
 #[derive(Clone, Debug)]
 pub enum Action {
+    /// Appends `count` entries, each with a payload of `payload_bytes`.
     Append {
         group: u32,
         count: u64,
@@ -24,6 +26,7 @@ pub enum Action {
         group: u32,
         entries_left_uncommitted: u64,
     },
+    /// Saves a Raft membership configuration that is `bytes` long.
     SaveConfiguration {
         group: u32,
         bytes: usize,
@@ -36,8 +39,7 @@ pub enum Action {
         group: u32,
         durable_entries_kept: u64,
     },
-    /// Makes the log start after the snapshot's index, which is the log's last index plus the
-    /// offset.
+    /// Installs a snapshot at the log's last index plus the offset. The log then starts after it.
     InstallSnapshot {
         group: u32,
         offset_from_last_index: i64,
@@ -45,12 +47,12 @@ pub enum Action {
         /// entries are kept. Otherwise the whole log is discarded.
         matches_log: bool,
     },
-    /// Later actions may create the group again.
+    /// Deletes the group's log and hard state. A later write creates the group again.
     RemoveGroup {
         group: u32,
     },
     /// Performs `count` units of the WAL's background work, such as one write and its sync.
-    Step {
+    RunSteps {
         count: u8,
     },
     RunUntilIdle,
@@ -107,20 +109,20 @@ impl Prng {
         self.below(n) == 0
     }
 
-    fn group(&mut self) -> u32 {
+    fn random_group(&mut self) -> u32 {
         1 + self.below(3) as u32
     }
 
     /// Returns any action except a snapshot install, a group removal or a restart.
     pub fn basic_action(&mut self) -> Action {
-        let group = self.group();
+        let group = self.random_group();
         match self.below(16) {
             0..=4 => Action::Append {
                 group,
                 count: 1 + self.below(6),
                 payload_bytes: self.below(300) as usize,
             },
-            // So many entries that the WAL needs several writes.
+            // More than the 1 KiB to which the tests limit one write of the WAL.
             5 => Action::Append {
                 group,
                 count: 20,
@@ -147,7 +149,7 @@ impl Prng {
                 group,
                 durable_entries_kept: self.below(15),
             },
-            12 | 13 => Action::Step {
+            12 | 13 => Action::RunSteps {
                 count: 1 + self.below(3) as u8,
             },
             _ => Action::RunUntilIdle,
@@ -159,7 +161,7 @@ impl Prng {
             return self.basic_action();
         }
         Action::InstallSnapshot {
-            group: self.group(),
+            group: self.random_group(),
             // From -16 to 7, so most snapshots end inside the log.
             offset_from_last_index: self.below(24) as i64 - 16,
             matches_log: !self.one_in(3),
@@ -171,7 +173,7 @@ impl Prng {
             return self.action_including_snapshots();
         }
         Action::RemoveGroup {
-            group: self.group(),
+            group: self.random_group(),
         }
     }
 }

@@ -15,7 +15,8 @@ pub const ALL_GROUPS: [u32; 3] = [GROUP_1, GROUP_2, GROUP_3];
 const DEFAULT_PAYLOAD_BYTES: usize = 100;
 /// The size of a record with the default payload, including its header and padding.
 pub const ENTRY_BYTES: usize = 160;
-/// An entry holds client commands. Each takes the next *revision*, a counter as in etcd.
+/// An entry's header says how many client commands it holds, and gives the *revision* (a serial
+/// number, as in etcd) of the first one. This count is arbitrary.
 const COMMANDS_PER_ENTRY: u64 = 2;
 
 /// Consecutive log entries of one group. Their contents depend only on these fields.
@@ -70,13 +71,14 @@ impl Entries {
         self.indexes().flat_map(encode_one).collect()
     }
 
-    /// Returns the record of the last entry, with the given payload.
+    /// Encodes a single entry, with `payload` instead of the generated payload.
     pub fn encode_with_payload(self, payload: &[u8]) -> Vec<u8> {
+        assert_eq!(self.first_index, self.last_index);
         record::build(payload, &self.header(self.last_index))
     }
 
-    /// Returns the position of the last entry. `Base` is the WAL's type for the position at which a
-    /// snapshot ends.
+    /// Returns the position of the last entry: its index, term and timestamp, and the revision that
+    /// follows it. The WAL calls this type `Base`, because a log can start after such a position.
     pub fn last_position(self) -> Base {
         position_of(&self.header(self.last_index))
     }
@@ -123,7 +125,7 @@ pub struct GroupHardState {
     pub hard_state: HardState,
 }
 
-/// Starts a hard state whose term, vote and commit index are zero.
+/// Returns a builder for a hard state whose term, vote and commit index are zero.
 pub fn hard_state(group: u32) -> GroupHardState {
     GroupHardState {
         group,
@@ -213,7 +215,8 @@ pub fn term(term: u64) -> Term {
 }
 
 impl Term {
-    /// Returns the (first index, term) pair by which a recovered log lists each of its terms.
+    /// Returns an element of `GroupState::term_runs`, which lists (first index, term) for each term
+    /// in a log.
     pub fn starting_at_index(self, index: u64) -> (u64, u64) {
         (index, self.0)
     }

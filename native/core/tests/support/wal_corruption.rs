@@ -26,28 +26,31 @@ pub fn repair_mode() -> WalOptions {
     }
 }
 
+/// What a corruption has cost the WAL.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Loss {
     Nothing,
     /// Intact frames after the corruption show each group's last index and latest vote.
     KnownExtent,
+    /// The groups may have had later entries or votes than any that are still readable.
     UnknownExtent,
 }
 
+/// The number of bit flips that caused each kind of `Loss`.
 #[derive(Debug, Default)]
 pub struct LossCounts {
-    pub nothing: u32,
-    pub known_extent: u32,
-    pub unknown_extent: u32,
+    pub no_loss: u32,
+    pub loss_of_known_extent: u32,
+    pub loss_of_unknown_extent: u32,
 }
 
 pub fn assert_each_bit_flip_is_repairable(history: &WalHistory) -> LossCounts {
     let mut counts = LossCounts::default();
     history.for_each_bit_flip(|corrupted, context| {
         match assert_repairable(history, corrupted, context) {
-            Loss::Nothing => counts.nothing += 1,
-            Loss::KnownExtent => counts.known_extent += 1,
-            Loss::UnknownExtent => counts.unknown_extent += 1,
+            Loss::Nothing => counts.no_loss += 1,
+            Loss::KnownExtent => counts.loss_of_known_extent += 1,
+            Loss::UnknownExtent => counts.loss_of_unknown_extent += 1,
         }
     });
     counts
@@ -69,7 +72,8 @@ pub fn assert_repairable(
                 .iter()
                 .all(|state| state.damage.is_none());
             assert!(has_no_damage, "{context}");
-            wal.compare_with_model(history.latest()).expect(context);
+            wal.compare_recovered_state_with(history.latest())
+                .expect(context);
             return Loss::Nothing;
         }
         Err(WalError::Corrupted { .. }) => assert!(wal_files(&disk) == files_before, "{context}"),
@@ -80,12 +84,14 @@ pub fn assert_repairable(
     let loss = assert_recovered_a_past_state(history, corrupted, &wal, context);
     assert_segments_preserved(&files_before, &disk, context);
 
+    // The open in repair mode has set the corrupted data aside, so a normal open now succeeds.
     let reopened = TestWal::open(&disk.after_power_loss(), normal_mode()).expect(context);
     assert_eq!(reopened.recovered_groups, wal.recovered_groups, "{context}");
     assert_repair_can_finish(&reopened, context);
     loss
 }
 
+/// Clears all damage reports, appends to group 1, and checks that both survive a power loss.
 fn assert_repair_can_finish(wal: &TestWal, context: &str) {
     for group in ALL_GROUPS {
         wal.set_repaired(group).unwrap();
@@ -95,7 +101,7 @@ fn assert_repair_can_finish(wal: &TestWal, context: &str) {
     let new_entries = entries(GROUP_1, last + 1..=last + 3).term(newer_than_any_term);
     wal.write_durably(new_entries);
 
-    let disk = wal.disk.after_power_loss_with_seed(2);
+    let disk = wal.disk.after_power_loss_with_seed(/* arbitrary */ 2);
     let damage_report_file = Path::new(WAL_DIR).join("damage");
     assert!(!disk.paths().contains(&damage_report_file), "{context}");
     let repaired = TestWal::open(&disk, normal_mode()).expect(context);
@@ -116,7 +122,8 @@ fn assert_repair_can_finish(wal: &TestWal, context: &str) {
     );
 }
 
-/// Checks `wal`, which was opened in repair mode on a copy of `corrupted`.
+/// Asserts that the logs in `wal` match one state of `history`, and that its damage reports are
+/// correct. `wal` was opened in repair mode on a copy of `corrupted`.
 pub fn assert_recovered_a_past_state(
     history: &WalHistory,
     corrupted: &MemoryFileSystem,
@@ -128,8 +135,9 @@ pub fn assert_recovered_a_past_state(
     let past_state = history.states.iter().find(|model| {
         recovered.iter().all(|state| {
             let past_group = model.group(state.group);
-            if may_be_recovered_empty(history, &intact_entries, past_group, state) {
-                // An empty log must not claim entries that the test never compacted.
+            if is_empty_for_a_valid_reason(history, &intact_entries, past_group, state) {
+                // The last index of an empty log is its compacted index, which must not exceed what
+                // the test asked to compact.
                 let compacted = history.compacted_through.get(&state.group);
                 return state.last_index <= compacted.copied().unwrap_or(0);
             }
@@ -151,18 +159,18 @@ pub fn assert_recovered_a_past_state(
     }
 }
 
-/// Returns true if the recovered log has no entries, for one of two acceptable reasons.
-fn may_be_recovered_empty(
+fn is_empty_for_a_valid_reason(
     history: &WalHistory,
     intact_entries: &BTreeSet<Vec<u8>>,
-    past_group: &ModelGroup,
+    past_group: &GroupModel,
     recovered: &GroupState,
 ) -> bool {
-    if recovered.last_index != recovered.compacted_index {
+    let has_entries = recovered.last_index != recovered.compacted_index;
+    if has_entries {
         return false;
     }
     match past_group.entries.get(recovered.compacted_index as usize..) {
-        // The recovered log starts beyond the end of the past state's log, due to compaction.
+        // A later compaction has deleted all entries that the past state had.
         None => true,
         // To delete an old segment, the WAL had copied its entries to a newer one. One of these
         // copies is lost, because it lies after the corruption.
@@ -175,10 +183,11 @@ fn may_be_recovered_empty(
     }
 }
 
-/// A damage report has the highest index, term and vote that repair found anywhere in the files.
+/// A damage report has the highest index, term and vote that are readable, before or after the
+/// corruption. Asserts that they lie between those of `past_state` and the highest ever written.
 fn check_damage_report(
     history: &WalHistory,
-    past_state: &Model,
+    past_state: &WalModel,
     recovered: &GroupState,
     context: &str,
 ) -> Loss {
@@ -215,7 +224,8 @@ fn check_damage_report(
     Loss::KnownExtent
 }
 
-/// Returns the encoded entries of the frames that `durable_frames` finds before the corruption.
+/// Returns the encoded entries of the frames that are known to be durable: all frames before the
+/// corruption except the last one.
 fn entries_before_corruption(corrupted: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
     let files = wal_files(corrupted);
     let mut found = BTreeSet::new();

@@ -18,7 +18,8 @@ pub struct WalDriver {
     wal: Option<TestWal>,
     /// The states that recovery may produce, from the acknowledged one to the latest one.
     allowed_states: VecDeque<AllowedState>,
-    /// The sequence number of the latest submission whose votes are acknowledged.
+    /// The sequence number of the latest submission whose term and vote are acknowledged. Its
+    /// entries may still be queued.
     acknowledged_votes_seq: u64,
     /// For each group, the highest index up to which compaction was requested.
     compacted_through: BTreeMap<u32, u64>,
@@ -26,9 +27,9 @@ pub struct WalDriver {
 
 #[derive(Default)]
 struct AllowedState {
-    model: Model,
-    /// The sequence number of the submission that ends in this state. `None` if the state has only
-    /// a part of a submission.
+    model: WalModel,
+    /// The sequence number of the submission that ends in this state. `None` for the state at open,
+    /// and for a state in the middle of a submission.
     seq: Option<u64>,
 }
 
@@ -90,10 +91,11 @@ impl WalDriver {
         self.restart_on(self.disk.after_power_loss_with_seed(seed))
     }
 
-    /// Cuts the power, cuts it again early in the recovery, and then recovers twice. The last
-    /// recovery must not lose anything that the one before it reported.
+    /// Cuts the power three times: now, during the next recovery, and after a completed recovery.
+    /// Then recovers once more, which must not lose anything that the completed recovery found.
     pub fn restart_with_power_loss_during_recovery(&mut self, seed: u64) {
         self.disk = self.disk.after_power_loss_with_seed(seed);
+        // The fault makes this file system call and all later ones fail.
         let early_operation = 1 + seed % 40;
         self.disk
             .fail_nth_next_operation(early_operation, Fault::PowerLoss);
@@ -145,7 +147,7 @@ impl WalDriver {
                 matches_log,
             } => self.install_snapshot(group, offset_from_last_index, matches_log)?,
             Action::RemoveGroup { group } => self.remove_group(group)?,
-            Action::Step { count } => (0..count).for_each(|_| _ = self.wal().step()),
+            Action::RunSteps { count } => (0..count).for_each(|_| _ = self.wal().step()),
             Action::RunUntilIdle => {
                 self.wal().run_until_idle();
                 self.assert_reads_return_latest_entries();
@@ -159,19 +161,20 @@ impl WalDriver {
             Action::PowerLoss { seed } => self.restart_after_power_loss(seed)?,
         }
         self.disallow_states_before_acknowledged();
+        // A fatal error in the WAL's background work fails the action.
         self.wal().failure().map_or(Ok(()), Err)
     }
 
-    fn allowed_models(&self) -> impl Iterator<Item = &Model> {
+    fn allowed_models(&self) -> impl Iterator<Item = &WalModel> {
         self.allowed_states.iter().map(|state| &state.model)
     }
 
-    fn latest(&self) -> &Model {
+    fn latest(&self) -> &WalModel {
         &self.allowed_states.back().unwrap().model
     }
 
-    /// Returns the position in `allowed_states` at which all submissions up to `seq` are complete.
-    fn position_after(&self, seq: u64) -> usize {
+    /// Returns the number of allowed states that lack some of the submissions up to `seq`.
+    fn count_states_before(&self, seq: u64) -> usize {
         let is_at_or_before_seq =
             |state: &AllowedState| state.seq.is_some_and(|state_seq| state_seq <= seq);
         self.allowed_states
@@ -180,39 +183,41 @@ impl WalDriver {
             .unwrap_or(0)
     }
 
-    fn allow_state(&mut self, model: Model, seq: Option<u64>) {
+    fn allow_state(&mut self, model: WalModel, seq: Option<u64>) {
         self.allowed_states.push_back(AllowedState { model, seq });
     }
 
     fn disallow_states_before_acknowledged(&mut self) {
         self.acknowledged_votes_seq = self.wal().durable_votes_seq();
-        let acknowledged = self.position_after(self.wal().durable_seq());
-        self.allowed_states.drain(..acknowledged);
+        let outdated_count = self.count_states_before(self.wal().durable_seq());
+        self.allowed_states.drain(..outdated_count);
     }
 
     /// Returns the index up to which a compaction or a snapshot lets the WAL discard entries.
-    fn discardable_through(&self, model: &Model, group: u32) -> u64 {
+    fn discardable_through(&self, model: &WalModel, group: u32) -> u64 {
         let compacted = self.compacted_through.get(&group).copied().unwrap_or(0);
         compacted.max(model.group(group).last_snapshot_index)
     }
 
     fn assert_no_unrequested_compaction(&self, wal: &TestWal) {
         for state in &wal.recovered_groups {
-            let permits_it =
+            let permits_compaction =
                 |model| state.compacted_index <= self.discardable_through(model, state.group);
-            assert!(self.allowed_models().any(permits_it), "{state:?}");
+            assert!(self.allowed_models().any(permits_compaction), "{state:?}");
         }
     }
 
-    fn find_recovered_model(&self, wal: &TestWal) -> Model {
+    /// Returns the allowed state whose logs `wal` has recovered, with the votes that it recovered.
+    fn find_recovered_model(&self, wal: &TestWal) -> WalModel {
         let mut differences = Vec::new();
-        for (position, model) in self.allowed_models().enumerate() {
+        for (state_number, model) in self.allowed_models().enumerate() {
             if let Err(difference) = model.compare_logs(wal, &wal.recovered_groups) {
                 differences.push(difference);
                 continue;
             }
             // The logs match this model, but the votes may come from a later one.
-            let earliest_for_votes = position.max(self.position_after(self.acknowledged_votes_seq));
+            let earliest_for_votes =
+                state_number.max(self.count_states_before(self.acknowledged_votes_seq));
             let model_with_votes = self
                 .allowed_models()
                 .skip(earliest_for_votes)
@@ -249,7 +254,7 @@ impl WalDriver {
 
     fn submit(&mut self, batch: impl Into<Batch>) -> Result<(), WalError> {
         let batch = batch.into();
-        // A crash can keep any number of a batch's first entries.
+        // Any prefix of the batch's entries may survive a crash.
         let mut partial_states = self.latest().states_while_applying(&batch);
         let complete_state = partial_states.pop().unwrap();
         let seq = self.wal().try_submit(batch)?;
@@ -293,13 +298,13 @@ impl WalDriver {
     fn multi_group_batch(&self, payload_bytes: usize) -> Batch {
         let group_1_entries = self.next_entries(GROUP_1, 2).payload_bytes(payload_bytes);
         let group_2_entries = self.next_entries(GROUP_2, 3).payload_bytes(payload_bytes);
-        let arbitrary_conf_bytes = payload_bytes % 50;
+        let arbitrary_conf_size = payload_bytes % 50;
         let last_index = group_1_entries.last_position().index;
         group_1_entries
             .and(group_2_entries)
             .and(self.next_vote(GROUP_3))
             .and(self.current_hard_state(GROUP_1).commit(last_index))
-            .and(self.next_configuration(GROUP_2, arbitrary_conf_bytes))
+            .and(self.next_configuration(GROUP_2, arbitrary_conf_size))
     }
 
     fn commit(&mut self, group: u32, entries_left: u64) -> Result<(), WalError> {
@@ -328,7 +333,12 @@ impl WalDriver {
         let first = first.max(self.first_replaceable_index(group));
         self.submit(self.next_vote(group))?;
         let replacement = entries(group, first..=first + appended - 1);
-        self.submit(replacement.term(self.term(group)).payload_bytes(40))
+        let arbitrary_size = 40;
+        self.submit(
+            replacement
+                .term(self.term(group))
+                .payload_bytes(arbitrary_size),
+        )
     }
 
     fn install_snapshot(
@@ -337,32 +347,34 @@ impl WalDriver {
         offset_from_last_index: i64,
         matches_log: bool,
     ) -> Result<(), WalError> {
+        // The WAL rejects a snapshot that is older than the start of the log.
         let lowest_index = self.discardable_through(self.latest(), group).max(1);
         let last_index = self.latest().last_index(group);
         let index = last_index
             .saturating_add_signed(offset_from_last_index)
             .max(lowest_index);
-        match self.latest().group(group).position_at(index) {
-            Some(position) if matches_log => self.rebase(group, position),
+        match self.latest().group(group).base_at(index) {
+            Some(base) if matches_log => self.rebase(group, base),
             _ => {
-                // A snapshot from a new term matches no entry of the log.
+                // A snapshot from a new term matches no entry of the log. It must not contradict a
+                // compacted or committed entry, so its index is raised above those.
                 let index = index
                     .max(lowest_index + 1)
                     .max(self.first_replaceable_index(group));
                 self.submit(self.next_vote(group))?;
-                let position = entry(group, index).term(self.term(group)).last_position();
-                self.rebase(group, position)
+                let base = entry(group, index).term(self.term(group)).last_position();
+                self.rebase(group, base)
             }
         }
     }
 
-    /// Makes the log start after `position`, at which a snapshot ends.
-    fn rebase(&mut self, group: u32, position: Base) -> Result<(), WalError> {
-        let arbitrary_bytes = vec![b's'; position.index as usize % 40];
-        let conf = configuration(group, &arbitrary_bytes).at_index(position.index);
-        let seq = self.wal().rebase(group, position, Some(&conf))?;
+    /// Makes the log start after `base`, the last entry that a snapshot covers.
+    fn rebase(&mut self, group: u32, base: Base) -> Result<(), WalError> {
+        let arbitrary_bytes = vec![b's'; base.index as usize % 40];
+        let conf = configuration(group, &arbitrary_bytes).at_index(base.index);
+        let seq = self.wal().rebase(group, base, Some(&conf))?;
         let mut model = self.latest().clone();
-        model.rebase(group, position, Some(&conf));
+        model.rebase(group, base, Some(&conf));
         self.allow_state(model, Some(seq));
         Ok(())
     }
@@ -377,7 +389,8 @@ impl WalDriver {
         let other_group = group % 3 + 1;
         self.submit(self.next_entries(other_group, 2).payload_bytes(50))?;
         while !self.wal().is_durable(seq) {
-            if !self.wal().step() {
+            let found_work = self.wal().step();
+            if !found_work {
                 return self.wal().failure().map_or(Ok(()), Err);
             }
         }
@@ -386,8 +399,9 @@ impl WalDriver {
     }
 }
 
-/// Runs `scenario` once for each of the first `operations` file system calls, on a new disk that
-/// loses power at that call. Each run gets a different random seed.
+/// Runs `scenario` once for each of the first `operations` file system calls, on a new disk on
+/// which that call and all later ones fail. The scenario gets a driver that is not open yet, and a
+/// seed for `restart_after_power_loss`.
 pub fn with_power_loss_at_each_operation(operations: u64, scenario: impl Fn(&mut WalDriver, u64)) {
     for operation in 1..=operations {
         let mut driver = WalDriver::new(&MemoryFileSystem::new());

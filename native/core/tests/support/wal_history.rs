@@ -21,20 +21,21 @@ pub struct RecordingWal {
 /// A WAL's disk, and the states that the WAL went through.
 pub struct WalHistory {
     pub disk: MemoryFileSystem,
-    pub states: Vec<Model>,
+    /// Oldest first.
+    pub states: Vec<WalModel>,
     /// For each Raft group, the index up to which its log was compacted.
     pub compacted_through: BTreeMap<u32, u64>,
-    /// The test sets this if the WAL has copied entries to a newer segment, in order to delete
-    /// their old segment.
+    /// Whether the WAL has copied entries to a newer segment, in order to delete their old segment.
+    /// `RecordingWal` does not detect this, so a test that causes it must set the field.
     pub has_rewritten_entries: bool,
 }
 
 impl RecordingWal {
     pub fn new() -> Self {
-        let wal = TestWal::new_with(options_with_small_segments());
+        let wal = TestWal::with_options(options_with_small_segments());
         let history = WalHistory {
             disk: wal.disk.clone(),
-            states: vec![Model::default()],
+            states: vec![WalModel::default()],
             compacted_through: BTreeMap::new(),
             has_rewritten_entries: false,
         };
@@ -43,7 +44,7 @@ impl RecordingWal {
 
     pub fn write(&mut self, batch: impl Into<Batch>) {
         let batch = batch.into();
-        // Corruption can leave only the first entries of a batch, so each entry makes a state.
+        // Any prefix of the batch's entries may survive corruption, so each prefix is a state.
         let new_states = self.history.latest().states_while_applying(&batch);
         self.history.states.extend(new_states);
         self.wal.write_durably(batch);
@@ -54,21 +55,22 @@ impl RecordingWal {
         self.history.compacted_through.insert(group, index);
     }
 
-    /// Makes the log start after `last_entry`, the last entry that the snapshot covers.
+    /// Makes the log start after `last_entry`, as when Raft installs a snapshot that ends with that
+    /// entry and has the membership configuration `conf`.
     pub fn rebase_onto(&mut self, last_entry: Entries, conf: Option<Configuration>) {
         let (group, position) = (last_entry.group, last_entry.last_position());
         self.add_state(|model| model.rebase(group, position, conf.as_ref()));
-        let seq = self.wal.rebase(group, position, conf.as_ref()).unwrap();
-        self.wal.run_until_durable(seq);
+        let queued_write = self.wal.rebase(group, position, conf.as_ref()).unwrap();
+        self.wal.run_until_durable(queued_write);
     }
 
     pub fn remove_group(&mut self, group: u32) {
         self.add_state(|model| _ = model.groups.remove(&group));
-        let seq = self.wal.remove_group(group).unwrap();
-        self.wal.run_until_durable(seq);
+        let queued_write = self.wal.remove_group(group).unwrap();
+        self.wal.run_until_durable(queued_write);
     }
 
-    fn add_state(&mut self, change: impl FnOnce(&mut Model)) {
+    fn add_state(&mut self, change: impl FnOnce(&mut WalModel)) {
         let mut model = self.history.latest().clone();
         change(&mut model);
         self.history.states.push(model);
@@ -93,7 +95,7 @@ pub struct FlipCounts {
 }
 
 impl WalHistory {
-    pub fn latest(&self) -> &Model {
+    pub fn latest(&self) -> &WalModel {
         self.states.last().unwrap()
     }
 
@@ -102,7 +104,8 @@ impl WalHistory {
     pub fn outcome_of_opening(&self, corrupted: &MemoryFileSystem, context: &str) -> OpenOutcome {
         match TestWal::open(corrupted, options_with_small_segments()) {
             Ok(wal) => {
-                wal.compare_with_model(self.latest()).expect(context);
+                wal.compare_recovered_state_with(self.latest())
+                    .expect(context);
                 OpenOutcome::Intact
             }
             Err(WalError::Corrupted { file, .. }) => {

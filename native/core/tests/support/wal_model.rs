@@ -13,17 +13,18 @@ use super::wal_batches::{Configuration, position_of};
 
 /// The contents of a WAL that never fails, by Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Model {
-    pub groups: BTreeMap<u32, ModelGroup>,
+pub struct WalModel {
+    pub groups: BTreeMap<u32, GroupModel>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ModelGroup {
-    /// The records from index 1; the model never compacts. Entries that a rebase discarded or
-    /// skipped are empty byte strings.
+pub struct GroupModel {
+    /// The records from index 1; the model never compacts. If a rebase discards the log, all
+    /// entries up to its base become empty placeholders.
     pub entries: Vec<Arc<[u8]>>,
-    /// The base of the last rebase that discarded the log. `entries` has no record for it.
-    last_discarded: Base,
+    /// The base of the last rebase that discarded the log: what the last placeholder stands for.
+    last_placeholder: Base,
+    /// The base index of the last rebase, whether it kept or discarded the log.
     pub last_snapshot_index: u64,
     pub hard_state: HardState,
     /// The log index and the bytes of the membership configuration.
@@ -34,7 +35,7 @@ pub fn term_and_vote(state: HardState) -> (u64, u64) {
     (state.term, state.vote)
 }
 
-impl Model {
+impl WalModel {
     pub fn apply(&mut self, batch: impl Into<Batch>) {
         let batch = batch.into();
         for record in record::records(&batch.records) {
@@ -44,7 +45,7 @@ impl Model {
     }
 
     /// Returns the model after each record of `batch`, and finally after the whole batch.
-    pub fn states_while_applying(&self, batch: &Batch) -> Vec<Model> {
+    pub fn states_while_applying(&self, batch: &Batch) -> Vec<WalModel> {
         let mut model = self.clone();
         let mut states = Vec::new();
         for record in record::records(&batch.records) {
@@ -73,21 +74,24 @@ impl Model {
         }
     }
 
+    /// As in Raft's InstallSnapshot, keeps the log if it contains `base`, and otherwise discards
+    /// it.
     pub fn rebase(&mut self, group: u32, base: Base, snapshot_conf: Option<&Configuration>) {
         let group = self.groups.entry(group).or_default();
         let log_contains_base = group
-            .position_at(base.index)
+            .base_at(base.index)
             .is_some_and(|entry| entry.term == base.term);
         if !log_contains_base {
             group.entries = vec![Arc::default(); base.index as usize];
-            group.last_discarded = base;
+            group.last_placeholder = base;
         }
         if let Some((index, bytes)) = snapshot_conf.map(Configuration::index_and_bytes) {
             let log_has_newer_conf = group
                 .conf
                 .as_ref()
                 .is_some_and(|(log_index, _)| *log_index > index);
-            if !(log_contains_base && log_has_newer_conf) {
+            let keeps_own_conf = log_contains_base && log_has_newer_conf;
+            if !keeps_own_conf {
                 group.conf = Some((index, bytes));
             }
         }
@@ -96,8 +100,8 @@ impl Model {
     }
 
     /// Returns an empty group if `id` is unknown.
-    pub fn group(&self, id: u32) -> &ModelGroup {
-        static EMPTY: LazyLock<ModelGroup> = LazyLock::new(ModelGroup::default);
+    pub fn group(&self, id: u32) -> &GroupModel {
+        static EMPTY: LazyLock<GroupModel> = LazyLock::new(GroupModel::default);
         self.groups.get(&id).unwrap_or(&EMPTY)
     }
 
@@ -115,10 +119,13 @@ impl Model {
     }
 
     /// Compares each group's log, commit index and configuration, and describes the first
-    /// difference. Terms and votes are left to `votes_match`.
+    /// difference. `votes_match` compares the current term and the vote separately, because the WAL
+    /// may write them ahead of queued entries.
     pub fn compare_logs(&self, wal: &Wal, recovered: &[GroupState]) -> Result<(), String> {
         for state in recovered {
-            let compared = self.group(state.group).compare_log(wal, state);
+            let compared = self
+                .group(state.group)
+                .compare_entries_and_metadata(wal, state);
             compared.map_err(|difference| format!("{difference}: {state:?}"))?;
         }
         for (id, group) in &self.groups {
@@ -132,20 +139,24 @@ impl Model {
     }
 }
 
-impl ModelGroup {
+impl GroupModel {
     /// Returns the base that a snapshot at `index` would have, or `None` if that entry is absent.
-    pub fn position_at(&self, index: u64) -> Option<Base> {
+    pub fn base_at(&self, index: u64) -> Option<Base> {
         if index == 0 {
             return None;
         }
-        if index == self.last_discarded.index {
-            return Some(self.last_discarded);
+        if index == self.last_placeholder.index {
+            return Some(self.last_placeholder);
         }
         let entry = self.entries.get(index as usize - 1)?;
         Some(position_of(&record::parse(entry).ok()?.header()))
     }
 
-    fn compare_log(&self, wal: &Wal, state: &GroupState) -> Result<(), &'static str> {
+    fn compare_entries_and_metadata(
+        &self,
+        wal: &Wal,
+        state: &GroupState,
+    ) -> Result<(), &'static str> {
         self.compare_entries(wal, state)?;
         if state.hard_state.commit != self.hard_state.commit || state.conf != self.conf {
             return Err("wrong commit index or configuration");
@@ -155,7 +166,7 @@ impl ModelGroup {
         if state.sizes != sizes {
             return Err("wrong entry sizes");
         }
-        let last_compacted = self.position_at(state.compacted_index).unwrap_or_default();
+        let last_compacted = self.base_at(state.compacted_index).unwrap_or_default();
         if state.compacted_term != last_compacted.term {
             return Err("wrong term of the last compacted entry");
         }
@@ -170,9 +181,10 @@ impl ModelGroup {
         if !(self.last_snapshot_index..=state.last_index).contains(&state.compacted_index) {
             return Err("wrong compacted index");
         }
-        let last = self.position_at(state.last_index).unwrap_or_default();
+        // Each entry has a timestamp, and advances the revision (a command counter, as in etcd).
+        let last = self.base_at(state.last_index).unwrap_or_default();
         if (state.last_time, state.next_revision) != (last.time, last.next_revision) {
-            return Err("wrong timestamp or key-value revision at the end of the log");
+            return Err("wrong timestamp or revision at the end of the log");
         }
         let retained = &self.entries[state.compacted_index as usize..];
         let recovered_terms = &state.term_runs;

@@ -1,5 +1,6 @@
-//! `TestWal`, a small WAL on an in-memory disk. It has no threads, and writes only when the test
-//! runs it.
+//! `TestWal`, a small WAL on an in-memory disk. By default it has no threads: `submit` only queues
+//! a batch, and the `run_until_...` methods write it. They call `Wal::step`, which does one unit of
+//! work, such as writing one frame, and returns false if there is none.
 //!
 //! A *frame* is one checksummed write to a segment file. Each frame carries the *salt*, a number
 //! that changes each time the WAL is opened, so that recovery can recognize stale frames in a
@@ -23,14 +24,14 @@ pub use super::wal_model::*;
 pub const WAL_DIR: &str = "/log";
 pub const SEGMENT_BYTES: u64 = 8192;
 pub const FRAME_BYTES_MAX: usize = 1024;
-/// The size of the WAL's in-memory cache of recent entries.
+/// The size of the *tail*, the WAL's in-memory cache of recent entries.
 pub const CACHE_BYTES: usize = 2048;
 pub const NO_BYTE_LIMIT: usize = usize::MAX;
 
 pub fn default_options() -> WalOptions {
     WalOptions {
         segment_bytes: SEGMENT_BYTES,
-        // These two settings turn off the gradual growth of segments.
+        // All segments have the full size, instead of starting small and growing with the log.
         segment_bytes_first: None,
         growth_threshold_bytes: 0,
         tail_bytes: CACHE_BYTES,
@@ -40,7 +41,7 @@ pub fn default_options() -> WalOptions {
         // How long the writer thread, if there is one, spins before it sleeps.
         busy_poll: Duration::from_micros(500),
         salt: new_salt(),
-        // With no Raft groups to repair, a corrupted WAL fails to open.
+        // An empty list turns repair off, so that opening a corrupted WAL fails.
         repair_groups: Vec::new(),
         clock_micros: Arc::new(|| 0),
     }
@@ -85,10 +86,10 @@ impl<Disk> Deref for TestWal<Disk> {
 
 impl TestWal {
     pub fn new() -> Self {
-        Self::new_with(default_options())
+        Self::with_options(default_options())
     }
 
-    pub fn new_with(options: WalOptions) -> Self {
+    pub fn with_options(options: WalOptions) -> Self {
         Self::open(&MemoryFileSystem::new(), options).unwrap()
     }
 
@@ -116,18 +117,23 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
     }
 
     /// Drops the WAL without closing it, as if the process was killed, and returns its disk.
-    pub fn kill(self) -> Disk {
+    pub fn kill_and_get_disk(self) -> Disk {
         self.disk
     }
 
     pub fn kill_and_reopen(self) -> Self {
+        self.drop_and_reopen()
+    }
+
+    fn drop_and_reopen(self) -> Self {
         let options = self.options_with_new_salt();
-        Self::open(&self.kill(), options).unwrap()
+        drop(self.wal);
+        Self::open(&self.disk, options).unwrap()
     }
 
     pub fn close_and_reopen(self) -> Self {
         self.close().unwrap();
-        self.kill_and_reopen()
+        self.drop_and_reopen()
     }
 
     fn options_with_new_salt(&self) -> WalOptions {
@@ -137,7 +143,7 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         }
     }
 
-    /// Queues a batch, and returns its sequence number.
+    /// Queues a batch, and returns its sequence number (`seq`), for `is_durable`.
     #[track_caller]
     pub fn submit(&self, batch: impl Into<Batch>) -> u64 {
         self.try_submit(batch).unwrap()
@@ -157,7 +163,8 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         self.run_until_durable(self.submit(batch));
     }
 
-    /// Makes the group's log start after `base`, the last entry that a snapshot covers.
+    /// Makes the group's log start after `base`, the last entry that a snapshot covers. `conf` is
+    /// the snapshot's Raft membership. Like `submit`, only queues the write and returns its `seq`.
     pub fn rebase(
         &self,
         group: u32,
@@ -181,12 +188,12 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         self.wal.compact(group, index);
     }
 
-    /// `step` does one unit of background work, and returns false if there is none.
     pub fn run_until_idle(&self) {
         while self.step() {}
     }
 
-    /// May leave other work undone, such as preallocating the next segment.
+    /// Stops as soon as `seq` is durable. Other work may remain, such as preallocating the next
+    /// segment.
     pub fn run_until_durable(&self, seq: u64) {
         while !self.is_durable(seq) {
             assert!(self.step(), "{seq} is stuck: {:?}", self.failure());
@@ -194,7 +201,7 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
     }
 
     #[track_caller]
-    pub fn assert_no_work_left(&self) {
+    pub fn assert_idle(&self) {
         assert!(!self.step(), "the WAL had work to do");
     }
 
@@ -202,7 +209,7 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         self.durable_seq() >= seq
     }
 
-    /// A vote can become durable before the entries that were submitted ahead of it.
+    /// Like `is_durable`, for only the term and vote, which the WAL writes ahead of queued entries.
     pub fn is_vote_durable(&self, seq: u64) -> bool {
         self.durable_votes_seq() >= seq
     }
@@ -245,7 +252,8 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         );
     }
 
-    pub fn compare_with_model(&self, model: &Model) -> Result<(), String> {
+    /// Compares the recovered state with `model`, and describes the first difference.
+    pub fn compare_recovered_state_with(&self, model: &WalModel) -> Result<(), String> {
         model.compare_logs(self, &self.recovered_groups)?;
         if !model.votes_match(&self.recovered_groups) {
             return Err(format!("wrong votes: {:?}", self.recovered_groups));

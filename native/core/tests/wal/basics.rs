@@ -3,6 +3,9 @@
 //! A `TestWal` has no threads, and writes only when the test runs it. `submit` queues a batch and
 //! returns its sequence number. A *frame* is one write to a segment file, followed by one sync.
 //! All Raft groups of a node share the WAL.
+//!
+//! By default, a test entry has term 1 and takes 160 bytes (`ENTRY_BYTES`). A frame is limited to
+//! about 1 KiB (6 or 7 entries), the cache of recent entries to 2 KiB (12), and a segment to 8 KiB.
 
 use std::ops::RangeInclusive;
 
@@ -12,9 +15,9 @@ use eraft_core::wal::*;
 
 use crate::support::wals::*;
 
-// By default, a test entry has term 1 and takes `ENTRY_BYTES` bytes.
-const ROOM_FOR_TWO_ENTRIES: usize = 3 * ENTRY_BYTES - 1;
-const ROOM_FOR_THREE_ENTRIES: usize = 4 * ENTRY_BYTES - 1;
+// Byte limits for reads.
+const JUST_UNDER_THREE_ENTRIES: usize = 3 * ENTRY_BYTES - 1;
+const JUST_UNDER_FOUR_ENTRIES: usize = 4 * ENTRY_BYTES - 1;
 
 fn indexes_of(encoded_entries: &[u8]) -> Vec<u64> {
     let entries = record::records(encoded_entries);
@@ -90,10 +93,11 @@ fn a_read_can_span_durable_and_queued_entries() {
     wal.submit_and_run_until_idle(entries(GROUP_1, 1..=30));
     wal.submit(entries(GROUP_1, 31..=33));
 
+    // Entry 20 is only on disk, and entries 31 to 33 are only in memory.
     assert_eq!(read_cache_from(&wal, GROUP_1, 20), TailRead::Missing);
     wal.assert_contains(entries(GROUP_1, 20..=33));
     assert_eq!(
-        read_with_limit(&wal, 29..=33, ROOM_FOR_THREE_ENTRIES),
+        read_with_limit(&wal, 29..=33, JUST_UNDER_FOUR_ENTRIES),
         [29, 30, 31]
     );
 }
@@ -107,9 +111,8 @@ fn entries_are_readable_before_they_are_durable_and_after_eviction() {
             read_cache_from(&wal, GROUP_1, index),
             TailRead::Read { last: index }
         );
-        let one_byte = 1;
-        let at_least_one_entry = read_with_limit(&wal, 1..=u64::MAX, one_byte);
-        assert_eq!(at_least_one_entry, [1]);
+        // A read returns its first entry even if that exceeds the byte limit.
+        assert_eq!(read_with_limit(&wal, 1..=u64::MAX, /* bytes_max */ 1), [1]);
         wal.run_until_idle();
         assert!(wal.status().tail_bytes <= CACHE_BYTES);
     }
@@ -121,10 +124,13 @@ fn entries_are_readable_before_they_are_durable_and_after_eviction() {
 fn a_read_ends_at_its_byte_limit_or_its_last_index() {
     let wal = wal_with_60_entries();
     assert_eq!(
-        read_with_limit(&wal, 7..=60, ROOM_FOR_THREE_ENTRIES),
+        read_with_limit(&wal, 7..=60, JUST_UNDER_FOUR_ENTRIES),
         [7, 8, 9]
     );
-    assert_eq!(read_with_limit(&wal, 7..=8, ROOM_FOR_THREE_ENTRIES), [7, 8]);
+    assert_eq!(
+        read_with_limit(&wal, 7..=8, JUST_UNDER_FOUR_ENTRIES),
+        [7, 8]
+    );
 }
 
 #[test]
@@ -133,7 +139,7 @@ fn a_zero_copy_read_of_the_cache_ends_at_its_byte_limit() {
     let (from, to) = (58, 60);
 
     let (buffers, last_index) = wal
-        .tail_chunks(GROUP_1, from, to, ROOM_FOR_TWO_ENTRIES)
+        .tail_chunks(GROUP_1, from, to, JUST_UNDER_THREE_ENTRIES)
         .unwrap();
 
     assert_eq!(last_index, 59);
@@ -154,7 +160,7 @@ fn a_read_beyond_the_log_or_of_an_unknown_group_fails() {
 #[test]
 fn a_large_batch_takes_several_frames_and_small_batches_share_one() {
     let wal = TestWal::new();
-    wal.run_until_idle();
+    wal.run_until_idle(); // Keeps the WAL's startup work out of the counts.
     let count_frames_until_durable = |seq| {
         let syncs_before = wal.status().sync_count;
         wal.run_until_durable(seq);
@@ -176,7 +182,7 @@ fn a_large_batch_takes_several_frames_and_small_batches_share_one() {
 #[test]
 fn later_entries_replace_a_queued_or_durable_suffix() {
     let wal = TestWal::new();
-    let mut expected = Model::default(); // An in-memory model of the WAL's contents.
+    let mut expected = WalModel::default(); // An in-memory model of the WAL's contents.
     let mut submit = |entries: Entries| {
         expected.apply(entries);
         wal.submit(entries);
@@ -194,15 +200,15 @@ fn later_entries_replace_a_queued_or_durable_suffix() {
     ));
     wal.run_until_idle();
     let wal = wal.kill_and_reopen();
-    wal.compare_with_model(&expected).unwrap();
+    wal.compare_recovered_state_with(&expected).unwrap();
     let terms = [term(1).starting_at_index(1), term(4).starting_at_index(10)];
     assert_eq!(wal.recovered(GROUP_1).term_runs, terms);
 }
 
 /// Returns a WAL in which groups 1 and 2 have 200 entries each, and a model of its contents.
-fn wal_with_interleaved_groups() -> (TestWal, Model) {
+fn wal_with_interleaved_groups() -> (TestWal, WalModel) {
     let wal = TestWal::new();
-    let mut model = Model::default();
+    let mut model = WalModel::default();
     for index in 1..=200 {
         for group in [GROUP_1, GROUP_2] {
             model.apply(entry(group, index));
@@ -233,7 +239,8 @@ fn a_segment_is_deleted_only_when_no_group_needs_it() {
     wal.assert_contains(entries(GROUP_2, first..=200));
     let read_of_deleted = wal.read_entries(GROUP_2, 1..=1);
     assert!(matches!(read_of_deleted, Err(WalError::Compacted { .. })));
-    // The two groups' entries share segments, so group 1 has also lost entry `first - 1`.
+    // The two groups' entries share segments, so entry `first - 1` of group 1 is deleted too, and
+    // can no longer be replaced.
     let overwrite_of_deleted = wal.try_submit(entries(GROUP_1, first - 1..=first));
     assert!(matches!(
         overwrite_of_deleted,
@@ -241,7 +248,7 @@ fn a_segment_is_deleted_only_when_no_group_needs_it() {
     ));
 
     let wal = wal.kill_and_reopen();
-    wal.compare_with_model(&model).unwrap();
+    wal.compare_recovered_state_with(&model).unwrap();
     assert_eq!(wal.recovered(GROUP_2).compacted_index, first - 1);
     assert_eq!(wal.recovered(GROUP_2).compacted_term, 1);
 }
@@ -249,10 +256,12 @@ fn a_segment_is_deleted_only_when_no_group_needs_it() {
 #[test]
 fn an_idle_group_keeps_its_state_when_all_of_its_segments_are_deleted() {
     let (wal, _) = wal_with_interleaved_groups();
+    // After this restart, the WAL knows group 2's log only from recovery.
     let wal = wal.kill_and_reopen();
     let vote = hard_state(GROUP_2).term(7).vote_for(3).commit(200);
     wal.submit_and_run_until_idle(vote);
 
+    // Group 2 stays idle while group 1 fills several segments. The old ones keep being deleted.
     for index in 201..=400 {
         wal.submit(entry(GROUP_1, index));
         wal.compact_through(GROUP_1, index - 1);
@@ -296,7 +305,7 @@ fn an_invalid_batch_is_rejected_entirely() {
         ("truncated entry", batch_of_encoded_entries(truncated)),
         (
             "entry over half a segment",
-            entry_6.payload_bytes(5000).into(),
+            entry_6.payload_bytes(SEGMENT_BYTES as usize / 2 + 1).into(),
         ),
         ("older term", current_hard_state.term(2).into()),
         (
@@ -308,8 +317,8 @@ fn an_invalid_batch_is_rejected_entirely() {
             entry_6.and(current_hard_state.commit(7)),
         ),
         (
-            "oversized configuration",
-            configuration(GROUP_1, &[0; 1024]).into(),
+            "metadata over an eighth of a segment",
+            configuration(GROUP_1, &[0; SEGMENT_BYTES as usize / 8]).into(),
         ),
     ];
     for (case, batch) in invalid_batches {
@@ -320,8 +329,9 @@ fn an_invalid_batch_is_rejected_entirely() {
         );
     }
 
-    wal.assert_no_work_left();
-    // Neither a rejected nor an empty batch uses up a sequence number.
+    wal.assert_idle();
+    // Neither a rejected nor an empty batch uses up a sequence number. An empty batch returns the
+    // number of the previous submission.
     assert_eq!(wal.submit(Batch::default()), wal.durable_seq());
     assert_eq!(
         wal.submit(entry_6.and(current_hard_state.commit(6))),
@@ -354,22 +364,23 @@ fn invalid_options_are_rejected_without_accessing_the_disk() {
 #[test]
 fn the_segment_size_can_change_between_restarts() {
     let disk = MemoryFileSystem::new();
-    let mut expected = Model::default();
+    let mut expected = WalModel::default();
     for segment_bytes in [8192, 4096, 16384, 8192] {
         let wal = TestWal::open(&disk, options_with_segment_bytes(segment_bytes)).unwrap();
-        wal.compare_with_model(&expected).unwrap();
+        wal.compare_recovered_state_with(&expected).unwrap();
         let first = expected.last_index(GROUP_1) + 1;
         let new_entries = entries(GROUP_1, first..=first + 90);
         expected.apply(new_entries);
         wal.submit_and_run_until_idle(new_entries);
     }
     let wal = TestWal::open(&disk, default_options()).unwrap();
-    wal.compare_with_model(&expected).unwrap();
+    wal.compare_recovered_state_with(&expected).unwrap();
 }
 
 #[test]
 fn entries_of_the_maximum_size_are_written_and_recovered() {
-    let wal = TestWal::new_with(WalOptions {
+    // An entry may exceed the frame limit, but not half a segment. 16 MiB is enough for any entry.
+    let wal = TestWal::with_options(WalOptions {
         frame_bytes_max: 1 << 20,
         ..options_with_segment_bytes(16 << 20)
     });
@@ -388,8 +399,9 @@ fn an_idle_wal_stops_syncing_and_reports_nothing_pending() {
     wal.submit_and_run_until_idle(entry(GROUP_1, 1));
     let syncs = wal.status().sync_count;
 
+    // Each call gives the WAL a chance to do work.
     for _ in 0..2 {
-        wal.assert_no_work_left();
+        wal.assert_idle();
     }
 
     let status = wal.status();

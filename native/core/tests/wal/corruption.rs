@@ -14,7 +14,8 @@ use crate::support::wal_history::OpenOutcome::{CorruptionDetected, Intact};
 use crate::support::wal_history::*;
 use crate::support::wals::*;
 
-/// Returns the disk and the expected contents of a WAL with three groups in several segments.
+/// Returns the disk and the expected contents of a WAL with three Raft groups in several 4 KiB
+/// segments. The writes are an arbitrary mix, which `RecordingWal` also applies to a model.
 fn closed_wal() -> WalHistory {
     let mut recorder = RecordingWal::new();
     for index in 1..=40 {
@@ -36,7 +37,8 @@ fn closed_wal() -> WalHistory {
 #[test]
 fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     let flips = closed_wal().assert_each_bit_flip_is_detected_or_harmless();
-    // A flip is harmless in bytes that hold no data, such as the unused end of a segment.
+    // A flip is harmless in bytes that hold no data, such as the unused end of a segment. The loose
+    // bounds only show that both outcomes were tested.
     assert!(flips.detected > 8000 && flips.harmless > 100, "{flips:?}");
 }
 
@@ -51,7 +53,8 @@ fn a_segment_truncated_at_any_byte_is_detected_or_harmless() {
 
             let context = format!("{} truncated to {length} bytes", path.display());
             let outcome = original.outcome_of_opening(&corrupted, &context);
-            // Only an older segment can be truncated harmlessly, by losing its unused end.
+            // `outcome_of_opening` panics on undetected data loss. An older segment may harmlessly
+            // lose its unused end, but the newest must have its full, preallocated length.
             if path == newest.path {
                 assert_eq!(outcome, CorruptionDetected, "{context}");
             }
@@ -90,7 +93,7 @@ fn swapped_segments_are_detected() {
 #[test]
 fn a_segment_of_another_wal_is_detected() {
     let original = closed_wal();
-    let other_wal = TestWal::new_with(options_with_small_segments());
+    let other_wal = TestWal::with_options(options_with_small_segments());
     other_wal.submit_and_run_until_idle(entries(GROUP_1, 1..=60));
     for foreign in segments(&other_wal.disk) {
         if original.disk.paths().contains(&foreign.path) {
@@ -130,10 +133,10 @@ fn wal_with_two_entries_per_frame() -> TestWal {
 
 #[test]
 fn a_corruption_error_at_open_names_the_frame_and_its_entries() {
-    let disk = wal_with_two_entries_per_frame().kill();
+    let disk = wal_with_two_entries_per_frame().kill_and_get_disk();
     let segment = newest_segment(&disk);
     let entry_7_offset = segment.offset_of(&entry(GROUP_1, 7).encode());
-    // Entry 7 is the first of its frame. A *record* is an encoded entry.
+    // Entry 7 directly follows its frame's header, and starts with its own *record* header.
     let frame_offset = entry_7_offset - FRAME_HEADER_BYTES;
     let payload_offset = entry_7_offset + RECORD_HEADER_BYTES;
 
@@ -166,6 +169,7 @@ fn corruption_while_the_wal_is_open_fails_only_the_reads_of_that_entry() {
     let wal = wal_with_two_entries_per_frame();
     let segment = newest_segment(&wal.disk);
     let entry_7_offset = segment.offset_of(&entry(GROUP_1, 7).encode());
+    // Empties the WAL's cache, so that reads go to the disk.
     let wal = wal.kill_and_reopen();
 
     wal.disk
@@ -191,15 +195,16 @@ fn corruption_while_the_wal_is_open_fails_only_the_reads_of_that_entry() {
     assert_eq!(wal.failure(), None);
 }
 
-/// A killed process writes no sync mark, so a corrupted last frame looks like a torn write.
+/// Recovery discards an invalid frame as a torn write, unless a later frame proves that it was
+/// synced. This WAL is killed before it writes a sync mark, so its last frame has no such proof.
 #[test]
 fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
     let wal = TestWal::new();
     for index in 1..=5 {
         wal.write_durably(entry(GROUP_1, index));
     }
-    let disk = wal.kill();
-    let (mut complete, mut without_last_frame) = (Model::default(), Model::default());
+    let disk = wal.kill_and_get_disk();
+    let (mut complete, mut without_last_frame) = (WalModel::default(), WalModel::default());
     complete.apply(entries(GROUP_1, 1..=5));
     without_last_frame.apply(entries(GROUP_1, 1..=4));
 
@@ -209,9 +214,10 @@ fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
         let corrupted = disk.synced_copy();
         corrupted.flip_bit_in_byte(&segment.path, offset);
         match TestWal::open(&corrupted, default_options()) {
-            Ok(wal) if wal.compare_with_model(&complete).is_ok() => {}
+            Ok(wal) if wal.compare_recovered_state_with(&complete).is_ok() => {}
             Ok(wal) => {
-                wal.compare_with_model(&without_last_frame).unwrap();
+                wal.compare_recovered_state_with(&without_last_frame)
+                    .unwrap();
                 flips_taken_for_torn_write += 1;
             }
             Err(WalError::Corrupted { .. }) => {}
@@ -243,7 +249,7 @@ fn a_newer_format_is_rejected_without_changing_any_file() {
 fn a_sync_mark_forged_inside_a_client_value_is_ignored() {
     let wal = TestWal::new();
     wal.submit_and_run_until_idle(entries(GROUP_1, 1..=3));
-    let wrong_salt = wal.options.salt + 0xbeef;
+    let wrong_salt = !wal.options.salt;
     let forged_sync_mark = FrameHeader {
         kind: FrameKind::Mark,
         salt: wrong_salt,
@@ -261,9 +267,10 @@ fn a_sync_mark_forged_inside_a_client_value_is_ignored() {
     };
     let entry_4 = entry(GROUP_1, 4).encode_with_payload(&forged_sync_mark.encode());
     wal.write_durably(batch_of_encoded_entries(entry_4.clone()));
-    let disk = wal.kill();
+    let disk = wal.kill_and_get_disk();
 
-    // Simulates a torn write of entry 4, by corrupting the header of its frame.
+    // Simulates a torn write of entry 4, by corrupting the first and last byte of its frame's
+    // header. Recovery then searches the following bytes for frames, and meets the forged mark.
     let segment = newest_segment(&disk);
     let header_end = segment.offset_of(&entry_4);
     disk.flip_bit_in_byte(&segment.path, header_end - FRAME_HEADER_BYTES);

@@ -3,6 +3,9 @@
 //!
 //! `WalDriver` performs *actions*, such as appends and votes, on a WAL. At each restart, it checks
 //! the recovered state against a model.
+//!
+//! `Fault::PowerLoss` makes an operation and all later ones fail. `restart_after_power_loss` then
+//! discards some of the unsynced writes, which its seed selects, and reopens the WAL.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::WalError;
@@ -26,7 +29,7 @@ fn run_with_fault_at(actions: &[Action], operation: u64, fault: Fault) -> WalDri
 
 #[test]
 fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
-    let actions = random_actions(Prng::from_seed(7), 200);
+    let actions = random_actions(Prng::from_seed(7), /* count */ 200);
     let fault_free = WalDriver::after_performing(&actions);
     let operations = fault_free.disk.operation_count();
     assert!(operations > 500, "the workload is too short");
@@ -39,12 +42,13 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
 
     for repetition in [0, 1] {
         with_power_loss_at_each_operation(operations, |driver, seed| {
-            // The seed decides which unsynced writes survive. Each repetition gets a different one.
+            // An arbitrary formula that gives each run its own seed.
             let seed = seed * 31 + repetition;
             let _interrupted = driver.open_and_perform(&actions);
             driver.restart_with_power_loss_during_recovery(seed);
+            // The recovered WAL must accept new writes, and recover those too.
             driver
-                .perform_all(&random_actions(Prng::from_seed(seed), 8))
+                .perform_all(&random_actions(Prng::from_seed(seed), /* count */ 8))
                 .unwrap();
             driver.restart_after_power_loss(seed).unwrap();
         });
@@ -53,7 +57,7 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
 
 fn assert_stopped(wal: &TestWal, failure: WalError) {
     let operations = wal.disk.count_operations(|| {
-        wal.assert_no_work_left();
+        wal.assert_idle();
         assert_eq!(wal.try_submit(entry(GROUP_1, 1)), Err(failure.clone()));
         assert_eq!(wal.close(), Err(failure));
     });
@@ -62,12 +66,13 @@ fn assert_stopped(wal: &TestWal, failure: WalError) {
 
 #[test]
 fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
-    let actions = random_actions(Prng::from_seed(11), 80);
+    let actions = random_actions(Prng::from_seed(11), /* count */ 80);
     for operation in 1..=WalDriver::after_performing(&actions).disk.operation_count() {
         // `Short` makes a write store only a part of its bytes, which is not an error.
         for fault in [Fault::Error, Fault::Short] {
             let context = format!("{fault:?} at operation {operation}");
             let mut driver = run_with_fault_at(&actions, operation, fault);
+            // There is no stopped WAL to check if the open failed, or the fault was not fatal.
             if driver.is_open()
                 && let Some(failure) = driver.wal().failure()
             {
@@ -76,6 +81,7 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
             }
 
             let seed = operation;
+            // Recovers with every write intact. What that finds must then survive a power loss.
             driver.restart_with_all_writes_synced().expect(&context);
             driver.restart_after_power_loss(seed).expect(&context);
             let new_write = Action::MultiGroupBatch { payload_bytes: 10 };
@@ -88,7 +94,7 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
 /// page cache and a later sync succeeds.
 #[test]
 fn data_from_a_failed_sync_is_not_trusted_after_a_restart() {
-    let actions = random_actions(Prng::from_seed(13), 60);
+    let actions = random_actions(Prng::from_seed(13), /* count */ 60);
     for operation in 1..=WalDriver::after_performing(&actions).disk.operation_count() {
         let context = format!("operation {operation}");
         let run_until_io_error = || run_with_fault_at(&actions, operation, Fault::Error);
@@ -103,8 +109,8 @@ fn data_from_a_failed_sync_is_not_trusted_after_a_restart() {
         driver.perform(&Action::KillAndReopen).expect(&context);
         driver.restart_after_power_loss(seed).expect(&context);
 
-        // The power fails during the restart. To save time, the test tries only every fifth
-        // operation of the restart.
+        // The power fails during the restart. To save time, the test tries only every fifth of the
+        // restart's first 29 operations, from a varying start.
         let first_tried = 1 + operation % 5;
         for restart_operation in (first_tried..30).step_by(5) {
             let mut driver = run_until_io_error();
@@ -131,8 +137,7 @@ proptest! {
     #![proptest_config(seeds::config(/* cases */ 300))]
 
     #[test]
-    /// Returns writes, compactions and runs of the WAL's background work, but no restarts.
-fn random_actions_with_crashes_match_the_model(actions in any_actions()) {
+    fn random_actions_with_crashes_match_the_model(actions in any_actions()) {
         let mut driver = WalDriver::after_performing(&actions);
         driver.perform(&Action::CloseAndReopen).unwrap();
     }

@@ -1,8 +1,10 @@
 //! On a full disk the WAL does not fail: writes wait, reads continue, and writing resumes when
-//! space is free. The WAL preallocates its segment files, so it can still fill those.
+//! space is free. The WAL preallocates its segment files, so writes start to wait only when those
+//! files are full.
 //!
 //! A `TestWal` has no threads. Each *step* does one unit of its background work. Submitting an
-//! entry returns a sequence number, `seq`, by which the WAL reports the entry as durable.
+//! entry returns a sequence number, `seq`, by which the WAL reports the entry as durable. By
+//! default, an entry takes 160 bytes and a segment 8 KiB.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::*;
@@ -16,7 +18,7 @@ const MIB: u64 = 1 << 20;
 #[test]
 fn writes_wait_until_space_returns() {
     let wal = TestWal::new();
-    wal.run_until_idle();
+    wal.run_until_idle(); // Preallocates the next segment.
     wal.disk.limit_free_bytes(0);
 
     let mut last_seq = 0;
@@ -26,25 +28,25 @@ fn writes_wait_until_space_returns() {
 
     assert!(wal.status().disk_full && !wal.is_durable(last_seq));
     assert!(
-        wal.durable_seq() > 30,
+        last_durable_index(&wal) > 30,
         "the first writes fit into preallocated segments"
     );
     assert_eq!(wal.failure(), None);
-    wal.assert_no_work_left();
+    wal.assert_idle();
     wal.assert_contains(entries(GROUP_1, 1..=200));
     let (from, to) = (200, 200);
     // The *tail* is the WAL's in-memory cache of recent entries.
-    let read_from_memory = wal.read_tail(GROUP_1, from, to, NO_BYTE_LIMIT, &mut Vec::new());
-    assert_eq!(read_from_memory, TailRead::Read { last: 200 });
+    let cache_read = wal.read_tail(GROUP_1, from, to, NO_BYTE_LIMIT, &mut Vec::new());
+    assert_eq!(cache_read, TailRead::Read { last: 200 });
 
     wal.disk.set_capacity(None);
     wal.run_until_durable(last_seq);
 
     assert!(!wal.status().disk_full);
-    let mut expected = Model::default();
+    let mut expected = WalModel::default();
     expected.apply(entries(GROUP_1, 1..=200));
     wal.open_copy_after_power_loss()
-        .compare_with_model(&expected)
+        .compare_recovered_state_with(&expected)
         .unwrap();
 }
 
@@ -57,7 +59,7 @@ fn last_durable_index<Disk>(wal: &TestWal<Disk>) -> u64 {
 #[test]
 fn compaction_frees_space_on_a_full_disk() {
     let wal = TestWal::new();
-    wal.run_until_idle();
+    wal.run_until_idle(); // Preallocates the next segment.
     wal.disk.set_capacity(Some(5 * SEGMENT_BYTES));
     let mut last_index = 0;
     for _ in 0..20 {
@@ -76,13 +78,15 @@ fn compaction_frees_space_on_a_full_disk() {
     assert_eq!(wal.recovered(GROUP_1).last_index, last_index);
 }
 
-/// The WAL normally keeps a deleted segment open and shrinks it gradually. On `DeferredFreeFs`, as
-/// on a real disk, such a file still takes up space.
+/// The WAL normally keeps a deleted segment open and shrinks it gradually, because freeing a large
+/// file at once can stall the disk. On `DeferredFreeFs`, as on a real disk, such a file still takes
+/// up space.
 #[test]
 fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
     const LARGE_SEGMENT_BYTES: u64 = 2 * MIB;
     const PAYLOAD_BYTES: u64 = 30_000;
-    let capacity = 6 * LARGE_SEGMENT_BYTES + 4096;
+    let slack_bytes = 4096;
+    let capacity = 6 * LARGE_SEGMENT_BYTES + slack_bytes;
     let disk = DeferredFreeFs::new(capacity);
     let options = WalOptions {
         // The size limit of one write.
@@ -104,6 +108,7 @@ fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
         wal.run_until_idle();
     }
     wal.compact_through(GROUP_1, last_durable_index(&wal));
+    // Stops when two segments are deleted, but not yet shrunk.
     while disk.removed_but_open_bytes() < 2 * LARGE_SEGMENT_BYTES {
         assert!(wal.step());
     }
@@ -139,7 +144,7 @@ fn a_wal_opens_on_a_full_disk() {
 
     let wal = wal.kill_and_reopen();
     let seq = wal.submit(entry(GROUP_1, 31));
-    wal.assert_no_work_left();
+    wal.assert_idle(); // The entry is waiting for space.
     wal.disk.set_capacity(None);
     wal.run_until_durable(seq);
     assert_eq!(
@@ -160,6 +165,7 @@ fn a_log_compacted_as_fast_as_it_grows_needs_no_new_file() {
         wal.compact_through(GROUP_1, index.saturating_sub(entries_kept));
     };
 
+    // Once the log has reached its steady size, the WAL reuses the files of compacted segments.
     (1..=500).for_each(append_and_compact);
     wal.disk.limit_free_bytes(0);
     (501..=2000).for_each(append_and_compact);
@@ -172,14 +178,17 @@ fn closing_with_queued_writes_on_a_full_disk_returns_an_error() {
         let wal = TestWal::open(&disk, options).unwrap();
         disk.limit_free_bytes(0);
         let next = wal.group(GROUP_1).map_or(1, |log| log.last_index + 1);
-        wal.submit(entries(GROUP_1, next..=next + 400));
+        let more_than_is_preallocated = entries(GROUP_1, next..=next + 400);
+        wal.submit(more_than_is_preallocated);
 
         assert!(wal.close().unwrap_err().is_resource_exhausted());
         disk.set_capacity(None);
     }
 }
 
-/// An operation is a file system call. `WalDriver` checks each recovery against a model.
+/// The WAL retries an operation (a file system call) that fails with ENOSPC. It cannot retry a
+/// sync, which may have lost data, and `open` returns the error to its caller. `WalDriver` checks
+/// each recovery against a model.
 #[test]
 fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
     let append = Action::Append {
@@ -207,7 +216,7 @@ fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
             let at_startup = !driver.is_open() && error.is_resource_exhausted();
             assert!(in_sync || at_startup, "operation {operation}: {error}");
         }
-        let seed = operation;
+        let seed = operation; // Selects the unsynced writes that survive.
         driver.restart_after_power_loss(seed).unwrap();
     }
     assert!(was_ever_reported_full);
@@ -217,11 +226,12 @@ fn count_steps_until_idle(wal: &TestWal) -> usize {
     (0..).take_while(|_| wal.step()).count()
 }
 
-/// The WAL preallocates or frees only 1 MiB of a file per step, so that writes can run in between.
+/// The WAL preallocates or frees only one 1 MiB chunk of a file per step, so that writes can run in
+/// between.
 #[test]
 fn large_segments_are_preallocated_and_freed_in_chunks() {
     const CHUNKS_PER_SEGMENT: usize = 4;
-    let wal = TestWal::new_with(WalOptions {
+    let wal = TestWal::with_options(WalOptions {
         frame_bytes_max: MIB as usize,
         ..options_with_segment_bytes(CHUNKS_PER_SEGMENT as u64 * MIB)
     });
@@ -243,6 +253,7 @@ fn large_segments_are_preallocated_and_freed_in_chunks() {
     wal.compact_through(GROUP_1, last_index - 1);
     let steps = count_steps_until_idle(&wal);
     let removed_files = peak_file_count - file_count();
+    // Not all five new files go away: the WAL keeps up to two unused files for later segments.
     assert!(removed_files >= 2, "{removed_files}");
     assert!(steps >= removed_files * CHUNKS_PER_SEGMENT, "{steps}");
     wal.open_copy_after_power_loss()

@@ -70,7 +70,7 @@ fn a_file_is_written_resized_and_read_at_offsets() {
     });
 }
 
-/// One vectored write accepts at most 1,024 slices on Linux.
+/// One vectored write accepts at most 1,024 slices on Linux, so 3,000 need several system calls.
 #[test]
 fn a_file_stays_writable_after_a_rename_and_accepts_thousands_of_slices() {
     on_both_file_systems(|fs, dir| {
@@ -100,7 +100,7 @@ fn a_file_is_created_replaced_and_removed() {
 }
 
 #[test]
-fn a_lock_file_has_one_holder_and_contains_its_name() {
+fn a_lock_file_is_exclusive_and_names_its_holder() {
     on_both_file_systems(|fs, dir| {
         let path = dir.join("LOCK");
         let holder_name = "pid 1";

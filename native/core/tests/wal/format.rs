@@ -19,11 +19,11 @@ const FIRST_FRAME_SEQUENCE: u64 = 1;
 /// Normally a random number, which distinguishes new frames from stale ones in a reused file.
 const SALT: u64 = 0x5a17;
 
-// The contents of the segment.
+// The contents of the segment: one Raft group's hard state and membership. All are arbitrary.
 const GROUP: u32 = 6;
 const TERM: u64 = 9;
-const VOTE: u64 = 3;
-const COMMIT: u64 = 1;
+const VOTED_FOR: u64 = 3;
+const COMMIT_INDEX: u64 = 1;
 const CONFIGURATION: &[u8] = b"conf!";
 const CONFIGURATION_INDEX: u64 = 2;
 
@@ -39,13 +39,14 @@ enum FrameKind {
     /// Holds what the caller submitted.
     #[default]
     Batch = 1,
-    /// The first frame of a segment. It repeats the state of every Raft group (none in this test),
-    /// and names the oldest segment that recovery must read.
+    /// The first frame of a segment. It holds the state of every Raft group that exists so far
+    /// (none, in a new WAL), and names the oldest segment that recovery must read.
     Checkpoint = 2,
     /// An empty frame which shows that the earlier frames were synced.
     SyncMark = 3,
 }
 
+/// Only the kinds that this test uses.
 enum ItemKind {
     HardState = 1,
     Configuration = 2,
@@ -116,7 +117,7 @@ fn encode_segment(frames: &[Frame]) -> Vec<u8> {
             .u32_at(68, previous_frame_checksum)
             .bytes_at(72, &[frame.kind as u8, FORMAT_VERSION])
             .build_with_leading_checksum();
-        // The frame's checksum covers each record only through the record's own checksum.
+        // The frame's checksum covers its header, its items, and each record's own checksum.
         let mut checksummed = [&header[..], &frame.items].concat();
         for record in &frame.records {
             let record_checksum = &record[..4];
@@ -141,8 +142,8 @@ fn reference_segment() -> Vec<u8> {
         .bytes_at(0, &[ItemKind::HardState as u8])
         .u32_at(4, GROUP)
         .u64_at(8, TERM)
-        .u64_at(16, COMMIT)
-        .u32_at(24, VOTE as u32);
+        .u64_at(16, COMMIT_INDEX)
+        .u32_at(24, VOTED_FOR as u32);
     let configuration = Bytes::zeroed(32)
         .bytes_at(0, &[ItemKind::Configuration as u8])
         .u32_at(4, GROUP)
@@ -185,8 +186,8 @@ fn a_segment_built_from_the_specification_opens() {
         group: GROUP,
         hard_state: HardState {
             term: TERM,
-            vote: VOTE,
-            commit: COMMIT,
+            vote: VOTED_FOR,
+            commit: COMMIT_INDEX,
         },
         last_index: 2,
         term_runs: vec![term(8).starting_at_index(1), term(9).starting_at_index(2)],
@@ -202,14 +203,19 @@ fn a_segment_built_from_the_specification_opens() {
 
 #[test]
 fn the_wal_writes_exactly_the_specified_bytes() {
-    let wal = TestWal::new_with(WalOptions {
+    let wal = TestWal::with_options(WalOptions {
         salt: SALT,
         ..default_options()
     });
     let [first_entry, second_entry] = log_entries();
     let batch = first_entry
         .and(second_entry)
-        .and(hard_state(GROUP).term(TERM).vote_for(VOTE).commit(COMMIT))
+        .and(
+            hard_state(GROUP)
+                .term(TERM)
+                .vote_for(VOTED_FOR)
+                .commit(COMMIT_INDEX),
+        )
         .and(configuration(GROUP, CONFIGURATION).at_index(CONFIGURATION_INDEX));
 
     wal.submit(batch);
@@ -218,6 +224,7 @@ fn the_wal_writes_exactly_the_specified_bytes() {
     assert!(wal.disk.read_file(segment_path(SEGMENT_NUMBER)) == reference_segment());
 }
 
+/// Later versions only add to the format, so it is enough to change the segment's version number.
 #[test]
 fn a_segment_of_format_version_1_opens() {
     let wal = TestWal::new();
@@ -233,6 +240,7 @@ fn a_segment_of_format_version_1_opens() {
 #[test]
 fn the_documented_sizes_match_the_code() {
     let specification = include_str!("../../../../docs/log-format.md");
+    // Literal fragments of the document's tables, diagrams and sentences.
     for excerpt in [
         format!("| segment header | {} |", layout::SEGMENT_HEADER_BYTES),
         format!("take {} bytes", layout::FRAME_OVERHEAD_BYTES),

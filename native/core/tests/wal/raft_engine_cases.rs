@@ -3,6 +3,7 @@
 //!
 //! An *operation* is a file system call. A *frame* is one checksummed write to a segment file.
 //! Submitting a batch returns a sequence number, `seq`, by which the WAL reports it as durable.
+//! Here a frame is limited to about 1 KiB, and a segment to 8 KiB.
 
 use eraft_core::sys::Fault;
 use eraft_core::wal::layout::{FRAME_OVERHEAD_BYTES, FRAME_TRAILER_BYTES};
@@ -15,7 +16,7 @@ use crate::support::wals::*;
 #[test]
 fn a_failed_read_does_not_fail_the_wal() {
     let wal = TestWal::new();
-    let log = entries(GROUP_1, 1..=60);
+    let log = entries(GROUP_1, 1..=60); // More than the WAL caches in memory.
     wal.submit_and_run_until_idle(log);
     let operations_per_read = wal.disk.count_operations(|| wal.assert_contains(log));
     assert!(operations_per_read > 1, "the read must go to the disk");
@@ -38,6 +39,7 @@ fn driver_after_power_loss() -> WalDriver {
         count,
         payload_bytes,
     };
+    // An arbitrary workload that leaves replaced and compacted entries in several segments.
     let mut actions = Vec::new();
     for group in [GROUP_1, GROUP_2].repeat(15) {
         actions.extend([
@@ -56,11 +58,11 @@ fn driver_after_power_loss() -> WalDriver {
     }
     let append_that_needs_two_frames =
         append(GROUP_1, /* count */ 6, /* payload_bytes */ 150);
-    let write_one_frame = Action::Step { count: 1 };
+    let write_one_frame = Action::RunSteps { count: 1 };
     actions.extend([append_that_needs_two_frames, write_one_frame]);
     let mut driver = WalDriver::after_performing(&actions);
     driver.kill();
-    driver.disk = driver.disk.after_power_loss_with_seed(5);
+    driver.disk = driver.disk.after_power_loss_with_seed(/* arbitrary */ 5);
     driver
 }
 
@@ -71,7 +73,7 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
     let operations = fault_free.count_operations(|| {
         TestWal::open(&fault_free, default_options()).unwrap();
     });
-    assert!(operations > 20, "{operations}");
+    assert!(operations > 20, "the recovery is too short: {operations}");
     let mut failed_opens = 0;
     for operation in 1..=operations {
         // `Short` makes a write store only a part of its bytes, which is not an error.
@@ -79,7 +81,8 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
             let context = format!("{fault:?} at operation {operation}");
             let mut driver = driver_after_power_loss();
 
-            // Three opens in a row get the fault: two at the same operation, and one earlier.
+            // Each open finds what the previous, interrupted one left behind. The second is
+            // interrupted after as many operations as the first, and the third after half as many.
             let earlier_operation = 1 + operation / 2;
             for failing_operation in [operation, operation, earlier_operation] {
                 driver
@@ -91,7 +94,8 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
                 }
             }
 
-            let seed = operation;
+            // Recovers with every write intact. What that finds must then survive a power loss.
+            let seed = operation; // Selects the unsynced writes that survive.
             driver.restart_with_all_writes_synced().expect(&context);
             driver.restart_after_power_loss(seed).expect(&context);
             let new_write = Action::MultiGroupBatch { payload_bytes: 50 };
@@ -101,7 +105,8 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
     assert!(failed_opens > 0);
 }
 
-/// Returns the bytes from the start of each frame to the start of the next one.
+/// Finds the frames by their magic number. Omits the last one, because no later frame marks its
+/// end.
 fn frames_in(file: &[u8]) -> Vec<&[u8]> {
     const FRAME_ALIGNMENT: usize = 8;
     const FRAME_MAGIC: &[u8] = b"eFRM";
@@ -126,9 +131,10 @@ fn valid_stale_frames_after_the_end_of_the_log_are_ignored() {
     };
     let wal = TestWal::new();
     (1..=150).for_each(|index| append_and_compact(&wal, index, /* term */ 1));
+    // The restart lets the disk hold frames from two runs of the WAL.
     let wal = wal.kill_and_reopen();
     (151..=300).for_each(|index| append_and_compact(&wal, index, /* term */ 2));
-    let disk = wal.kill();
+    let disk = wal.kill_and_get_disk();
     let newest = newest_segment(&disk);
     let last_entry = entry(GROUP_1, 300).term(2).encode();
     let end_of_log = newest.offset_of(&last_entry) + last_entry.len() + FRAME_TRAILER_BYTES;
@@ -140,7 +146,7 @@ fn valid_stale_frames_after_the_end_of_the_log_are_ignored() {
     };
     let expected = recover_state_and_entries(disk.synced_copy());
 
-    // Any frame on the disk is stale if it appears again at the end of the log.
+    // Simulates a stale frame by copying each existing frame, in turn, to the end of the log.
     let files = wal_files(&disk);
     let stale_frames: Vec<&[u8]> = files.values().flat_map(|file| frames_in(file)).collect();
     assert!(stale_frames.len() > 100, "{}", stale_frames.len());
@@ -161,13 +167,14 @@ fn an_empty_batch_on_an_idle_wal_is_durable_immediately() {
 /// From raft-engine's `concurrent_write_empty_log_batch`.
 #[test]
 fn empty_batches_can_be_submitted_concurrently_with_others() {
-    let wal = &TestWal::new_with(options_with_threads());
+    let wal = &TestWal::with_options(options_with_threads());
     std::thread::scope(|scope| {
         for group in ALL_GROUPS {
             scope.spawn(move || {
                 for index in 1..=100 {
                     let entry_seq = wal.submit(entry(group, index));
                     let empty_batch_seq = wal.submit(Batch::default());
+                    // An empty batch gets the number of the latest submission by any thread.
                     assert!(empty_batch_seq >= entry_seq);
                 }
             });

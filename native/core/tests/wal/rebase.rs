@@ -3,7 +3,7 @@
 //! crashes and corruption.
 //!
 //! A `TestWal` has no threads. `submit` and `rebase` only queue a write, until the test runs the
-//! WAL.
+//! WAL. Entries have term 1 by default, and a segment holds fewer than 50 of them.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::*;
@@ -14,8 +14,8 @@ use crate::support::wal_driver::*;
 use crate::support::wal_history::RecordingWal;
 use crate::support::wals::*;
 
-/// `last_position` returns an entry's index and term, its timestamp, and the next revision of the
-/// key-value store (as in etcd).
+/// Queues a rebase onto the single entry `base`. Its *position* is its index, term and timestamp,
+/// and the next revision (the key-value store's command counter, as in etcd).
 fn rebase_onto(wal: &TestWal, base: Entries) -> Result<u64, WalError> {
     let no_configuration = None;
     wal.rebase(base.group, base.last_position(), no_configuration)
@@ -41,7 +41,7 @@ fn a_rebase_keeps_its_order_among_queued_entries() {
         })
     ));
     wal.submit(later_entries);
-    // Raft may not know about the rebase yet. The WAL raises this commit index to the base.
+    // A snapshot covers only committed entries, so the WAL raises this commit index from 2 to 9.
     wal.submit(hard_state(GROUP_1).term(5).commit(2));
     wal.assert_contains(later_entries);
     wal.run_until_idle();
@@ -86,6 +86,7 @@ fn a_rebase_keeps_the_suffix_only_if_the_log_contains_the_base() {
     assert_eq!(log.conf, Some(log_conf.index_and_bytes()));
     assert_eq!(log.hard_state.commit, 6);
 
+    // The log's entry 7 has term 2. The time and the revision are arbitrary.
     let conflicting = Base {
         index: 7,
         term: 3,
@@ -124,6 +125,7 @@ fn an_invalid_rebase_is_rejected_without_effect() {
     assert_rejected("conflict with a committed entry", entry(GROUP_1, 8).term(3));
     assert_eq!(wal.group(GROUP_1).unwrap().last_index, 10);
 
+    // Entry 9 is in the log, with this term.
     let valid_base = entry(GROUP_1, 9).term(2);
     rebase_onto(&wal, valid_base).unwrap();
     rebase_onto(&wal, valid_base).expect("a rebase can be repeated");
@@ -163,13 +165,13 @@ fn entries_discarded_by_a_rebase_use_no_space() {
     assert_eq!((log.compacted_index, log.last_index), (50, 52));
 }
 
-/// Queues a compaction, more entries and a rebase together. The WAL therefore deletes old segments
-/// and starts new ones before it writes the rebase.
+/// Queues a compaction, several segments of entries and a rebase, and only then runs the WAL. So
+/// the WAL deletes and creates segments while the rebase is visible in memory but not yet on disk.
 fn compact_then_append_then_rebase(disk: &MemoryFileSystem) -> Result<(), WalError> {
     let wal = TestWal::open(disk, default_options())?;
     let seq = wal.try_submit(entries(GROUP_1, 1..=150))?;
     while !wal.is_durable(seq) && wal.failure().is_none() {
-        wal.step();
+        wal.step(); // Does one unit of work, such as one write and its sync.
     }
     wal.compact_through(GROUP_1, 140);
     wal.try_submit(entries(GROUP_1, 151..=300))?;
@@ -187,7 +189,8 @@ fn compaction_with_a_queued_rebase_survives_a_power_loss_at_any_disk_operation()
         disk.fail_at(operation, Fault::PowerLoss);
         compact_then_append_then_rebase(&disk).unwrap_err();
 
-        let disk = disk.after_power_loss_with_seed(/* seed */ operation);
+        // The fault only stopped the disk. This discards some unsynced writes, chosen by the seed.
+        let disk = disk.after_power_loss_with_seed(operation);
         let wal = TestWal::open(&disk, default_options()).unwrap();
         for log in &wal.recovered_groups {
             let is_rebased = log.compacted_index == 400;
@@ -213,6 +216,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
         recorder.write(entry(GROUP_2, index).term(2));
     }
     recorder.write(hard_state(GROUP_1).term(5).vote_for(2).commit(4));
+    // Three rebases: inside a log, beyond the end of a log, and for a group without a log.
     recorder.rebase_onto(entry(GROUP_1, 8).term(1), conf(GROUP_1, 8));
     recorder.write(entries(GROUP_1, 13..=14).term(5));
     recorder.rebase_onto(entry(GROUP_1, 20).term(5), conf(GROUP_1, 20));
@@ -225,6 +229,7 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
         .close()
         .assert_each_bit_flip_is_detected_or_harmless();
 
+    // The loose bounds only show that both outcomes were tested.
     assert!(flips.detected > 2000 && flips.harmless > 100, "{flips:?}");
 }
 
@@ -237,16 +242,17 @@ fn random_actions(mut prng: Prng, count: usize) -> Vec<Action> {
 
 #[test]
 fn rebases_survive_a_power_loss_at_any_disk_operation() {
-    let actions = random_actions(Prng::from_seed(5), 160);
+    let actions = random_actions(Prng::from_seed(5), /* count */ 160);
     let operations = WalDriver::after_performing(&actions).disk.operation_count();
     assert!(operations > 400, "the workload is too short");
 
-    // `seed` decides which unsynced writes survive, and selects the actions after the restart.
+    // The disk stops working in the middle of `actions`. `seed` decides which unsynced writes
+    // survive, and selects the actions after the restart.
     with_power_loss_at_each_operation(operations, |driver, seed| {
         let _interrupted = driver.open_and_perform(&actions);
         driver.restart_with_power_loss_during_recovery(seed);
         driver
-            .perform_all(&random_actions(Prng::from_seed(seed), 8))
+            .perform_all(&random_actions(Prng::from_seed(seed), /* count */ 8))
             .unwrap();
         driver.restart_after_power_loss(seed).unwrap();
     });

@@ -5,6 +5,7 @@
 
 use eraft_core::record::*;
 
+/// The other fields are arbitrary. `group` is the Raft group, and `time` is the entry's timestamp.
 fn header_at_index(index: u64) -> Header {
     Header {
         kind: KIND_COMMANDS,
@@ -20,14 +21,15 @@ fn header_at_index(index: u64) -> Header {
 #[test]
 fn a_built_record_parses_to_the_same_header_and_payload() {
     for length in [0, 1, 7, 8, 9, 63, 4096] {
+        let record_bytes = padded_size(length); // Includes the header.
         let payload: Vec<u8> = (0..length).map(|i| i as u8).collect();
         let mut bytes = build(&payload, &header_at_index(9));
-        assert_eq!(bytes.len(), padded_size(length));
+        assert_eq!(bytes.len(), record_bytes);
         bytes.extend_from_slice(b"what follows");
         let parsed = parse(&bytes).unwrap();
         assert_eq!(parsed.header(), header_at_index(9));
         assert_eq!(parsed.payload(), payload);
-        assert_eq!(parsed.bytes().len(), padded_size(length));
+        assert_eq!(parsed.bytes().len(), record_bytes);
         let Header {
             first_revision,
             count,
@@ -45,7 +47,8 @@ fn the_byte_layout_is_unchanged() {
     let bytes = build(
         b"abc",
         &Header {
-            kind: 2, // Each field has an arbitrary value.
+            // The values are arbitrary.
+            kind: 2,
             group: 1,
             index: 2,
             term: 3,
@@ -56,7 +59,8 @@ fn the_byte_layout_is_unchanged() {
     );
     let mut expected = vec![0; 64];
     expected[4] = 3; // payload length
-    expected[8..10].copy_from_slice(&[1, 2]); // version, kind
+    expected[8] = 1; // format version
+    expected[9] = 2; // kind
     expected[12] = 1; // group
     expected[16] = 2; // index
     expected[24] = 3; // term
@@ -71,7 +75,7 @@ fn the_byte_layout_is_unchanged() {
 
 #[test]
 fn any_flipped_bit_or_truncation_is_rejected() {
-    let bytes = build(b"thirteen byte", &header_at_index(1));
+    let bytes = build(b"needs padding", &header_at_index(1));
     for position in 0..bytes.len() * 8 {
         let mut corrupted = bytes.clone();
         corrupted[position / 8] ^= 1 << (position % 8);
@@ -88,7 +92,7 @@ fn any_flipped_bit_or_truncation_is_rejected() {
 #[test]
 fn a_newer_version_is_distinguished_from_corruption() {
     let mut bytes = build(b"", &header_at_index(1));
-    // Byte 8 is the format version.
+    // Byte 8 is the format version, which is currently 1.
     bytes[8] = 2;
     // The new version counts as corruption until the checksum is updated to match.
     assert!(matches!(parse(&bytes), Err(RecordError::Checksum { .. })));
@@ -98,7 +102,11 @@ fn a_newer_version_is_distinguished_from_corruption() {
         parse(&bytes).unwrap_err(),
         RecordError::Version { found: 2 }
     );
-    assert!(parse(&[0; 64]).is_err(), "zeros are not a valid record");
+}
+
+#[test]
+fn zeros_are_not_a_valid_record() {
+    assert!(parse(&[0; 64]).is_err());
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Removing a Raft group's log from the WAL, which all groups of a node share, and creating it
-//! again under the same id, with crashes and corruption.
+//! All Raft groups of a node share one WAL. These tests remove a group from it, and create the
+//! group again by writing under the same id. They include crashes and corruption.
 
 use eraft_core::wal::WalError;
 use proptest::prelude::*;
@@ -18,16 +18,17 @@ fn random_actions(mut prng: Prng, count: usize) -> Vec<Action> {
 
 #[test]
 fn group_removals_survive_a_power_loss_at_any_disk_operation() {
-    let actions = random_actions(Prng::from_seed(3), 160);
+    let actions = random_actions(Prng::from_seed(3), /* count */ 160);
     let operations = WalDriver::after_performing(&actions).disk.operation_count();
     assert!(operations > 300, "the workload is too short");
 
-    // `seed` decides which unsynced writes survive, and selects the actions after the restart.
+    // The disk stops working in the middle of `actions`. `seed` decides which unsynced writes
+    // survive, and selects the actions after the restart.
     with_power_loss_at_each_operation(operations, |driver, seed| {
         let _interrupted = driver.open_and_perform(&actions);
         driver.restart_after_power_loss(seed).unwrap();
         driver
-            .perform_all(&random_actions(Prng::from_seed(seed), 8))
+            .perform_all(&random_actions(Prng::from_seed(seed), /* count */ 8))
             .unwrap();
         driver.restart_after_power_loss(seed).unwrap();
     });
@@ -71,22 +72,24 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
         .close()
         .assert_each_bit_flip_is_detected_or_harmless();
 
+    // The loose bounds only show that both outcomes were tested.
     assert!(flips.detected > 2000 && flips.harmless > 100, "{flips:?}");
 }
 
 #[test]
 fn removed_groups_use_no_space() {
-    const ARBITRARY_CANDIDATE_ID: u64 = 1 << 50;
-    let wal = TestWal::new_with(options_with_small_segments());
+    const ARBITRARY_64_BIT_REPLICA_ID: u64 = 1 << 50;
+    let wal = TestWal::with_options(options_with_small_segments());
+    // So many groups that even a few leftover bytes of each would overflow three 4 KiB segments.
     for group in 2..3000 {
         wal.submit(entries(group, 1..=3));
         wal.submit(
             hard_state(group)
                 .term(4)
-                .vote_for(ARBITRARY_CANDIDATE_ID)
+                .vote_for(ARBITRARY_64_BIT_REPLICA_ID)
                 .commit(3),
         );
-        // The removal is only queued. The WAL writes it in `run_until_idle`.
+        // Until `run_until_idle` has written the removal, the WAL rejects writes to the group.
         wal.remove_group(group).unwrap();
         let during_removal = wal.try_submit(entry(group, 4).term(5));
         assert!(matches!(during_removal, Err(WalError::InvalidBatch { .. })));

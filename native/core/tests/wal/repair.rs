@@ -16,15 +16,16 @@ use crate::support::wal_corruption::*;
 use crate::support::wal_history::{RecordingWal, WalHistory};
 use crate::support::wals::*;
 
-/// Returns the disk and the past states of a WAL with three groups in several segments.
+/// Returns the disk and the past states of a WAL with three groups in several 4 KiB segments. The
+/// writes are an arbitrary mix, and `RecordingWal` remembers the state after each.
 fn closed_wal() -> WalHistory {
     let mut recorder = RecordingWal::new();
     for index in 1..=30u64 {
         let term = 1 + index / 8;
         let new_entry = entry(GROUP_1, index).term(term);
         let vote = hard_state(GROUP_1).term(term).vote_for(2).commit(index - 1);
-        let is_this_terms_vote_due = index % 8 == 3;
-        if is_this_terms_vote_due {
+        // One entry in each term shares its write with a vote.
+        if index % 8 == 3 {
             recorder.write(new_entry.and(vote));
         } else {
             recorder.write(new_entry);
@@ -43,7 +44,10 @@ fn closed_wal() -> WalHistory {
     recorder.write(entries(GROUP_1, 33..=34).term(11));
     recorder.wal.run_until_idle();
     assert!(recorder.wal.status().segments >= 3);
-    assert!(recorder.wal.group(GROUP_1).unwrap().first_index > 1);
+    assert!(
+        recorder.wal.group(GROUP_1).unwrap().first_index > 1,
+        "an old segment must have been freed"
+    );
     recorder.close()
 }
 
@@ -51,12 +55,13 @@ fn closed_wal() -> WalHistory {
 /// index and latest vote.
 #[test]
 fn a_flipped_bit_in_any_byte_is_repairable() {
-    let flips_by_loss = assert_each_bit_flip_is_repairable(&closed_wal());
-    assert!(flips_by_loss.nothing > 100, "{flips_by_loss:?}");
-    assert!(flips_by_loss.known_extent > 3000, "{flips_by_loss:?}");
+    let flip_counts = assert_each_bit_flip_is_repairable(&closed_wal());
+    // The loose bounds only show that both outcomes were tested.
+    assert!(flip_counts.no_loss > 100, "{flip_counts:?}");
+    assert!(flip_counts.loss_of_known_extent > 3000, "{flip_counts:?}");
     assert!(
-        flips_by_loss.unknown_extent < flips_by_loss.known_extent,
-        "{flips_by_loss:?}"
+        flip_counts.loss_of_unknown_extent < flip_counts.loss_of_known_extent,
+        "{flip_counts:?}"
     );
 }
 
@@ -123,7 +128,7 @@ fn assert_repair_survives_power_losses(
     let expected = open_and_set_repaired(&fault_free).unwrap();
     let needs_repair = expected.iter().any(|state| state.damage.is_some());
     if !needs_repair {
-        return;
+        return; // The corrupted byte held no data.
     }
     let last_operation = fault_free.operation_count();
     for operation in 1..=last_operation {
@@ -131,10 +136,11 @@ fn assert_repair_survives_power_losses(
         let disk = corrupted.synced_copy();
         disk.fail_at(operation, Fault::PowerLoss);
         let was_interrupted = open_and_set_repaired(&disk).is_err();
-        // The repair can report success even if the power fails at its last operation.
+        // The fault fails all later operations too, so only a fault in the last can go unnoticed.
         assert!(was_interrupted || operation == last_operation, "{context}");
 
-        let disk = disk.after_power_loss_with_seed(/* seed */ operation);
+        // Discards some unsynced writes, chosen by the seed.
+        let disk = disk.after_power_loss_with_seed(operation);
         let wal = TestWal::open(&disk, repair_mode()).expect(&context);
 
         let recovered = &wal.recovered_groups;
@@ -177,7 +183,8 @@ fn partly_repaired_wal() -> TestWal {
     wal
 }
 
-/// Once an open in repair mode has removed the corruption, the WAL opens in normal mode again.
+/// Once an open in repair mode has set the corrupted data aside, the WAL opens in normal mode
+/// again.
 #[test]
 fn each_group_keeps_its_damage_report_until_its_own_repair() {
     let disk = partly_repaired_wal().disk.after_power_loss();
@@ -194,10 +201,11 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     let wal = partly_repaired_wal();
     let first_report = wal.recovered(GROUP_1).damage.clone().unwrap();
     let new_index = wal.recovered(GROUP_1).last_index + 1;
-    let new_term = 20;
+    let new_term = 20; // Higher than any term in `closed_wal`.
     let new_entry = entry(GROUP_1, new_index).term(new_term);
     let later_vote = hard_state(GROUP_1).term(new_term + 1).vote_for(1);
-    let disk = wal.kill();
+    // Restarts and writes both, while group 1 still has its damage report.
+    let disk = wal.kill_and_get_disk();
     let wal = TestWal::open(&disk, normal_mode()).unwrap();
     wal.write_durably(new_entry);
     wal.write_durably(later_vote);

@@ -1,6 +1,9 @@
 //! All Raft groups of a node share the WAL's segment files. So that an idle group does not keep an
 //! old segment from being deleted, the WAL *rewrites* its uncompacted entries: it copies them to
 //! the newest segment. A *frame* is one checksummed write to a segment.
+//!
+//! A segment here has 4 or 8 KiB, and an entry takes 160 bytes by default. A corrupted WAL fails to
+//! open in *normal mode*. In *repair mode*, it opens with the data before the corruption.
 
 use std::path::Path;
 
@@ -48,6 +51,7 @@ fn wal_with_idle_groups() -> WalHistory {
     recorder.write(entries(GROUP_3, 1..=2).term(1));
     recorder.write(hard_state(GROUP_3).term(3).vote_for(2).commit(1));
     keep_group_1_busy(&mut recorder, 1..=95);
+    // The idle logs also change after a rewrite: by a compaction, an append and a replacement.
     recorder.compact_through(GROUP_2, 3);
     keep_group_1_busy(&mut recorder, 96..=130);
     recorder.wal.run_until_idle();
@@ -55,7 +59,7 @@ fn wal_with_idle_groups() -> WalHistory {
     recorder.write(entry(GROUP_3, 2).term(4));
     recorder.wal.run_until_idle();
     WalHistory {
-        // Tells the corruption checks that old entries may now lie after a corrupted byte.
+        // Lets the repair test accept the loss of old entries whose copies follow the corruption.
         has_rewritten_entries: true,
         ..recorder.close()
     }
@@ -68,17 +72,19 @@ fn idle_groups_do_not_prevent_segment_deletion() {
 
     let wal = TestWal::open(&history.disk, normal_mode()).unwrap();
 
-    wal.compare_with_model(history.latest()).unwrap();
+    wal.compare_recovered_state_with(history.latest()).unwrap();
     assert!(wal.recovered(GROUP_1).compacted_index > 100);
     assert_eq!(wal.recovered(GROUP_2).compacted_index, 3);
     assert_eq!(wal.recovered(GROUP_3).compacted_index, 0);
+    // Without rewrites, the 130 entries of group 1 would have left more segments than this.
     assert!(wal.status().segments <= 5, "{:?}", wal.status());
 }
 
 #[test]
 fn an_entry_over_the_frame_size_limit_is_rewritten() {
     let wal = TestWal::new();
-    let larger_than_a_frame = FRAME_BYTES_MAX + 76;
+    // The limit is soft: an entry is never split between frames.
+    let larger_than_a_frame = FRAME_BYTES_MAX + 1;
     // An encoded entry (a *record*) may fill at most half a segment.
     let largest_allowed_payload = SEGMENT_BYTES as usize / 2 - RECORD_HEADER_BYTES;
     let idle_entries = [
@@ -91,6 +97,7 @@ fn an_entry_over_the_frame_size_limit_is_rewritten() {
         idle_entries.map(Entries::encode).concat(),
     ));
 
+    // Without rewrites, these entries would leave more than 20 segments.
     for index in 1..=1000 {
         append_and_compact(&wal, index);
         wal.run_until_idle();
@@ -115,10 +122,9 @@ fn the_entries_of_a_single_active_group_are_not_rewritten() {
     assert!(!frames_on(&wal.disk).iter().any(is_rewrite));
 }
 
-/// In repair mode, a corrupted WAL opens with the data before the corruption.
 #[test]
 fn corruption_in_a_later_frame_loses_no_rewritten_entry() {
-    let wal = TestWal::new_with(normal_mode());
+    let wal = TestWal::with_options(normal_mode());
     wal.write_durably(entries(GROUP_2, 1..=8));
     (1..=200).for_each(|index| append_and_compact(&wal, index));
     wal.compact_through(GROUP_2, 3);
@@ -142,6 +148,7 @@ fn corruption_in_a_later_frame_loses_no_rewritten_entry() {
         assert_eq!(idle_log.last_index, 8, "{frame:?}");
         assert!(idle_log.compacted_index <= 3, "{frame:?}");
         repaired.assert_contains(entries(GROUP_2, idle_log.compacted_index + 1..=8));
+        // The repair has set the corrupted data aside, so a normal open now succeeds.
         let reopened = TestWal::open(&corrupted.after_power_loss(), normal_mode()).unwrap();
         assert_eq!(reopened.recovered_groups, repaired.recovered_groups);
     }
@@ -151,9 +158,10 @@ fn corruption_in_a_later_frame_loses_no_rewritten_entry() {
 /// flips, it can also tell the extent of the loss: each group's last index and latest vote.
 #[test]
 fn a_wal_with_rewrites_is_repairable_after_a_flipped_bit_in_any_byte() {
-    let flips_by_loss = assert_each_bit_flip_is_repairable(&wal_with_idle_groups());
-    assert!(flips_by_loss.nothing > 100, "{flips_by_loss:?}");
-    assert!(flips_by_loss.known_extent > 3000, "{flips_by_loss:?}");
+    let flip_counts = assert_each_bit_flip_is_repairable(&wal_with_idle_groups());
+    // The loose bounds only show that both outcomes were tested.
+    assert!(flip_counts.no_loss > 100, "{flip_counts:?}");
+    assert!(flip_counts.loss_of_known_extent > 3000, "{flip_counts:?}");
 }
 
 /// Returns an action for a `WalDriver`, which checks the WAL against a model at each restart. Group
@@ -165,8 +173,7 @@ fn random_action(seed: u64) -> Action {
         n if n % 2 == 0 => GROUP_1,
         _ => GROUP_2,
     };
-    // Either of the two busy groups, but never group 3.
-    let group_to_compact = if group == GROUP_2 { GROUP_1 } else { GROUP_2 };
+    let busy_group = if group == GROUP_2 { GROUP_1 } else { GROUP_2 };
     match prng.below(16) {
         0..=6 => Action::Append {
             group,
@@ -179,21 +186,24 @@ fn random_action(seed: u64) -> Action {
             appended_count: 1 + prng.below(3),
         },
         8..=12 => Action::Compact {
-            group: group_to_compact,
+            group: busy_group,
             durable_entries_kept: prng.below(4),
         },
         13 => Action::RunUntilIdle,
+        // Any write, compaction or run of the WAL, for any group.
         _ => prng.basic_action(),
     }
 }
 
 #[test]
 fn rewrites_survive_a_power_loss_at_any_disk_operation() {
-    let actions: Vec<Action> = (0..260).map(random_action).collect();
+    let seeds = 0..260;
+    let actions: Vec<Action> = seeds.map(random_action).collect();
     let fault_free = WalDriver::after_performing(&actions).disk;
     assert!(frames_on(&fault_free).iter().any(is_rewrite));
 
-    // `seed` decides which unsynced writes survive, and selects the actions after the restart.
+    // The disk stops working in the middle of `actions`. `seed` decides which unsynced writes
+    // survive, and selects the actions after the restart.
     with_power_loss_at_each_operation(fault_free.operation_count(), |driver, seed| {
         let _interrupted = driver.open_and_perform(&actions);
         driver.restart_after_power_loss(seed).unwrap();

@@ -2,6 +2,9 @@
 //! old segment from being deleted, the WAL *rewrites* its uncompacted entries: it copies them to
 //! the newest segment. This must also work on a full disk, so the WAL reserves space for rewrites,
 //! and separately for votes.
+//!
+//! A `TestWal` has no threads, and writes only when the test runs it. An entry takes 160 bytes, and
+//! a segment 8 KiB.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::WalError;
@@ -51,9 +54,9 @@ fn an_idle_group_does_not_keep_the_disk_full() {
     }
 }
 
-/// A new leader's entry replaces the end of the idle group's log. This could deadlock: the entry
-/// waits for space, freeing space needs a rewrite, and the WAL does not rewrite a log while its
-/// replacement is queued. So the entry may use the space that is reserved for rewrites.
+/// A new leader's entry replaces the end of the idle group's log. While that entry is queued, the
+/// WAL cannot rewrite this log, and so cannot free space. If the entry waited for space, that would
+/// be a deadlock. The WAL therefore lets it use the space that is reserved for rewrites.
 #[test]
 fn a_queued_suffix_replacement_does_not_keep_the_disk_full() {
     let wal = wal_on_small_disk(entries(IDLE_GROUP, 1..=3).term(1));
@@ -66,15 +69,16 @@ fn a_queued_suffix_replacement_does_not_keep_the_disk_full() {
     assert!(wal.is_durable(replacement_seq));
 }
 
-/// Callers stop writing while the disk is reported as full, so no new write will trigger the
-/// cleanup.
+/// Callers stop writing while the disk is reported as full, so the WAL must rewrite and delete
+/// segments without being prompted by a write.
 #[test]
 fn space_is_freed_even_if_no_write_is_queued() {
     let wal = wal_on_small_disk(entry(IDLE_GROUP, 1));
     let last = append_until(&wal, |wal| wal.status().disk_full);
-    // The WAL reports a full disk before any write has to wait.
+    // The WAL reports a full disk as soon as it cannot preallocate the next segment, before any
+    // write has to wait.
     assert_eq!(wal.status().queued_bytes, 0);
-    wal.assert_no_work_left();
+    wal.assert_idle();
 
     wal.compact_through(BUSY_GROUP, last.index);
     wal.run_until_idle();
@@ -94,6 +98,7 @@ fn a_rewrite_does_not_use_the_space_reserved_for_votes() {
     }
     wal.run_until_idle();
     wal.disk.limit_free_bytes(0);
+    // Most of the WAL is now obsolete, which makes the idle entries due for a rewrite.
     wal.compact_through(BUSY_GROUP, 149);
     append_until(&wal, TestWal::has_write_waiting_for_space);
 
@@ -134,7 +139,8 @@ fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_disk_operation() {
     let fault_free = MemoryFileSystem::new();
     fill_and_compact_three_times(&mut WalDriver::new(&fault_free)).unwrap();
 
-    // `seed` decides which unsynced writes survive.
+    // The disk stops working in the middle of the workload. `seed` decides which unsynced writes
+    // survive the restart.
     with_power_loss_at_each_operation(fault_free.operation_count(), |driver, seed| {
         let _interrupted = fill_and_compact_three_times(driver);
         driver.restart_after_power_loss(seed).unwrap();

@@ -1,5 +1,8 @@
 //! The sizes of the WAL's segment files: a small WAL uses little space, and a full disk still has
 //! space for votes. A `TestWal` has no threads, and writes only when the test runs it.
+//!
+//! Segments start small. Each new one is about as large as all existing ones together, up to a
+//! maximum.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::WalOptions;
@@ -22,12 +25,12 @@ fn options_with_growing_segments() -> WalOptions {
 
 fn append(wal: &TestWal, index: u64) {
     wal.write_durably(entry(GROUP_1, index).payload_bytes(PAYLOAD_BYTES as usize));
-    wal.run_until_idle();
+    wal.run_until_idle(); // Preallocates the next segment.
 }
 
 #[test]
 fn segments_grow_with_the_log() {
-    let wal = TestWal::new_with(options_with_growing_segments());
+    let wal = TestWal::with_options(options_with_growing_segments());
     wal.submit_and_run_until_idle(entry(GROUP_1, 1));
     // The active segment, and the next one, which is preallocated.
     let initial_bytes = 2 * FIRST_SEGMENT_BYTES;
@@ -37,13 +40,15 @@ fn segments_grow_with_the_log() {
     while wal.disk.used_bytes() < 4 * LARGEST_SEGMENT_BYTES {
         index += 1;
         append(&wal, index);
-        // The unused, preallocated space is small, both relative to the data and in absolute terms.
+        // The active and the preallocated segment may both be almost empty. Each doubles the WAL's
+        // size, but by no more than 2,048 KiB. The bounds add a margin to that.
         let needed = initial_bytes + index * PAYLOAD_BYTES;
         let used = wal.disk.used_bytes();
         assert!(used < 5 * needed, "{used} bytes for {needed}");
         assert!(used < needed + 5000 * KIB, "{used} bytes for {needed}");
     }
 
+    // Without growth, these 8 MiB would take 512 segments.
     assert!(wal.status().segments < 12, "the segments did not grow");
     assert_eq!(
         wal.open_copy_after_power_loss()
@@ -62,15 +67,17 @@ fn a_small_wal_stays_small_across_many_restarts() {
         let wal = TestWal::open(&disk, options_with_growing_segments()).unwrap();
         wal.submit_and_run_until_idle(entry(GROUP_1, index));
         wal.close().unwrap();
-        disk = disk.after_power_loss_with_seed(/* seed */ index);
+        disk = disk.after_power_loss_with_seed(index);
     }
+    // If each restart doubled the WAL, it would take many MiB.
     assert!(disk.used_bytes() < 1000 * KIB, "{}", disk.used_bytes());
 }
 
 #[test]
 fn a_large_entry_immediately_gets_a_large_enough_segment() {
-    let wal = TestWal::new_with(options_with_growing_segments());
+    let wal = TestWal::with_options(options_with_growing_segments());
     wal.run_until_idle();
+    // Far larger than the two small segments that exist by now.
     let large = entry(GROUP_1, 1).payload_bytes(900 * KIB as usize);
 
     wal.write_durably(large);
@@ -97,31 +104,32 @@ fn fill_disk_with_entries_and_votes(wal: &TestWal) -> u64 {
 /// The WAL reserves space for votes, and writes them ahead of entries that are waiting for space.
 #[test]
 fn votes_can_be_written_on_a_full_disk() {
-    let wal = TestWal::new_with(options_with_growing_segments());
-    wal.run_until_idle();
+    let wal = TestWal::with_options(options_with_growing_segments());
+    wal.run_until_idle(); // Preallocates the next segment.
     wal.disk.limit_free_bytes(0);
     let waiting_entry_seq = fill_disk_with_entries_and_votes(&wal);
     assert_eq!(wal.failure(), None);
 
-    let much_later_terms = 2000..=2009;
-    for term in much_later_terms {
+    // Filling the disk used terms up to 300 at most.
+    for term in 301..=310 {
         let seq = wal.submit_and_run_until_idle(hard_state(GROUP_1).term(term).vote_for(3));
         assert!(wal.is_vote_durable(seq), "term {term}");
     }
 
     let after_power_loss = wal.open_copy_after_power_loss();
-    assert_eq!(after_power_loss.recovered(GROUP_1).hard_state.term, 2009);
+    assert_eq!(after_power_loss.recovered(GROUP_1).hard_state.term, 310);
     wal.disk.set_capacity(None);
     wal.run_until_durable(waiting_entry_seq);
 }
 
 #[test]
 fn segments_do_not_grow_while_the_log_is_below_the_growth_threshold() {
-    let wal = TestWal::new_with(WalOptions {
+    let wal = TestWal::with_options(WalOptions {
         growth_threshold_bytes: 256 * KIB,
         ..options_with_growing_segments()
     });
 
+    // About 120 KiB, which is half of the threshold.
     (1..=40).for_each(|index| append(&wal, index));
 
     let small_segments_needed = (40 * PAYLOAD_BYTES).div_ceil(FIRST_SEGMENT_BYTES);

@@ -1,5 +1,5 @@
-//! The WAL as it runs in production: with background threads, and on the real file system.
-//! Submitting a batch returns a sequence number, by which the WAL reports durability.
+//! The WAL as it runs in production: with background threads, and in some tests on the real file
+//! system. Submitting a batch returns a sequence number, by which the WAL reports durability.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::support::wals::*;
 
 const RECENT_ENTRY_CACHE_BYTES: usize = 16 * 1024;
 
-fn threaded_options() -> WalOptions {
+fn options_with_real_clock() -> WalOptions {
     let started = Instant::now();
     WalOptions {
         segment_bytes: 64 * 1024,
@@ -48,7 +48,7 @@ impl ThreadedWal {
     }
 
     fn in_memory(disk: impl FileSystem + 'static) -> Self {
-        Self::open(disk, Path::new(WAL_DIR), threaded_options())
+        Self::open(disk, Path::new(WAL_DIR), options_with_real_clock())
     }
 
     fn submit(&self, entries: Entries) -> Result<u64, WalError> {
@@ -74,7 +74,7 @@ impl ThreadedWal {
 
 /// Appends 1,600 entries to Raft group 1 and 400 to group 2, and then compacts most of both logs.
 /// `expected` is an in-memory model of the WAL's contents, and gets the same entries.
-fn append_and_compact(threaded: &ThreadedWal, expected: &mut Model, term: u64) {
+fn append_and_compact(threaded: &ThreadedWal, expected: &mut WalModel, term: u64) {
     let mut last_seq = 0;
     for _ in 0..400 {
         for (group, count) in [(GROUP_1, 4), (GROUP_2, 1)] {
@@ -86,6 +86,7 @@ fn append_and_compact(threaded: &ThreadedWal, expected: &mut Model, term: u64) {
     }
     threaded.wait_until_durable(last_seq);
 
+    // Recent entries are readable, and the cache stays within its limit.
     let last = expected.last_index(GROUP_1);
     let last_100 = threaded
         .wal
@@ -111,10 +112,10 @@ fn a_wal_on_real_files_survives_several_restarts() {
     use Shutdown::{Close, Kill};
     for direct_io in [false, true] {
         let temp_dir = tempfile::tempdir().unwrap();
-        let open_and_compare = |expected: &Model| {
+        let open_and_compare = |expected: &WalModel| {
             let options = WalOptions {
                 direct_io,
-                ..threaded_options()
+                ..options_with_real_clock()
             };
             let threaded = ThreadedWal::open(RealFileSystem, &temp_dir.path().join("log"), options);
             expected
@@ -123,7 +124,7 @@ fn a_wal_on_real_files_survives_several_restarts() {
             threaded
         };
 
-        let mut expected = Model::default();
+        let mut expected = WalModel::default();
         for (term, shutdown) in (1..).zip([Close, Kill, Close, Close]) {
             let threaded = open_and_compare(&expected);
             append_and_compact(&threaded, &mut expected, term);
@@ -134,7 +135,8 @@ fn a_wal_on_real_files_survives_several_restarts() {
         }
 
         let threaded = open_and_compare(&expected);
-        // Group 1 has received 6,400 entries. Compaction has deleted many of them from the disk.
+        // Without compaction, group 1 would have entries 1 to 6,400, and the WAL about 20 segments.
+        // The bounds are loose, because segments are deleted whole and in the background.
         assert!(threaded.wal.group(GROUP_1).unwrap().first_index > 3001);
         assert!(
             threaded.wal.status().segments < 12,
@@ -154,7 +156,7 @@ fn corruption_of_the_last_entry_is_detected_once_the_wal_was_idle() {
     threaded.wait_until_durable(threaded.submit(entry(GROUP_1, 1)).unwrap());
     // One sync for the entry, and one for the mark.
     wait_until(|| threaded.sync_count() >= syncs_before + 2);
-    drop(threaded);
+    drop(threaded); // Unlike `close`, this writes no mark of its own.
 
     let segment = newest_segment(&disk);
     let entry_offset = segment.offset_of(&entry(GROUP_1, 1).encode());
@@ -180,7 +182,8 @@ fn submissions_during_a_sync_share_the_next_sync() {
     drop(syncs_blocked);
     threaded.wait_until_durable(last_seq);
 
-    // One sync for the first entry, one for all the others, and possibly one when the WAL is idle.
+    // One sync for the first entry, one for all the others, and possibly one for the mark that the
+    // WAL writes when it becomes idle.
     assert!(
         threaded.sync_count() - syncs_before <= 3,
         "{:?}",
@@ -211,15 +214,15 @@ fn a_failure_in_a_background_thread_is_reported_to_all_callers() {
     assert_eq!(threaded.wal.durable_seq(), 0);
 }
 
-/// Unlike `submit`, `enqueue` does not wake the writer thread. The thread then finds the entry when
-/// its idle timeout expires.
+/// `submit` is `enqueue` followed by `wake_writer`. Without the wakeup, the writer thread still
+/// finds the entry, because it sleeps only for a limited time.
 #[test]
 fn enqueued_entries_are_written_with_or_without_a_wakeup() {
     let temp_dir = tempfile::tempdir().unwrap();
     let threaded = ThreadedWal::open(
         RealFileSystem,
         &temp_dir.path().join("log"),
-        threaded_options(),
+        options_with_real_clock(),
     );
     let enqueue = |index| threaded.wal.enqueue(entry(GROUP_1, index).into()).unwrap();
 
@@ -270,8 +273,8 @@ impl FileSystem for GatedSyncDisk {
     fn sync_dir(&self, dir: &Path) -> std::io::Result<()> {
         self.disk.sync_dir(dir)
     }
-    fn lock(&self, path: &Path, text: &str) -> std::io::Result<Box<dyn Lock>> {
-        self.disk.lock(path, text)
+    fn lock(&self, path: &Path, holder_name: &str) -> std::io::Result<Box<dyn Lock>> {
+        self.disk.lock(path, holder_name)
     }
 }
 

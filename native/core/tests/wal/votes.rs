@@ -1,8 +1,10 @@
-//! The WAL writes a vote ahead of queued log entries. The vote's commit index waits for those
-//! entries, so `is_vote_durable` can be true for a submission before `is_durable` is.
+//! A Raft hard state has a term, a vote and a commit index. The WAL writes the term and vote ahead
+//! of queued log entries, so that elections need not wait for them. It writes the commit index in
+//! submission order. So `is_vote_durable` can be true for a submission before `is_durable` is.
 //!
-//! A *frame* is one write of limited size, followed by a sync. `submit` queues a batch and returns
-//! its sequence number. A `TestWal` has no threads, and writes only when the test runs it.
+//! A *frame* is one write, here limited to about six entries, followed by a sync. `submit` queues a
+//! batch and returns its sequence number. A `TestWal` has no threads, and writes only when the test
+//! runs it.
 
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use parking_lot::Mutex;
 use crate::support::wals::*;
 
 fn write_one_frame(wal: &TestWal) {
+    // `step` does the WAL's next unit of work, which is a frame whenever a batch is queued.
     assert!(wal.step());
 }
 
@@ -22,7 +25,7 @@ fn several_frames_of_entries(group: u32) -> Entries {
 #[test]
 fn a_vote_overtakes_queued_entries() {
     let wal = TestWal::new();
-    wal.run_until_idle();
+    wal.run_until_idle(); // Finishes the WAL's startup work.
     let vote = hard_state(GROUP_1).term(9).vote_for(2);
     let entries_seq = wal.submit(several_frames_of_entries(GROUP_1));
     let vote_seq = wal.submit(vote);
@@ -39,7 +42,7 @@ fn a_vote_overtakes_queued_entries() {
 /// The vote is submitted with commit index 10. If the WAL wrote that index ahead of the queued
 /// entries, it would commit entries 3 to 10 of term 1, which are about to be replaced.
 #[test]
-fn a_vote_that_overtakes_records_carries_the_old_commit_index() {
+fn a_vote_that_overtakes_entries_carries_the_old_commit_index() {
     let wal = TestWal::new();
     wal.submit(entries(GROUP_1, 1..=10).term(1));
     wal.submit_and_run_until_idle(hard_state(GROUP_1).term(1).vote_for(1).commit(2));
@@ -77,7 +80,8 @@ fn one_frame_makes_several_queued_votes_durable_and_the_latest_is_recovered() {
             .term(term)
             .vote_for(arbitrary_candidate(term))
     };
-    for term in [1, 4, 7, 10, 13, 16] {
+    // Six rounds of three votes each.
+    for term in (1..=18).step_by(3) {
         wal.submit(vote_in_term(term));
         wal.submit(vote_in_term(term + 1));
         let seq = wal.submit(vote_in_term(term + 2));
@@ -122,7 +126,7 @@ impl SyncHook {
 #[test]
 fn a_vote_submitted_during_a_sync_becomes_durable_with_the_next_frame() {
     let hook = SyncHook::default();
-    let wal = Arc::new(TestWal::new_with(hook.wal_options()));
+    let wal = Arc::new(TestWal::with_options(hook.wal_options()));
     let second_vote = hard_state(GROUP_1).term(2).vote_for(3);
     let first_vote_seq = wal.submit(hard_state(GROUP_1).term(1).vote_for(1));
     let (entries_seq, second_vote_seq) = (first_vote_seq + 1, first_vote_seq + 2);
@@ -147,6 +151,7 @@ fn a_vote_submitted_during_a_sync_becomes_durable_with_the_next_frame() {
         .assert_recovered_hard_state(second_vote);
 }
 
+/// Each new segment file starts with a copy of every group's hard state.
 #[test]
 fn an_idle_group_keeps_its_vote_when_the_segment_with_that_vote_is_deleted() {
     let wal = TestWal::new();
@@ -162,7 +167,7 @@ fn an_idle_group_keeps_its_vote_when_the_segment_with_that_vote_is_deleted() {
     let oldest_segment = &segments(&wal.disk)[0];
     assert!(
         oldest_segment.path > segment_path(5),
-        "the first five are deleted"
+        "segments 1 (with the vote) to 5 must have been deleted"
     );
     wal.open_copy_after_power_loss()
         .assert_recovered_hard_state(vote);

@@ -24,7 +24,7 @@
 //!          is suspended.
 //! Tested:  tests/engine/install_failures.rs:
 //!          `a_snapshot_not_newer_than_the_applied_index_is_rejected`,
-//!          `a_snapshot_overtaken_by_apply_during_verification_is_rejected`.
+//!          `a_snapshot_is_rejected_if_the_applied_index_reaches_it_during_verification`.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
