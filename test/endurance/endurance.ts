@@ -107,7 +107,7 @@ async function runRounds(
 
   await runEvent('bootstrapped', async () => {
     await adminClient.cluster.setVoters(MACHINE_COUNT);
-    for (const splitKey of SHARD_PREFIXES.slice(1)) await adminClient.cluster.split(splitKey);
+    for (const splitKey of SHARD_PREFIXES.slice(1)) await adminClient.cluster.split(splitKey, { force: true });
     await workloads.start(clients);
   });
   await runEvent('upgraded', () => upgrade(context));

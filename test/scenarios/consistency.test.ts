@@ -293,7 +293,7 @@ test('a shard that shrinks loses its diverged replicas first', async () => {
   await harness.runUntilDone(harness.cluster.lead(1));
   for (const node of [2, 3]) for (const key of '27') alter(harness, node, key);
   assert.deepEqual(await check(harness), ['1 diverged 2,3']);
-  await harness.runUntilDone(harness.cluster.split('5'));
+  await harness.runUntilDone(harness.cluster.split('5', { force: true }));
   const shards = () => harness.sim.node(1).multiRaft?.shardMap.shards ?? [];
   await harness.runUntil(() => shards().every(({ nodes }) => nodes.length === 3), 'three replicas');
   for (const { verdict } of shards()) assert.deepEqual(verdict?.diverged, []);

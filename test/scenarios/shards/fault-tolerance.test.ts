@@ -12,7 +12,7 @@ function assertNeedsForce(harness: ShardedHarness, call: Promise<unknown>): Prom
 test('a change that leaves a shard with less fault tolerance is rejected unless it is forced', async () => {
   await using harness = await ShardedHarness.open({ seed: 4201, nodes: 5, splits: '' });
   const { cluster } = harness;
-  await assertNeedsForce(harness, cluster.split('m', { force: false }));
+  await assertNeedsForce(harness, cluster.split('m'));
   assert.equal((await harness.fetchShards()).shards.length, 1);
   const id = (await harness.runUntilDone(cluster.split('m', FORCE))).shards[1]?.id ?? 0;
   // The shard may still have five replicas, but the split has already reduced its target to three.
@@ -21,7 +21,7 @@ test('a change that leaves a shard with less fault tolerance is rejected unless 
   await assertNeedsForce(harness, cluster.setReplicas(1));
   await harness.runUntilDone(cluster.move(id, [1, 2, 3, 4, 5]));
   await assertNeedsForce(harness, cluster.release(id));
-  await assertNeedsForce(harness, cluster.split('x', { force: false }));
+  await assertNeedsForce(harness, cluster.split('x'));
   const { shards } = await harness.runUntilDone(cluster.move(id, [3], FORCE));
   assert.deepEqual(shards[1]?.nodes, [3]);
 });

@@ -62,7 +62,7 @@ export class ShardedHarness implements AsyncDisposable {
     const harness = new ShardedHarness(options);
     await harness.start(...harness.sim.ids);
     harness.#client = await harness.connect({ token: options.options?.rootToken });
-    for (const key of splits) await harness.runUntilDone(harness.cluster.split(key));
+    for (const key of splits) await harness.runUntilDone(harness.cluster.split(key, { force: true }));
     // Without splits, all keys are in the first Raft group, which has a replica on every node.
     await harness.waitForStablePlacement(splits === '' ? options.nodes : Math.min(REPLICATION_FACTOR, options.nodes));
     return harness;

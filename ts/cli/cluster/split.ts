@@ -29,7 +29,9 @@ export async function splitStore(endpoints: readonly string[], count: number, to
   const client = await Client.connect(endpoints, { timeoutMs: TIMEOUT_MS, token });
   try {
     let { shards } = await client.cluster.shards();
-    if (shards.length === 1) for (const key of splitPoints(count)) ({ shards } = await client.cluster.split(key));
+    // With five or more voters, the first split needs force, because shards have three replicas.
+    if (shards.length === 1)
+      for (const key of splitPoints(count)) ({ shards } = await client.cluster.split(key, { force: true }));
     return shards.length;
   } finally {
     await client.close({ timeoutMs: 1 }); // do not wait for pending calls

@@ -83,7 +83,7 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
     const configurationNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
     return (client) => client.cluster.shards({ at: configurationNumber });
   };
-  const split: Subcommand = ({ hexKey, force = false }, [argument = '']) => {
+  const split: Subcommand = ({ hexKey, force }, [argument = '']) => {
     const key = keyFromArgument(argument, hexKey);
     return (client) => client.cluster.split(key, { force });
   };

@@ -50,8 +50,7 @@ export type LeadOptions = CallOptions & {
 export type ChangeOptions = CallOptions & {
   /**
    * Makes the change even if the cluster or a shard then survives fewer node failures, or no longer survives the loss of
-   * a machine or a zone. Otherwise such a change is rejected with `ERAFT_NEEDS_FORCE`. Default: false, except for
-   * {@link Cluster.split}.
+   * a machine or a zone. Otherwise such a change is rejected with `ERAFT_NEEDS_FORCE`. Default: false.
    */
   readonly force?: boolean | undefined;
 };
@@ -143,7 +142,7 @@ export interface Cluster {
    * you call `setReplicas`.
    *
    * @param key - The first key of the new shard; 1 to 4,096 bytes.
-   * @param options.force - Default: true. Pass false to have the split rejected if it reduces fault tolerance.
+   * @param options.force - Needed if the split reduces fault tolerance, as the first split of five voters does.
    * @returns The configuration after the split.
    * @throws {@link EraftError} `ERAFT_KEY_EMPTY` or `ERAFT_KEY_TOO_LARGE` if the key has an invalid length.
    * @example
@@ -306,7 +305,7 @@ export class ClusterAdmin implements Cluster {
     const bytes = byteLength(key);
     if (bytes === 0) throw keyEmpty();
     if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);
-    const { force = true, ...callOptions } = validateChangeOptions('split', options);
+    const { force, ...callOptions } = validateChangeOptions('split', options);
     const base64Key = Buffer.from(copyBytes(key)).toString('base64');
     return await this.#changePlacement({ type: 'split', key: base64Key, force }, callOptions);
   }
