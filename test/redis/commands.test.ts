@@ -285,7 +285,7 @@ redisTest(
       "local t = table.concat(redis.call('time')) redis.call('set', 'a' .. t, 1) redis.call('set', 'z' .. t, 1)";
     await redis.eval(scriptWithTimeInKeys, 0);
     assert.equal(await redis.dbsize(), 2);
-    const pairs = Array.from({ length: 17_000 }, (_, i) => [`${'az'[i % 2]}${i}`, '']);
+    const pairs = Array.from({ length: 16_100 }, (_, i) => [`${'az'[i % 2]}${i}`, '']);
     await assert.rejects(redis.mset(pairs.flat()), goldenReply('too many keys in several shards', 'CROSSSLOT'));
   },
 );

@@ -49,6 +49,16 @@ test('requests parse identically for any chunk size and any trailing bytes', () 
   fc.assert(property, { numRuns: 500 });
 });
 
+test('a request with more than 32,768 arguments is skipped, and the next one is read', () => {
+  const request = (count: number): string => array(['del', ...Array<string>(count).fill('k')].map(bulk));
+  const text = [32_768, 32_769, 1].map(request).join('');
+  for (const chunkBytes of [1_000, MiB])
+    assert.deepEqual(
+      parseInChunks(text, chunkBytes).map((args) => args.length),
+      [32_769, 0, 2],
+    );
+});
+
 redisTest('a protocol error closes the connection after the replies to earlier commands', async ({ port, redis }) => {
   for (const malformed of [
     '*99999999999',

@@ -14,7 +14,7 @@ import {
   throwWrongArity,
   toByteString,
 } from './replies.js';
-import { type Args, REQUEST_BYTES_MAX } from './request-reader.js';
+import { type Args, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX } from './request-reader.js';
 import { SCRIPT_COMMANDS } from './scripts.js';
 import { SENTINEL_COMMANDS } from './sentinel.js';
 import type { Session } from './session.js';
@@ -168,7 +168,10 @@ function validateCommand(session: Session, { name, command, args }: ParsedComman
 
 function rejectUnknownCommand(args: Args): never {
   // The request reader returns no arguments for a request that it skipped as too large.
-  if (args.length === 0) throwRedisError(`ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes)`);
+  if (args.length === 0)
+    throwRedisError(
+      `ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes or ${REQUEST_ARGS_MAX} arguments); split it into smaller ones`,
+    );
   const quoted = (arg: Buffer): string => `'${toByteString(arg.subarray(0, 128))}'`;
   const first = lowerCaseArg(args[0]);
   if (WITH_SUBCOMMANDS.has(first))

@@ -13,6 +13,11 @@ import { throwRedisError } from './replies.js';
 export type Args = readonly Buffer[];
 
 export const REQUEST_BYTES_MAX = LIMITS.batchBytesMax;
+/**
+ * The limit on the arguments after the command name: a key and a value for each command of a full batch. The byte limit
+ * alone would allow about 300,000 arguments, which block the event loop for hundreds of milliseconds.
+ */
+export const REQUEST_ARGS_MAX = 2 * LIMITS.batchCommandsMax;
 /** The largest argument count and argument size that Redis accepts. Larger ones are protocol errors. */
 const ARGS_MAX = 2 ** 31 - 1;
 const ARG_BYTES_MAX = 512 * MiB;
@@ -40,7 +45,7 @@ export class RequestReader {
   #validatedEnd = 0;
   /** The arguments of the current request that are not yet validated. Undefined until its header line has been read. */
   #argsRemaining: number | undefined;
-  /** True while the current request is being skipped, because it exceeds REQUEST_BYTES_MAX. */
+  /** True while the current request is being skipped, because it exceeds REQUEST_BYTES_MAX or REQUEST_ARGS_MAX. */
   #isTooLarge = false;
   #parsedArgs: Args = [];
 
@@ -99,6 +104,7 @@ export class RequestReader {
       // length.
       const count = this.#readLength('multibulk', -ARGS_MAX, ARGS_MAX);
       if (count === undefined) return undefined;
+      this.#isTooLarge = count - 1 > REQUEST_ARGS_MAX;
       if (count > 0) this.#argsRemaining = count;
       else this.#requestStart = this.#validatedEnd;
     }
