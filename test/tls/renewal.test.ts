@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { describe } from 'node:test';
 import { connect } from 'node:tls';
 import { systemClock } from '../../ts/base/clock.js';
-import type { Logger } from '../../ts/base/logger.js';
+import { type Logger, SILENT_LOGGER } from '../../ts/base/logger.js';
 import { Client } from '../../ts/client.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { parseHostPort } from '../../ts/transport/address.js';
@@ -108,6 +108,28 @@ describe('renewal', { concurrency: true }, () => {
       assert.deepEqual(states, []);
     });
   }
+
+  storeTest('a reloaded certificate causes a warning only if it omits hosts', async (_, dir) => {
+    let poll = (): unknown => undefined;
+    const after = (_ms: number, callback: () => void) => {
+      poll = callback;
+      return { cancel: () => undefined };
+    };
+    const warnings: unknown[] = [];
+    const tls = await loadTls(await writePemFiles(dir, await issueNodeCert(1, { hosts: ['a'] })), {
+      clock: { ...systemClock({ keepAlive: false }), after },
+      logger: { ...SILENT_LOGGER, warn: (_message, fields) => warnings.push(fields) },
+    });
+    tls.watch();
+    for (const hosts of [['a', 'b', '10.0.0.1'], ['b']]) {
+      const pems = await issueNodeCert(1, { hosts });
+      await writePemFiles(dir, pems);
+      await poll();
+      await poll();
+      assert.equal(tls.credentials.pems.cert, pems.cert);
+    }
+    assert.deepEqual(warnings, [{ hosts: 'a, 10.0.0.1' }]);
+  });
 
   storeTest('a process can take over a shared directory while the TLS files are invalid', async (open, dir) => {
     const options = { dir: join(dir, 'data'), shared: true, tls: await writePemFiles(dir, await issueNodeCert(1)) };

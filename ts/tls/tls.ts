@@ -13,6 +13,7 @@ import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { TlsAcceptor, type TlsAcceptorOptions } from './acceptor.js';
 import { credentialsFromPem, type PemTexts, readPems, type TlsCredentials } from './credentials.js';
+import { findDroppedHosts } from './hosts.js';
 import { certificateNodeId, checkNodeIdentity } from './identity.js';
 import { type ClientTlsOptions, isPath, PEM_FIELDS, type TlsOptions } from './options.js';
 import { verifyWithSelfHandshake } from './self-test.js';
@@ -153,6 +154,11 @@ export class TlsContext {
         (fingerprint) => !this.credentials.caFingerprints.includes(fingerprint),
       );
       for (const watcher of this.#watchers) watcher(caRemoved);
+      const hosts = findDroppedHosts(old.pems.cert, pems.cert).join(', ');
+      if (hosts !== '')
+        this.logger.warn('the new certificate omits hosts of the previous one; reissue it if clients use them', {
+          hosts,
+        });
     } catch (error) {
       this.credentials = old; // The next poll then retries.
       return (error as Error).message;

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { UINT32_MAX } from '../../base/limits.js';
+import { findDroppedHosts } from '../../tls/hosts.js';
 import { isNodeCommonName, nodeCommonName } from '../../tls/identity.js';
 import { isWildcard } from '../../transport/address.js';
 import type { CertAndKey, CertificateSubject } from '../certificate-authority.js';
@@ -97,12 +98,9 @@ async function createCertificates(
  * connections to the omitted hosts would start to fail.
  */
 async function assertNoHostsDropped(path: string, { cert }: CertAndKey): Promise<void> {
-  const hostsOf = (pem: string): string[] =>
-    new X509Certificate(pem).subjectAltName?.replaceAll(/DNS:|IP Address:/g, '').split(', ') ?? [];
-  const previousHosts = await readFile(path, 'utf8')
-    .then(hostsOf)
+  const droppedHosts = await readFile(path, 'utf8')
+    .then((previous) => findDroppedHosts(previous, cert))
     .catch(() => []);
-  const droppedHosts = previousHosts.filter((host) => !hostsOf(cert).includes(host));
   if (droppedHosts.length === 0) return;
   throw new UsageError(
     `the existing certificate ${path} also covers ${droppedHosts.join(', ')}`,
