@@ -7,7 +7,7 @@ import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { Histogram } from '../../ts/cli/bench/histogram.js';
 import { KeyBuffer, keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
-import { LoadGenerator } from '../../ts/cli/bench/load-generator.js';
+import { LoadGenerator, prefillKeys } from '../../ts/cli/bench/load-generator.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { buildResult, renderResult, startInterval } from '../../ts/cli/bench/report.js';
@@ -219,4 +219,17 @@ test('open loop: the generator never runs ahead of its schedule, and does not sp
     const turnsUsed = turns() - turnsBefore;
     assert.ok(turnsUsed < 10 * started, `${turnsUsed} turns of the event loop for ${started} operations`);
   }
+});
+
+test('the prefill repeats a put that times out, but gives up after three attempts or a permanent error', async () => {
+  const prefill = (code: EraftError['code'], failures: number): Promise<number> => {
+    let attempts = 0;
+    const put = async (): Promise<void> => {
+      if (++attempts <= failures) throw new EraftError(code, 'injected');
+    };
+    return prefillKeys({ ...PLAN, keys: 1 }, [{ put } as unknown as KeyValue], () => undefined);
+  };
+  assert.equal(await prefill('ERAFT_TIMEOUT', 2), 1);
+  await assert.rejects(prefill('ERAFT_TIMEOUT', 3), { code: 'ERAFT_TIMEOUT' });
+  await assert.rejects(prefill('ERAFT_FORBIDDEN', 1), { code: 'ERAFT_FORBIDDEN' });
 });

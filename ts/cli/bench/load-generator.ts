@@ -1,5 +1,7 @@
 // Generates benchmark load. In a closed loop, each response triggers the next operation. In an open loop, operations
 // start on a fixed schedule, independent of the responses.
+import type { Bytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
 import { seededRandom } from '../../base/random.js';
 import type { KeyValue, ReadOptions } from '../../client/key-value.js';
 import { KeyBuffer, keyAt, keyIndexGenerator, randomValue } from './keys.js';
@@ -8,6 +10,7 @@ import type { BenchPlan } from './plan.js';
 import type { OperationKind, Recorder } from './recorder.js';
 
 const PREFILL_CONCURRENCY = 1_000;
+const PREFILL_ATTEMPTS_MAX = 3;
 
 /** Without this pause, a closed loop would spin while the cluster is unreachable. */
 const PAUSE_AFTER_ERROR_MS = 10;
@@ -34,13 +37,26 @@ export async function prefillKeys(
   let done = 0;
   const worker = async (client: Pick<KeyValue, 'put'>): Promise<void> => {
     while (next < plan.keys) {
-      await client.put(keyAt(next++, plan.keyBytes, plan.spread), value);
+      await putWithRetries(client, keyAt(next++, plan.keyBytes, plan.spread), value);
       done += 1;
       onProgress(done);
     }
   };
   await Promise.all(Array.from({ length: PREFILL_CONCURRENCY }, (_, i) => worker(pickRoundRobin(clients, i))));
   return done;
+}
+
+/** A put with an unknown outcome is repeated too, which is harmless because it writes the same value. */
+async function putWithRetries(client: Pick<KeyValue, 'put'>, key: Bytes, value: Bytes): Promise<unknown> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await client.put(key, value);
+    } catch (error) {
+      const isTransient = EraftError.is(error) && (error.retryable || error.outcome === 'unknown');
+      if (!isTransient || attempt === PREFILL_ATTEMPTS_MAX) throw error;
+      await sleep(PAUSE_AFTER_ERROR_MS);
+    }
+  }
 }
 
 function pickRoundRobin<T>(list: readonly T[], i: number): T {
