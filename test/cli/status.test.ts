@@ -107,3 +107,18 @@ test('an endpoint that closes every connection causes ERAFT_UNAVAILABLE', async 
     closingServer.close();
   }
 });
+
+test('the shard table is omitted if the node that answered was removed', () => {
+  const status: ClusterStatus = {
+    clusterId: 'c',
+    leader: null,
+    nodes: [
+      { id: 1, address: 'h1:1', reachable: true, role: 'follower' },
+      { id: 2, address: 'h2:1', reachable: true, role: 'removed' },
+    ],
+    shardCount: 1,
+    shards: [{ id: 2, start: 'apples', end: null, nodes: [1], learners: [], leader: 1, bytes: 0 }],
+  };
+  assert.match(formatStatus({ ...status, answeredBy: 1 }), /apples/);
+  assert.doesNotMatch(formatStatus({ ...status, answeredBy: 2 }), /apples/);
+});

@@ -142,8 +142,10 @@ function featureLevelWarnings({ featureLevel = 0, nodes }: ClusterStatus): strin
  * Lists the shards. If there are more than `SHARDS_SHOWN_MAX`, lists only those that are unavailable, leaderless or
  * moving.
  */
-function shardLines({ shards = [], shardCount = 0, nodes }: ClusterStatus): string[] {
+function shardLines({ shards = [], shardCount = 0, nodes, answeredBy }: ClusterStatus): string[] {
   if (shardCount === 0) return [];
+  if (nodes.some(({ id, role }) => id === answeredBy && role === 'removed'))
+    return ['', `node ${answeredBy} was removed and does not know the current shards: set --endpoints to a member`];
   const unreachable = nodes.filter(({ reachable }) => !reachable).map(({ id }) => id);
   const unavailable = shards.filter((shard) => hasLostQuorum(shard, unreachable));
   const leaderless = shards.filter(({ leader }) => leader === null);
