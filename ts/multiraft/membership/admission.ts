@@ -307,7 +307,8 @@ export class Admission {
     if (!this.membership.mayBeAdmitted || !this.#persistence.tryWrite(() => this.#options.storage.markInitialized()))
       return;
     this.membership.admit();
-    this.#options.logger.info('this node was admitted to the cluster', { node: this.#options.nodeId });
+    if (this.membership.ids.length > 1)
+      this.#options.logger.info('this node was admitted to the cluster', { node: this.#options.nodeId });
     this.#options.network.announce();
     this.#options.onMembershipStateChange();
   }
