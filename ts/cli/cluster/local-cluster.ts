@@ -74,7 +74,10 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
       const shards =
         options.shards === 1
           ? 1
-          : await Promise.race([splitStore(endpointsOf(plans), options.shards, resolveToken({}, io)), stopRequested]);
+          : await Promise.race([
+              splitStore(endpointsOf(plans), options.shards, resolveToken({}, io), printLine),
+              stopRequested,
+            ]);
       if (typeof shards === 'number') await write(io.stdout, startupBanner(options, plans, leader, shards));
     }
     reason = await stopRequested;

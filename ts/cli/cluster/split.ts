@@ -25,13 +25,20 @@ export function splitPoints(shards: number): string[] {
  * Splits the store into `count` shards, and returns the resulting number of shards. A store that is already split is
  * left unchanged: shards are never merged, so further splits could exceed `count`.
  */
-export async function splitStore(endpoints: readonly string[], count: number, token?: string): Promise<number> {
+export async function splitStore(
+  endpoints: readonly string[],
+  count: number,
+  token: string | undefined,
+  printLine: (text: string) => void,
+): Promise<number> {
   const client = await Client.connect(endpoints, { timeoutMs: TIMEOUT_MS, token });
   try {
     let { shards } = await client.cluster.shards();
+    if (shards.length > 1) return shards.length;
+    printLine(`eraft: splitting the store into ${count} shards`);
     // With five or more voters, the first split needs force, because shards have three replicas.
-    if (shards.length === 1)
-      for (const key of splitPoints(count)) ({ shards } = await client.cluster.split(key, { force: true }));
+
+    for (const key of splitPoints(count)) ({ shards } = await client.cluster.split(key, { force: true }));
     return shards.length;
   } finally {
     await client.close({ timeoutMs: 1 }); // do not wait for pending calls
