@@ -1,13 +1,12 @@
 //! Tests each validation rule for client requests, and that input which passes validation is safe
 //! to apply.
 //!
-//! A client sends its commands in *batches*. It may open a *session*, with a secret number that
-//! keeps other clients from using it. In a session, each batch has a sequence number, so that a
-//! retry is applied only once. A batch also *acknowledges* the last sequence number whose reply has
-//! arrived (0 by default). A key's *revision* identifies the command that last wrote it, as in
-//! etcd.
+//! A client sends its commands in *batches*. To have a retried batch applied only once, the client
+//! opens a *session*, protected by a secret number. Each batch in a session has a sequence number,
+//! and *acknowledges* the last sequence number whose reply has arrived (0 by default). A key's
+//! *revision* identifies the command that last wrote it, as in etcd. An absent key has revision 0.
 //!
-//! `verify_batch` and the `parse_...` functions all validate; the latter also return the contents.
+//! `verify_batch` only validates. The `parse_...` functions validate and return the contents.
 
 use eraft_core::command::{
     BatchError, BatchSummary, COMMAND_HEADER_BYTES, LOCK_REQUEST_ID_BYTES, flag, kind, limits,
@@ -96,6 +95,8 @@ fn valid_batches_pass_and_report_their_command_count() {
             .increment(b"k", -5)
             .append_to_value(b"k", b"x"),
     );
+    // `limit` and `highest_first` add no command. They make the preceding range deletion delete
+    // only its 3 highest keys.
     assert_valid_with_command_count(
         2,
         Batch::new()
@@ -141,12 +142,9 @@ fn keys_values_and_range_bounds_are_limited_in_length() {
         bytes_of_length(RANGE_BOUND_BYTES_MAX),
         bytes_of_length(RANGE_BOUND_BYTES_MAX + 1),
     );
-    assert_valid_with_command_count(
-        1,
-        Batch::new()
-            .delete_range(&longest_bound, UNBOUNDED)
-            .limit(0),
-    );
+    let from_longest_bound = Batch::new().delete_range(&longest_bound, UNBOUNDED);
+    // Also shows that a limit of 0 keys is valid.
+    assert_valid_with_command_count(1, from_longest_bound.limit(0));
     assert_rejected(
         KEY_TOO_LARGE,
         Batch::new().delete_range(&too_long, UNBOUNDED),
@@ -276,10 +274,11 @@ fn a_batch_that_opens_a_session_has_a_secret_and_nothing_else() {
     assert_bad_request(Batch::open_session().with_secret(NO_SECRET));
     assert_bad_request(Batch::open_session().put(b"k", b"v"));
     assert_bad_request(Batch::open_session().command(command_on_key(OPEN_SESSION)));
-    assert_bad_request(Batch {
+    let already_in_a_session = Batch {
         session: SESSION_ID,
         ..Batch::open_session().sequence(1)
-    });
+    };
+    assert_bad_request(already_in_a_session);
 }
 
 #[test]
@@ -301,8 +300,8 @@ fn session_ids_and_sequence_numbers_out_of_range_are_rejected() {
             .sequence(sequence)
             .put(b"k", b"v")
     };
-    assert_valid_with_command_count(1, batch(UNACKNOWLEDGED_BATCHES_MAX));
-    assert_bad_request(batch(UNACKNOWLEDGED_BATCHES_MAX + 1));
+    assert_valid_with_command_count(1, batch(UNACKNOWLEDGED_BATCHES_MAX).acknowledging(0));
+    assert_bad_request(batch(UNACKNOWLEDGED_BATCHES_MAX + 1).acknowledging(0));
     // A batch cannot acknowledge its own reply.
     assert_bad_request(batch(5).acknowledging(5));
     assert_bad_request(batch(TOO_LARGE_FOR_JAVASCRIPT).acknowledging(TOO_LARGE_FOR_JAVASCRIPT - 1));
@@ -331,6 +330,7 @@ fn malformed_encodings_are_rejected() {
     assert_bad_request(with_reserved_field);
 
     assert_valid_with_command_count(1, valid());
+    // Trailing bytes count as overhead of the encoding, and these take it over its limit.
     let with_trailing_bytes = [valid().encode(), vec![0; ENCODING_OVERHEAD_BYTES_MAX]].concat();
     assert_eq!(
         error_of(verify_batch(&with_trailing_bytes)),
@@ -342,7 +342,8 @@ fn malformed_encodings_are_rejected() {
         error_of_zeros(limits::BATCH_BYTES_MAX + 1),
         Some(BATCH_TOO_LARGE)
     );
-    for too_short in 0..8 {
+    // Batches are encoded with FlatBuffers, in which even an empty message needs two u32 offsets.
+    for too_short in 0..2 * size_of::<u32>() {
         assert_eq!(error_of_zeros(too_short), Some(BAD_REQUEST));
     }
 }
@@ -370,6 +371,7 @@ fn invalid_scans_are_rejected() {
         error_of(parse_scan(&scan.encode()))
     };
     assert_eq!(scan_error(|_| {}), None);
+    // A scan returns up to `limit` keys from the range `first..end`.
     assert_eq!(
         scan_error(|scan| scan.first = bytes_of_length(RANGE_BOUND_BYTES_MAX)),
         None
@@ -383,9 +385,9 @@ fn invalid_scans_are_rejected() {
         scan_error(|scan| scan.limit = limits::SCAN_PAGE_ENTRIES_MAX as u32 + 1),
         Some(BAD_REQUEST)
     );
-    // Arbitrary bytes that are not a scan request.
-    let truncated_read = &encode_read_request(&[b"x"])[..16];
-    assert!(parse_scan(truncated_read).is_err());
+    let arbitrary_length = 16;
+    let not_a_scan = &encode_read_request(&[b"x"])[..arbitrary_length];
+    assert!(parse_scan(not_a_scan).is_err());
 }
 
 prop_compose! {
@@ -410,6 +412,7 @@ prop_compose! {
         sequence in 0u64..3,
         acknowledged in 0u64..3,
     ) -> Batch {
+        // The id 0 means no session.
         let empty = Batch::in_session(session_id);
         let mut batch = empty.sequence(sequence).acknowledging(acknowledged);
         for command in commands {
@@ -421,9 +424,9 @@ prop_compose! {
 }
 
 fn is_known_top_level_kind(command_kind: u8) -> bool {
-    // Kinds are numbers. Those between these two ranges are unused, or valid only as sub-commands.
-    let lower_range = kind::PUT..=kind::USERS;
-    let upper_range = kind::JOURNAL..=kind::FORGET;
+    // The kinds that may appear outside a transaction are numbered in two blocks.
+    let lower_range = kind::PUT..=kind::USERS; // 1 to 15
+    let upper_range = kind::JOURNAL..=kind::FORGET; // 32 to 37
     lower_range.contains(&command_kind) || upper_range.contains(&command_kind)
 }
 
@@ -453,7 +456,8 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
             }
         }
     }
-    prop_assert_eq!(top_level_count, batch.count);
+    let reported_command_count = batch.count;
+    prop_assert_eq!(top_level_count, reported_command_count);
     let command_bytes: usize = batch
         .commands()
         .map(|command| COMMAND_HEADER_BYTES + command.key.len() + command.value.len())
@@ -504,8 +508,10 @@ proptest! {
             bytes.truncate(position.index(bytes.len()));
         }
         check_invariants(&bytes)?;
-        // The other parsers may reject these bytes, but must not panic.
-        let _ = parse_read(&bytes).map(|read| read.keys().map(<[u8]>::len).sum::<usize>());
+        // The other parsers may reject these bytes. Neither they nor `keys` may panic.
+        if let Ok(read) = parse_read(&bytes) {
+            for _key in read.keys() {}
+        }
         let _ = parse_scan(&bytes);
     }
 

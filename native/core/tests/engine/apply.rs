@@ -3,8 +3,12 @@
 //! request. With `KeepResults`, the engine queues each entry's *result*, which has one reply per
 //! batch. *Revisions* number the applied commands from 1.
 //!
+//! All entries belong to one Raft group, `GROUP`. `submit_entry` only queues a WAL write, and
+//! returns its sequence number. `append_durably` also waits for the WAL, and returns the log index.
+//! No entry is applied until `start_apply_up_to` asks for it.
+//!
 //! Unless a test uses `with_threads`, the engine has no background threads, and `run_until_idle`
-//! does their work.
+//! performs the queued WAL writes and applies the entries that are queued for the apply thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +22,7 @@ use crate::support::engines::{CALLING_THREAD_WRITE_BYTES_MAX, error_code};
 use crate::support::test_engine::ResultMode::{DiscardResults, KeepResults};
 use crate::support::test_engine::Work::{DoneOnCallingThread, QueuedForApplyThread};
 use crate::support::test_engine::{TestEngine, key, put, value};
-use crate::support::waiting::wait_until;
+use crate::support::waiting;
 
 /// A RocksDB write that includes a value of this size is left to the apply thread.
 const LARGE_VALUE_BYTES: usize = CALLING_THREAD_WRITE_BYTES_MAX + 2000;
@@ -120,7 +124,8 @@ fn a_small_buffer_receives_only_whole_results() {
     const GROUP_ID_BYTES: usize = 8;
     let engine = engine_with_unapplied_entries(DataDir::in_memory(), 4);
     engine.start_apply_up_to(4, KeepResults);
-    // The four results have equal sizes. `take_results` adds the id of the Raft group to each.
+    // The four results have equal sizes. `take_results` writes each with its group id, which
+    // `result_queue_bytes` does not count.
     let one_result_len = engine.result_queue_bytes() as usize / 4 + GROUP_ID_BYTES;
 
     // `take_results` returns the number of bytes written, or -n if it needs a buffer of n bytes.
@@ -197,10 +202,10 @@ fn applies_on_the_calling_thread_and_on_the_apply_thread_keep_log_order() {
         let padding = vec![0; if is_large { LARGE_VALUE_BYTES } else { 10 }];
         let suffix = format!("{index},");
         expected_history += &suffix;
-        let wal_write = engine
-            .submit_entry(put("padding", padding).append_to_value(b"history", suffix.as_bytes()));
-        // Each call covers up to seven entries, both small and large. Whether it does work on the
-        // calling thread depends on how far the apply thread has got.
+        let two_commands = put("padding", padding).append_to_value(b"history", suffix.as_bytes());
+        let wal_write = engine.submit_entry(two_commands);
+        // Applies up to seven entries at a time, both small and large. Whether the calling thread
+        // applies any of them depends on how far the apply thread has got.
         if index % 7 == 1 || index == ENTRIES {
             engine.wait_until_durable(wal_write);
             engine.start_apply_up_to(index, KeepResults);
@@ -212,9 +217,11 @@ fn applies_on_the_calling_thread_and_on_the_apply_thread_keep_log_order() {
         engine.take_indexes_of_results(),
         Vec::from_iter(1..=ENTRIES)
     );
-    let history = engine.read_without_disk_io(GROUP, &["history"]);
-    assert_eq!(history.revision, ENTRIES * COMMANDS_PER_ENTRY);
-    assert_eq!(history.first_value(), Some(expected_history));
+    // The key is still in the memtable.
+    let read = engine.read_without_disk_io(GROUP, &["history"]);
+    let last_applied_revision = read.revision;
+    assert_eq!(last_applied_revision, ENTRIES * COMMANDS_PER_ENTRY);
+    assert_eq!(read.first_value(), Some(expected_history));
 }
 
 /// A background thread notifies the caller when it has made progress, such as a WAL write. The
@@ -232,14 +239,16 @@ fn progress_notifications_are_coalesced_until_the_next_poll() {
     for n in 0..100 {
         last_write = engine.submit_entry(put(key(n), value(n)));
     }
+    // `engine.wait_until` and `engine.is_durable` call `poll`, which would allow another
+    // notification. These waits avoid that: a poll affects only the handle that it is called on.
     engine.wait_for_notification();
-    // `engine.is_durable` would poll, and so allow another notification. A second handle to the
-    // same engine can poll without that effect.
     let observer = engine.second_handle();
-    wait_until(|| observer.is_durable(last_write) && notification_count.load(Ordering::SeqCst) > 0);
+    waiting::wait_until(|| {
+        observer.is_durable(last_write) && notification_count.load(Ordering::SeqCst) > 0
+    });
     assert_eq!(notification_count.load(Ordering::SeqCst), 1);
 
     engine.poll();
     engine.append_durably(put("a", "1"));
-    wait_until(|| notification_count.load(Ordering::SeqCst) >= 2);
+    waiting::wait_until(|| notification_count.load(Ordering::SeqCst) >= 2);
 }

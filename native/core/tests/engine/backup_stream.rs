@@ -2,7 +2,8 @@
 //! file. It is independent of any snapshot file that the engine is creating.
 //!
 //! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress.
+//! as one RocksDB write, and returns whether it made progress. `start_request` only queues a
+//! request, while `request_and_wait` also calls `step` until there is no work left.
 
 use eraft_core::engine::{EngineError, ErrorCode};
 
@@ -15,8 +16,8 @@ use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put};
 /// The engine's fixed limit.
 const OPEN_STREAMS_MAX: usize = 8;
 
-/// Snapshots and streams are produced in chunks of about 256 KiB, so 20 of these entries take
-/// several steps.
+/// Each entry writes 50 KB. One step produces about 256 KiB of a snapshot or stream, so the data of
+/// 20 entries takes several steps.
 fn apply_large_entries(engine: &mut TestEngine, count: u64) {
     for _ in 0..count {
         let index = engine.last_log_index() + 1;
@@ -61,8 +62,8 @@ fn a_stream_contains_the_state_at_the_time_it_was_opened() {
     let mut engine = engine_with_large_entries(20);
     engine.start_snapshot_creation();
     assert!(engine.step().unwrap());
-    // The engine responds to the request when the snapshot file is complete.
-    assert!(!engine.has_response(), "the snapshot file is incomplete");
+    let is_snapshot_file_complete = engine.has_response();
+    assert!(!is_snapshot_file_complete);
 
     apply_large_entries(&mut engine, 1);
     let stream_at_index_21 = open_stream(&engine).unwrap();
@@ -122,7 +123,7 @@ fn dropping_a_handle_closes_its_streams() {
     assert_ne!(new_stream_id, abandoned_stream_id);
 }
 
-/// The test fails by hanging.
+/// There is no assertion: if the streams blocked the shutdown, this test would hang.
 #[test]
 fn open_streams_do_not_block_a_shutdown() {
     let engine = engine_with_large_entries(1);
@@ -137,7 +138,8 @@ fn a_busy_backup_stream_does_not_starve_snapshot_creation() {
     let stream = open_stream(&engine).unwrap();
     engine.start_snapshot_creation();
     // A stream read is waiting at every step, so the snapshot completes only if the two take turns.
-    for _ in 0..30 {
+    let more_steps_than_the_snapshot_needs = 30;
+    for _ in 0..more_steps_than_the_snapshot_needs {
         engine.start_request(|request_id| engine.read_stream(stream, request_id));
         engine.step().unwrap();
     }

@@ -1,9 +1,10 @@
 //! Cuts the power at every point of a workload. The storage engine must recover everything that it
 //! reported as durable, and its store (the state machine on RocksDB) must match a prefix of the
-//! log.
+//! log. The last test fills the disk instead of cutting the power.
 //!
 //! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress.
+//! as one RocksDB write, and returns whether it made progress. The `submit_...` and `start_...`
+//! methods may leave work for later steps. `poll` only returns the engine's status.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ const PADDING_BYTES: usize = 700;
 struct Workload {
     /// A random id that the data directory gets when it is first opened.
     directory_id: Option<u64>,
-    /// Whether the engine has stored the mark that a node must set before its first vote.
+    /// Before its first vote, a node sets a mark on disk, which distinguishes it from a new node.
     is_marked_as_having_voted: bool,
     wal_writes: Vec<WalWrite>,
     submitted_index: u64,
@@ -43,7 +44,8 @@ struct WalWrite {
     entry_index: Option<u64>,
 }
 
-/// Each `Batch` is one client request. The padding makes the log span several WAL segments.
+/// Returns two client requests (`Batch`es) of two commands each. The padding makes the log span
+/// several WAL segments.
 fn commands_of_entry(index: u64) -> [Batch; 2] {
     [
         put(key(index), value(index)).put(b"last index", index.to_string().as_bytes()),
@@ -64,7 +66,7 @@ fn expected_state_after(last_index: u64) -> BTreeMap<String, Option<Vec<u8>>> {
 }
 
 fn new_dir() -> DataDir {
-    // The limit is low, so that some of the workload's RocksDB writes become background work.
+    // Some of the workload's RocksDB writes exceed 2,000 bytes, and so become background work.
     DataDir::in_memory()
         .with_small_wal_segments()
         .with_background_store_writes_above_bytes(2_000)
@@ -114,10 +116,11 @@ impl Workload {
             self.durable_term = write.term;
             self.durable_index = write.entry_index.unwrap_or(self.durable_index);
         }
-        self.applied_index = self
-            .applied_index
-            .max(engine.applied_index_for_group(GROUP).unwrap_or(0));
-        engine.failure().map_or(Ok(did_work), Err)
+        self.applied_index = engine.applied_index_for_group(GROUP)?;
+        match engine.failure() {
+            Some(failure) => Err(failure),
+            None => Ok(did_work),
+        }
     }
 
     fn run_until_idle(&mut self, engine: &TestEngine) -> Result<(), EngineError> {
@@ -144,8 +147,8 @@ impl Workload {
         self.run_until_idle(engine)?;
         engine.try_start_apply_up_to(self.durable_index, KeepResults)?;
         self.run_until_idle(engine)?;
-        // Allows too much on purpose: the engine must still keep the log entries whose changes
-        // RocksDB has not flushed.
+        // Allows the engine to discard all applied log entries. It must nevertheless keep those
+        // whose changes RocksDB has not flushed.
         engine.allow_compaction(GROUP, self.applied_index)?;
         self.run_until_idle(engine)
     }
@@ -191,6 +194,7 @@ fn assert_recovers(dir: &DataDir, workload: &Workload) {
         assert!(engine.is_marked_as_having_voted());
     }
     if engine.recovered_groups().is_empty() {
+        // The power failed before the Raft group's first write became durable.
         assert_eq!((workload.durable_term, workload.durable_index), (0, 0));
         return;
     }
@@ -200,7 +204,7 @@ fn assert_recovers(dir: &DataDir, workload: &Workload) {
         applied,
         flushed: flushed_index,
         ..
-    } = engine.recovered_state().clone();
+    } = engine.recovered_state().clone(); // The state of the only group.
     assert!(
         log.hard_state.term >= workload.durable_term,
         "a vote was lost"
@@ -215,8 +219,9 @@ fn assert_recovers(dir: &DataDir, workload: &Workload) {
     assert_eq!(engine.failure(), None);
     assert_state_after(&engine, log.last_index);
 
+    // The recovered engine also accepts a new entry.
     let new_index = log.last_index + 1;
-    engine.append_and_apply_for_replies(commands_of_entry(new_index));
+    let _replies = engine.append_and_apply_for_replies(commands_of_entry(new_index));
     assert_state_after(&engine, new_index);
     engine.close();
 }
@@ -247,7 +252,8 @@ fn a_power_loss_at_any_file_operation_loses_nothing_acknowledged() {
         dir.file_system().fail_at(operation, Fault::PowerLoss);
         // The workload may succeed if the power fails during one of its last operations.
         let _ = workload.run(&dir);
-        // The fault only makes file operations fail. This call discards unsynced data.
+        // The fault only makes file operations fail. This call discards some of the unsynced
+        // writes, which the seed selects.
         dir.lose_unsynced_writes(/* seed */ operation);
         assert_recovers(&dir, &workload);
     }
@@ -275,6 +281,7 @@ fn a_power_loss_between_any_two_steps_loses_nothing_acknowledged() {
             }
         }
         engine.cut_power(/* seed */ step_count);
+        // Cutting the power also closes the engine.
         assert_eq!(engine.poll().failure_code, ErrorCode::Closed.wire_code());
         assert_recovers(&engine.dir, &workload);
     }

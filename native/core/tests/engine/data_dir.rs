@@ -4,6 +4,10 @@
 //! An *incarnation* is a random id for one start of a node. The directory lists all of its
 //! incarnations in a file, and the node's peers remember the latest one. A peer thus notices a
 //! *rollback* to an older copy of the directory, because that copy lacks the latest incarnation.
+//!
+//! Unless a test uses `with_threads`, the engine has no background threads. `run_until_idle` then
+//! does their work, such as writing and syncing whatever the test has submitted. The seed of a
+//! power loss selects the unsynced writes that are lost.
 
 use std::fs;
 
@@ -18,6 +22,7 @@ use crate::support::test_engine::put;
 
 #[test]
 fn opening_with_must_exist_does_not_create_a_missing_directory() {
+    // Neither `parent` nor `dir` exists yet.
     let parent = DataDir::on_real_disk();
     let dir = parent.with_options(|options| options.dir.push("nested"));
     let must_exist = dir.with_options(|options| options.must_exist = true);
@@ -59,7 +64,7 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
             // A file with the name of the engine's lock file must not be mistaken for the original.
             fs::write(dir.join("LOCK"), "another node").unwrap();
         }
-        // The engine notices the change during a flush.
+        // The engine notices the change when it next flushes its store, RocksDB.
         engine.run_store_flush();
         assert_error(
             &engine.failure().unwrap(),
@@ -73,13 +78,17 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
 /// space in reserve for this.
 #[test]
 fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
+    const ARBITRARY_RESTART_COUNT: u64 = 19;
+    const CANDIDATE_ID: u64 = 1;
+    // The reserve is part of the current WAL file (segment), and is smaller in a small segment.
     let dir = DataDir::in_memory().with_options(|options| options.segment_bytes = 4 * MIB as u64);
     let mut engine = dir.open();
     // Lets the engine finish creating its files, and then leaves no free space.
     engine.run_until_idle();
     dir.file_system()
         .set_capacity(Some(dir.file_system().used_bytes()));
-    // `queued_bytes` counts the WAL writes that are submitted but not yet durable.
+    // Fills the WAL's preallocated files too, until an entry is stuck in the WAL's queue.
+    // `poll` only reports the engine's status.
     let is_wal_blocked = |progress: Progress| progress.disk_full && progress.queued_bytes > 0;
     while !is_wal_blocked(engine.poll()) {
         engine.submit_entry(put("key", [7; 20_000]));
@@ -87,7 +96,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     }
 
     let durable_index = engine.durable_log(GROUP).unwrap().last_index;
-    for entries_added in 0..19 {
+    for entries_added in 0..ARBITRARY_RESTART_COUNT {
         let term = 1 + entries_added;
         engine = engine.restart();
         assert_eq!(
@@ -96,7 +105,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
         );
         let vote = HardState {
             term,
-            vote: 1,
+            vote: CANDIDATE_ID,
             commit: 0,
         };
         let wal_write = engine.submit_entry_with_hard_state(put("a", "1"), vote);
@@ -105,7 +114,8 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
     }
 }
 
-/// `in_repair_mode` also turns on the option `track_incarnations`.
+/// *Repair mode* is for a node whose peers can resend lost entries. It includes tracking
+/// incarnations.
 fn dir_that_tracks_incarnations() -> DataDir {
     DataDir::in_memory().in_repair_mode()
 }
@@ -114,6 +124,7 @@ fn dir_that_tracks_incarnations() -> DataDir {
 fn an_older_copy_of_the_directory_lacks_later_incarnations() {
     let dir = dir_that_tracks_incarnations();
     let incarnations_file = dir.join(INCARNATIONS_FILE);
+    // Each start needs its own seed, or it would generate the same id.
     let engine = dir.with_random_seed(1).open();
     let first = engine.incarnation().unwrap();
     engine.close();
@@ -179,6 +190,7 @@ fn recording_a_suspected_rollback_is_retried_after_a_failed_write() {
     for fault in [Fault::Full, Fault::Error] {
         let mut engine = dir_that_tracks_incarnations().open();
         engine.append_durably(put("a", "1"));
+        // Only the next file operation fails, so the retry succeeds.
         engine.dir.fail_nth_file_operation_from_now(1, fault);
         engine.set_rollback_suspected("it is an old copy").unwrap();
         engine.run_until_idle();

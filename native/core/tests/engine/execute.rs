@@ -1,14 +1,20 @@
 //! The storage engine handles a committed entry in two stages. It *executes* the entry by computing
 //! its changes and its *result* (the replies to its commands) in memory. It later *applies* the
-//! entry by writing the changes to the store, RocksDB. These tests cover reads between the two
-//! stages, failed writes and crashes.
+//! entry by writing the changes to the store, RocksDB. They survive a crash only once RocksDB has
+//! flushed them. A request to apply an entry first executes it, if that has not happened yet.
+//! These tests cover reads between the two stages, failed writes and crashes.
 //!
 //! An entry holds *batches* of commands, and its result has one reply per batch. *Revisions* number
-//! the commands from 1.
+//! the commands from 1, and `engine.revision` returns the last applied one. All entries belong to
+//! one Raft group, `GROUP`.
+//!
+//! `start_execute_up_to` and `start_apply_up_to` either finish on the calling thread, or queue the
+//! work for the background *apply thread*. Results wait for `take_entry_results`, unless they were
+//! computed for a call with `DiscardResults`.
 //!
 //! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
 //! then does one unit of their work, such as one RocksDB write, and returns whether it made
-//! progress.
+//! progress. `run_until_idle` calls `step` until it makes none.
 
 use std::collections::BTreeMap;
 
@@ -56,6 +62,7 @@ fn execute_returns_results_without_advancing_the_applied_index() {
     );
     // A reply has the revision of the first command in its batch.
     assert_eq!(engine.take_entry_results()[0].replies[0].first_revision, 1);
+    // Background work does not apply the entry either.
     engine.run_until_idle();
     assert_eq!(engine.applied_index(), 0);
     assert_eq!(engine.revision(GROUP), Ok(0));
@@ -95,8 +102,8 @@ fn apply_writes_executed_entries_of_any_size() {
     assert_eq!(engine.get(key(3)), Some(value(3)));
 }
 
-/// A read first applies the entries whose results were returned. If they are too large to apply at
-/// once, a cache lookup, which cannot wait, declines to answer.
+/// A read first applies the entries whose results were returned. A cache lookup must not block, so
+/// it declines to answer if that needs the apply thread.
 #[test]
 fn a_read_never_misses_a_write_whose_result_was_returned() {
     let mut engine = TestEngine::in_memory();
@@ -123,6 +130,7 @@ fn a_read_never_misses_a_write_whose_result_was_returned() {
 #[test]
 fn a_pending_write_whose_result_was_not_returned_does_not_block_cached_reads() {
     let mut engine = TestEngine::in_memory();
+    // Only this first entry returns a result. It is applied together with the second.
     append_and_execute(&mut engine, put("a", "old"));
     engine.append_and_apply(put("a", "new"));
     let index = engine.append_durably(put("large", LARGE_VALUE));
@@ -159,10 +167,10 @@ fn a_failed_store_write_is_retried_without_losing_data() {
 
         // A put reads nothing, so it can be executed while the failed write is pending.
         append_and_execute(&mut engine, put("during the retries", &text));
-        // Extending a value reads the store, so it must wait for the failed write.
+        // `append_to_value` reads the store, so it must wait until a retry has succeeded.
         let last_index =
             engine.append_durably(Batch::new().append_to_value(b"history", text.as_bytes()));
-        // `append_durably` calls `step`, so a retry may have succeeded by now.
+        // `append_durably` calls `step`, so that may have happened already.
         let is_write_pending = engine.applied_index() == applied_before;
         let execution = engine.start_execute_up_to(last_index);
         if is_write_pending {
@@ -186,6 +194,7 @@ fn a_failed_store_write_is_retried_before_the_entries_that_depend_on_it() {
     append_and_execute(&mut engine, put("a", "1"));
     let entry_that_reads_the_store =
         engine.append_durably(Batch::new().append_to_value(b"history", b"x"));
+    // The attempt on the calling thread fails, and so does the retry in the next `step`.
     engine.dir.fail_next_store_writes(2);
     assert_eq!(
         engine.start_apply_up_to(1, DiscardResults),
@@ -198,15 +207,15 @@ fn a_failed_store_write_is_retried_before_the_entries_that_depend_on_it() {
         engine.start_apply_up_to(entry_that_reads_the_store, DiscardResults),
         QueuedForApplyThread
     );
-    // Allows only a few steps, so that the engine cannot waste many on the blocked entry. After
-    // each wasted step, a real apply thread would sleep.
+    // A few steps suffice if the engine retries the write of entry 1 first, instead of repeatedly
+    // trying to execute entry 2.
     engine.run_steps(5);
     assert_eq!(engine.applied_index(), entry_that_reads_the_store);
 }
 
 #[test]
 fn a_store_write_that_keeps_failing_fails_the_engine_without_data_loss() {
-    const STEPS_TO_USE_UP_RETRIES: u32 = 2 * WRITE_ATTEMPTS_MAX;
+    const MORE_STEPS_THAN_ATTEMPTS: u32 = 2 * WRITE_ATTEMPTS_MAX;
     let mut engine = TestEngine::in_memory();
     append_and_execute(&mut engine, put("a", "1"));
     engine.dir.fail_next_store_writes(u32::MAX);
@@ -214,7 +223,7 @@ fn a_store_write_that_keeps_failing_fails_the_engine_without_data_loss() {
         engine.start_apply_up_to(1, DiscardResults),
         QueuedForApplyThread
     );
-    engine.run_steps(STEPS_TO_USE_UP_RETRIES);
+    engine.run_steps(MORE_STEPS_THAN_ATTEMPTS);
     assert_error(
         &engine.failure().unwrap(),
         ErrorCode::Failed,
@@ -257,6 +266,7 @@ fn the_log_is_not_compacted_before_executed_entries_are_applied_and_flushed() {
             put(key(n), value(n)).put(b"padding", &[1; 1000]),
         );
     }
+    // `run_log_compaction_up_to` runs all background work, including this flush.
     engine.start_store_flush().unwrap();
     engine.run_log_compaction_up_to(200);
     assert_eq!(engine.compacted_index(GROUP), Ok(0));
@@ -278,7 +288,8 @@ fn a_clean_shutdown_writes_executed_entries() {
     assert_eq!(engine.get("a").unwrap(), "1");
 }
 
-/// Cuts the power, restarts, and applies the entries whose changes were lost.
+/// Cuts the power, restarts, and applies the entries whose changes were lost. The last entry must
+/// not have been flushed.
 fn crash_and_replay(
     engine: TestEngine,
     replies_by_index: &BTreeMap<u64, Reply>,
@@ -362,12 +373,14 @@ fn a_crash_between_execute_and_apply_changes_no_result() {
 fn assert_read_sees_only_whole_entries(engine: &TestEngine) {
     let applied_revision = engine.revision(GROUP).unwrap();
     if applied_revision == 0 {
+        // The counter may not exist yet.
         return;
     }
     let read = engine.read_without_disk_io(GROUP, &["counter"]);
     assert!(read.revision >= applied_revision);
     assert!(read.revision.is_multiple_of(2));
-    let counter = read.entries[0].as_ref().unwrap();
+    let found_keys = &read.entries;
+    let counter = found_keys[0].as_ref().unwrap();
     let revision_of_last_increment = read.revision - 1;
     assert_eq!(counter.revision, revision_of_last_increment);
 }
@@ -375,20 +388,22 @@ fn assert_read_sees_only_whole_entries(engine: &TestEngine) {
 #[test]
 fn execution_concurrent_with_store_writes_keeps_log_order() {
     const ENTRIES: u64 = 600;
-    const SMALL_WRITE_BYTES: usize = 512;
+    const SMALL_WRITE_BYTES_MAX: usize = 512;
     let dir = DataDir::in_memory()
         .with_threads()
         .with_options(|options| {
             // Large enough that untaken results never pause the engine.
             options.results_bytes_max = 8 * MIB;
         })
-        .with_background_store_writes_above_bytes(SMALL_WRITE_BYTES);
+        .with_background_store_writes_above_bytes(SMALL_WRITE_BYTES_MAX);
     let mut engine = dir.open();
     let mut results = Vec::new();
     // The intervals are arbitrary. They mix large and small entries, executes, applies and reads.
     for index in 1..=ENTRIES {
         let is_large = index % 5 == 0;
-        let padding = vec![0; if is_large { 6 * SMALL_WRITE_BYTES } else { 10 }];
+        let large_bytes = 6 * SMALL_WRITE_BYTES_MAX;
+        let padding = vec![0; if is_large { large_bytes } else { 10 }];
+        // Appends the entry without waiting for the WAL.
         let wal_write = engine.submit_entry(
             Batch::new()
                 .increment(b"counter", 1)

@@ -4,7 +4,7 @@
 //!
 //! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
 //! then does one unit of their work, such as one RocksDB write, and returns whether it made
-//! progress.
+//! progress. Entries belong to the Raft group `GROUP`, except in the `..._for_group` methods.
 
 use eraft_core::command::kind;
 
@@ -26,12 +26,13 @@ fn encode_list(items: &[&[u8]]) -> Vec<u8> {
 /// Returns a Redis EVAL command that runs until it hits a resource limit.
 fn expensive_script() -> Batch {
     let source = b"local s = ('x'):rep(1e4) while true do s = s .. s end";
-    let key_count = b"0";
-    let eval = encode_list(&[b"eval", source, key_count]);
+    let numkeys = b"0";
+    let eval = encode_list(&[b"eval", source, numkeys]);
     let redis_commands = encode_list(&[&eval]);
-    // The engine's `REDIS` command has a list of Redis commands as its value. The script does not
-    // use the key.
-    Batch::new().command(Command::new(kind::REDIS).key(b"key").value(&redis_commands))
+    // The engine's `REDIS` command has a list of Redis commands as its value.
+    let arbitrary_key = b"key";
+    let command = Command::new(kind::REDIS).key(arbitrary_key);
+    Batch::new().command(command.value(&redis_commands))
 }
 
 #[test]
@@ -42,8 +43,10 @@ fn a_cheap_entry_overtakes_the_expensive_entries_of_another_group() {
     let mut other_log = log_builder_for_group(OTHER_GROUP);
     engine.append_durably_for_group(&mut other_log, put("cheap", "1"));
 
-    engine.start_apply_up_to(engine.last_log_index(), KeepResults);
-    engine.queue_apply_for_group(OTHER_GROUP, other_log.index);
+    // Both calls only queue work for `step`, with the scripts ahead of the cheap entry.
+    let (last_script_index, cheap_index) = (2, 1);
+    engine.start_apply_up_to(last_script_index, KeepResults);
+    engine.queue_apply_for_group(OTHER_GROUP, cheap_index);
     while engine.applied_index_for_group(OTHER_GROUP) == Ok(0) {
         assert!(engine.step().unwrap());
     }
@@ -53,7 +56,7 @@ fn a_cheap_entry_overtakes_the_expensive_entries_of_another_group() {
         "no script has finished yet"
     );
 
-    engine.run_until_idle();
+    engine.run_until_idle(); // Finishes both scripts.
     assert_eq!(engine.take_indexes_of_results(), [1, 2]);
     assert_eq!(engine.applied_index(), 2);
 }
@@ -67,9 +70,11 @@ fn small_but_expensive_entries_cause_a_flush() {
     for _ in 0..3 {
         engine.append_durably(expensive_script());
     }
-    let flushes_before = engine.poll().flush_count;
+    // `poll` reads the engine's progress counters. The background threads do the work.
+    let flush_count = || engine.poll().flush_count;
+    let flushes_before = flush_count();
 
-    engine.start_apply_up_to(3, KeepResults);
+    engine.start_apply_up_to(3, KeepResults); // The results are not examined.
     wait_until(|| engine.applied_index() == 3);
-    wait_until(|| engine.poll().flush_count > flushes_before);
+    wait_until(|| flush_count() > flushes_before);
 }

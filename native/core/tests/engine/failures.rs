@@ -1,11 +1,12 @@
-//! Errors that stop the whole storage engine (unknown entry kinds, disk errors, panics), and errors
-//! that only reject a request (overload, invalid input).
+//! Some errors *fail* the storage engine (a node's WAL and RocksDB), which stops it until a
+//! restart: unknown entry kinds, disk errors and panics. Others only reject one request: overload
+//! and invalid input.
 //!
-//! A stopped engine reports its error through `failure`, and the error's numeric form (`wire_code`)
-//! through `poll`. It rejects further work with `ErrorCode::Failed`.
+//! A failed engine rejects further work with `ErrorCode::Failed`. `failure` returns the original
+//! error. `poll` returns the engine's status, which has that error as a number (its `wire_code`).
 //!
-//! Unless a test uses `with_threads`, the engine has no background threads, and `run_until_idle`
-//! does their work.
+//! Unless a test uses `with_threads`, the engine has no background threads. Queued WAL writes and
+//! applies then wait for `run_until_idle`. All entries belong to one Raft group, `GROUP`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,7 +22,8 @@ use crate::support::test_engine::{TestEngine, put};
 
 #[track_caller]
 fn assert_rejects_wal_writes(engine: &mut TestEngine) {
-    assert_eq!(error_code(engine.submit_vote_in_term(2)), ErrorCode::Failed);
+    let wal_write = engine.submit_vote_in_term(2);
+    assert_eq!(error_code(wal_write), ErrorCode::Failed);
 }
 
 #[test]
@@ -33,6 +35,7 @@ fn an_unknown_entry_kind_fails_the_engine_and_stays_in_the_log() {
     engine.submit_encoded(&unknown_entry).unwrap();
     let last_index = engine.append_durably(put("a", "2"));
 
+    // `KeepResults` asks for the replies to the entries' commands, as a leader does.
     engine.start_apply_up_to(last_index, KeepResults);
     engine.run_until_idle();
 
@@ -57,6 +60,7 @@ fn an_unknown_entry_kind_fails_the_engine_and_stays_in_the_log() {
         ErrorCode::Failed
     );
 
+    // A restart applies no entries by itself, so it does not run into the unknown one.
     let engine = engine.restart();
     assert_eq!(engine.recovered_state().log.last_index, last_index);
     assert!(!engine.has_failed());
@@ -84,6 +88,7 @@ const PANIC_MESSAGE: &str = "injected panic";
 /// Opens an engine in which the named thread panics when it first notifies the caller of progress.
 fn engine_that_panics_in(thread_name: &'static str) -> TestEngine {
     let has_panicked = AtomicBool::new(false);
+    // By default, the calling thread would apply small entries itself.
     let dir = DataDir::in_memory()
         .with_threads()
         .applying_only_on_the_apply_thread();
@@ -118,9 +123,9 @@ fn a_panic_in_the_apply_thread_fails_the_engine_but_not_the_process() {
 fn a_panic_in_a_read_thread_fails_the_engine_but_not_the_process() {
     let mut engine = engine_that_panics_in("eraft-read-0");
     engine.append_and_apply(put("a", "1"));
-    // The panic happens in a notification, and the engine sends the next one only after a `poll`.
+    // The engine notifies at most once between two polls. This poll lets the read thread notify.
     engine.poll();
-    // A read thread serves this request for log entries.
+    // The engine's only read thread serves this request for log entry 1.
     engine.start_log_fetch(1..=1, /* bytes_max */ 1000);
     assert_fails_with_panic_in(engine, "eraft-read-0");
 }
@@ -153,7 +158,7 @@ fn invalid_entries_are_rejected_and_not_queued() {
         ErrorCode::BadRequest
     );
 
-    engine.skip_log_indexes(5);
+    engine.leave_index_gap_before_next_entry(5);
     let entry_after_a_gap = engine.encode_next_entry_of_kind(KIND_NOOP, /* payload */ b"");
     assert_eq!(
         error_code(engine.submit_encoded(&entry_after_a_gap)),

@@ -2,10 +2,11 @@
 //!
 //! The engine *executes* an entry by computing its changes in memory, and *applies* it by also
 //! writing them to RocksDB. Executing also queues the entry's *result*, the replies to its
-//! commands. Methods that take no group act on `GROUP`.
+//! commands. Methods act on `GROUP`, unless they take a group, or a group's log or snapshot.
 //!
 //! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress.
+//! as one RocksDB write, and returns whether it made progress. `execute` returns true if it has
+//! executed the entries at once, and false if it has left them to a later step.
 
 use crate::support::batches::{GROUP, LogBuilder};
 use crate::support::data_dirs::DataDir;
@@ -20,20 +21,23 @@ fn value_for(group: u32, index: u64) -> String {
     format!("entry {index} of group {group}")
 }
 
-/// A `LogBuilder` encodes the entries of one group, and remembers the last index that it used.
+/// A `LogBuilder` encodes the entries of one group. Its `index` is that of the last entry.
 fn append_next_entry(engine: &TestEngine, log: &mut LogBuilder) {
-    let text = value_for(log.group, log.index + 1);
-    engine.append_durably_for_group(log, put(key(log.index + 1), text));
+    let next_index = log.index + 1;
+    let text = value_for(log.group, next_index);
+    engine.append_durably_for_group(log, put(key(next_index), text));
 }
 
 #[track_caller]
 fn assert_has_value_of_entry(engine: &TestEngine, group: u32, index: u64) {
+    // The value was written recently, so RocksDB still has it in memory.
     let found = engine
         .read_without_disk_io(group, &[key(index)])
         .first_value();
     assert_eq!(found, Some(value_for(group, index)));
 }
 
+/// Appends and applies the group's entries `1..=index`, and returns a snapshot of the result.
 fn snapshot_at_index(leader: &TestEngine, group: u32, index: u64) -> Snapshot {
     let mut log = log_builder_for_group(group);
     while log.index < index {
@@ -65,7 +69,7 @@ fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
     for snapshot in &snapshots {
         follower.start_install(snapshot);
     }
-    follower.run_until_idle();
+    follower.run_until_idle(); // Finishes both installations.
 
     // Each finished installation queues one response.
     assert_eq!(follower.take_all_responses().len(), 2);
@@ -78,8 +82,14 @@ fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
     }
 }
 
+/// Stops as early as possible, so that other work, such as an installation, stays unfinished.
+fn step_until_durable(engine: &TestEngine, wal_write: u64) {
+    while !engine.is_durable(wal_write) && engine.step().unwrap() {}
+}
+
 #[test]
 fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
+    // Ends the loop below even if the new entries keep the engine busy.
     const ENTRIES_MAX: u64 = 30;
     let (leader, mut follower) = (TestEngine::in_memory(), empty_follower());
     let snapshot = snapshot_at_index(&leader, OTHER_GROUP, 5);
@@ -89,11 +99,11 @@ fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
     // Between the steps of the installation in `OTHER_GROUP`, `GROUP` executes new entries.
     while follower.step().unwrap() && follower.last_log_index() < ENTRIES_MAX {
         let wal_write = follower.submit_entry(put("a", "1"));
-        while !follower.is_durable(wal_write) && follower.step().unwrap() {}
+        step_until_durable(&follower, wal_write);
         let was_executed_at_once = follower.execute(GROUP, follower.last_log_index()).unwrap();
         assert!(was_executed_at_once, "entry {}", follower.last_log_index());
     }
-    follower.run_until_idle();
+    follower.run_until_idle(); // Does whatever remains of the installation.
     follower.apply_whole_log();
 
     assert!(
@@ -117,6 +127,7 @@ fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
 fn an_installing_group_with_many_unapplied_bytes_does_not_block_others() {
     const UNAPPLIED_MIB_MAX: u32 = 16;
     let leader = TestEngine::in_memory();
+    // A leader sends a snapshot only to a follower that is behind.
     let index_beyond_followers_log = 40;
     let snapshot = snapshot_at_index(&leader, OTHER_GROUP, index_beyond_followers_log);
     // The WAL needs room for entries of 1 MiB.
@@ -132,20 +143,21 @@ fn an_installing_group_with_many_unapplied_bytes_does_not_block_others() {
     for _ in 0..UNAPPLIED_MIB_MAX + 1 {
         follower.append_durably_for_group(&mut other_log, put("almost 1 MiB", vec![7; MIB - 4096]));
         follower.execute(OTHER_GROUP, other_log.index).unwrap();
-        follower.run_until_idle();
+        follower.run_until_idle(); // Finishes the execution. The test never asks for an apply.
         // Discards the entry's result, so that the result queue does not fill up.
         follower.take_entry_results();
     }
     follower.receive_whole_snapshot(&snapshot);
     follower.start_install(&snapshot);
-    for _ in 0..5 {
+    let steps_into_the_installation = 5;
+    for _ in 0..steps_into_the_installation {
         assert!(follower.step().unwrap(), "the installation is under way");
     }
 
     follower.execute(GROUP, small_entry_index).unwrap();
     let becomes_idle = (0..1000).any(|_| !follower.step().unwrap());
 
-    assert!(becomes_idle);
+    assert!(becomes_idle, "the engine must not retry the entry forever");
     assert_eq!(follower.take_indexes_of_results(), [small_entry_index]);
     assert_eq!(
         follower.state_hash_for_group(OTHER_GROUP),
@@ -153,6 +165,7 @@ fn an_installing_group_with_many_unapplied_bytes_does_not_block_others() {
     );
 }
 
+/// One step makes one RocksDB write, so groups that advance in the same step have shared a write.
 #[test]
 fn executed_entries_of_several_groups_are_written_and_retried_together() {
     let engine = TestEngine::in_memory();

@@ -12,22 +12,23 @@ use crate::support::data_dirs::DataDir;
 use crate::support::engines::error_code;
 use crate::support::test_engine::{key, put, value};
 
-/// Returns a closed directory and the path of its snapshot. Entries 1 to 9 are puts, and entry 10
-/// opens a client session. All ten are flushed to RocksDB and are in the snapshot. Entry 11 is only
-/// in the WAL.
-fn closed_dir_with_snapshot() -> (DataDir, PathBuf) {
+/// Returns the data directory of a stopped node, and the path of its snapshot. Log entries 1 to 9
+/// are puts, and entry 10 opens a client session. All ten are flushed to RocksDB and are in the
+/// snapshot. Entry 11 is only in the WAL.
+fn data_dir_and_snapshot_path() -> (DataDir, PathBuf) {
     // All nodes of a cluster share the bootstrap id, like etcd's initial cluster token.
     let dir =
         DataDir::on_real_disk().with_options(|options| options.bootstrap_id = Some([0x07; 16]));
     let mut engine = dir.open();
-    engine.submit_vote_in_term(3).unwrap();
+    engine.submit_vote_in_term(3).unwrap(); // Votes for node 1, and leaves the commit index at 0.
     for n in 1..=9 {
         engine.submit_entry(put(key(n), value(n)));
     }
     engine.append_and_apply(Batch::open_session());
+    // The engine treats a Raft membership configuration as opaque bytes.
     let (conf_index, raft_conf) = (4, [0x41, 0x42]);
     engine.save_conf(GROUP, conf_index, &raft_conf).unwrap();
-    engine.run_until_idle();
+    engine.run_until_idle(); // Writes the configuration to the WAL.
     let snapshot = dir.snapshot_path(&engine.create_snapshot_and_wait());
     engine.run_store_flush();
     engine.append_durably(put("a", "1"));
@@ -58,14 +59,14 @@ fn assert_report_contains(path: &Path, fragments: &[&str]) {
 
 #[test]
 fn inspect_reports_the_contents_without_changing_any_file() {
-    let (dir, snapshot) = closed_dir_with_snapshot();
+    let (dir, snapshot) = data_dir_and_snapshot_path();
     let files_before = contents_of_all_files(dir.path());
 
     assert_report_contains(
         &snapshot,
         &[
             r#"{"kind":"snapshot","version":5,"#,
-            // "cluster" is a second id, which the first leader assigns. There was no leader here.
+            // "cluster" is the id that a cluster gets from its first leader. None was elected here.
             r#""bootstrapId":"07070707070707070707070707070707","cluster":"","group":1,"#,
             // `TestEngine` gives entry n the timestamp 1000 + n. The revision counts the applied
             // commands.
@@ -77,8 +78,9 @@ fn inspect_reports_the_contents_without_changing_any_file() {
             r#""keys":9,"sessions":1,"#,
         ],
     );
+    let wal_dir = dir.join("log");
     assert_report_contains(
-        &dir.join("log"),
+        &wal_dir,
         &[
             r#"{"kind":"log","segments":"#,
             r#""groups":[{"group":1,"term":3,"vote":1,"commit":0,"#,
@@ -103,7 +105,7 @@ fn inspect_reports_the_contents_without_changing_any_file() {
 
 #[test]
 fn inspect_rejects_damaged_unrelated_and_missing_paths() {
-    let (dir, snapshot) = closed_dir_with_snapshot();
+    let (dir, snapshot) = data_dir_and_snapshot_path();
     let mut corrupted = fs::read(&snapshot).unwrap();
     let arbitrary_offset = 300;
     corrupted[arbitrary_offset] ^= 1;
@@ -111,6 +113,7 @@ fn inspect_rejects_damaged_unrelated_and_missing_paths() {
     let not_a_data_dir = dir.path().parent().unwrap();
 
     assert_eq!(error_code(inspect_files(&snapshot)), ErrorCode::DataDamaged);
+    // Inspecting the data directory also reads the damaged snapshot in it.
     assert_eq!(
         error_code(inspect_files(dir.path())),
         ErrorCode::DataDamaged

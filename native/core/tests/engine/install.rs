@@ -1,8 +1,9 @@
 //! Installing a leader's Raft snapshot on a running follower: the resulting state, and reads and
 //! other requests during the installation.
 //!
-//! The *revision* counts the applied commands, as in etcd. Every entry here has one command, unless
-//! the test says otherwise. The revision therefore equals the log index.
+//! The *revision* counts the applied commands, as in etcd. The entries of `leader()` have one
+//! command each, so its revision equals its log index. `outdated_follower()` has applied a shorter
+//! log from an older term, with other keys.
 //!
 //! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
 //! then does one unit of their work, such as one RocksDB write, and returns whether it made
@@ -41,6 +42,7 @@ fn an_install_replaces_the_keys_and_the_log() {
     assert_eq!(follower.get(KEY_ONLY_ON_FOLLOWER), None);
     assert_eq!(follower.get(KEY_ONLY_ON_LEADER).unwrap(), "new");
     assert_eq!(follower.applied_index(), LEADER_LAST_INDEX);
+    // RocksDB has already flushed the installed state to disk.
     assert_eq!(follower.flushed_index(), LEADER_LAST_INDEX);
     assert_eq!(follower.revision(GROUP), Ok(LEADER_LAST_INDEX));
     assert_eq!(follower.compacted_index(GROUP), Ok(LEADER_LAST_INDEX));
@@ -61,12 +63,13 @@ fn an_install_copies_the_client_sessions() {
         .increment(b"counter", 1);
     let new_batch_3 = Batch::in_session(LEADER_SESSION_ID)
         .sequence(3)
-        .acknowledging(/* replies up to batch */ 2)
+        .acknowledging(/* receipt of the replies up to batch */ 2)
         .increment(b"counter", 1);
 
     for replica in [&mut leader, &mut follower] {
         let replies =
             replica.append_and_apply_for_replies([resent_batch_2.clone(), new_batch_3.clone()]);
+        // Batch 2 gets its original reply again. Only batch 3 increments the counter.
         let counter_values = replies.iter().map(|reply| reply.results[0].number);
         assert_eq!(Vec::from_iter(counter_values), [2, 3]);
     }
@@ -83,6 +86,7 @@ fn after_an_install_and_a_restart_the_log_starts_at_the_snapshot() {
     assert_eq!(log.compacted_index, LEADER_LAST_INDEX);
     assert_eq!(log.compacted_term, LEADER_TERM);
     assert_eq!(log.last_index, LEADER_LAST_INDEX + 1);
+    // The follower's current term was already higher than the snapshot's, and must not go back.
     assert_eq!(log.hard_state.term, FOLLOWER_TERM);
     assert_eq!(log.hard_state.commit, LEADER_LAST_INDEX);
     assert_eq!(log.conf, Some((LEADER_CONF_INDEX, LEADER_CONF.to_vec())));
@@ -95,10 +99,11 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
     let leader = leader();
     let snapshot_time = leader.create_snapshot_and_wait().time;
     let mut logs_truncated_to_the_snapshot = 0;
+    // The seed selects the unsynced writes that a power loss drops, and the place to corrupt.
     for seed in 0..40 {
         println!("seed {seed}");
         let mut follower = install_on(empty_follower(), &leader);
-        // Adds entries after the snapshot, over several restarts, for the corruption to hit.
+        // Adds entries after the snapshot, for the corruption to hit.
         for n in 0..3 {
             follower.append_durably(put(key(n), "first"));
             follower.append_durably(put(key(n), "second"));
@@ -113,6 +118,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
         let GroupRecovery {
             log,
             applied,
+            // True if the corruption hit so early that the truncated log ended before the snapshot.
             store_ahead: log_ended_before_snapshot,
             ..
         } = follower.recovered_state();
@@ -143,7 +149,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
 fn an_install_on_an_empty_replica_can_replace_the_raft_configuration() {
     let (leader, mut follower) = (leader(), empty_follower());
     follower.receive_whole_snapshot(&leader.export_snapshot());
-    let new_conf_index = LEADER_CONF_INDEX + 2;
+    let new_conf_index = LEADER_CONF_INDEX + 2; // An arbitrary later index.
     let new_conf = Some((new_conf_index, b"other members".to_vec()));
 
     follower
@@ -163,6 +169,7 @@ fn an_install_on_an_empty_replica_can_replace_the_raft_configuration() {
     assert_eq!(replies.len(), 1);
 
     let last_index = follower.last_log_index();
+    // A clean restart flushes all applied entries to RocksDB's files.
     let state = follower.restart().recovered_state().clone();
     let flushed_index = state.flushed;
     assert_eq!(flushed_index, last_index);
@@ -174,6 +181,7 @@ fn an_install_on_an_empty_replica_can_replace_the_raft_configuration() {
 #[test]
 fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
     let (leader, mut follower) = (leader(), empty_follower());
+    // Gives the follower the leader's term and whole log, and then three more entries.
     follower.submit_vote_in_term(LEADER_TERM).unwrap();
     let leader_entries = leader.cached_log_entries(1..=LEADER_LAST_INDEX);
     follower.submit_encoded(&leader_entries).unwrap();
@@ -182,7 +190,8 @@ fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
         follower.append_durably(put("after the snapshot", text));
     }
     // The follower has the snapshot's last entry in its log, but has not applied that far.
-    follower.apply_up_to(4);
+    let index_before_the_snapshot = 4;
+    follower.apply_up_to(index_before_the_snapshot);
 
     follower.receive_and_install(&leader.export_snapshot());
     assert_eq!(follower.state_hash(), leader.state_hash());
@@ -238,18 +247,19 @@ fn a_scan_that_began_before_an_install_still_sees_the_old_state() {
 /// state.
 #[test]
 fn an_install_rejects_other_snapshot_requests_and_ignores_old_entries() {
-    // An installation first verifies the snapshot file, and then stops the applying of entries.
+    // An installation first verifies the snapshot file, and then stops applying log entries.
     const STEPS_UNTIL_APPLY_IS_SUSPENDED: u32 = 8;
     let (leader, follower) = (leader(), outdated_follower());
     let snapshot = leader.export_snapshot();
     follower.receive_whole_snapshot(&snapshot);
     let earlier_creation = follower.start_snapshot_creation();
-    follower.step().unwrap();
+    follower.step().unwrap(); // Begins the creation, but does not finish it.
 
     let install = follower.start_install(&snapshot);
     let later_creation = follower.start_snapshot_creation();
     let second_install = follower.start_install(&snapshot);
     follower.run_steps(STEPS_UNTIL_APPLY_IS_SUSPENDED);
+    // Asks to apply the follower's old log, and to keep the commands' results for the clients.
     follower.start_apply_up_to(FOLLOWER_LAST_INDEX, KeepResults);
     follower.run_until_idle();
 
@@ -268,6 +278,7 @@ fn an_install_rejects_other_snapshot_requests_and_ignores_old_entries() {
 #[test]
 fn an_install_works_with_background_threads() {
     let leader = leader();
+    // The leader is node 1.
     let follower = DataDir::in_memory().with_node_id(2).with_threads().open();
 
     let mut follower = install_on(follower, &leader);

@@ -1,25 +1,33 @@
-//! Transfers and installations of a Raft snapshot that are rejected, are delayed, or stop the
-//! storage engine. None of them may lose data.
+//! A leader *transfers* a Raft snapshot to a follower, which then *installs* it in place of its own
+//! state. These tests make either stage fail or wait, and check that no data is lost.
+//!
+//! Each node is only a storage engine: a WAL and a store (RocksDB). `leader()` has applied 20
+//! entries, and a follower starts with 6 other applied entries.
 //!
 //! A transfer starts with an *announcement* that describes the snapshot, and continues with the
 //! numbered *parts* of its file. The follower answers each with the number of the next part that
 //! it needs. Parts are numbered from 0.
 //!
 //! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress.
+//! as one RocksDB write, and returns whether it made progress. `run_until_idle` and
+//! `await_response` call `step` until it makes none. `poll` only reports the engine's status.
 
 use eraft_core::engine::{Cause, ErrorCode};
 
 use crate::support::data_dirs::DataDir;
-use crate::support::engine_requests::EMPTY_BODY;
 use crate::support::engines::{assert_error, error_code};
 use crate::support::install_fixtures::{
-    FOLLOWER_LAST_INDEX, KEY_ONLY_ON_FOLLOWER, LEADER_TERM, follower_with_entries_of_term, leader,
-    outdated_follower,
+    KEY_ONLY_ON_FOLLOWER, LEADER_TERM, follower_with_entries_of_term, leader, outdated_follower,
 };
 use crate::support::snapshot_files::snapshot_file_name;
 use crate::support::test_engine::ResultMode::DiscardResults;
 use crate::support::test_engine::{TestEngine, key, put, value};
+
+/// The follower's entries have the leader's term, so appending more takes it to the snapshot's
+/// index and term.
+fn follower_that_can_catch_up() -> TestEngine {
+    follower_with_entries_of_term(LEADER_TERM)
+}
 
 fn append_entries_up_to(follower: &mut TestEngine, last_index: u64) {
     for index in follower.last_log_index() + 1..=last_index {
@@ -42,7 +50,7 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
             follower.apply_whole_log();
         };
 
-        let mut follower = follower_with_entries_of_term(LEADER_TERM);
+        let mut follower = follower_that_can_catch_up();
         catch_up(&mut follower);
         assert_eq!(
             error_code(follower.receive_announcement(&snapshot)),
@@ -50,7 +58,7 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
         );
 
         // This follower catches up only after it has received the snapshot.
-        let mut follower = follower_with_entries_of_term(LEADER_TERM);
+        let mut follower = follower_that_can_catch_up();
         follower.receive_whole_snapshot(&snapshot);
         catch_up(&mut follower);
         let state_before = follower.state_hash();
@@ -67,7 +75,7 @@ fn a_snapshot_not_newer_than_the_applied_index_is_rejected() {
 fn a_snapshot_is_rejected_if_the_applied_index_reaches_it_during_verification() {
     let snapshot = leader().export_snapshot();
     let index = snapshot.info.index;
-    let mut follower = follower_with_entries_of_term(LEADER_TERM);
+    let mut follower = follower_that_can_catch_up();
     follower.receive_whole_snapshot(&snapshot);
     append_entries_up_to(&mut follower, index);
 
@@ -96,8 +104,8 @@ fn a_missing_or_corrupted_snapshot_is_rejected_without_changing_state() {
     );
 
     let length = snapshot.file_bytes().len();
-    let offsets_near_both_ends = [30, 200, length - 60, length - 1];
-    for offset in offsets_near_both_ends {
+    let arbitrary_offsets = [30, 200, length - 60, length - 1];
+    for offset in arbitrary_offsets {
         follower.receive_whole_snapshot(&snapshot);
         follower
             .dir
@@ -115,8 +123,9 @@ fn a_missing_or_corrupted_snapshot_is_rejected_without_changing_state() {
 #[test]
 fn a_snapshot_of_another_cluster_is_rejected() {
     let snapshot = leader().export_snapshot();
+    let follower_id = 2;
     let node_of_another_cluster = DataDir::in_memory()
-        .with_node_id(2)
+        .with_node_id(follower_id)
         .in_another_cluster()
         .open();
     node_of_another_cluster.receive_whole_snapshot(&snapshot);
@@ -179,12 +188,14 @@ fn an_install_on_a_full_disk_waits_and_the_old_state_stays_readable() {
     follower.receive_whole_snapshot(&snapshot);
     assert_ne!(follower.state_hash(), leader.state_hash());
 
+    // Only RocksDB runs out of space. The WAL and the snapshot file are on another disk.
     follower.dir.fill_store_disk();
     let install = follower.start_install(&snapshot);
     follower.run_until_idle();
     assert!(!follower.has_response() && !follower.has_failed());
     assert!(follower.poll().disk_full);
-    assert_eq!(follower.get(KEY_ONLY_ON_FOLLOWER).unwrap(), "old");
+    let initial_value = "old";
+    assert_eq!(follower.get(KEY_ONLY_ON_FOLLOWER).unwrap(), initial_value);
 
     follower.dir.free_store_disk();
     follower.await_response(install).unwrap();
@@ -192,6 +203,8 @@ fn an_install_on_a_full_disk_waits_and_the_old_state_stays_readable() {
     assert_eq!(follower.state_hash(), leader.state_hash());
 }
 
+/// The failed write comes before the store switches to the snapshot's state. The flush makes that
+/// switch durable, so after it fails, a restart may find either state.
 #[test]
 fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
     let (leader, mut follower) = (leader(), outdated_follower());
@@ -220,7 +233,8 @@ fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
     let own_last_index = follower.last_log_index();
     let follower = follower.restart();
     let has_new_state = follower.state_hash() == leader.state_hash();
-    // The applied index can be lower than before, because a restart loses unflushed changes.
+    // The restart loses unflushed changes, so the old state is recognized by its index, not by its
+    // hash. The snapshot's index is higher than `own_last_index`.
     let has_old_state = follower.applied_index() <= own_last_index;
     assert!(has_new_state || has_old_state);
 }
@@ -238,7 +252,7 @@ fn an_install_waits_for_an_apply_that_is_blocked_by_a_full_disk() {
     follower.run_until_idle();
     assert_eq!(
         follower.applied_index(),
-        FOLLOWER_LAST_INDEX,
+        blocked_index - 1,
         "the new entry is not applied"
     );
 
@@ -247,6 +261,7 @@ fn an_install_waits_for_an_apply_that_is_blocked_by_a_full_disk() {
     assert!(!follower.has_response());
 
     follower.dir.free_store_disk();
-    assert_eq!(follower.await_response(install), Ok(EMPTY_BODY));
+    let response_body = follower.await_response(install).unwrap();
+    assert!(response_body.is_empty());
     assert_eq!(follower.state_hash(), leader.state_hash());
 }

@@ -29,7 +29,7 @@ fn lock_in_another_process(lock_file: &Path) -> Child {
 #[test]
 fn a_directory_locked_by_another_process_cannot_be_opened() {
     let dir = DataDir::on_real_disk();
-    dir.open().close();
+    dir.open().close(); // Creates the lock file.
     let lock_file = dir.join("LOCK");
     // For error messages, the lock file names its holder: a process id, followed by the host name,
     // the Linux boot id and the PID namespace.
@@ -61,10 +61,10 @@ fn a_directory_locked_by_another_process_cannot_be_opened() {
 
     drop(lock_holder.stdin.take());
     lock_holder.wait().unwrap();
-    dir.open();
+    dir.try_open().expect("the lock is free again");
 }
 
-/// Root would create files that the owner of the directory could not write later.
+/// An engine that ran as root would create files that the directory's owner could not write later.
 #[test]
 fn root_cannot_open_the_directory_of_another_user() {
     const USER_NOBODY: u32 = 65534;

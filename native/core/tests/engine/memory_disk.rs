@@ -1,8 +1,10 @@
-//! Fault injection on in-memory disks: bit rot, copies, capacity limits and power losses. A disk
-//! holds the WAL and the store (the state machine on RocksDB) of one storage engine.
+//! Fault injection on in-memory disks: bit rot, copies, capacity limits and power losses. Each
+//! `DataDir` is a disk of its own. It holds the WAL and the store (the state machine on RocksDB) of
+//! one storage engine, here with a single Raft group, `GROUP`.
 //!
-//! The engine has no background threads here. Each call of `step` does one unit of their work, such
-//! as one RocksDB write, and returns whether it made progress.
+//! The engine has no background threads here. `step` does one unit of their queued work (WAL
+//! writes, applies and flushes), and the methods with `run` in their name do all that is possible.
+//! `poll` only returns the engine's status.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +17,9 @@ use crate::support::engines::error_code;
 use crate::support::test_engine::ResultMode::DiscardResults;
 use crate::support::test_engine::{TestEngine, key, put, value};
 
+const FIRST_WAL_SEGMENT: &str = "/data/log/0000000000000001.log";
+
+/// Writes an arbitrary vote and 20 entries, which all fit in the first WAL segment.
 fn write_entries_and_close(dir: &DataDir) {
     let mut engine = dir.open();
     engine.submit_vote_in_term(3).unwrap();
@@ -44,10 +49,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
             operations_before,
             "injecting bit rot does not count as a file operation of the engine"
         );
-        assert!(
-            description.contains("/data/log/0000000000000001.log"),
-            "{description}"
-        );
+        assert!(description.contains(FIRST_WAL_SEGMENT), "{description}");
         assert_eq!(
             dir.open_error().code,
             ErrorCode::DataDamaged,
@@ -93,6 +95,7 @@ fn a_copied_disk_has_the_same_contents_and_is_independent() {
     let write_key = |dir: &DataDir, key: &str| {
         let mut engine = dir.open();
         engine.append_and_apply(put(key, "1"));
+        // Puts the key into RocksDB's files. `flushed_index` is the last entry that they include.
         engine.run_store_flush();
         assert_eq!(engine.flushed_index(), engine.last_log_index());
         engine.close();
@@ -119,13 +122,16 @@ fn a_copied_disk_has_the_same_contents_and_is_independent() {
     assert_eq!(keys_in(&original), ["a", "c", "d"]);
 }
 
+const ZERO_BYTES: Option<u64> = Some(0);
+const UNLIMITED: Option<u64> = None;
+
 /// Leaves no free space for either the WAL or the store.
-fn fill_disk(engine: &TestEngine) {
-    engine.engine().set_capacity(Some(0)).unwrap();
+fn fill_disk(handle: &TestEngine) {
+    handle.engine().set_capacity(ZERO_BYTES).unwrap();
 }
 
-fn free_disk(engine: &TestEngine) {
-    engine.engine().set_capacity(None).unwrap();
+fn free_disk(handle: &TestEngine) {
+    handle.engine().set_capacity(UNLIMITED).unwrap();
 }
 
 #[test]
@@ -134,19 +140,19 @@ fn a_full_disk_is_reported_and_wal_writes_resume_when_space_is_free() {
     // Lets the engine finish creating its files.
     engine.run_until_idle();
     fill_disk(&engine);
-    let mut last_write = 0;
+    let mut last_wal_write_number = 0;
     // Writes more than fits in the WAL segments (64 KiB each) that are already allocated.
     for _ in 0..10 {
-        last_write = engine.submit_entry(put("key", [7; 20_000]));
+        last_wal_write_number = engine.submit_entry(put("key", [7; 20_000]));
         engine.run_until_idle();
     }
     assert!(engine.poll().disk_full && !engine.has_failed());
-    assert!(!engine.is_durable(last_write));
+    assert!(!engine.is_durable(last_wal_write_number));
 
     free_disk(&engine);
     engine.run_until_idle();
     assert!(!engine.poll().disk_full);
-    assert!(engine.is_durable(last_write));
+    assert!(engine.is_durable(last_wal_write_number));
 }
 
 #[test]
@@ -158,7 +164,7 @@ fn after_a_flush_hits_a_full_disk_the_store_rejects_writes_until_space_is_free()
     engine.run_store_flush();
     assert!(engine.poll().disk_full);
     assert_eq!(engine.flushed_index(), 0);
-    engine.start_apply_up_to(2, DiscardResults);
+    engine.start_apply_up_to(/* last_index */ 2, DiscardResults); // No client needs a reply.
     engine.run_until_idle();
     assert_eq!(engine.applied_index(), 1, "entry 2 is blocked");
 
@@ -173,7 +179,7 @@ fn after_a_flush_hits_a_full_disk_the_store_rejects_writes_until_space_is_free()
 #[test]
 fn a_disk_without_any_capacity_cannot_be_opened() {
     let dir = dir_with_entries();
-    limit_memory_disk(dir.disk_name(), Some(0)).unwrap();
+    limit_memory_disk(dir.disk_name(), ZERO_BYTES).unwrap();
     assert_eq!(dir.open_error().code, ErrorCode::Io);
 }
 
@@ -185,15 +191,13 @@ fn a_full_store_detects_free_space_without_a_new_write() {
     fill_disk(&engine);
     engine.run_store_flush();
     assert!(engine.poll().disk_full);
+    // The clock starts at 0, and the engine checks for free space once per second.
     engine.set_clock_ms_and_run(1_000);
     assert!(engine.poll().disk_full);
 
     free_disk(&engine);
     engine.set_clock_ms_and_run(1_500);
-    assert!(
-        engine.poll().disk_full,
-        "free space is checked only once per second"
-    );
+    assert!(engine.poll().disk_full, "the next check is not due yet");
     engine.set_clock_ms_and_run(2_000);
     assert!(!engine.poll().disk_full && !engine.has_failed());
     assert_eq!(engine.flushed_index(), 1, "the failed flush was retried");
@@ -204,6 +208,7 @@ fn a_power_loss_preserves_everything_reported_as_durable() {
     for entry_count in 0..40 {
         println!("{entry_count} entries");
         let mut engine = TestEngine::in_memory();
+        // `durable_log` describes the part of the log that the engine has synced.
         let empty_log = engine.durable_log(GROUP).unwrap();
         assert_eq!((empty_log.first_index, empty_log.last_index), (1, 0));
         for n in 0..entry_count {
@@ -222,12 +227,14 @@ fn a_power_loss_preserves_everything_reported_as_durable() {
             }
         }
         let reported = engine.durable_log(GROUP).unwrap();
-        // With this many entries, enough steps have run to complete a WAL write.
+        // Guards against a test in which nothing is ever durable. The fourth entry is followed by
+        // the second step, and two steps are enough to complete a WAL write.
         if entry_count >= 4 {
             assert!(reported.last_index > 0);
         }
 
         let engine = engine.restart_after_power_loss(/* seed */ entry_count);
+        // The engine does not find the group at all if none of its writes survived.
         let was_nothing_recovered = engine.recovered_groups().is_empty();
         if was_nothing_recovered {
             assert_eq!(reported.last_index, 0);

@@ -4,12 +4,11 @@
 //! A shard is a key range that one Raft group serves. A split moves the upper keys of a *parent*
 //! shard to a new *child* shard, whose log continues from the index of the split entry.
 //!
-//! A `LogBuilder` encodes the entries of one group, and remembers the index of the last one.
+//! A `LogBuilder` encodes the entries of one group, and its `index` is that of the last one.
 
-use eraft_core::command::kind;
 use eraft_core::engine::{BackupDefect, Cause, ErrorCode};
 
-use crate::support::batches::{Batch, Command, GROUP, LogBuilder, START_TIME};
+use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME};
 use crate::support::data_dirs::DataDir;
 use crate::support::engines::{assert_error, error_code};
 use crate::support::snapshot_files::parse_snapshot;
@@ -19,10 +18,9 @@ use crate::support::test_engine::{TestEngine, log_builder_for_group, put, split_
 /// child's entries.
 fn append_split(engine: &TestEngine, parent: &mut LogBuilder, first_child_key: &str) -> LogBuilder {
     let group = parent.group + 1;
-    engine
-        .submit_encoded(&split_entry(parent, first_child_key, group))
-        .unwrap();
-    engine.run_until_idle();
+    let split = split_entry(parent, first_child_key, group);
+    let wal_write = engine.submit_encoded(&split).unwrap();
+    engine.wait_until_durable(wal_write);
     LogBuilder { group, ..*parent }
 }
 
@@ -41,14 +39,15 @@ fn append_and_apply(engine: &TestEngine, log: &mut LogBuilder, batches: impl AsR
     engine.apply_whole_log_for_group(log);
 }
 
-/// Returns each key and its stored value. Asserts that the engine has a single shard, and that its
+/// Returns "key=value" for each key. Asserts that the engine has a single shard, and that its
 /// state has nothing but client keys. In particular, a merge must drop the sessions with which
 /// clients deduplicate their retries.
-fn merged_keys(engine: &TestEngine) -> Vec<String> {
-    assert_eq!(engine.recovered_groups().len(), 1);
+fn merged_contents(engine: &TestEngine) -> Vec<String> {
+    let groups_found_at_startup = engine.recovered_groups();
+    assert_eq!(groups_found_at_startup.len(), 1);
     let rows = parse_snapshot(&engine.export_snapshot().file_bytes()).rows;
     let format_row = |row| {
-        let (key, value) = as_client_key(row).expect("only client keys");
+        let (key, value) = client_key_and_value(row).expect("only client keys");
         format!("{}={}", key.escape_ascii(), value.escape_ascii())
     };
     rows.iter().map(format_row).collect()
@@ -56,7 +55,7 @@ fn merged_keys(engine: &TestEngine) -> Vec<String> {
 
 /// Decodes a RocksDB row into the key and value that a client wrote. Returns `None` for internal
 /// rows, such as sessions.
-fn as_client_key((key, value): &(Vec<u8>, Vec<u8>)) -> Option<(&[u8], &[u8])> {
+fn client_key_and_value((key, value): &(Vec<u8>, Vec<u8>)) -> Option<(&[u8], &[u8])> {
     const CLIENT_KEY_PREFIX: &[u8] = &[3];
     const VALUE_HEADER_BYTES: usize = 9;
     Some((
@@ -68,7 +67,8 @@ fn as_client_key((key, value): &(Vec<u8>, Vec<u8>)) -> Option<(&[u8], &[u8])> {
 /// A backup file is the concatenation of one snapshot per shard.
 struct Backup {
     shards: [Vec<u8>; 3],
-    longest_log: LogBuilder,
+    /// The log of the shard that has both the highest index and the highest revision.
+    most_advanced_log: LogBuilder,
 }
 
 fn backup_of_shards_split_at_h_and_p() -> Backup {
@@ -83,7 +83,7 @@ fn backup_of_shards_split_at_h_and_p() -> Backup {
     Backup {
         shards: [first, second, third]
             .map(|log| engine.export_snapshot_for_group(log.group).file_bytes()),
-        longest_log: third,
+        most_advanced_log: third,
     }
 }
 
@@ -91,26 +91,27 @@ fn backup_of_shards_split_at_h_and_p() -> Backup {
 fn a_backup_of_several_shards_is_restored_as_one_shard() {
     let Backup {
         shards,
-        longest_log,
+        most_advanced_log,
     } = backup_of_shards_split_at_h_and_p();
     let dir = DataDir::in_memory();
+    // Writes the bytes to a backup file, and creates the data directory from that file.
     dir.save_and_restore_backup(&shards.concat()).unwrap();
 
     let engine = dir.open();
     assert_eq!(
-        merged_keys(&engine),
+        merged_contents(&engine),
         ["a=1", "b=4", "h=2", "p=3", "q=6", "r=5"]
     );
     let log = &engine.recovered_state().log;
     assert_eq!(log.group, GROUP);
     // The merged shard continues from the highest index of any shard.
-    assert_eq!(log.last_index, longest_log.index);
+    assert_eq!(log.last_index, most_advanced_log.index);
     // Revisions number the commands. A restore skips ahead, so that it reuses none that the old
     // cluster assigned after the backup.
     const SKIPPED_REVISIONS: u64 = 1 << 32;
     assert_eq!(
         log.next_revision,
-        longest_log.next_revision + SKIPPED_REVISIONS
+        most_advanced_log.next_revision + SKIPPED_REVISIONS
     );
 }
 
@@ -147,13 +148,14 @@ fn a_backup_that_is_corrupted_or_truncated_in_a_later_shard_is_rejected() {
     let second_shard = shards[0].len()..shards[0].len() + shards[1].len();
     let mut file = shards.concat();
 
+    // The exact offsets in this test are arbitrary.
     let inside_second_shard = [second_shard.start + 7, second_shard.start + 200];
     let inside_third_shard = file.len() - 8;
-    for length in inside_second_shard.into_iter().chain([inside_third_shard]) {
+    for truncated_length in inside_second_shard.into_iter().chain([inside_third_shard]) {
         assert_eq!(
-            error_code(DataDir::in_memory().save_and_restore_backup(&file[..length])),
+            error_code(DataDir::in_memory().save_and_restore_backup(&file[..truncated_length])),
             ErrorCode::DataDamaged,
-            "{length}"
+            "{truncated_length}"
         );
     }
 
@@ -172,15 +174,21 @@ fn a_backup_that_is_corrupted_or_truncated_in_a_later_shard_is_rejected() {
     );
 }
 
-fn keys_after_unsafe_recovery(engine: TestEngine) -> Vec<String> {
+/// Returns a node that counts as a past voter of the lost cluster. Unsafe recovery does not support
+/// in-memory disks.
+fn new_surviving_node() -> TestEngine {
+    DataDir::on_real_disk().open_and_mark_as_having_voted()
+}
+
+fn contents_after_unsafe_recovery(engine: TestEngine) -> Vec<String> {
     engine.recover_unsafely().unwrap();
-    merged_keys(&engine.restart())
+    merged_contents(&engine.restart())
 }
 
 #[test]
 fn unsafe_recovery_merges_all_shards_including_unapplied_entries() {
     for is_split_applied in [false, true] {
-        let engine = DataDir::on_real_disk().open_and_mark_as_having_voted();
+        let engine = new_surviving_node();
         let mut parent = log_builder_for_group(GROUP);
         append_and_apply(
             &engine,
@@ -199,14 +207,15 @@ fn unsafe_recovery_merges_all_shards_including_unapplied_entries() {
 
         if is_split_applied {
             engine.apply_whole_log_for_group(&parent);
+            // The child exists only once the split is applied. It now gets an unapplied entry.
             engine.append_durably_for_group(&mut child, [Batch::new().delete(b"m"), put("o", "5")]);
             assert_eq!(
-                keys_after_unsafe_recovery(engine),
+                contents_after_unsafe_recovery(engine),
                 ["a=1", "b=3", "c=4", "o=5"]
             );
         } else {
             assert_eq!(
-                keys_after_unsafe_recovery(engine),
+                contents_after_unsafe_recovery(engine),
                 ["a=1", "b=3", "c=4", "m=2"]
             );
         }
@@ -216,7 +225,7 @@ fn unsafe_recovery_merges_all_shards_including_unapplied_entries() {
 #[test]
 fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
     let first_entry = [put("a", "1"), put("m", "old"), put("n", "old")];
-    let mut lagging_node = DataDir::on_real_disk().open_and_mark_as_having_voted();
+    let mut lagging_node = new_surviving_node();
     lagging_node.append_and_apply(&first_entry);
 
     let leader = TestEngine::in_memory();
@@ -231,7 +240,10 @@ fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
 
     // The lagging node gets the child shard, while its parent shard still has the old "m" and "n".
     lagging_node.receive_and_install(&leader.export_snapshot_for_group(child.group));
-    assert_eq!(keys_after_unsafe_recovery(lagging_node), ["a=1", "n=new"]);
+    assert_eq!(
+        contents_after_unsafe_recovery(lagging_node),
+        ["a=1", "n=new"]
+    );
 }
 
 /// A shard's clock is the timestamp of its last entry. In this test, each entry adds 1 ms. The
@@ -242,10 +254,8 @@ fn keys_keep_their_remaining_ttl_when_shards_have_different_clocks() {
     let clock_ms = |log: &LogBuilder| START_TIME + log.index;
     let engine = TestEngine::in_memory();
     let mut parent = log_builder_for_group(GROUP);
-    let put_with_ttl = Command::new(kind::PUT)
-        .key(b"a")
-        .operand(/* TTL */ TTL_MS as i64);
-    engine.append_durably_for_group(&mut parent, Batch::new().command(put_with_ttl));
+    let put_with_ttl = Batch::new().put_with_ttl(b"a", b"", TTL_MS as i64);
+    engine.append_durably_for_group(&mut parent, put_with_ttl);
     let original_expiry_ms = clock_ms(&parent) + TTL_MS;
     let mut child = split_and_apply(&engine, &mut parent, "h");
     for _ in 0..50 {
@@ -261,7 +271,7 @@ fn keys_keep_their_remaining_ttl_when_shards_have_different_clocks() {
     let rows = parse_snapshot(&dir.open().export_snapshot().file_bytes()).rows;
     // A key with a TTL is stored with its expiry time before its value. The value of "a" is empty,
     // so only the time remains.
-    let (key, stored_expiry) = rows.iter().find_map(as_client_key).unwrap();
+    let (key, stored_expiry) = rows.iter().find_map(client_key_and_value).unwrap();
     let remaining_ttl_ms = original_expiry_ms - clock_ms(&parent);
     assert_eq!(key, b"a");
     assert_eq!(

@@ -1,8 +1,13 @@
-//! The checks made when a data directory is opened: its identity, and whether its WAL (`log/`) and
-//! its RocksDB store (`store/`) belong together.
+//! Opening a storage engine, and finding one that is already open. Opening checks the options, the
+//! data directory's lock and identity file, and whether its WAL (`log/`) and its RocksDB store
+//! (`store/`) belong together.
 //!
 //! The identity file has the node id, a random directory id, and the *bootstrap id*, which all
-//! nodes of a cluster share, like etcd's initial cluster token.
+//! nodes of a cluster share, like etcd's initial cluster token. The file also has a mark that a
+//! node sets before its first vote. From then on, a missing WAL means that data was lost.
+//!
+//! A `DataDir` is a path and the options to open it with. Its `with_...` methods return a copy with
+//! other options.
 
 use std::fs;
 use std::io;
@@ -16,18 +21,18 @@ use crate::support::data_dirs::DataDir;
 use crate::support::engines::{assert_error, error_code};
 use crate::support::test_engine::{TestEngine, key, put, value};
 
-fn closed_empty_dir() -> DataDir {
+fn closed_dir_without_entries() -> DataDir {
     let dir = DataDir::on_real_disk();
     dir.open().close();
     dir
 }
 
 fn write_ten_flushed_entries(engine: &mut TestEngine) {
-    engine.submit_vote_in_term(1).unwrap();
+    engine.submit_vote_in_term(1).unwrap(); // As in Raft, the term is saved before its entries.
     for n in 1..=10 {
         engine.submit_entry(put(key(n), value(n)));
     }
-    engine.run_until_idle();
+    engine.run_until_idle(); // Writes the vote and the entries to the WAL.
     engine.apply_whole_log();
     engine.run_store_flush();
     assert_eq!(engine.flushed_index(), 10);
@@ -50,15 +55,14 @@ fn a_directory_is_set_up_once_and_keeps_its_identity() {
     assert_eq!(Some(identity.bootstrap_id), dir.options.bootstrap_id);
     assert_eq!(identity.node_id, dir.options.node_id);
     assert!(engine.recovered_groups().is_empty());
-    // The identity file also has a mark that a node sets before its first vote.
     assert!(!engine.is_marked_as_having_voted());
     engine.mark_as_having_voted().unwrap();
     assert!(engine.is_marked_as_having_voted());
     write_ten_flushed_entries(&mut engine);
     engine.close();
 
-    // With another seed, a newly generated directory id would differ. Without a bootstrap id, the
-    // engine accepts the stored one.
+    // The random seed changes, so that the test would notice if the engine generated the directory
+    // id again. If the options have no bootstrap id, the engine accepts the stored one.
     let engine = dir
         .with_random_seed(9)
         .with_options(|options| options.bootstrap_id = None)
@@ -128,7 +132,7 @@ fn with_format_version(identity_file: &[u8], version: u8) -> Vec<u8> {
 
 #[test]
 fn a_corrupted_or_newer_identity_file_is_rejected() {
-    let dir = closed_empty_dir();
+    let dir = closed_dir_without_entries();
     let intact = fs::read(dir.join(IDENTITY_FILE)).unwrap();
     let open_with_identity_file = |contents: &[u8]| {
         fs::write(dir.join(IDENTITY_FILE), contents).unwrap();
@@ -160,7 +164,7 @@ fn a_corrupted_or_newer_identity_file_is_rejected() {
 
 #[test]
 fn a_wal_without_an_identity_file_is_rejected() {
-    let dir = closed_empty_dir();
+    let dir = closed_dir_without_entries();
     fs::remove_file(dir.join(IDENTITY_FILE)).unwrap();
     let cause = Cause::IdentityMissing {
         subdirectory: "log",
@@ -180,7 +184,7 @@ fn a_missing_or_empty_wal_is_rejected() {
     assert_error(&dir.open_error(), ErrorCode::DataDamaged, Cause::LogMissing);
 
     // The store has data of a Raft group that this empty WAL does not know.
-    fs::rename(closed_empty_dir().join("log"), dir.join("log")).unwrap();
+    fs::rename(closed_dir_without_entries().join("log"), dir.join("log")).unwrap();
     assert_error(
         &dir.open_error(),
         ErrorCode::DataDamaged,
@@ -201,7 +205,7 @@ fn a_wal_older_than_the_store_is_rejected() {
     }
     let mut engine = dir.open();
     engine.append_and_apply(put(key(11), value(11)));
-    engine.close();
+    engine.close(); // Also flushes the store.
 
     replace_dir(&dir.join("log"), &older_wal);
     let cause = Cause::LogBehindStore {
@@ -221,13 +225,15 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
     engine.apply_whole_log();
     assert_eq!(engine.get(key(10)), Some(value(10)));
 
-    // Once the first entries are compacted away, the log can no longer rebuild the store.
+    // Once the first entries are compacted away, the log can no longer rebuild the store. The WAL
+    // discards only whole segments whose entries are flushed, so it takes several writes.
     while engine.compacted_index(GROUP) == Ok(0) {
         assert!(engine.last_log_index() < 1000, "the log is never compacted");
         engine.append_and_apply(put("large", [1; 8192]));
-        engine.start_store_flush().unwrap();
+        engine.start_store_flush().unwrap(); // Finishes during the compaction below.
         engine.run_log_compaction_up_to(engine.last_log_index());
     }
+    let last_index = engine.last_log_index();
     engine.close();
     fs::remove_dir_all(dir.join("store")).unwrap();
 
@@ -241,7 +247,7 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
     else {
         panic!("{error:?}")
     };
-    assert!((1..=engine.last_log_index()).contains(&compacted_index));
+    assert!((1..=last_index).contains(&compacted_index));
 }
 
 #[test]
@@ -291,6 +297,7 @@ fn invalid_options_are_rejected() {
     // An engine with threads needs 1 to 64 read threads. WAL segments consist of 4 KiB blocks.
     const READ_THREADS_MAX: usize = 64;
     const NOT_A_MULTIPLE_OF_4_KIB: u64 = 5000;
+    // The same limits apply in memory and on a real disk.
     for invalid in [
         DataDir::in_memory()
             .with_threads()

@@ -1,10 +1,11 @@
-//! Reads, scans, log fetches and their limits. The storage engine answers a read at once if its
-//! keys are in memory. Other requests run in the background and are answered through a response
-//! queue, with the id that the caller gave them.
+//! Reads, scans, log fetches and their limits. A *log fetch* reads Raft log entries from disk.
 //!
-//! A *log fetch* reads Raft log entries from disk. The engine has no background threads here. Each
-//! call of `step` does one unit of their work, such as one RocksDB write, and returns whether it
-//! made progress.
+//! The storage engine gives a read an immediate *answer*, which has data only if the keys are in
+//! memory. Reads from disk, scans and log fetches run in the background. Each of them then adds a
+//! *response* to a queue, with the id that the caller gave the request.
+//!
+//! The engine has no background threads here. Each call of `step` does one unit of their work, such
+//! as one RocksDB write, and returns whether it made progress. `run_until_idle` does all of it.
 
 use eraft_core::engine::ReadOutcome::{NeedsBytes, Written};
 use eraft_core::engine::{EngineError, ErrorCode, ReadOutcome};
@@ -27,7 +28,7 @@ fn engine_with_keys_only_on_disk(count: u64) -> TestEngine {
         let filler = put(format!("filler-{n}"), [n as u8; 8_192]);
         engine.submit_entry([put(key(n), value(n)), filler]);
     }
-    engine.run_until_idle();
+    engine.run_until_idle(); // Writes the entries to the WAL.
     engine.apply_whole_log();
     engine.restart()
 }
@@ -39,6 +40,7 @@ fn write_before_queued_reads_run(engine: &mut TestEngine, batch: Batch) {
     while !engine.is_durable(wal_write) {
         assert!(engine.step().unwrap());
     }
+    // A small entry is applied within this call. The test needs no replies to its commands.
     engine.start_apply_up_to(engine.last_log_index(), DiscardResults);
 }
 
@@ -55,7 +57,6 @@ fn a_read_from_disk_completes_later_but_sees_the_state_at_its_start() {
         read_request(DISK_READ_ID, &[key(3)]),
         read_request(MEMORY_READ_ID, &["in the memtable"]),
     ];
-    // Every read gets an immediate answer. It has no data if the read needs the disk.
     let answers = send_reads(&engine, GROUP, &requests.concat());
     assert_eq!(answers[0].request_id, DISK_READ_ID);
     assert!(answers[0].data.is_none());
@@ -74,7 +75,7 @@ fn a_read_from_disk_completes_later_but_sees_the_state_at_its_start() {
 }
 
 /// Returns the number of bytes that the engine wrote to the buffer, or the size that it needs.
-fn read_into_buffer_of(
+fn read_with_buffer_size(
     bytes: usize,
     engine: &TestEngine,
     requests: &[u8],
@@ -94,11 +95,11 @@ fn a_read_serves_only_the_requests_whose_answers_fit_the_buffer() {
     ]
     .concat();
 
-    let Ok(NeedsBytes(first_answer_bytes)) = read_into_buffer_of(10, &engine, &requests) else {
+    let Ok(NeedsBytes(first_answer_bytes)) = read_with_buffer_size(10, &engine, &requests) else {
         panic!("the first answer must not fit")
     };
     assert_eq!(
-        read_into_buffer_of(first_answer_bytes, &engine, &requests),
+        read_with_buffer_size(first_answer_bytes, &engine, &requests),
         Ok(Written(first_answer_bytes))
     );
     assert!(
@@ -108,7 +109,7 @@ fn a_read_serves_only_the_requests_whose_answers_fit_the_buffer() {
 
     // The answer to an invalid request is only a header. Its error goes to the response queue.
     assert_eq!(
-        read_into_buffer_of(MIB, &engine, &requests),
+        read_with_buffer_size(MIB, &engine, &requests),
         Ok(Written(first_answer_bytes + READ_HEADER_BYTES))
     );
     let responses = engine.take_all_responses();
@@ -127,7 +128,7 @@ fn a_read_request_with_a_truncated_header_is_rejected() {
     let truncated = &complete[..READ_HEADER_BYTES - 1];
     for requests in [truncated, &[&complete, truncated].concat()] {
         assert_eq!(
-            error_code(read_into_buffer_of(MIB, &engine, requests)),
+            error_code(read_with_buffer_size(MIB, &engine, requests)),
             ErrorCode::BadRequest
         );
     }
@@ -139,7 +140,7 @@ fn immediate_answers_are_bounded_by_the_buffer_size() {
     engine.append_and_apply(put("large", [1; 10_000]));
     let requests = read_request(/* request id */ 1, &["large"]).repeat(1_000);
 
-    let outcome = read_into_buffer_of(35_000, &engine, &requests);
+    let outcome = read_with_buffer_size(35_000, &engine, &requests);
     // Three of the values fit.
     assert!(
         matches!(outcome, Ok(Written(30_000..35_000))),
@@ -194,7 +195,9 @@ fn an_idle_scan_snapshot_expires() {
         .scan_first_two_keys(ScanAt::NewRocksDbSnapshot)
         .unwrap();
 
-    engine.set_clock_ms_and_run(START_MS + engine.dir.options.read_snapshot_idle_ms + 500);
+    let expires_at_ms = START_MS + engine.dir.options.read_snapshot_idle_ms;
+    // The engine's background work, which this call runs, closes expired snapshots.
+    engine.set_clock_ms_and_run(expires_at_ms + 500);
     assert_eq!(
         error_code(engine.scan_first_two_keys(ScanAt::RocksDbSnapshot(page.snapshot_id))),
         ErrorCode::SnapshotLost
@@ -242,7 +245,8 @@ fn recent_log_entries_are_read_from_the_cache() {
 
     let entries = engine.cached_log_entries(first..=last);
     assert_eq!(indexes_of(&entries), [first, last]);
-    // `cached_log_entries` wraps `read_tail`, which returns -n if it needs a buffer of n bytes.
+    // `read_tail` reads the same cache. It selects up to `bytes_max` bytes of entries, and returns
+    // their negated size if they do not fit into the buffer.
     let (bytes_max, mut small_buffer) = (MIB, [0; 8]);
     assert_eq!(
         engine.read_tail(GROUP, first, last, bytes_max, &mut small_buffer),
@@ -268,7 +272,8 @@ fn a_full_response_queue_rejects_new_requests() {
     engine.run_until_idle();
 
     let rejected = fetch_the_entry();
-    // Given too small a buffer, the engine returns -n to ask for n bytes.
+    // The first response alone overfills the queue. Given too small a buffer, `take_responses`
+    // leaves that response queued, and returns its negated size.
     let needed_bytes = -engine.take_responses(&mut [0; 20]);
     assert!(needed_bytes > 2 * RESPONSE_QUEUE_BYTES as i64);
     assert_eq!(
@@ -279,6 +284,7 @@ fn a_full_response_queue_rejects_new_requests() {
         ]
     );
 
+    // Taking the outcomes has emptied the queue.
     assert!(engine.await_response(fetch_the_entry()).is_ok());
 }
 
@@ -335,7 +341,7 @@ fn each_handle_gets_only_its_own_responses_and_results() {
         handle.start_apply_up_to(index, KeepResults);
         handle.start_log_fetch(index..=index, /* bytes_max */ MIB);
     }
-    first_handle.run_until_idle();
+    first_handle.run_until_idle(); // Does the background work of both handles.
 
     for (handle, index) in handles_and_their_indexes {
         assert_eq!(handle.take_indexes_of_results(), [index]);
@@ -355,8 +361,6 @@ fn closing_the_engine_through_one_handle_closes_it_for_all() {
         error_code(second_handle.submit_vote_in_term(1)),
         ErrorCode::Closed
     );
-    assert_eq!(
-        second_handle.poll().failure_code,
-        ErrorCode::Closed.wire_code()
-    );
+    let status = second_handle.poll();
+    assert_eq!(status.failure_code, ErrorCode::Closed.wire_code());
 }

@@ -3,8 +3,11 @@
 //! data.
 //!
 //! The tests use `SplitScenario`, a fixed workload in which group 1 splits off group 2, and group 2
-//! splits off group 3. They remove group 2. Its variant `with_flushes` also flushes RocksDB and
-//! compacts the logs as it goes.
+//! splits off group 3. `SplitScenario::with_flushes` also flushes RocksDB and compacts the logs as
+//! it goes. The removed group is always group 2.
+//!
+//! A power loss is simulated in two parts. `Fault::PowerLoss` makes one file operation and all
+//! later ones fail. `cut_power` stops the engine and discards unsynced writes, chosen by a seed.
 //!
 //! The engine has no background threads here. Each call of `step` does one unit of their work, such
 //! as one RocksDB write, and returns whether it made progress.
@@ -22,12 +25,13 @@ use crate::support::test_engine::TestEngine;
 
 const REMOVED_GROUP: u32 = 2;
 const OTHER_GROUPS: [u32; 2] = [1, 3];
-/// The id of the removed replica, which its tombstone records. The value is arbitrary, but needs
-/// more than 32 bits.
+/// The id of the removed replica, which its tombstone records. The value is large, so that the
+/// tests would notice a truncation to 32 bits.
 const REPLICA_ID: u64 = 0x7_0000_0001;
 
-/// Runs the part of the workload that the engine has not applied yet.
+/// Runs the part of the workload that the engine has not applied yet, or has lost in a power loss.
 fn finish_scenario(scenario: &mut SplitScenario, engine: &TestEngine) {
+    // `run` reports here how far each log became durable, which matters only if it fails.
     let mut ignored_durable_indexes = BTreeMap::new();
     scenario.run(engine, &mut ignored_durable_indexes).unwrap();
 }
@@ -35,11 +39,12 @@ fn finish_scenario(scenario: &mut SplitScenario, engine: &TestEngine) {
 fn engine_with_three_groups(scenario: &mut SplitScenario) -> TestEngine {
     let engine = DataDir::in_memory_with_small_buffers().open();
     finish_scenario(scenario, &engine);
-    // A snapshot file gives the removal more to delete.
+    // Exporting leaves a snapshot file on disk, which the removal must delete too.
     engine.export_snapshot_for_group(REMOVED_GROUP);
     engine
 }
 
+/// Returns the request id.
 fn start_removal(engine: &TestEngine) -> u32 {
     engine.start_request(|request_id| engine.remove_group(REMOVED_GROUP, REPLICA_ID, request_id))
 }
@@ -48,13 +53,13 @@ fn remove(engine: &TestEngine) -> Result<(), EngineError> {
     try_await_response(engine, start_removal(engine)).map(drop)
 }
 
-fn is_group_2_in_rocksdb(engine: &TestEngine) -> bool {
+fn is_replica_in_rocksdb(engine: &TestEngine) -> bool {
     engine.key_range_and_size(REMOVED_GROUP).unwrap().is_some()
 }
 
 fn only_tombstone_remains(engine: &TestEngine) -> bool {
     engine.tombstones().unwrap() == [(REMOVED_GROUP, REPLICA_ID)]
-        && !is_group_2_in_rocksdb(engine)
+        && !is_replica_in_rocksdb(engine)
         && engine.durable_log(REMOVED_GROUP).unwrap().last_index == 0
         && engine.latest_snapshot(REMOVED_GROUP).unwrap().is_none()
 }
@@ -64,10 +69,8 @@ fn only_tombstone_remains(engine: &TestEngine) -> bool {
 #[track_caller]
 fn assert_at_end_of_scenario(scenario: &mut SplitScenario, engine: &TestEngine, groups: &[u32]) {
     for &group in groups {
-        assert_eq!(
-            engine.applied_index_for_group(group),
-            Ok(LAST_INDEXES[group as usize - 1])
-        );
+        let last_index = LAST_INDEXES[group as usize - 1]; // Group ids start at 1.
+        assert_eq!(engine.applied_index_for_group(group), Ok(last_index));
         scenario.check_state_hash(engine, group).unwrap();
     }
 }
@@ -143,6 +146,8 @@ fn removing_a_group_keeps_the_group_that_was_split_off_from_it() {
     assert_at_end_of_scenario(&mut scenario, &engine, &OTHER_GROUPS);
 }
 
+/// Reopens `dir` after an attempted removal. Also checks that repeating the removal succeeds.
+/// `was_acknowledged` is true if the engine had reported the first attempt as successful.
 fn assert_intact_or_fully_removed(
     dir: &DataDir,
     scenario: &mut SplitScenario,
@@ -172,7 +177,8 @@ fn assert_intact_or_fully_removed(
     assert!(only_tombstone_remains(&engine));
 }
 
-fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
+/// Counts the file operations of a fault-free removal, and then injects `fault` into each in turn.
+fn assert_atomic_under_fault(mut scenario: SplitScenario, fault: Fault) {
     let engine = engine_with_three_groups(&mut scenario);
     let operation_count = engine
         .dir
@@ -191,7 +197,6 @@ fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
             .dir
             .fail_nth_file_operation_from_now(operation, fault);
         let was_acknowledged = remove(&engine).is_ok();
-        // The fault only makes file operations fail. This call discards unsynced data.
         engine.cut_power(/* seed */ operation);
         assert_intact_or_fully_removed(&engine.dir, &mut scenario, was_acknowledged);
     }
@@ -199,13 +204,13 @@ fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
 
 #[test]
 fn removal_is_atomic_under_a_power_loss_at_any_operation() {
-    inject_fault_at_every_operation(SplitScenario::without_flushes(), Fault::PowerLoss);
-    inject_fault_at_every_operation(SplitScenario::with_flushes(), Fault::PowerLoss);
+    assert_atomic_under_fault(SplitScenario::without_flushes(), Fault::PowerLoss);
+    assert_atomic_under_fault(SplitScenario::with_flushes(), Fault::PowerLoss);
 }
 
 #[test]
 fn removal_is_atomic_under_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(SplitScenario::with_flushes(), Fault::Error);
+    assert_atomic_under_fault(SplitScenario::with_flushes(), Fault::Error);
 }
 
 #[test]
@@ -215,25 +220,27 @@ fn removal_is_atomic_under_a_power_loss_or_shutdown_between_any_two_steps() {
         println!("stop after {step_count} steps");
         let engine = engine_with_three_groups(&mut scenario);
         start_removal(&engine);
-        let became_idle = (0..step_count).any(|_| !engine.step().unwrap());
+        let did_every_step_find_work = (0..step_count).all(|_| engine.step().unwrap());
         let was_acknowledged = engine.has_response();
+        // Alternates between a power loss and a clean shutdown.
         if step_count % 2 == 0 {
             engine.cut_power(/* seed */ step_count);
         } else {
             engine.close();
         }
         assert_intact_or_fully_removed(&engine.dir, &mut scenario, was_acknowledged);
-        if became_idle {
+        if !did_every_step_find_work {
             assert!(step_count > 5, "a removal takes several steps");
             break;
         }
     }
 }
 
+/// Cuts the power as soon as the replica is gone from RocksDB. Its log is deleted only after that.
 fn dir_with_interrupted_removal(scenario: &mut SplitScenario) -> DataDir {
     let engine = engine_with_three_groups(scenario);
     start_removal(&engine);
-    while is_group_2_in_rocksdb(&engine) {
+    while is_replica_in_rocksdb(&engine) {
         engine.step().unwrap();
     }
     engine.cut_power(/* seed */ 1);
@@ -250,7 +257,7 @@ fn a_removal_resumed_at_startup_survives_another_power_loss() {
         println!("power loss at file operation {operation}");
         let dir = dir_with_interrupted_removal(&mut scenario);
         dir.fail_nth_file_operation_from_now(operation, Fault::PowerLoss);
-        // The fault only makes file operations fail. Both branches discard unsynced data.
+        // Discards unsynced writes, whether or not the engine has managed to open.
         match dir.try_open() {
             Ok(engine) => engine.cut_power(/* seed */ operation),
             Err(_) => dir.lose_unsynced_writes(/* seed */ operation),

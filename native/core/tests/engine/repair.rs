@@ -1,7 +1,12 @@
-//! Opening a directory with a corrupted WAL in repair mode. The engine truncates the log at the
-//! damage, and keeps it consistent with the store (the state machine on RocksDB). It reports the
-//! corruption in `log.damage` at every start, until the node calls `set_repaired` to say that its
-//! peers have resent the lost entries.
+//! Tests the repair of a corrupted WAL, which has two stages:
+//!
+//! 1. The storage engine opens in *repair mode*. It truncates the log at the damage, and makes it
+//!    consistent with the store (the state machine on RocksDB).
+//! 2. The node's peers resend the lost entries, and the node calls `set_repaired`. Until then,
+//!    every start reports the corruption in `recovered_state().log.damage`.
+//!
+//! Unless a test uses `with_threads`, WAL writes stay queued until a call such as `run_until_idle`
+//! performs them.
 //!
 //! Entry n sets `key(n)` to `value(n)`, and has the revision (command number) n and the timestamp
 //! `START_TIME + n`.
@@ -19,6 +24,8 @@ const ENTRIES: u64 = 40;
 const ENTRIES_PER_TERM: u64 = 9;
 const LAST_TERM: u64 = 1 + ENTRIES / ENTRIES_PER_TERM;
 const VOTED_FOR: u64 = 2;
+/// Selects the unsynced writes that a power loss discards. The value is arbitrary.
+const POWER_LOSS_SEED: u64 = 1;
 
 fn append_next_entry(engine: &mut TestEngine, term: u64, commit: u64) {
     let index = engine.last_log_index() + 1;
@@ -35,6 +42,7 @@ fn append_next_entry(engine: &mut TestEngine, term: u64, commit: u64) {
 /// Returns an engine with `ENTRIES` entries, of which only the first `flushed_index` are applied
 /// and flushed to disk by RocksDB.
 fn engine_flushed_up_to(flushed_index: u64) -> TestEngine {
+    // A real node sets this mark in its directory before it first votes or acknowledges an entry.
     let mut engine = DataDir::in_memory().open_and_mark_as_having_voted();
     for index in 1..=ENTRIES {
         let (term, commit) = (1 + index / ENTRIES_PER_TERM, index - 1);
@@ -51,11 +59,12 @@ fn engine_flushed_up_to(flushed_index: u64) -> TestEngine {
 /// stop is a power loss or a clean shutdown.
 fn stop_and_corrupt(engine: TestEngine, seed: u64) -> DataDir {
     if seed.is_multiple_of(3) {
-        engine.cut_power(/* seed */ 1)
+        engine.cut_power(POWER_LOSS_SEED)
     } else {
         engine.close()
     }
-    println!("seed {seed}: {}", engine.dir.corrupt_wal(seed).unwrap());
+    let description = engine.dir.corrupt_wal(seed).unwrap();
+    println!("seed {seed}: {description}");
     engine.dir.clone()
 }
 
@@ -68,9 +77,9 @@ fn term_at(log: &GroupState, index: u64) -> u64 {
     run.map_or(log.compacted_term, |(_first_index, term)| *term)
 }
 
-fn has_no_entries(log: &GroupState) -> bool {
+fn has_entries(log: &GroupState) -> bool {
     let entry_sizes = &log.sizes;
-    entry_sizes.is_empty()
+    !entry_sizes.is_empty()
 }
 
 /// Returns the state that the engine found on disk, after checking that log and store agree.
@@ -84,6 +93,8 @@ fn checked_recovered_state(engine: &TestEngine) -> GroupRecovery {
     assert!(log.hard_state.commit <= log.last_index, "{state:?}");
     assert!(log.hard_state.term >= applied.term, "{state:?}");
     assert_eq!(term_at(log, applied.index), applied.term, "{state:?}");
+    // The log's time and revision may come from lost entries. The engine resets them from the
+    // store, which it can do only if the log ends with the last applied entry.
     if log.last_index == applied.index && log.last_index > 0 {
         assert_eq!(log.last_time, START_TIME + log.last_index, "{state:?}");
         assert_eq!(log.next_revision, log.last_index + 1, "{state:?}");
@@ -91,7 +102,8 @@ fn checked_recovered_state(engine: &TestEngine) -> GroupRecovery {
     state.clone()
 }
 
-/// True if the damaged log ended before the applied index, so that the engine discarded all of it.
+/// True if the truncated log lacked the last applied entry, or had another term at its index. The
+/// engine then replaces it with an empty log that starts after that entry.
 fn was_log_discarded(state: &GroupRecovery) -> bool {
     state.store_ahead
 }
@@ -102,7 +114,7 @@ fn assert_has_keys_up_to(engine: &TestEngine, last_index: u64) {
     }
 }
 
-/// `damage` has the highest index and term that the log had before the corruption, and the vote in
+/// `log.damage` has the highest index and term that the WAL is known to have held, and the vote in
 /// that term. Unless `is_exact` is set, the true index and term may be higher.
 fn assert_reports_original_extent(log: &GroupState) {
     let damage = log.damage.as_ref().expect("damaged");
@@ -116,8 +128,7 @@ fn assert_reports_original_extent(log: &GroupState) {
 
 fn receive_entries_from_new_leader(engine: &mut TestEngine, last_index: u64) {
     let commit = engine.recovered_state().log.hard_state.commit;
-    let missed_elections = 4;
-    let new_leader_term = LAST_TERM + missed_elections;
+    let new_leader_term = LAST_TERM + 4; // Any later term would do.
     engine.set_term_of_new_entries(new_leader_term);
     let hard_state = HardState {
         term: new_leader_term,
@@ -146,13 +157,15 @@ fn bit_rot_anywhere_in_the_wal_is_repaired_without_losing_applied_state() {
         assert_eq!(state.applied.index, flushed_index);
         assert_has_keys_up_to(&engine, flushed_index);
         assert_reports_original_extent(&state.log);
+        // With an empty store, the log is never discarded, but truncation alone can empty it.
         assert_eq!(
             was_log_discarded(&state),
-            has_no_entries(&state.log) && flushed_index > 0
+            !has_entries(&state.log) && flushed_index > 0
         );
         discarded_logs += u32::from(was_log_discarded(&state));
 
         // Once the log is truncated, the directory also opens without repair mode.
+        // (`in_repair_mode` did not change the options of `dir` itself.)
         engine.cut_power(seed);
         let mut engine = dir.open();
         let log_after_restart = checked_recovered_state(&engine).log;
@@ -179,7 +192,7 @@ fn a_replica_that_lost_its_whole_log_can_create_a_snapshot_of_its_applied_state(
     for seed in 0..60 {
         let dir = stop_and_corrupt(engine_flushed_up_to(ENTRIES), seed);
         let engine = dir.in_repair_mode().open();
-        if !has_no_entries(&checked_recovered_state(&engine).log) {
+        if has_entries(&checked_recovered_state(&engine).log) {
             continue;
         }
         empty_logs += 1;
@@ -190,7 +203,7 @@ fn a_replica_that_lost_its_whole_log_can_create_a_snapshot_of_its_applied_state(
         let engine = dir.open();
         let log = checked_recovered_state(&engine).log;
         assert_eq!(log.damage, None);
-        assert!(has_no_entries(&log));
+        assert!(!has_entries(&log));
         let snapshot = engine.create_snapshot_and_wait();
         assert_eq!(snapshot.index, ENTRIES);
         assert_eq!(snapshot.time, START_TIME + ENTRIES);
@@ -213,8 +226,8 @@ fn write_entries_at(engine: &mut TestEngine, term: u64, indexes: RangeInclusive<
     }
 }
 
-/// The WAL is append-only, so it still holds the old entries 8 to 10. Truncating it before their
-/// replacements must not bring them back, because the store has applied the new 8 and 9.
+/// A new leader replaces entries 8 to 10, and the store applies the new 8 and 9. The append-only
+/// WAL still holds the old entries. They must not come back if their replacements are truncated.
 #[test]
 fn replaced_entries_do_not_reappear_below_the_applied_index() {
     let (old_term, new_term) = (1, 2);
@@ -226,13 +239,18 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
         write_entries_at(&mut engine, new_term, 8..=14);
         engine.apply_up_to(9);
         engine.run_store_flush();
-        engine.cut_power(/* seed */ 1);
-        println!("seed {seed}: {}", dir.corrupt_wal(seed).unwrap());
+        engine.cut_power(POWER_LOSS_SEED);
+        let description = dir.corrupt_wal(seed).unwrap();
+        println!("seed {seed}: {description}");
 
         let engine = dir.in_repair_mode().open();
+        // This fails if the log has the old entry 9, whose term differs from the applied term.
         let state = checked_recovered_state(&engine);
         assert_eq!((state.applied.index, state.applied.term), (9, new_term));
-        discarded_logs += u32::from(was_log_discarded(&state) && state.log.last_index == 9);
+        if was_log_discarded(&state) {
+            assert_eq!(state.log.last_index, state.applied.index);
+            discarded_logs += 1;
+        }
 
         engine.cut_power(seed);
         assert_eq!(

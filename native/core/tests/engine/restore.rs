@@ -23,11 +23,12 @@ const SKIPPED_REVISIONS: u64 = 1 << 32;
 
 fn backup() -> Vec<u8> {
     let mut engine = TestEngine::in_memory();
+    // The entries below get the term of this vote.
     engine.submit_vote_in_term(BACKUP_TERM).unwrap();
     for n in 1..BACKUP_INDEX {
         engine.append_durably(put(key(n), value(n)));
     }
-    // A client session is state other than keys that the backup must carry.
+    // The last entry opens a client session, because a backup must hold sessions as well as keys.
     engine.append_and_apply(Batch::open_session());
     engine.export_snapshot().file_bytes()
 }
@@ -49,10 +50,11 @@ fn restored_dir(backup: &[u8]) -> DataDir {
 #[test]
 fn a_restored_directory_has_a_new_identity() {
     let dir = restored_dir(&backup());
-    // As in a real start, the random seed differs from that of the restore.
+    // A real node has a new random seed at each start. That must not affect its stored identity.
     let engine = dir.with_random_seed(5).open();
     let identity = engine.identity().unwrap();
     assert_eq!(identity.node_id, dir.options.node_id);
+    // The node has not yet taken part in an election of the new cluster.
     assert!(!engine.is_marked_as_having_voted());
     // The new bootstrap id is derived from both the configured one and the backup. A node that was
     // not restored from this backup therefore cannot join.
@@ -60,8 +62,9 @@ fn a_restored_directory_has_a_new_identity() {
     engine.close();
 
     // The configured bootstrap id must still be the one that was given to the restore.
+    let dir_with_changed_bootstrap_id = dir.in_another_cluster();
     assert_error(
-        &dir.in_another_cluster().open_error(),
+        &dir_with_changed_bootstrap_id.open_error(),
         ErrorCode::DataMismatch,
         Cause::WrongCluster,
     );
@@ -76,6 +79,7 @@ fn a_restored_directory_has_the_old_state_and_an_empty_log_after_it() {
     // `rows` are the snapshot's RocksDB keys and values.
     assert_eq!(restored_state.rows, parse_snapshot(&backup).rows);
     let GroupRecovery { log, applied, .. } = engine.recovered_state();
+    // The log looks as if it had been compacted through the backup's last entry.
     assert_eq!(log.compacted_index, BACKUP_INDEX);
     assert_eq!(log.compacted_term, BACKUP_TERM);
     assert_eq!(log.last_index, BACKUP_INDEX);
@@ -107,7 +111,8 @@ fn a_restored_directory_accepts_writes_and_creates_snapshots() {
 #[test]
 fn a_corrupted_backup_is_rejected_before_the_directory_is_created() {
     let backup = backup();
-    let offsets_in_header = [0, 8, 60];
+    let (magic_number, format_version, snapshot_id) = (0, 8, 60);
+    let offsets_in_header = [magic_number, format_version, snapshot_id];
     let (middle, last) = (backup.len() / 2, backup.len() - 1);
     for offset in offsets_in_header.into_iter().chain([middle, last]) {
         let mut corrupted = backup.clone();
@@ -170,7 +175,8 @@ fn a_restore_that_hit_a_full_disk_can_be_retried_without_cleanup() {
         dir.fail_nth_file_operation_from_now(operation, Fault::Full);
         if dir.restore_backup_file().is_err() {
             failed_restores += 1;
-            // The retry may be refused only if the first attempt completed the directory.
+            // A restore can also fail after the directory is complete, for example when it opens
+            // the result to check it. Only then may the retry be refused.
             let retry = dir.restore_backup_file();
             assert!(retry.is_ok() || is_restore_complete(&dir), "{retry:?}");
         }
@@ -202,6 +208,7 @@ fn a_power_loss_during_a_restore_never_exposes_partial_state() {
                 assert_eq!(error.cause, Some(Cause::RestoreInterrupted), "{error}");
                 rejected += 1;
             }
+            // Nothing of the restore was durable yet, so the directory opens like a new one.
             Ok(engine) if engine.applied_index() == 0 => {
                 assert!(engine.recovered_groups().is_empty());
                 assert!(restore_outcome.is_err());

@@ -1,11 +1,11 @@
 //! The storage engine creates Raft snapshots in the background. Each is a file with the complete
-//! state at one log index, and is read in numbered *parts*. The engine keeps only the newest
-//! snapshot, and any that a caller *holds*: has protected with `hold_snapshot` and not yet
-//! released.
+//! state of a Raft group (here always `GROUP`) at one log index, and is read in numbered *parts*.
+//! A snapshot is *held* from `hold_snapshot` until `release_snapshot`. The engine deletes all but
+//! the newest snapshot, unless they are held.
 //!
-//! Unless a test uses `with_threads`, the engine has no background threads. Each call of `step`
-//! then does one unit of their work, such as one RocksDB write, and returns whether it made
-//! progress.
+//! Unless a test uses `with_threads`, the engine has no background threads. `step` then does one
+//! unit of their queued work, such as one RocksDB write. `run_until_idle` does all of it, and so
+//! do the methods that wait for something.
 
 use eraft_core::engine::{EngineError, ErrorCode, SnapshotInfo};
 use eraft_core::sys::{self, Fault, FileSystem, OpenMode};
@@ -18,9 +18,10 @@ use crate::support::snapshot_files::{SnapshotContents, parse_snapshot, snapshot_
 use crate::support::test_engine::ResultMode::DiscardResults;
 use crate::support::test_engine::{TestEngine, incompressible_bytes, key, put, value};
 
-/// The number of distinct keys that `apply_large_entries` writes.
+/// `apply_large_entries` cycles through this many keys.
 const KEY_COUNT: u64 = 40;
 
+/// Uses WAL segments of 1 MiB, so that the entries of `apply_large_entries` fit.
 fn new_engine() -> TestEngine {
     DataDir::in_memory().with_large_wal_segments().open()
 }
@@ -70,7 +71,8 @@ fn only_snapshot(engine: &TestEngine) -> SnapshotContents {
 fn a_snapshot_records_its_position_and_configuration() {
     let mut engine = new_engine();
     for _ in 0..3 {
-        engine.append_and_apply([put("a", "1"), put("b", "2")]);
+        let entry_with_two_puts = [put("a", "1"), put("b", "2")];
+        engine.append_and_apply(entry_with_two_puts);
     }
     // The snapshot will be at index 3, between these two Raft configurations.
     engine
@@ -80,6 +82,7 @@ fn a_snapshot_records_its_position_and_configuration() {
         .save_conf(GROUP, /* index */ 9, b"future members")
         .unwrap();
 
+    // Creates a snapshot, and reads all of its parts.
     let snapshot = engine.export_snapshot();
 
     let info = &snapshot.info;
@@ -109,14 +112,16 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
 
     let creation = busy.start_snapshot_creation();
     let mut concurrent_writes = 0;
-    // The engine responds to the request when the snapshot is complete.
+    // `creation` is a request id. The engine responds to it when the snapshot is complete.
     while !busy.has_response() {
         concurrent_writes += 1;
         assert!(concurrent_writes < 500, "the snapshot never completed");
         // Changes two keys that the snapshot must contain with their old values.
         busy.submit_entry(put(key(7), "new").delete(key(KEY_COUNT - 1).as_bytes()));
+        // A few steps advance the writes and the snapshot, without finishing the snapshot at once.
         busy.run_steps(3);
-        busy.start_apply_up_to(busy.durable_log(GROUP).unwrap().last_index, DiscardResults);
+        let durable_index = busy.durable_log(GROUP).unwrap().last_index;
+        busy.start_apply_up_to(durable_index, DiscardResults); // No client needs a reply.
     }
     assert!(concurrent_writes >= 3, "{concurrent_writes}");
     assert_eq!(busy.await_response(creation), Ok(EMPTY_BODY));
@@ -128,6 +133,7 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
     // Every snapshot has a random id.
     expected.header.id = actual.header.id;
     assert_eq!(actual.header, expected.header);
+    // Rows are RocksDB's key-value pairs. `assert_eq!` would print megabytes of them.
     assert!(actual.rows == expected.rows);
 }
 
@@ -204,6 +210,7 @@ fn a_creation_is_rejected_before_the_first_entry_and_while_another_is_running() 
     engine.step().unwrap();
     let rejected = engine.start_snapshot_creation();
     engine.step().unwrap();
+    // Only the second request has completed so far.
     assert_eq!(
         engine.take_request_outcomes(),
         [(rejected, Err(ErrorCode::Overloaded))]
@@ -228,7 +235,8 @@ fn a_failed_creation_leaves_only_the_older_snapshot() {
     files.set_capacity(None);
     assert_only_file_is(&engine, &older);
 
-    // Fails each of the first file operations in turn, until a creation succeeds despite the fault.
+    // Moves a fault through the file operations of a creation, up to an arbitrary bound. The first
+    // five are all essential. A later fault may come too late to fail the creation.
     for operation in 1..12 {
         let creation = engine.start_snapshot_creation();
         engine
@@ -239,7 +247,7 @@ fn a_failed_creation_leaves_only_the_older_snapshot() {
         if outcome.is_ok() {
             assert!(
                 operation > 5,
-                "a creation needs more than {operation} file operations"
+                "the creation ignored the failure of file operation {operation}"
             );
             break;
         }
@@ -280,6 +288,7 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
         dir.snapshot_files(),
         [snapshot_file_name(&newest), partly_received, unrelated]
     );
+    // The file that was kept is readable, and is reused instead of creating another.
     assert_eq!(engine.export_snapshot().info, newest);
 }
 
@@ -300,6 +309,7 @@ fn a_snapshot_older_than_the_compacted_log_is_deleted_once_released() {
     assert_eq!(engine.latest_snapshot(GROUP), Ok(Some(old.clone())));
 
     engine.release_snapshot(&old.id).unwrap();
+    // The engine looks for useless snapshots when it compacts the log.
     write_and_compact_several_wal_segments(&mut engine);
     assert_eq!(engine.latest_snapshot(GROUP), Ok(None));
     assert!(engine.dir.snapshot_files().is_empty());
@@ -327,6 +337,7 @@ fn a_corrupted_snapshot_is_detected_on_read_and_discarded() {
 
 #[test]
 fn apply_continues_while_a_background_thread_creates_a_snapshot() {
+    // The 6 MB written below exceed the memtable, so RocksDB also flushes during the test.
     let dir = DataDir::in_memory()
         .with_large_wal_segments()
         .with_options(|options| options.memtable_bytes = MIB);
@@ -346,6 +357,7 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     }
 
     engine.await_response(creation).unwrap();
+    // More entries may have been applied before the background thread began the snapshot.
     assert!(only_snapshot(&engine).header.index >= 300);
     assert!(
         engine.latest_snapshot(GROUP).unwrap().unwrap().part_count > 5,

@@ -33,20 +33,27 @@ const EARLY_VOTE: HardState = HardState {
 /// Larger than 32 bits, to check that a vote is stored in full.
 const CANDIDATE_ID: u64 = 0x5_0000_0001;
 
-/// For each group, the last log index that the WAL has reported as durable.
+/// For each group, the last log index that the WAL has reported as durable. The scenario fills in
+/// this map as it runs.
 type DurableIndexes = BTreeMap<u32, u64>;
 
+/// Memtables and WAL segments are small, so that even a short workload can fill them.
 fn new_dir() -> DataDir {
     DataDir::in_memory_with_small_buffers()
 }
 
 fn engine_with_early_vote() -> TestEngine {
     let engine = new_dir().open();
-    engine.submit_hard_state(/* group */ 2, EARLY_VOTE).unwrap();
-    engine.run_until_idle();
+    let wal_write = engine.submit_hard_state(/* group */ 2, EARLY_VOTE).unwrap();
+    engine.wait_until_durable(wal_write);
     engine
 }
 
+fn splits_since_startup(engine: &TestEngine) -> u64 {
+    engine.poll().split_count
+}
+
+/// Appends and applies the scenario's *records* (encoded log entries) of group 1, up to `index`.
 fn run_group_1_up_to(index: u64, scenario: &mut SplitScenario, engine: &TestEngine) {
     while engine.applied_index() < index {
         let has_applied_an_entry = scenario
@@ -66,14 +73,14 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
     );
     let mut scenario = SplitScenario::without_flushes();
     run_group_1_up_to(FIRST_SPLIT_INDEX - 1, &mut scenario, &engine);
-    assert_eq!(engine.poll().split_count, 0);
+    assert_eq!(splits_since_startup(&engine), 0);
     assert!(engine.take_split_children().unwrap().is_empty());
     // The revision counts the applied commands. The child continues its parent's count.
     let revision_before_split = engine.revision(GROUP_1).unwrap();
 
     run_group_1_up_to(FIRST_SPLIT_INDEX, &mut scenario, &engine);
 
-    assert_eq!(engine.poll().split_count, 1);
+    assert_eq!(splits_since_startup(&engine), 1);
     let [child] = &engine.take_split_children().unwrap()[..] else {
         panic!("expected one child")
     };
@@ -115,7 +122,7 @@ fn split_children_survive_a_restart_and_are_not_reported_again() {
     );
 
     let engine = engine.restart();
-    assert_eq!(engine.poll().split_count, 0);
+    assert_eq!(splits_since_startup(&engine), 0);
     assert!(engine.take_split_children().unwrap().is_empty());
     let states = engine.recovered_groups();
     assert!(states.iter().map(|state| state.log.group).eq([1, 2, 3]));
@@ -155,8 +162,10 @@ fn assert_recovers_and_finishes(
     }
     for GroupRecovery { log, applied, .. } in engine.recovered_groups() {
         let is_child = log.group != GROUP_1;
-        if applied.index > 0 {
-            // The state's hash must equal the one that `scenario` recorded at this index.
+        // A group has no state until its first entry, or the split that creates it, is applied.
+        let has_state = applied.index > 0;
+        if has_state {
+            // The state must be the same as when the scenario first applied this index.
             scenario.check_state_hash(&engine, log.group).unwrap();
         } else if is_child {
             assert_eq!(
@@ -173,7 +182,8 @@ fn assert_recovers_and_finishes(
     );
 }
 
-fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
+fn assert_survives_fault_anywhere(mut scenario: SplitScenario, fault: Fault) {
+    // A first run without a fault counts the file operations.
     let (engine, mut durable_indexes) = (engine_with_early_vote(), DurableIndexes::new());
     let operation_count = engine
         .dir
@@ -182,6 +192,7 @@ fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
         operation_count > 60,
         "too few operations to test: {operation_count}"
     );
+    // The seed selects which unsynced writes are lost.
     let engine = engine.restart_after_power_loss(/* seed */ 1);
     assert_recovers_and_finishes(engine, &mut scenario, durable_indexes);
 
@@ -192,7 +203,7 @@ fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
             .dir
             .fail_nth_file_operation_from_now(operation, fault);
         let _may_fail = scenario.run(&engine, &mut durable_indexes);
-        // The fault only makes file operations fail. This call discards unsynced data.
+        // Even `Fault::PowerLoss` only makes operations fail. Unsynced writes are lost here.
         let engine = engine.restart_after_power_loss(/* seed */ operation);
         assert_recovers_and_finishes(engine, &mut scenario, durable_indexes);
     }
@@ -200,17 +211,17 @@ fn inject_fault_at_every_operation(mut scenario: SplitScenario, fault: Fault) {
 
 #[test]
 fn splits_survive_a_power_loss_at_any_operation_without_flushes() {
-    inject_fault_at_every_operation(SplitScenario::without_flushes(), Fault::PowerLoss);
+    assert_survives_fault_anywhere(SplitScenario::without_flushes(), Fault::PowerLoss);
 }
 
 #[test]
 fn splits_survive_a_power_loss_at_any_operation_with_flushes() {
-    inject_fault_at_every_operation(SplitScenario::with_flushes(), Fault::PowerLoss);
+    assert_survives_fault_anywhere(SplitScenario::with_flushes(), Fault::PowerLoss);
 }
 
 #[test]
 fn splits_survive_an_io_error_at_any_operation() {
-    inject_fault_at_every_operation(SplitScenario::with_flushes(), Fault::Error);
+    assert_survives_fault_anywhere(SplitScenario::with_flushes(), Fault::Error);
 }
 
 #[test]
@@ -236,6 +247,7 @@ fn snapshots_of_split_children_can_be_installed_on_another_node() {
         .unwrap();
     let follower = new_dir().with_node_id(2).open();
 
+    // Each child is installed while the follower does not have its parent.
     for group in [3, 2] {
         follower.receive_and_install(&leader.export_snapshot_for_group(group));
         assert_eq!(
@@ -268,9 +280,11 @@ fn a_split_is_applied_as_soon_as_it_is_executed() {
 
     engine.start_execute_up_to(last_index);
     engine.wait_until(|| {
-        engine.executed(GROUP_1) == Ok(last_index) && engine.poll().split_count == 1
+        let executed_index = engine.executed(GROUP_1);
+        executed_index == Ok(last_index) && splits_since_startup(&engine) == 1
     });
 
+    // Whether the put after the split is applied too does not matter.
     assert!(engine.applied_index() >= split_index);
     assert_eq!(engine.take_split_children().unwrap()[0].group, CHILD_GROUP);
 }
@@ -278,6 +292,7 @@ fn a_split_is_applied_as_soon_as_it_is_executed() {
 #[test]
 fn a_thousand_groups_are_recovered_on_open() {
     const GROUPS: u32 = 1000;
+    // Each WAL segment starts with the state of all groups, so the segments must be large.
     let dir = DataDir::in_memory().with_options(|options| options.segment_bytes = 4 * MIB as u64);
     let mut engine = dir.open();
     // Child n takes the keys >= `key(n)` that group 1 still has, so the highest n must go first.
@@ -287,7 +302,7 @@ fn a_thousand_groups_are_recovered_on_open() {
         let split = engine.encode_next_split_entry(&first_key, child);
         engine.submit_encoded(&split).unwrap();
     }
-    engine.run_until_idle();
+    engine.run_until_idle(); // Writes the submitted entries to the WAL.
     engine.apply_whole_log();
     assert_eq!(
         engine.take_split_children().unwrap().len(),
@@ -298,10 +313,10 @@ fn a_thousand_groups_are_recovered_on_open() {
         close(&engine);
         engine = dir.open();
         assert_eq!(engine.recovered_groups().len(), GROUPS as usize);
-        // The first split is entry 2, after one put.
-        let (first_child, its_split_index) = (GROUPS, 2);
+        // The child with the highest id was split off first, by entry 2.
+        let (oldest_child, its_split_index) = (GROUPS, 2);
         assert_eq!(
-            engine.applied_index_for_group(first_child),
+            engine.applied_index_for_group(oldest_child),
             Ok(its_split_index)
         );
     }

@@ -20,13 +20,15 @@ use crate::support::install_fixtures::{KEY_ONLY_ON_LEADER, leader};
 use crate::support::snapshot_files::NEW_RAFT_CONF;
 use crate::support::test_engine::{TestEngine, put};
 
-/// Each entry has one command, so this is also the survivor's last revision.
+/// The end of the surviving node's log.
 const LAST_INDEX: u64 = 3;
+/// Each of the surviving node's entries has one command.
+const LAST_REVISION: u64 = LAST_INDEX;
 /// Recovery skips revisions that the old cluster may have used.
 const SKIPPED_REVISIONS: u64 = 1 << 32;
 
-/// Returns a node with one applied entry, and two more that are not known to be committed. It has
-/// the durable mark that a node sets before its first vote.
+/// Returns a node with one applied entry, and two more that are not known to be committed. Like any
+/// node, it marks its directory as having voted, and only then writes its first vote to the WAL.
 fn surviving_node() -> TestEngine {
     let mut survivor = DataDir::on_real_disk().open_and_mark_as_having_voted();
     survivor.submit_vote_in_term(3).unwrap();
@@ -70,7 +72,7 @@ fn recovery_applies_the_whole_log_and_starts_a_new_one() {
     assert_eq!(log.last_index, LAST_INDEX);
     // `recover_unsafely` passes `NEW_RAFT_CONF` as the membership of the new cluster.
     assert_eq!(log.conf, Some((LAST_INDEX, NEW_RAFT_CONF.to_vec())));
-    assert_eq!(applied.revision, LAST_INDEX + SKIPPED_REVISIONS);
+    assert_eq!(applied.revision, LAST_REVISION + SKIPPED_REVISIONS);
     assert_eq!(log.next_revision, applied.revision + 1);
 }
 
@@ -113,6 +115,7 @@ fn recovery_preserves_the_old_data_even_if_it_is_repeated() {
 
 #[test]
 fn recovery_uses_a_snapshot_that_was_received_but_not_installed() {
+    // The old cluster's leader is ahead of the survivor, and has set `KEY_ONLY_ON_LEADER` to "new".
     let (snapshot, survivor) = (leader().export_snapshot(), surviving_node());
     survivor.receive_whole_snapshot(&snapshot);
 
@@ -137,7 +140,7 @@ struct CrashingFs {
 }
 
 impl CrashingFs {
-    fn change(&self, make_change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    fn unless_crashed(&self, make_change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         if self.changes_left.load(Ordering::Relaxed) == 0 {
             return Err(io::Error::other("simulated crash"));
         }
@@ -148,16 +151,16 @@ impl CrashingFs {
 
 impl FileSystem for CrashingFs {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.change(|| RealFileSystem.create_dir(path))
+        self.unless_crashed(|| RealFileSystem.create_dir(path))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.change(|| RealFileSystem.rename(from, to))
+        self.unless_crashed(|| RealFileSystem.rename(from, to))
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.change(|| RealFileSystem.remove(path))
+        self.unless_crashed(|| RealFileSystem.remove(path))
     }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.change(|| RealFileSystem.sync_dir(dir))
+        self.unless_crashed(|| RealFileSystem.sync_dir(dir))
     }
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         RealFileSystem.list(dir)
@@ -194,6 +197,7 @@ fn opening_completes_an_interrupted_directory_swap() {
         // database is in the middle of the swap.
         let engine = dir.with_options(|options| options.must_exist = true).open();
         assert_whole_log_is_applied(&engine);
+        // Only the old files have this mark, so the engine must have opened the new ones.
         assert!(!engine.is_marked_as_having_voted());
         engine.close();
         let old = open_old_data(&dir, old_data_path);
@@ -217,6 +221,7 @@ fn a_recovery_that_fails_because_of_invalid_options_leaves_no_files() {
     assert_eq!(file_count(&survivor.dir), files_before);
 }
 
+/// The node has voted since the earlier recovery, so this is a new recovery, not a repetition.
 #[test]
 fn recovery_does_not_overwrite_data_kept_by_an_earlier_recovery() {
     let survivor = surviving_node();

@@ -3,7 +3,8 @@
 //! whole state of the snapshot.
 //!
 //! The storage engine (a WAL and a RocksDB store) has no threads here. Each *step* performs one
-//! unit of its background work.
+//! unit of its background work. An install first replaces the state in RocksDB, and then records in
+//! the WAL that the log starts after the snapshot.
 //!
 //! `Fault::PowerLoss` makes a file operation and all later ones fail. `cut_power` stops the engine
 //! and discards some of the unsynced writes, which its seed selects.
@@ -22,6 +23,7 @@ const LEADER_TERM: u64 = 3;
 const FOLLOWER_LAST_INDEX: u64 = 5;
 const FOLLOWER_MEMTABLE_BYTES: usize = 64 * 1024;
 
+// Each log entry of a `Workload` writes a small value, and another one of `value_bytes` bytes.
 const SMALL: Workload = Workload {
     entries: 12,
     value_bytes: 200,
@@ -44,7 +46,7 @@ impl Leader {
     /// reply (for deduplicating retries), so that its snapshot holds more than keys and values.
     fn after(workload: Workload) -> Leader {
         let mut engine = DataDir::in_memory()
-            // A log entry may fill at most half a WAL segment.
+            // A WAL segment must be at least twice as large as the workload's largest entry.
             .with_options(|options| options.segment_bytes = 256 * 1024)
             .open();
         engine.set_term_of_new_entries(LEADER_TERM);
@@ -93,7 +95,7 @@ impl Follower {
             .with_small_wal_segments()
             .with_options(|options| options.memtable_bytes = FOLLOWER_MEMTABLE_BYTES)
             .open();
-        // Records on disk that the node is not new: it may have voted or acknowledged entries.
+        // A real follower sets this mark on disk before it first votes or acknowledges an entry.
         engine.mark_as_having_voted().unwrap();
         let hard_state = HardState {
             term: LEADER_TERM,
@@ -107,7 +109,7 @@ impl Follower {
         for index in 3..=FOLLOWER_LAST_INDEX {
             engine.submit_entry(put(key(index), value(index)));
         }
-        engine.run_until_idle();
+        engine.run_until_idle(); // Writes the entries to the WAL.
         engine.apply_whole_log();
         Follower {
             old_state: engine.state_hash(),
@@ -153,7 +155,8 @@ impl Follower {
 
 fn assert_accepts_entry_after(snapshot: &Snapshot, mut engine: TestEngine, context: &str) {
     engine.set_term_of_new_entries(snapshot.info.term);
-    // The new entry continues the snapshot's index and revision (a command counter, as in etcd).
+    // `TestEngine` numbers the entries that it builds. They must continue the snapshot's index and
+    // revision (a command counter, as in etcd).
     engine.set_next_index_and_revision(snapshot.info.index + 1, snapshot.info.next_revision);
 
     engine.append_and_apply(put("new key", "new value"));
@@ -171,7 +174,7 @@ fn assert_atomic_with_fault_at_each_operation(leader: &Leader, fault: Fault) {
     let operations = fault_free.dir.file_system().count_operations(|| {
         try_receive_and_install(&fault_free, &leader.snapshot).unwrap();
     });
-    assert!(operations > 30, "the install is too short: {operations}");
+    assert!(operations > 30, "too few faults to test: {operations}");
 
     for operation in 1..=operations {
         let follower = Follower::new();
@@ -220,15 +223,14 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
         let follower = Follower::having_received(&leader.snapshot);
         let engine = &follower.engine;
         engine.start_install(&leader.snapshot);
-        let step_finds_work = || engine.step().unwrap();
-        let became_idle = (0..steps).any(|_| !step_finds_work());
+        let every_step_did_work = (0..steps).all(|_| engine.step().unwrap());
         let install_was_acknowledged = !engine.take_all_responses().is_empty();
 
         // Alternates between losing the partly installed state in the memtable, and flushing it.
         if steps % 2 == 0 {
             engine.cut_power(/* seed */ steps);
         } else {
-            engine.close();
+            engine.close(); // Flushes the memtable.
         }
 
         let context = format!("after {steps} steps");
@@ -237,12 +239,16 @@ fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
             &leader,
             &context,
         );
-        if became_idle {
-            assert!(steps > 8, "the install is too short: {steps}");
+        if !every_step_did_work {
+            // The install had finished, so more steps would test nothing new.
+            assert!(steps > 8, "too few crash points were tested: {steps}");
             return;
         }
     }
 }
+
+/// `fill_disk_until_wal_writes_wait` keeps the log below this index.
+const FILLER_INDEX_LIMIT: u64 = 60;
 
 /// Leaves space for small files, but not for another WAL segment. Then appends entries until three
 /// of them are waiting for space.
@@ -255,16 +261,18 @@ fn fill_disk_until_wal_writes_wait(engine: &mut TestEngine) {
         if !engine.is_durable(wal_write) {
             waiting_entries += 1;
         }
-        assert!(engine.last_log_index() < 60, "the disk never became full");
+        assert!(
+            engine.last_log_index() < FILLER_INDEX_LIMIT,
+            "the disk never became full"
+        );
     }
 }
 
-/// An install first replaces the state in RocksDB, and then writes the log's new start to the WAL.
 #[test]
 fn an_install_that_waits_for_the_wal_is_not_acknowledged_but_completes_at_startup() {
-    // The snapshot must be ahead of the follower's log, which gets up to 60 entries.
+    // The snapshot must be ahead of the follower's log.
     let leader = Leader::after(Workload {
-        entries: 80,
+        entries: FILLER_INDEX_LIMIT + 20,
         value_bytes: 50,
     });
     let mut follower = Follower::having_received(&leader.snapshot);
@@ -280,15 +288,17 @@ fn an_install_that_waits_for_the_wal_is_not_acknowledged_but_completes_at_startu
     engine.cut_power(/* seed */ 7);
     engine.dir.file_system().set_capacity(None);
 
+    // The first startup completes the install. `assert_recovers` checks a second startup.
     assert_eq!(engine.dir.open().state_hash(), leader.state);
     follower.assert_recovers(Expected::NewState, &leader, "after a full disk");
 }
 
-/// Cuts the power as soon as the follower's RocksDB store has the snapshot's state. Writing the
-/// log's new start to the WAL is left to the next startup.
+/// Cuts the power as soon as the follower's RocksDB store has the snapshot's state. The install's
+/// write to the WAL is left to the next startup.
 fn follower_with_unfinished_install(leader: &Leader) -> Follower {
     let follower = Follower::having_received(&leader.snapshot);
     follower.engine.start_install(&leader.snapshot);
+    // The visible state changes only once, from the old state to that of the snapshot.
     while follower.engine.state_hash() == follower.old_state {
         follower.engine.step().unwrap();
     }
@@ -310,14 +320,15 @@ fn an_install_resumed_at_startup_survives_another_power_loss() {
         dir.file_system()
             .fail_nth_next_operation(operation, Fault::PowerLoss);
         let seed = operation;
-        // Completes the power loss by discarding unsynced writes. If the startup has ignored the
-        // failed operation, its engine must be stopped too.
         match dir.try_open() {
+            // The startup can succeed despite the fault. `crash` is like `cut_power`, but returns
+            // an error instead of panicking.
             Ok(opened) => _ = opened.engine().crash(seed),
             Err(_) => dir.lose_unsynced_writes(seed),
         }
 
         let context = format!("operation {operation}");
+        // This startup completes the install. `assert_recovers` checks one more startup.
         assert_eq!(
             dir.try_open().expect(&context).state_hash(),
             leader.state,

@@ -16,14 +16,14 @@ const NEW_SNAPSHOT_INDEX: u64 = 9;
 /// Returns a storage engine that has applied the log up to `NEW_SNAPSHOT_INDEX`, and the snapshot
 /// that it created earlier.
 fn engine_with_old_snapshot() -> (TestEngine, SnapshotInfo) {
-    let workload = |entries| Workload {
-        entries,
+    let workload = |entry_count| Workload {
+        entries: entry_count,
         value_bytes: 200,
     };
     let mut engine = TestEngine::in_memory();
-    workload(OLD_SNAPSHOT_INDEX).apply_to(&mut engine);
-    // A snapshot needs no flush. With only this one, the test covers both a snapshot of flushed
-    // state (the old one) and a snapshot of unflushed state (the new one).
+    workload(/* entry_count */ OLD_SNAPSHOT_INDEX).apply_to(&mut engine);
+    // Flushes RocksDB before the old snapshot but not before the new one, so that the test covers
+    // snapshots of both flushed and unflushed state.
     engine.run_store_flush();
     let old_snapshot = engine.create_snapshot_and_wait();
     workload(NEW_SNAPSHOT_INDEX - OLD_SNAPSHOT_INDEX).apply_to(&mut engine);
@@ -33,11 +33,11 @@ fn engine_with_old_snapshot() -> (TestEngine, SnapshotInfo) {
 #[test]
 fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
     let (fault_free, _) = engine_with_old_snapshot();
-    let operations = fault_free.dir.file_system().count_operations(|| {
+    let operation_count = fault_free.dir.file_system().count_operations(|| {
         fault_free.create_snapshot_and_wait();
     });
 
-    for operation in 1..=operations {
+    for operation in 1..=operation_count {
         let (engine, old_snapshot) = engine_with_old_snapshot();
         // The disk stops working: this operation and all later ones fail.
         engine
@@ -65,6 +65,7 @@ fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
             .dir
             .file_system()
             .read_file(engine.dir.snapshot_path(&latest));
+        // `parse_snapshot` panics if the file is incomplete or has a wrong checksum.
         assert_eq!(parse_snapshot(&file).header.index, latest.index);
     }
 }

@@ -9,13 +9,14 @@ use eraft_core::sys::{FileSystem, MemoryFileSystem};
 use crate::support::disks::TestDisk;
 
 const FILE: &str = "/snapshots/a.snap";
+/// The writer fills this file, and renames it to `FILE` when it finishes.
 const TEMP_FILE: &str = "/snapshots/a.tmp";
 
 const FORMAT_VERSION: u32 = 5;
 /// The writer's size limit for a chunk, which it states in the file's header.
 const CHUNK_BYTES_MAX: u32 = 2 << 20;
 const LZ4_COMPRESSION: u32 = 1;
-/// The encoding of `Header::system`. It shares a 32-bit field with the lengths of the range's keys.
+/// Set if the snapshot holds cluster metadata instead of client data.
 const SYSTEM_FLAG: u32 = 1 << 31;
 /// The value of an unused field.
 const RESERVED: u32 = 0;
@@ -24,7 +25,7 @@ const RESERVED: u32 = 0;
 const FILE_HEADER_BYTES: usize = 160;
 const VERSION_OFFSET: usize = 8;
 const HEADER_SIZE_OFFSET: usize = 12;
-const CONF_SIZE_OFFSET: usize = 120;
+const RAFT_CONF_SIZE_OFFSET: usize = 120;
 const HEADER_CRC_OFFSET: usize = 152;
 
 // The layout of a chunk's header.
@@ -42,12 +43,14 @@ fn sample_header() -> Header {
         id: [9; 16],
         index: 90,
         term: 4,
-        // The replicated clock, how much real time that clock has missed, and the wall clock.
+        // The leader stores the time of a cluster-wide clock in each log entry.
         time: 1234,
+        // How long that clock has stood still, for example while the cluster was down.
         downtime: 56,
         unix_time: 7890,
         // The store's command counter, as in etcd.
         revision: 500,
+        // Stored separately, because revisions may have gaps.
         next_revision: 501,
         // The Raft membership configuration.
         conf_index: 80,
@@ -68,7 +71,7 @@ struct Row {
 
 /// Returns a row with a short, compressible value.
 fn row(number: u8) -> Row {
-    // The store puts this prefix before each client key.
+    // The store puts this prefix before the key of each key-value pair.
     const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
     let key = [&DATA_KEY_PREFIX, format!("key-{number:04}").as_bytes()].concat();
     let arbitrary_bytes = [1, number];
@@ -158,8 +161,8 @@ fn verify_and_read(file: &[u8]) -> Result<Contents, SnapshotError> {
     })
 }
 
-/// Opens a file with a single snapshot. (A backup file may hold several.)
 fn open_reader(file: &[u8]) -> Reader {
+    // `open_single` expects exactly one snapshot in the file.
     Reader::open_single(&disk_with(file), Path::new(FILE)).unwrap()
 }
 
@@ -245,7 +248,8 @@ struct HandBuiltPart {
     checksum: u32,
 }
 
-fn hand_built_header(header: &Header) -> HandBuiltPart {
+fn hand_built_sample_header() -> HandBuiltPart {
+    let header = sample_header();
     let mut bytes = b"ERAFTSNP".to_vec();
     bytes.extend(u32s(&[FORMAT_VERSION, FILE_HEADER_BYTES as u32]));
     bytes.extend(u32s(&[CHUNK_BYTES_MAX, header.group]));
@@ -254,6 +258,7 @@ fn hand_built_header(header: &Header) -> HandBuiltPart {
     bytes.extend(u64s(&[header.revision, header.next_revision]));
     bytes.extend(u64s(&[header.conf_index]));
     bytes.extend(u32s(&[header.conf.len() as u32]));
+    // This field also holds the length of `header.end`, which is 0 here.
     bytes.extend(u32s(&[header.start.len() as u32 | SYSTEM_FLAG]));
     bytes.extend(u64s(&[header.downtime, header.unix_time]));
     bytes.extend(&header.conf);
@@ -301,14 +306,14 @@ fn the_bytes_match_the_format_specification() {
     // The compressed bytes depend on the LZ4 library, so they are taken from the file, and checked
     // only by reading them back.
     let written_chunk = &file[FILE_HEADER_BYTES..];
-    let size_field = written_chunk[COMPRESSED_SIZE_OFFSET..]
-        .first_chunk()
+    let size_field = written_chunk[COMPRESSED_SIZE_OFFSET..][..4]
+        .try_into()
         .unwrap();
-    let compressed_size = u32::from_le_bytes(*size_field) as usize;
+    let compressed_size = u32::from_le_bytes(size_field) as usize;
     let compressed = &written_chunk[CHUNK_HEADER_BYTES..][..compressed_size];
     assert_eq!(verify_and_read(&file).unwrap().rows, rows);
 
-    let header = hand_built_header(&sample_header());
+    let header = hand_built_sample_header();
     let chunk = hand_built_first_chunk(&rows, compressed);
     let trailer = hand_built_trailer(&rows, &header, &chunk);
     assert_eq!(file, [header.bytes, chunk.bytes, trailer].concat());
@@ -359,8 +364,7 @@ fn a_part_of_another_snapshot_is_detected() {
         id: [2; 16],
         ..sample_header()
     };
-    // The id and the values (11 bytes of noise, not 10) differ from `sample_file`, so every part
-    // does.
+    // With another id and longer values, every part differs from that of `sample_file`.
     let other_file = write_three_chunks(&other_header, &rows_with_noise(9, /* noise_bytes */ 11));
     for (number, foreign_part) in split_into_parts(&other_file).into_iter().enumerate() {
         let mut parts = split_into_parts(&sample_file());
@@ -392,12 +396,13 @@ fn an_out_of_range_length_is_rejected() {
     const HUGE_LENGTH: u32 = 0xFFFF_FFF8;
     for length_offset in [
         HEADER_SIZE_OFFSET,
-        CONF_SIZE_OFFSET,
+        RAFT_CONF_SIZE_OFFSET,
         FILE_HEADER_BYTES + UNCOMPRESSED_SIZE_OFFSET,
         FILE_HEADER_BYTES + COMPRESSED_SIZE_OFFSET,
     ] {
         let mut file = sample_file();
         set_u32(&mut file, length_offset, HUGE_LENGTH);
+        // The chunk's checksum needs no update, because its lengths are checked before it.
         update_header_checksum(&mut file);
         assert_corrupted(&file, &format!("length at {length_offset}"));
     }

@@ -3,8 +3,8 @@
 //! the trailer. Each part is verified before it is written, an interrupted transfer resumes, and
 //! the file gets its final name only when it is complete. Parts are numbered from 0.
 //!
-//! The error is `Damaged` for invalid bytes, and `Rejected` for a request that does not fit the
-//! transfer.
+//! The receiver rejects input with one of two errors: `Damaged` for invalid bytes, and `Rejected`
+//! for an announcement or part that does not fit the transfer.
 
 use std::path::{Path, PathBuf};
 
@@ -48,13 +48,13 @@ struct Snapshot {
 
 impl Snapshot {
     fn with_id(id: u8) -> Snapshot {
-        // The store puts this prefix before each client key.
+        // Makes the keys look like the store's RocksDB keys for client data.
         const DATA_KEY_PREFIX: [u8; 3] = [3, 0, 0];
         let header = Header {
             id: [id; 16],
             index: 9,
             term: 2,
-            // The store's command counter, which starts at 1.
+            // The store's command counter. The default of 0 would make the header invalid.
             next_revision: 1,
             ..Header::default()
         };
@@ -114,7 +114,7 @@ impl Transfer {
         Transfer::begin_or_resume(&empty_disk(), snapshot.announcement).unwrap()
     }
 
-    fn restart_and_announce(self, snapshot: &Snapshot) -> Transfer {
+    fn restart_receiver_and_announce(self, snapshot: &Snapshot) -> Transfer {
         drop(self.receiver);
         Transfer::begin_or_resume(&self.disk, snapshot.announcement).unwrap()
     }
@@ -137,7 +137,7 @@ impl Transfer {
     }
 
     #[track_caller]
-    fn assert_rejected_without_effect(&mut self, number: u32, part: &[u8]) {
+    fn assert_send_fails_without_effect(&mut self, number: u32, part: &[u8]) {
         let next_part = self.receiver.next_part();
         let partial_file = self.disk.read_file(PARTIAL_FILE);
 
@@ -175,14 +175,15 @@ fn an_unexpected_part_is_rejected_without_effect() {
     let snapshot = Snapshot::with_id(1);
     let mut transfer = Transfer::on_empty_disk(&snapshot);
     let other_snapshot = Snapshot::with_id(2);
-    transfer.assert_rejected_without_effect(0, other_snapshot.part(0));
+    transfer.assert_send_fails_without_effect(0, other_snapshot.part(0));
     // Part 1 is valid, but part 0 must come first.
-    transfer.assert_rejected_without_effect(1, snapshot.part(1));
+    transfer.assert_send_fails_without_effect(1, snapshot.part(1));
 
     for number in 0..PART_COUNT {
-        let (wrong_number, wrong_part) = (number + 1, snapshot.part((number + 1) % PART_COUNT));
-        transfer.assert_rejected_without_effect(wrong_number, snapshot.part(number));
-        transfer.assert_rejected_without_effect(number, wrong_part);
+        let wrong_number = number + 1;
+        let wrong_part = snapshot.part(wrong_number % PART_COUNT);
+        transfer.assert_send_fails_without_effect(wrong_number, snapshot.part(number));
+        transfer.assert_send_fails_without_effect(number, wrong_part);
         transfer.send(number, snapshot.part(number)).unwrap();
     }
 
@@ -203,13 +204,13 @@ fn a_corrupted_part_is_rejected_without_effect() {
             &part[..part.len() - ALIGNMENT],
             [&part[..], &[0; ALIGNMENT]].concat(),
         );
-        transfer.assert_rejected_without_effect(number, shortened);
-        transfer.assert_rejected_without_effect(number, &extended);
-        transfer.assert_rejected_without_effect(number, b"");
+        transfer.assert_send_fails_without_effect(number, shortened);
+        transfer.assert_send_fails_without_effect(number, &extended);
+        transfer.assert_send_fails_without_effect(number, b"");
         for offset in 0..part.len() {
             let mut flipped = part.clone();
             flipped[offset] ^= 1;
-            transfer.assert_rejected_without_effect(number, &flipped);
+            transfer.assert_send_fails_without_effect(number, &flipped);
         }
         transfer.send(number, part).unwrap();
     }
@@ -284,7 +285,7 @@ fn a_transfer_resumes_after_the_parts_already_stored() {
         let mut transfer = Transfer::on_empty_disk(&snapshot);
         transfer.send_parts_before(stored_parts, &snapshot).unwrap();
 
-        let mut resumed = transfer.restart_and_announce(&snapshot);
+        let mut resumed = transfer.restart_receiver_and_announce(&snapshot);
 
         assert_eq!(resumed.receiver.next_part(), stored_parts);
         resumed.send_remaining_parts(&snapshot).unwrap();
@@ -298,7 +299,7 @@ fn a_partial_file_of_another_snapshot_is_discarded() {
     let mut transfer = Transfer::on_empty_disk(&old);
     transfer.send_parts_before(4, &old).unwrap();
 
-    let mut transfer = transfer.restart_and_announce(&new);
+    let mut transfer = transfer.restart_receiver_and_announce(&new);
 
     assert_eq!(transfer.receiver.next_part(), 0);
     transfer.send_remaining_parts(&new).unwrap();
@@ -309,7 +310,7 @@ fn a_partial_file_of_another_snapshot_is_discarded() {
 fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
     let snapshot = Snapshot::with_id(1);
     let mut transfer = Transfer::on_empty_disk(&snapshot);
-    // The header takes 152 bytes, and each compressed chunk fewer than that.
+    // The 152-byte header fits, but the whole file does not.
     let room_for_only_the_first_parts = 300;
     transfer
         .disk
@@ -321,7 +322,7 @@ fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
     );
 
     transfer.disk.set_capacity(None);
-    let mut resumed = transfer.restart_and_announce(&snapshot);
+    let mut resumed = transfer.restart_receiver_and_announce(&snapshot);
 
     assert!(resumed.receiver.next_part() > 0, "stored parts are kept");
     resumed.send_remaining_parts(&snapshot).unwrap();
@@ -333,7 +334,7 @@ fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
 fn receive_with_restart(disk: &MemoryFileSystem, snapshot: &Snapshot) -> Result<(), SnapshotError> {
     let mut transfer = Transfer::begin_or_resume(disk, snapshot.announcement)?;
     if transfer.receiver.is_done() {
-        return Ok(());
+        return Ok(()); // An earlier, interrupted call had already stored every part.
     }
     transfer.send_parts_before(3, snapshot)?;
     drop(transfer);
@@ -349,8 +350,9 @@ fn count_disk_operations(snapshot: &Snapshot) -> u64 {
 fn a_transfer_resumes_after_a_power_loss_at_any_disk_operation() {
     let snapshot = Snapshot::with_id(1);
     for operation in 1..=count_disk_operations(&snapshot) {
-        // Six different seeds. A seed decides which unsynced writes survive.
-        for seed in (operation * 100..).take(6) {
+        // A seed decides which unsynced writes survive. Each operation gets its own seeds.
+        let first_seed = operation * 100;
+        for seed in first_seed..first_seed + 6 {
             let context = format!("operation {operation}, seed {seed}");
             let disk = empty_disk();
             // This operation and all later ones fail. Unsynced writes are discarded below.
@@ -358,11 +360,13 @@ fn a_transfer_resumes_after_a_power_loss_at_any_disk_operation() {
             let _interrupted = receive_with_restart(&disk, &snapshot);
 
             let disk = disk.after_power_loss_with_seed(seed);
+            // The power may have failed before or after the file got its final name.
             if has_complete_file(&disk) {
                 verify_complete_file(&disk).expect(&context);
             }
 
             receive_with_restart(&disk, &snapshot).expect(&context);
+            // Once the transfer has succeeded, the file must survive another power loss.
             verify_complete_file(&disk.after_power_loss_with_seed(seed)).expect(&context);
         }
     }
@@ -380,14 +384,14 @@ fn empty_disk_with_seed(seed: u64) -> MemoryFileSystem {
 }
 
 /// The bytes of a failed sync may never reach the disk, although they are still readable from the
-/// page cache and a later sync succeeds.
+/// page cache and a later sync succeeds. To hit every sync, the test fails each operation in turn.
 #[test]
 fn data_from_a_failed_sync_is_not_trusted_on_resume() {
     let snapshot = Snapshot::with_id(1);
     for operation in 1..=count_disk_operations(&snapshot) {
-        for seed in 0..8 {
-            let context = format!("operation {operation}, seed {seed}");
-            let disk = empty_disk_with_seed(seed);
+        for failed_sync_seed in 0..8 {
+            let context = format!("operation {operation}, seed {failed_sync_seed}");
+            let disk = empty_disk_with_seed(failed_sync_seed);
             disk.fail_nth_next_operation(operation, Fault::Error);
             if receive_with_restart(&disk, &snapshot).is_ok() {
                 continue; // The receiver tolerated the error, so there is nothing to resume.
@@ -395,8 +399,9 @@ fn data_from_a_failed_sync_is_not_trusted_on_resume() {
 
             receive_with_restart(&disk, &snapshot).expect(&context);
 
-            verify_complete_file(&disk.after_power_loss_with_seed(/* seed */ operation))
-                .expect(&context);
+            let power_loss_seed = operation;
+            let disk = disk.after_power_loss_with_seed(power_loss_seed);
+            verify_complete_file(&disk).expect(&context);
         }
     }
 }

@@ -1,9 +1,11 @@
-//! Tests that the store applies Raft log entries atomically, in order, and identically on all
-//! replicas.
+//! Tests that the store (the state machine on RocksDB) applies Raft log entries atomically, in
+//! order, and identically on all replicas.
 //!
-//! A *record* is a log entry. It holds one `Batch` of commands per client request. The records that
-//! are written to RocksDB together form an *apply batch*. Each command takes the next *revision*, a
-//! counter that starts at 1. Each `Batch` gets one reply, which holds its commands' results.
+//! - A `Batch` holds the commands of one client request, and gets one reply with their results.
+//! - A *record* is an encoded log entry, which can hold several `Batch`es.
+//! - An *apply batch* is not a `Batch`, but the records that go into one RocksDB write.
+//! - Each command takes the next *revision*, counting from 1. A transaction is one command.
+//! - The store's *position* is the log index and revision that it has applied last.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ use eraft_core::record::{self, Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP};
 use eraft_core::store::{ApplyMode, StoreError};
 
 use crate::support::batches::{
-    Batch, Command, CommandResult, Entry, GROUP, LogBuilder, encode_payload,
+    Batch, Command, CommandResult, Entry as KeyValue, GROUP, LogBuilder, encode_payload,
 };
 use crate::support::stores::{NONBLOCKING, StoreHelpers, TestStore, WITH_REPLIES, WITHOUT_REPLIES};
 
@@ -26,14 +28,15 @@ const SECOND_RECORD_HEADER: Header = Header {
     term: 1,
     time: 0,
     first_revision: 2,
-    count: 1,
+    count: 1, // The number of commands.
 };
 
 #[test]
 fn noop_and_configuration_records_advance_the_applied_index() {
     let mut db = TestStore::new();
     let records = [
-        db.log_builder.record_without_commands(KIND_NOOP, b""),
+        db.log_builder
+            .record_without_commands(KIND_NOOP, /* payload */ b""),
         db.log_builder.record(&[Batch::new().put(b"k", b"v")]),
         db.log_builder
             .record_without_commands(KIND_CONF, b"members"),
@@ -89,7 +92,7 @@ fn commands_see_earlier_writes_of_the_same_apply_batch() {
     let (new_value, new_length) = (CommandResult::number(2), CommandResult::number(2));
     assert_eq!(increment_and_append.results, [new_value, new_length]);
     assert_eq!(transaction.results, [CommandResult::ok()]);
-    let previous = Entry::with_value(b"25").at_revision(4);
+    let previous = KeyValue::with_value(b"25").at_revision(4);
     assert_eq!(last_put.results[0].entry, Some(previous));
     assert_eq!(db.describe_contents(), ["n=x (revision 5)"]);
 }
@@ -115,6 +118,7 @@ fn an_invalid_record_rolls_back_the_whole_apply_batch() {
 
     let retried = db.try_apply_records(&valid, WITH_REPLIES).unwrap();
     let increment_reply = &retried.replies_by_record[0][0];
+    // A reply states the last sequence number that its session has applied.
     assert_eq!(increment_reply.last_sequence, 1);
     assert_eq!(db.session_count(), 2);
 }
@@ -182,7 +186,8 @@ fn apply_case(name: &str, case: Case, mode: ApplyMode) -> String {
     assert_eq!(executed.position.index, header.index, "{name}");
     assert_eq!(executed.position.revision, case.expected_revision, "{name}");
     assert_eq!(db.entries().len(), case.expected_puts, "{name}");
-    if mode.wants_results {
+    let has_replies = mode.wants_results;
+    if has_replies {
         // Each put is a batch of its own, and so has its own reply.
         assert_eq!(
             executed.replies_by_record[0].len(),
@@ -191,8 +196,8 @@ fn apply_case(name: &str, case: Case, mode: ApplyMode) -> String {
         );
     }
 
-    // The store must still apply a third record. The second one was built by hand, so the builder
-    // must be told its index.
+    // The store must still apply a third record. The builder did not build the second one, so its
+    // last index is set by hand. Its next revision may be stale, which the store must correct.
     db.log_builder.index = header.index;
     let next = db.apply(Batch::in_session(session).sequence(1).put(b"m", b"x"));
     assert_eq!(next.first_revision, case.expected_revision + 1, "{name}");
@@ -202,7 +207,8 @@ fn apply_case(name: &str, case: Case, mode: ApplyMode) -> String {
 
 /// A wrong index, term, group or kind is an error, but a wrong payload, revision or command count
 /// is tolerated: a faulty leader can commit those, and an error would recur at every restart.
-/// Replicas differ in that only the one that answers the client applies `WITH_REPLIES`.
+/// The replica that answers the client applies `WITH_REPLIES`, and the others `WITHOUT_REPLIES`,
+/// so the test compares these two modes.
 #[test]
 fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     let put = |key| Batch::new().put(key, b"w");
@@ -252,6 +258,7 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
     }
 }
 
+/// `NONBLOCKING` is the mode for a thread that must not wait for a disk read.
 #[test]
 fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
     let mut db = TestStore::new();
@@ -311,7 +318,7 @@ fn the_last_write_of_a_key_wins() {
                 batch = batch.put(key, &value);
                 expected.insert(
                     key,
-                    Entry {
+                    KeyValue {
                         key: key.to_vec(),
                         revision,
                         value: Some(value),
@@ -325,9 +332,12 @@ fn the_last_write_of_a_key_wins() {
     assert_eq!(db.entries(), Vec::from_iter(expected.into_values()));
 }
 
-/// Returns arbitrary commands on a few keys, so that records depend on each other.
+/// Returns arbitrary commands on a few keys, so that records depend on each other. Some of them
+/// fail, such as the increment of a value that consists of letters.
 fn mixed_commands(n: u8) -> [Batch; 2] {
-    let (key, deleted_key, letter) = (&[n % 7], n % 5, b'a' + n % 20);
+    let key = &[n % 7];
+    let deleted_key = n % 5;
+    let letter = b'a' + n % 20;
     [
         Batch::new()
             .append_to_value(key, &[letter])

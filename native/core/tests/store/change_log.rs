@@ -1,8 +1,9 @@
 //! Tests the contents and the retention of a Raft group's change log.
 //!
-//! The *change log* holds the group's recent key changes, and is kept only while the group is
-//! watched. A watcher reads it in pages. The watcher's *position* is a byte offset in the change
-//! log. Reading from a position that is too old or invalid fails with `HistoryLost`.
+//! The *change log* holds the group's recent key changes. Each new watch makes the group record
+//! them for the next `CHANGE_LOG_RETENTION_MS`. A watcher reads them in pages. The watcher's
+//! *position* is a byte offset in the change log. Reading from a position that is too old or
+//! invalid fails with `HistoryLost`.
 
 use eraft_core::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
 use eraft_core::generated::command::eraft::command::ChangeHeader;
@@ -45,7 +46,7 @@ fn the_change_log_reports_effects_and_keeps_each_command_on_one_page() {
     shards.split(GROUP, CHILD, b"m"); // Moves the keys from "m" upwards to a new group.
     shards.apply(CHILD, Batch::new().put(b"z", b"1"));
 
-    // The smallest page holds the changes of one command.
+    // The smallest page holds the changes of one command. A transaction is one command.
     let mut next_page = || watcher.next_smallest_page(&shards).unwrap();
     assert_eq!(next_page(), ["put a=xy"]);
     assert_eq!(next_page(), ["put n=2", "put b=z"]);
@@ -62,7 +63,8 @@ fn the_change_log_reports_effects_and_keeps_each_command_on_one_page() {
 fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
     let mut shards = ShardedStore::new();
     shards.apply(GROUP, Batch::new().put(b"a", b"1").put(b"b", b"1"));
-    // An initial listing sends the current value of each key, as a put. This page holds only "a".
+    // An *initial listing* sends the current value of each key, as a put. Its smallest page holds
+    // one key.
     let mut watcher = shards.watch_from_now(GROUP).with_initial_listing();
     assert_eq!(watcher.next_smallest_page(&shards).unwrap(), ["put a=1"]);
 
@@ -75,7 +77,6 @@ fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
     assert!(!watcher.is_listing());
 }
 
-/// Each new watch makes the group record its changes for the next `CHANGE_LOG_RETENTION_MS`.
 #[test]
 fn a_position_stays_valid_until_a_change_is_not_recorded() {
     let mut shards = ShardedStore::new();
@@ -85,7 +86,8 @@ fn a_position_stays_valid_until_a_change_is_not_recorded() {
     shards.advance_time(GROUP, CHANGE_LOG_RETENTION_MS);
     assert_eq!(early.next_changes(&shards).unwrap().len(), 1);
 
-    // The retention has ended, so the next write is not recorded, and ends the change log.
+    // The watch has run out, so this write is not recorded. The change log would now have a gap, so
+    // the group discards its contents.
     shards.apply(GROUP, Batch::new().put(b"a", b"not recorded"));
     assert_eq!(
         change_log_row_count(&shards),
@@ -104,7 +106,8 @@ fn the_change_log_is_bounded_and_equal_on_all_replicas() {
     let mut shards = ShardedStore::new();
     let mut watcher = shards.watch_from_now(GROUP);
     shards.apply(GROUP, Batch::new().put(b"a", &[b'x'; 1_000_000]));
-    shards.flush(); // Unlike the replica below, this store reads the value from an SST file.
+    // The change log must not depend on flushes. This store flushes, and `replica` below does not.
+    shards.flush();
     // Each append records the whole 1 MB value.
     let megabytes_of_changes =
         |count| Batch::each(0..count, |batch, _| batch.append_to_value(b"a", b"y"));
@@ -119,16 +122,18 @@ fn the_change_log_is_bounded_and_equal_on_all_replicas() {
     assert!(change_log_row_count(&shards) <= rows_max);
 
     // One small Raft log entry can cause 10 GB of changes, far more than the store could buffer.
+    // The store drops them, and the watcher must learn that.
     let mut watcher = shards.watch_from_now(GROUP);
     shards.apply(GROUP, megabytes_of_changes(10_000));
     assert_eq!(watcher.next_changes(&shards), Err(HistoryLost));
 
-    // Gives the change log some contents again, for the comparison.
+    // Gives the change log some contents again, so that the checksums below cover them.
     shards.watch_from_now(GROUP);
     shards.apply(GROUP, megabytes_of_changes(1));
-    // A replica that applies the same Raft log all at once reaches the same state.
+    // A replica that applies all records of the same Raft log at once reaches the same state.
     let mut replica = ShardedStore::new();
-    replica.logs = std::mem::take(&mut shards.logs);
+    let raft_logs = std::mem::take(&mut shards.logs);
+    replica.logs = raft_logs;
     replica.apply_pending_records(GROUP);
     assert_eq!(replica.checksum_of(GROUP), shards.checksum_of(GROUP));
 }
@@ -142,7 +147,8 @@ fn a_position_inside_a_change_is_rejected() {
     assert_eq!(watcher.next_smallest_page(&shards), Err(HistoryLost));
 }
 
-/// A change is stored as a header, a key and a value. Here the value looks like a header.
+/// A change is stored as a header, a key and a value. Here the value looks like a header. The store
+/// is not misled, because it checks a position by walking there from the first change in the row.
 #[test]
 fn a_position_at_a_forged_change_header_is_rejected() {
     const KIND_PUT: u8 = 1;
@@ -151,8 +157,9 @@ fn a_position_at_a_forged_change_header_is_rejected() {
     let value_position = watcher.position + (size_of::<ChangeHeader>() + b"a".len()) as u64;
     let mut forged = ChangeHeader::default();
     forged.set_kind(KIND_PUT);
-    let arbitrary_length = 30;
-    forged.set_value_length(arbitrary_length);
+    // The forged change ends exactly where the change log does.
+    let second_change_bytes = size_of::<ChangeHeader>() + b"b".len() + b"other".len();
+    forged.set_value_length(second_change_bytes as u32);
     forged.set_revision(1);
     // A real header states its own position.
     forged.set_position(value_position);

@@ -1,9 +1,9 @@
 //! Tests the effect and the result of each command.
 //!
-//! A `Batch` holds the commands of one client request. Every command takes the next *revision*,
-//! starting at 1, and a key keeps the revision of its last write. An `Entry` is a value with that
-//! revision. A batch gets one `Reply`, which holds one result per command unless no command returns
-//! anything.
+//! A `Batch` holds the commands of one client request. Every command, even one that fails, takes
+//! the next *revision*, starting at 1. A key keeps the revision of its last write, and an `Entry`
+//! is a value with that revision. A batch gets one `Reply`, with one result per command. If the
+//! batch has only plain puts and deletes, the results are left out.
 
 use eraft_core::command::limits::VALUE_BYTES_MAX;
 use eraft_core::store::StoreLimits;
@@ -24,7 +24,7 @@ fn reply_for_revisions(
         status: APPLIED,
         first_revision: *revisions.start(),
         command_count: revisions.count() as u32,
-        last_sequence: 0, // Only set for batches that a client numbers to make retries safe.
+        last_sequence: 0, // Used only by client sessions, which these tests do not open.
         results: results.to_vec(),
     }
 }
@@ -176,7 +176,7 @@ fn increment_fails_on_overflow() {
     ];
     assert_eq!(db.apply_for_results(batch), results);
 
-    // The first sum overflows an i64. The second one is still below `-COUNTER_MAX`.
+    // `i64::MIN - 1` overflows an i64. `i64::MIN + COUNTER_MAX` fits, but is below `-COUNTER_MAX`.
     let batch = Batch::new()
         .put(b"n", i64::MIN.to_string().as_bytes())
         .increment(b"n", -1)
@@ -189,29 +189,31 @@ fn put_keys(keys: &[&str]) -> Batch {
     Batch::each(keys, |batch, key| batch.put(key.as_bytes(), b"v"))
 }
 
+/// `delete_all` is a `delete_range` without bounds. `limit` and `highest_first` modify the deletion
+/// that they follow.
 #[test]
 fn delete_range_respects_its_bounds_limit_and_direction() {
     let mut db = TestStore::new();
     db.apply(put_keys(&["a", "b", "c", "d", "e"]));
-    let mut check = |deletion: Batch, deleted_count: i64, remaining: &[&str]| {
+    let mut apply_and_expect = |deletion: Batch, deleted_count: i64, remaining: &[&str]| {
         assert_eq!(
             db.apply_for_results(deletion),
             [deleted_keys(deleted_count)]
         );
         assert_eq!(db.keys(), remaining);
     };
-    check(Batch::new().delete_range(b"b", b"d"), 2, &["a", "d", "e"]);
-    check(
+    apply_and_expect(Batch::new().delete_range(b"b", b"d"), 2, &["a", "d", "e"]);
+    apply_and_expect(
         Batch::new().delete_all().limit(1).highest_first(),
         1,
         &["a", "d"],
     );
-    check(Batch::new().delete_all().limit(1), 1, &["d"]);
-    check(Batch::new().delete_range(b"x", UNBOUNDED), 0, &["d"]);
-    check(Batch::new().delete_range(b"d", b"d"), 0, &["d"]);
-    check(Batch::new().delete_range(b"e", b"a"), 0, &["d"]);
-    check(Batch::new().delete_all().limit(0), 0, &["d"]);
-    check(Batch::new().delete_all(), 1, &[]);
+    apply_and_expect(Batch::new().delete_all().limit(1), 1, &["d"]);
+    apply_and_expect(Batch::new().delete_range(b"x", UNBOUNDED), 0, &["d"]);
+    apply_and_expect(Batch::new().delete_range(b"d", b"d"), 0, &["d"]);
+    apply_and_expect(Batch::new().delete_range(b"e", b"a"), 0, &["d"]);
+    apply_and_expect(Batch::new().delete_all().limit(0), 0, &["d"]);
+    apply_and_expect(Batch::new().delete_all(), 1, &[]);
 }
 
 #[test]
@@ -255,6 +257,7 @@ fn delete_range_does_not_see_the_puts_of_a_failed_transaction() {
         .delete_all();
     let position_of_increment = 2;
     let failure = CommandResult::transaction_failed_at(position_of_increment, NOT_A_NUMBER);
+    // The deletion finds "c", but not "z".
     assert_eq!(db.apply_for_results(batch), [failure, deleted_keys(1)]);
     assert!(db.keys().is_empty());
 }

@@ -1,6 +1,8 @@
-//! Tests that RocksDB compactions free disk space and preserve the state, on real files.
+//! Tests on real files that RocksDB compactions free disk space, preserve the state, and keep
+//! lookups cheap.
 //!
 //! A `Batch` holds the commands of one client request, and a *record* is an encoded Raft log entry.
+//! `Batch::each` builds one batch, by calling a closure for each item.
 
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::store::{AppliedPosition, Store, StoreOptions};
@@ -92,8 +94,8 @@ fn bytes_read_by_this_thread() -> u64 {
 fn a_bloom_filter_larger_than_the_cache_is_not_reread_for_each_key() {
     let mut db = DiskStore::new();
     let mut keys = (0u32..).map(u32::to_be_bytes);
-    // Compaction merges these files into one, whose Bloom filter covers 768,000 keys. At 10 bits
-    // per key it takes 960 kB, more than the 768 KiB of `cache_bytes` that go to the block cache.
+    // Writes 768,000 keys to SST files, which compaction merges into one. At 10 bits per key, its
+    // Bloom filter takes 960 kB. The block cache has only 768 KiB, three quarters of `cache_bytes`.
     for _file in 0..COMPACTION_TRIGGER_FILES {
         for _batch in 0..8 {
             db.apply(Batch::each(keys.by_ref().take(8_000), |batch, key| {
@@ -142,7 +144,8 @@ fn background_compaction_preserves_the_state() {
     assert_eq!(db.flush_and_checksum(), before);
 }
 
-/// After a shard split, both Raft groups keep their keys under the same RocksDB key prefix.
+/// A shard split hands some keys of a *parent* Raft group to a new *child* group. The store puts an
+/// internal prefix before each key in RocksDB, and the child keeps using the parent's prefix.
 #[test]
 fn removing_a_group_frees_its_space_under_a_shared_key_prefix() {
     const CHILD: u32 = 2;
@@ -157,18 +160,22 @@ fn removing_a_group_frees_its_space_under_a_shared_key_prefix() {
     let before = db.sst_bytes();
     assert!(before > 15 * MIB, "{before} bytes");
 
-    db.store.remove(CHILD, /* replica_id */ 1).unwrap();
+    let arbitrary_replica_id = 1;
+    db.store.remove(CHILD, arbitrary_replica_id).unwrap();
     db.store.delete_unowned_rows(); // `remove` leaves the child's data for this call to delete.
     wait_until(|| db.sst_bytes() <= before * 2 / 3);
     assert_eq!(db.flush_and_checksum(), parent_checksum);
 }
 
 /// The store *reclaims* the space of deleted values by compacting their key range. That is
-/// worthwhile if they take at least 4 MiB, and a quarter of the range. It becomes due five seconds
-/// after the call that first finds it worthwhile.
+/// worthwhile if they take at least 4 MiB, and at least a quarter of the bytes in that range.
+///
+/// The first call of this function that finds a reclaim worthwhile starts a five-second delay, and
+/// still returns false. So it takes two calls to show that no reclaim is worthwhile.
 fn is_reclaim_due_at_second(db: &DiskStore, second: u64) -> bool {
+    let is_caller_about_to_flush = false;
     db.store
-        .is_reclaim_due(second * 1000, /* will_flush */ false)
+        .is_reclaim_due(second * 1000, is_caller_about_to_flush)
 }
 
 #[test]
@@ -202,7 +209,7 @@ fn deleted_values_are_reclaimed_without_further_writes() {
 }
 
 /// The 16 MiB of deleted values are less than a quarter of the 80 MiB between "a" and "z". The
-/// store must therefore consider their range without the deletion of "z".
+/// store must therefore ignore the deletion of "z", and choose a range between "a" and "c".
 #[test]
 fn a_distant_deletion_does_not_prevent_reclaiming_a_large_one() {
     let mut db = DiskStore::new();
@@ -213,8 +220,8 @@ fn a_distant_deletion_does_not_prevent_reclaiming_a_large_one() {
     db.store.flush().unwrap();
 
     db.apply(Batch::new().delete(b"z"));
-    assert!(!is_reclaim_due_at_second(&db, 0));
+    assert!(!is_reclaim_due_at_second(&db, 0)); // One small value is not enough.
     db.apply(Batch::new().delete_range(b"a", b"c"));
-    assert!(!is_reclaim_due_at_second(&db, 10));
+    assert!(!is_reclaim_due_at_second(&db, 10)); // The five seconds start now.
     assert!(is_reclaim_due_at_second(&db, 20));
 }

@@ -2,7 +2,8 @@
 //! (Raft log entries).
 //!
 //! Record n writes the value n to every key. The store's *revision* counts the puts, so a
-//! consistent read at revision `n * KEY_COUNT` finds n in every key.
+//! consistent read at revision `n * KEY_COUNT` finds n in every key. A *snapshot* here is a RocksDB
+//! snapshot.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,15 +20,24 @@ fn all_keys() -> Vec<[u8; 1]> {
     (0..KEY_COUNT as u8).map(|key| [key]).collect()
 }
 
+fn put_to_every_key(value: u64) -> Batch {
+    let mut batch = Batch::new();
+    for key in all_keys() {
+        batch = batch.put(&key, &value.to_le_bytes());
+    }
+    batch
+}
+
 #[test]
 fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
     let mut db = TestStore::new();
-    let put_all = |n: u64| Batch::each(all_keys(), |batch, key| batch.put(&key, &n.to_le_bytes()));
-    db.apply(put_all(1));
+    db.apply(put_to_every_key(1));
+    // Only encodes the remaining records. They are applied below, while the readers run.
     let records: Vec<_> = (2..=RECORD_COUNT)
-        .map(|n| db.log_builder.record(&[put_all(n)]))
+        .map(|n| db.log_builder.record(&[put_to_every_key(n)]))
         .collect();
-    let (store, done) = (db.store(), &AtomicBool::new(false));
+    let store: &Store = db.store();
+    let done = &AtomicBool::new(false);
 
     std::thread::scope(|scope| {
         for reader in [read_latest, read_older_after_newer, scan_all] {
@@ -71,6 +81,7 @@ fn read_latest(store: &Store) -> ReadResult {
 
 /// The read of the older snapshot must not see values that the read of the newer one has cached.
 fn read_older_after_newer(store: &Store) -> ReadResult {
+    // As in production, a read tries the caches and memtables before the disk.
     let read = |snapshot| {
         let from_memory = store.read_in_snapshot_memory_only(snapshot, &all_keys());
         from_memory.unwrap_or_else(|| store.read_in_snapshot(snapshot, &all_keys()))
@@ -88,7 +99,7 @@ fn scan_all(store: &Store) -> ReadResult {
     }
 }
 
-/// Checks that all entries come from the same record, and returns the number of that record.
+/// Checks that all values come from the same record, and returns the number of that record.
 fn check_consistent(ReadResult { revision, entries }: ReadResult) -> u64 {
     assert_eq!(
         revision % KEY_COUNT,
@@ -113,7 +124,7 @@ fn check_read_without_snapshot(store: &Store) {
         let after = last_record_number();
         assert!(
             (before..=after).contains(&found),
-            "{before} {found} {after}"
+            "read the value {found}, expected {before}..={after}"
         );
     }
 }

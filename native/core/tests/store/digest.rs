@@ -1,8 +1,11 @@
 //! Tests that a Raft group's digest changes with its state, and depends on nothing else.
 //!
-//! The *digest* is a checksum of the state. A `Batch` holds the commands of one client request. A
-//! client *session* numbers its batches, so that a retry is applied only once. A *record* is an
-//! encoded Raft log entry.
+//! The *digest* is a checksum of the state: the keys and values, the client sessions, and the
+//! applied position in the log. A `Batch` holds the commands of one client request. A *session*
+//! numbers a client's batches, so that a retry is applied only once.
+//!
+//! A *record* is an encoded Raft log entry. A `TestStore` keeps its records in `log`, which
+//! survives crashes. Its `apply` appends one record there, and applies it.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +25,8 @@ fn new_store() -> TestStore {
 }
 
 fn digest(db: &TestStore) -> String {
-    let (position, digest) = db.store().digest(GROUP).unwrap();
-    assert_eq!(position, db.applied());
+    let (applied_position, digest) = db.store().digest(GROUP).unwrap();
+    assert_eq!(applied_position, db.applied());
     digest
 }
 
@@ -43,6 +46,7 @@ const SESSION_COMMANDS: &[AddCommands] = &[
             .append_to_value(key, value)
             .delete_returning_previous(key)
     },
+    // The range covers all random keys, which start with "k". At most two are deleted.
     |batch, _, _| batch.delete_range(b"k", b"l").limit(2),
     |batch, key, value| batch.append_to_value(key, value).increment(b"n", 3),
     |batch, key, value| batch.put_returning_previous(key, value),
@@ -56,6 +60,7 @@ enum Request {
         commands: Batch,
         /// Picks one of the sessions opened so far.
         session: prop::sample::Index,
+        /// Reuses the last sequence number. The store recognizes a retry by that number alone.
         is_retry: bool,
         /// The number of batches, including this one, whose replies the client still awaits. It
         /// acknowledges all earlier replies, which lets the session discard them.
@@ -112,6 +117,7 @@ fn store_with_unapplied_log(requests: &[Request]) -> TestStore {
                 Batch::open_session()
             }
             Request::Sessionless(commands) => commands,
+            // There is no session to pick yet, so the commands are sent without one.
             Request::InSession { commands, .. } if sessions.is_empty() => commands,
             Request::InSession {
                 commands,
@@ -193,12 +199,12 @@ proptest! {
     #[test]
     fn one_different_value_byte_changes_the_digest(
         requests in prop::collection::vec(request(), 1..20),
-        position in 0usize..64,
+        byte_offset in 0usize..64,
         mask in 1u8..=255,
     ) {
         let value = [7; 64];
         let mut other = value;
-        other[position] ^= mask;
+        other[byte_offset] ^= mask;
         let digest_with = |value: &[u8]| {
             let mut db = apply_at_once(&requests);
             db.apply(Batch::new().put(b"key", value));
@@ -244,6 +250,7 @@ fn every_applied_record_changes_the_digest() {
 
 #[test]
 fn the_state_of_a_session_affects_the_digest() {
+    // Both stores open a session and put the same key, but only one uses its session for the put.
     let (mut used, mut unused) = (new_store(), new_store());
     let session = used.apply(Batch::open_session()).session_id();
     used.apply(Batch::in_session(session).sequence(1).put(b"k", b"v"));
@@ -257,12 +264,12 @@ fn the_state_of_a_session_affects_the_digest() {
 fn a_group_without_state_has_a_digest_at_index_0() {
     const UNKNOWN_GROUP: u32 = 9;
     let mut db = new_store();
-    let (position, _) = db.store().digest(GROUP).unwrap();
-    assert_eq!(position.index, 0);
+    let (applied_position, _) = db.store().digest(GROUP).unwrap();
+    assert_eq!(applied_position.index, 0);
 
     db.apply(Batch::new().put(b"k", b"v"));
     let before = digest(&db);
-    let (position, _) = db.store().digest(UNKNOWN_GROUP).unwrap();
-    assert_eq!(position.index, 0);
+    let (applied_position, _) = db.store().digest(UNKNOWN_GROUP).unwrap();
+    assert_eq!(applied_position.index, 0);
     assert_eq!(digest(&db), before, "computing a digest changes nothing");
 }

@@ -1,10 +1,13 @@
 //! Tests that the time during which a cluster is down counts towards the TTLs of its keys.
 //!
 //! TTLs run on *log time*, a clock in the Raft log that stands still while the cluster is down. A
-//! leader therefore logs *clock readings*, each a lower and an upper bound on the Unix time. The
-//! store *credits* the time that log time has missed between two readings: it subtracts that time
-//! from each key's remaining TTL. Times are in milliseconds. In these tests, each log entry
-//! advances log time by 1 ms.
+//! leader therefore logs *clock readings*, each a lower and an upper bound on the Unix time. If
+//! more Unix time than log time has passed between two readings, the difference is downtime. The
+//! store *credits* it: it counts the downtime as an elapsed part of each key's TTL. Distributed
+//! locks are exempt: they expire by log time alone.
+//!
+//! Times are in milliseconds. In these tests, each log entry advances log time by 1 ms. A shard is
+//! a key range with its own Raft group, and `GROUP` initially owns all keys.
 
 use eraft_core::record::KIND_NOOP;
 use eraft_core::store::Deadlines;
@@ -57,8 +60,9 @@ fn store_with_key_written_at(reading: ClockReading) -> ShardedStore {
     shards
 }
 
-/// Applies an exact clock reading, and returns the keys that have not expired.
-fn live_keys_at(shards: &mut ShardedStore, group: u32, unix_time: u64) -> Vec<String> {
+/// Applies an exact clock reading, and returns the keys that have not expired. Also checks that a
+/// direct read of "k" agrees with that list.
+fn set_clock_and_list_keys(shards: &mut ShardedStore, group: u32, unix_time: u64) -> Vec<String> {
     apply_clock_reading(shards, group, exactly(unix_time));
     let keys = shards.keys(group);
     let is_listed = keys.iter().any(|key| key == "k");
@@ -75,19 +79,21 @@ fn downtime_is_credited_once_across_crashes_and_splits() {
     let shards = &mut store_with_key_written_at(exactly(NOON));
     // If these 6 s were credited twice, the key would expire.
     for _ in 0..3 {
-        assert_eq!(live_keys_at(shards, GROUP, NOON + 6_000), ["k"]);
+        assert_eq!(set_clock_and_list_keys(shards, GROUP, NOON + 6_000), ["k"]);
         shards.flush();
         shards.crash_and_replay();
     }
     shards.split(GROUP, CHILD, b"k"); // Moves "k" to the child.
-    assert_eq!(live_keys_at(shards, CHILD, NOON + 9_900), ["k"]);
-    assert_eq!(shards.delete_expired_keys(CHILD), 0);
-    assert!(live_keys_at(shards, CHILD, NOON + 10_100).is_empty());
+    assert_eq!(set_clock_and_list_keys(shards, CHILD, NOON + 9_900), ["k"]);
+    let deleted_count = shards.delete_expired_keys(CHILD);
+    assert_eq!(deleted_count, 0);
+    assert!(set_clock_and_list_keys(shards, CHILD, NOON + 10_100).is_empty());
 
     // An expired key is invisible at once, but deleted separately.
-    assert_eq!(shards.delete_expired_keys(CHILD), 1);
+    let deleted_count = shards.delete_expired_keys(CHILD);
+    assert_eq!(deleted_count, 1);
     // A clock that goes back does not revive the key.
-    assert!(live_keys_at(shards, CHILD, NOON - HOUR).is_empty());
+    assert!(set_clock_and_list_keys(shards, CHILD, NOON - HOUR).is_empty());
 }
 
 /// Only time that has certainly passed counts: from the `latest` of one reading to the `earliest`
@@ -99,29 +105,39 @@ fn the_uncertainty_of_a_clock_reading_is_not_credited() {
         between(NOON, NOON + HOUR),
         UNKNOWN_TIME,
     ] {
+        // None of these readings proves that the key was written before noon.
         let shards = &mut store_with_key_written_at(reading);
-        assert_eq!(live_keys_at(shards, GROUP, NOON + 10), ["k"]);
+        assert_eq!(set_clock_and_list_keys(shards, GROUP, NOON + 10), ["k"]);
+        // An hour may have passed by this reading, but only 10 ms are certain.
         apply_clock_reading(shards, GROUP, between(NOON + 20, NOON + HOUR));
-        assert_eq!(live_keys_at(shards, GROUP, NOON + 30), ["k"]);
-        assert!(live_keys_at(shards, GROUP, NOON + 11_000).is_empty());
+        assert_eq!(set_clock_and_list_keys(shards, GROUP, NOON + 30), ["k"]);
+        // The exact readings prove that more than the TTL has passed.
+        assert!(set_clock_and_list_keys(shards, GROUP, NOON + 11_000).is_empty());
     }
 }
 
 #[test]
 fn downtime_expires_neither_a_lock_nor_its_waiters() {
-    // This distributed lock is stored under the key "lock". `lock_with_ttl` returns a fencing
-    // token, or `None` if the client has to queue. The TTL also limits the time in the queue.
+    // `lock_with_ttl` requests the distributed lock stored under `LOCK_KEY`, which is "lock". It
+    // returns a fencing token, or `None` if the client has to queue. The TTL also limits the time
+    // in the queue.
     let shards = &mut store_with_key_written_at(exactly(NOON));
     let alice_token = shards.lock_with_ttl("alice", 20).unwrap();
     assert_eq!(shards.lock_with_ttl("bob", 100), None, "bob must wait");
 
     // An hour of downtime expires "k", but not the lock.
-    assert_eq!(live_keys_at(shards, GROUP, NOON + HOUR), ["lock"]);
+    assert_eq!(
+        set_clock_and_list_keys(shards, GROUP, NOON + HOUR),
+        ["lock"]
+    );
     shards.delete_expired_keys(GROUP);
     assert_eq!(shards.renew_with_ttl("alice", 20), Some(alice_token));
-    assert_eq!(live_keys_at(shards, GROUP, NOON + 2 * HOUR), ["lock"]);
+    assert_eq!(
+        set_clock_and_list_keys(shards, GROUP, NOON + 2 * HOUR),
+        ["lock"]
+    );
 
-    // Log time does expire the lock, and bob is still first in its queue.
+    // 20 ms of log time do expire the lock. Bob is still first in its queue, ahead of carol.
     shards.advance_time(GROUP, 20);
     assert_eq!(shards.value(GROUP, LOCK_KEY), None);
     assert_eq!(shards.lock_with_ttl("carol", 100), None);
@@ -136,6 +152,7 @@ fn merged_store(deadlines: Deadlines) -> ShardedStore {
     shards.apply(GROUP, Batch::new().put_with_ttl(b"a", b"1", 10_000));
     shards.split(GROUP, CHILD, b"k");
     apply_clock_reading(shards, GROUP, exactly(NOON + 5_000));
+    // Each pair is a group and the store to copy it from.
     ShardedStore::merge(&[(GROUP, shards), (CHILD, shards)], deadlines)
 }
 
@@ -143,13 +160,19 @@ fn merged_store(deadlines: Deadlines) -> ShardedStore {
 fn a_merge_keeps_deadlines_or_remaining_times() {
     // Each key keeps the Unix time at which it expires.
     let merged = &mut merged_store(Deadlines::Absolute);
-    assert_eq!(live_keys_at(merged, GROUP, NOON + 9_900), ["a", "k"]);
-    assert!(live_keys_at(merged, GROUP, NOON + 10_100).is_empty());
+    assert_eq!(
+        set_clock_and_list_keys(merged, GROUP, NOON + 9_900),
+        ["a", "k"]
+    );
+    assert!(set_clock_and_list_keys(merged, GROUP, NOON + 10_100).is_empty());
 
     // Each key keeps the time that it had left, counted from the first reading after the merge.
     let merged = &mut merged_store(Deadlines::Remaining);
     let restart = NOON + HOUR;
-    assert_eq!(live_keys_at(merged, GROUP, restart), ["a", "k"]);
-    assert_eq!(live_keys_at(merged, GROUP, restart + 5_100), ["k"]);
-    assert!(live_keys_at(merged, GROUP, restart + 10_100).is_empty());
+    assert_eq!(set_clock_and_list_keys(merged, GROUP, restart), ["a", "k"]);
+    assert_eq!(
+        set_clock_and_list_keys(merged, GROUP, restart + 5_100),
+        ["k"]
+    );
+    assert!(set_clock_and_list_keys(merged, GROUP, restart + 10_100).is_empty());
 }

@@ -1,4 +1,5 @@
-//! Tests the two steps in which the store applies a *record* (a Raft log entry).
+//! Tests the two steps in which the store (the state machine on RocksDB) applies a *record* (a Raft
+//! log entry). A `TestStore` also keeps the log of one Raft group, `GROUP`, which survives crashes.
 //!
 //! *Executing* a record computes its replies and buffers its changes in memory. *Writing* puts the
 //! buffered changes into RocksDB, where reads see them. `apply` does both. A `Batch` holds the
@@ -34,6 +35,11 @@ fn write_with_disk_error(db: &TestStore) {
     assert!(matches!(outcome, Err(StoreError::Io { .. })), "{outcome:?}");
 }
 
+fn last_log_index(db: &TestStore) -> u64 {
+    db.log.len() as u64
+}
+
+/// The result of `append_to_value`.
 fn new_length(bytes: i64) -> CommandResult {
     CommandResult::number(bytes)
 }
@@ -54,6 +60,7 @@ fn executed_records_become_visible_atomically_when_written() {
     // Each command takes the next revision, starting at 1.
     assert_eq!(db.describe_contents(), ["k=old (revision 1)"]);
     assert_eq!(db.value(b"k").unwrap(), b"old");
+    // The fast read path, which uses only memtables and caches, ignores buffered changes too.
     assert_eq!(
         db.get_from_memory(GROUP, b"k"),
         MemoryRead::Found(b"old".into())
@@ -120,7 +127,7 @@ fn a_failed_write_is_retried_before_later_ones() {
     );
 }
 
-/// Both must read from RocksDB: a range deletion its keys, and a duplicate its stored reply.
+/// A range deletion must read its keys from RocksDB, and a duplicate must read its stored reply.
 #[test]
 fn range_deletions_and_duplicates_wait_until_a_failed_write_is_retried() {
     let mut db = TestStore::new();
@@ -130,6 +137,7 @@ fn range_deletions_and_duplicates_wait_until_a_failed_write_is_retried() {
 
     let (range_deletion, duplicate) = (Batch::new().delete_all(), increment());
     for batch in [range_deletion, duplicate] {
+        // Fails to write the previous record, which is executed but still buffered.
         write_with_disk_error(&db);
         let record = db.append_to_log(&[batch]);
         assert_eq!(try_execute(&db, &record), Err(StoreError::Busy));
@@ -173,13 +181,13 @@ fn replay_after_a_crash_produces_the_same_replies() {
     // This flush saves requests 1 to 6, but not the buffered request 7.
     execute_requests(&mut db, 5..=6);
     let flushed = write(&db);
-    assert_eq!(flushed.index, db.log_builder.index);
+    assert_eq!(flushed.index, last_log_index(&db));
     let mut unflushed_replies = execute_requests(&mut db, 7..=7);
     db.flush();
 
     // Requests 7 to 9 are written but not flushed.
     unflushed_replies.extend(execute_requests(&mut db, 8..=9));
-    assert_eq!(write(&db).index, db.log_builder.index);
+    assert_eq!(write(&db).index, last_log_index(&db));
 
     // Requests 10 to 12 and four duplicates are executed, but their write fails.
     unflushed_replies.extend(execute_requests(&mut db, 10..=12));
@@ -190,7 +198,8 @@ fn replay_after_a_crash_produces_the_same_replies() {
 
     db.crash_and_reopen();
     assert_eq!(db.applied(), flushed);
-    let lost_records = db.log[flushed.index as usize..].iter();
+    let flushed_record_count = flushed.index as usize;
+    let lost_records = db.log[flushed_record_count..].iter();
     let replayed: Vec<_> = lost_records
         .map(|record| try_execute(&db, record).unwrap())
         .collect();
@@ -213,6 +222,7 @@ fn only_the_last_buffered_value_of_a_key_is_stored() {
     let last_value = 14;
     for value in 1..=last_value {
         for key in keys {
+            // Repeatedly deleting a key that never existed must not make that key appear.
             log_and_execute(
                 &mut db,
                 Batch::new().put(key.as_bytes(), &[value]).delete(b"absent"),
@@ -234,14 +244,14 @@ fn an_invalid_record_rolls_back_only_the_records_executed_together_with_it() {
     let mut db = TestStore::new();
     let session = db.apply(Batch::open_session()).session_id();
     let request = |sequence| Batch::in_session(session).sequence(sequence);
-    db.flush();
+    db.flush(); // The session is now on disk, while request 1 will only be buffered.
     let earlier = log_and_execute(&mut db, request(1).append_to_value(b"k", b"a"));
     assert_eq!(earlier.results, [new_length(1)]);
     let append = request(2).acknowledging(1).append_to_value(b"k", b"b");
     let valid = db.append_to_log(&[append, Batch::open_session()]);
     let invalid = db.log_builder.record_of_unknown_kind();
 
-    // `NONBLOCKING` forbids disk reads, which these records do not need.
+    // Covers the rollback in the mode that forbids disk reads. These records need none.
     let outcome = db.execute_records(&[&valid[..], &invalid].concat(), NONBLOCKING);
     assert!(matches!(
         outcome,
@@ -264,21 +274,21 @@ fn a_panic_during_execution_becomes_an_error_and_changes_nothing() {
     let first = db.append_to_log(&[Batch::new().append_to_value(b"k", b"a")]);
     let panicking_second = std::iter::from_fn(|| panic!("injected panic"));
     let mut records = parse_records(&first).chain(panicking_second);
-    let mut output = Vec::new();
+    let mut encoded_replies = Vec::new();
 
     let outcome = db
         .store()
-        .execute(GROUP, &mut records, WITH_REPLIES, &mut output);
+        .execute(GROUP, &mut records, WITH_REPLIES, &mut encoded_replies);
     let Err(StoreError::InvalidEntry { index: 2, reason }) = outcome else {
         panic!("{outcome:?}")
     };
     assert!(reason.contains("injected panic"), "{reason}");
-    assert!(output.is_empty());
+    assert!(encoded_replies.is_empty());
     assert_eq!(try_execute(&db, &first).unwrap().results, [new_length(1)]);
 }
 
-/// Nonblocking execution runs on the Node.js event loop, so it must be quick. One call may read at
-/// most 4 MiB, and may not scan a range.
+/// In production, `NONBLOCKING` execution runs on the server's event loop, so it must be quick. One
+/// call may read at most 4 MiB, and may not scan a range.
 #[test]
 fn nonblocking_execution_returns_busy_for_expensive_commands() {
     let mut db = TestStore::new();
@@ -288,7 +298,7 @@ fn nonblocking_execution_returns_busy_for_expensive_commands() {
             .put(b"a", b""),
     );
     // Each `if_exists` condition of the transaction reads the whole 1 MiB value.
-    let large_reads = Batch::each(0..8, |batch, _| batch.if_exists(b"large"));
+    let large_reads = (0..8).fold(Batch::new(), |batch, _| batch.if_exists(b"large"));
     let transaction = Batch::new().transaction(|t| t.extend(large_reads).put(b"a", b"1"));
     let range_deletion = Batch::new().delete_range(b"a", b"b");
 
@@ -308,9 +318,8 @@ fn nonblocking_execution_returns_busy_for_expensive_commands() {
 /// Returns a store with the keys "1" to "9", and the key "z".
 fn store_with_digits() -> TestStore {
     let mut db = TestStore::new();
-    db.apply(Batch::each(b"123456789z", |batch, &key| {
-        batch.put(&[key], b"")
-    }));
+    let add_put = |batch: Batch, &key: &u8| batch.put(&[key], b"");
+    db.apply(b"123456789z".iter().fold(Batch::new(), add_put));
     db
 }
 
@@ -326,7 +335,7 @@ fn a_put_invalidates_the_empty_range_cache() {
         |db: &mut TestStore, deletion| log_and_execute(db, deletion).results[0].number;
     // Each round deletes the lowest and the highest digit, puts "1" back, deletes the two lowest
     // digits, and puts "9" back.
-    for (is_put_written_first, remaining_keys) in
+    for (write_after_putting_1, remaining_keys) in
         [(true, "3456789z"), (false, "56789z"), (true, "789z")]
     {
         assert_eq!(deleted_count(db, delete_digits().limit(1)), 1);
@@ -334,9 +343,10 @@ fn a_put_invalidates_the_empty_range_cache() {
             deleted_count(db, delete_digits().limit(1).highest_first()),
             1
         );
-        // The ranges that were just emptied contain "1" and "9".
+        // Both ends of the range are now cached as empty. The next deletion must still find this
+        // "1", whether it is written or only buffered.
         log_and_execute(db, Batch::new().put(b"1", b"again"));
-        if is_put_written_first {
+        if write_after_putting_1 {
             write(db);
         }
         assert_eq!(deleted_count(db, delete_digits().limit(2)), 2);
@@ -352,6 +362,7 @@ fn a_put_invalidates_the_empty_range_cache() {
 #[test]
 fn a_rolled_back_deletion_does_not_cache_its_range_as_empty() {
     let mut db = store_with_digits();
+    // Gives the cache an empty range to begin with, which the two puts then invalidate.
     db.apply(delete_digits());
     db.apply(Batch::new().put(b"1", b"").put(b"2", b""));
     let deletion = db.append_to_log(&[delete_digits()]);

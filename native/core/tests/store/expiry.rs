@@ -1,9 +1,12 @@
 //! Tests keys with a TTL: their visibility, and how expired keys are found and deleted.
 //!
-//! Times are in milliseconds, on a clock that each Raft group keeps in its log. An expired key is
-//! invisible at once. The leader deletes it later with an *expire command*, as
-//! `delete_expired_keys` does here. A `Batch` holds the commands of one request. A key's *revision*
-//! is the number of the command that last wrote it.
+//! Times are in milliseconds, on a clock that each Raft group keeps in its log. Setting a TTL
+//! *schedules an expiry*: a time at which to check the key. An expired key is invisible at once.
+//! The leader later searches for the keys that are due, and proposes an *expire command* for each.
+//! `delete_expired_keys` does the same here, and returns the number of those commands.
+//!
+//! A `Batch` holds the commands of one request. A key's *revision* is the number of the command
+//! that last wrote it. An *entry* is a key with its value and revision, but without its TTL.
 
 use crate::support::batches::{Batch, CommandResult, GROUP};
 use crate::support::shards::{ShardedStore, StoreHelpers};
@@ -26,13 +29,14 @@ fn has_scheduled_expiry(shards: &ShardedStore, group: u32) -> bool {
 fn an_expired_key_is_absent_for_all_commands_before_it_is_deleted() {
     let mut shards = ShardedStore::new();
     let keys = ["a", "b", "c", "d", "e", "f"];
-    shards.apply(GROUP, put_all_with_ttl(&keys, b"7", 10));
+    shards.apply(GROUP, put_all_with_ttl(&keys, b"7", /* ttl_ms */ 10));
     shards.advance_time(GROUP, 9);
     assert_eq!(shards.keys(GROUP), keys);
 
     shards.advance_time(GROUP, 1);
     assert!(shards.keys(GROUP).is_empty());
     assert_eq!(shards.value(GROUP, b"a"), None);
+    // Reads that avoid the disk have their own code path.
     assert_eq!(shards.get_from_memory(GROUP, b"a"), MemoryRead::Absent);
 
     const REVISION_OF_ABSENT_KEY: u64 = 0;
@@ -87,7 +91,7 @@ fn append_and_increment_keep_the_ttl_while_put_and_set_ttl_replace_it() {
         .remove_ttl(b"ttl removed")
         // This transaction fails, because "y" is not a number.
         .transaction(|t| {
-            t.put_with_ttl(b"rolled back", b"y", 1_000)
+            t.put_with_ttl(b"rolled back", b"y", /* ttl_ms */ 1_000)
                 .increment(b"overwritten", amount)
         });
     shards.apply(GROUP, update);
@@ -114,10 +118,14 @@ fn append_and_increment_keep_the_ttl_while_put_and_set_ttl_replace_it() {
 #[test]
 fn changing_a_ttl_keeps_the_revision_of_the_key() {
     let mut shards = ShardedStore::new();
-    shards.apply(GROUP, put_all_with_ttl(&["a", "b"], b"x", 10));
-    // An entry holds a key, its value and its revision, but no TTL.
+    shards.apply(GROUP, put_all_with_ttl(&["a", "b"], b"x", /* ttl_ms */ 10));
     let before = shards.entries(GROUP);
-    shards.apply(GROUP, Batch::new().set_ttl(b"a", 100).remove_ttl(b"b"));
+    shards.apply(
+        GROUP,
+        Batch::new()
+            .set_ttl(b"a", /* ttl_ms */ 100)
+            .remove_ttl(b"b"),
+    );
     assert_eq!(shards.entries(GROUP), before);
 }
 
@@ -156,18 +164,21 @@ fn every_key_expires_exactly_once_across_splits_and_crashes() {
 #[test]
 fn a_scheduled_expiry_moves_to_the_child_of_a_split() {
     let mut shards = ShardedStore::new();
-    shards.apply(GROUP, Batch::new().put_with_ttl(b"z", b"", 1_000_000));
+    shards.apply(
+        GROUP,
+        Batch::new().put_with_ttl(b"z", b"", /* ttl_ms */ 1_000_000),
+    );
     shards.split(GROUP, CHILD, b"m");
+    // No key is due, but each group updates its schedule only in its first search after the split.
     assert_eq!(shards.delete_expired_keys(GROUP), 0);
     assert_eq!(shards.delete_expired_keys(CHILD), 0);
     assert!(!has_scheduled_expiry(&shards, GROUP));
     assert!(has_scheduled_expiry(&shards, CHILD));
 }
 
-/// The leader repeatedly searches for expired keys, and proposes a batch of expire commands. The
-/// batch holds about 128 commands, plus two for each new TTL. To ignore a single burst, the store
-/// counts the new TTLs in each of the last two intervals between searches, and takes the lower
-/// count.
+/// One search for expired keys yields about `128 + 2 * rate` expire commands, where `rate` is the
+/// number of TTLs set between two searches. To ignore a single burst, the store takes the lower
+/// rate of the last two intervals.
 #[test]
 fn batches_of_expire_commands_grow_only_under_sustained_load() {
     let mut shards = ShardedStore::new();
@@ -187,9 +198,9 @@ fn batches_of_expire_commands_grow_only_under_sustained_load() {
             .unwrap();
         encoded_batch.len()
     };
-    let bytes_after_first_burst = set_ttls_and_search(0..5_000);
-    let bytes_after_second_burst = set_ttls_and_search(5_000..6_000);
-    let bytes_without_new_ttls = set_ttls_and_search(0..0);
+    let bytes_after_first_burst = set_ttls_and_search(0..5_000); // rate = min(0, 5000)
+    let bytes_after_second_burst = set_ttls_and_search(5_000..6_000); // rate = min(5000, 1000)
+    let bytes_without_new_ttls = set_ttls_and_search(0..0); // rate = min(1000, 0)
     assert!(bytes_after_second_burst > 10 * bytes_after_first_burst);
     assert_eq!(bytes_without_new_ttls, bytes_after_first_burst);
 }

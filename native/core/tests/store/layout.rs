@@ -18,8 +18,8 @@ use crate::support::stores::StoreHelpers;
 const IDENTITY: &[u8] = b"owner";
 /// A session's id is the revision of the command that opens it.
 const FIRST_SESSION_ID: u64 = 1;
-/// A client protects its session with a secret number. This is the SipHash-2-4 of the secret that
-/// these tests use, computed independently of eraft.
+/// A client protects its session with a secret number. This is the SipHash-2-4 of the fixed secret
+/// that `Batch::open_session` sends, computed independently of eraft.
 const SECRET_HASH: u64 = 0x95d2_f9f9_7315_48e1;
 
 // A row's key starts with a 4-byte keyspace id, and a byte for its kind. Keyspace 0 belongs to the
@@ -64,7 +64,7 @@ fn results_key(sequence: u64) -> Vec<u8> {
 /// records for one RocksDB write.
 fn apply_and_dump(path: &Path, writes: &[Vec<u8>]) -> Rows {
     let mut options = StoreOptions::default();
-    options.limits.sessions_max = 1;
+    options.limits.sessions_max = 1; // So that opening a second session evicts the first.
     let store = Store::open(path, IDENTITY, options).unwrap();
     for records in writes {
         store.apply_records(records);
@@ -88,12 +88,12 @@ fn keys_and_values_have_their_documented_form() {
         term: 4,
         ..LogBuilder::default()
     };
-    let request = |sequence| Batch::in_session(FIRST_SESSION_ID).sequence(sequence);
+    let session_batch = |sequence| Batch::in_session(FIRST_SESSION_ID).sequence(sequence);
     let revisions_1_and_2 =
         log.record(&[Batch::open_session(), Batch::new().put(b"key", b"value")]);
     let revisions_3_and_4 = log.record(&[
-        request(1).increment(b"n", 7),
-        request(2).put(b"key", b"newer"),
+        session_batch(1).increment(b"n", 7),
+        session_batch(2).put(b"key", b"newer"),
     ]);
     let rows = apply_and_dump(dir.path(), &[revisions_1_and_2, revisions_3_and_4]);
 
@@ -103,15 +103,15 @@ fn keys_and_values_have_their_documented_form() {
         le32(GROUP_KEYSPACE_ID), // Keyspace of the data rows.
         le32(GROUP_KEYSPACE_ID), // Keyspace of the session rows.
         [0],                     // The group holds client keys, not cluster metadata.
-        [0, 0],                  // Length of the start key of its range.
-        [0, 0],                  // Length of the end key of its range.
+        [0, 0],                  // Length of the group's start key: no lower bound.
+        [0, 0],                  // Length of the group's end key: no upper bound.
         le64(2),                 // Applied index.
         le64(4),                 // Applied term.
-        le64(START_TIME + 2),    // Timestamp of record 2. `LogBuilder` adds 1 ms per record.
+        le64(START_TIME + 2),    // The log's own clock, which here gains 1 ms per record.
         le64(4),                 // Last revision.
         [0; 16],                 // Cluster id, which no record has set.
         le64(0),                 // Total downtime of the cluster, which counts towards TTLs.
-        le64(0),                 // Unix time, which no record has reported.
+        le64(0),                 // Wall-clock time, which no record has set.
     ];
     let unacknowledged_batch = |first_revision, has_stored_results: bool| {
         let command_count = 1;
@@ -136,19 +136,20 @@ fn keys_and_values_have_their_documented_form() {
         [0; 16],  // Status, flags and other fields that an increment leaves at zero.
         le64(7),  // The counter's new value.
     ];
-    let data =
+    let stored_value =
         |value: &[u8], revision| bytes![/* encoding version */ [1], le64(revision), value];
     let expected = Rows::from([
         (bytes![STORE_METADATA, b"identity"], identity),
         (bytes![STORE_METADATA, b"group", GROUP.to_be_bytes()], group),
         (session_key(FIRST_SESSION_ID), session),
         (results_key(1), increment_result),
-        (bytes![GROUP_DATA, b"key"], data(b"newer", 4)),
-        (bytes![GROUP_DATA, b"n"], data(b"7", 3)),
+        (bytes![GROUP_DATA, b"key"], stored_value(b"newer", 4)),
+        (bytes![GROUP_DATA, b"n"], stored_value(b"7", 3)),
     ]);
     assert_eq!(rows, expected);
 }
 
+/// Returns one batch per sequence number. Each acknowledges the results up to batch `acknowledged`.
 fn increments(sequences: RangeInclusive<u64>, acknowledged: u64) -> Vec<Batch> {
     let session = Batch::in_session(FIRST_SESSION_ID).acknowledging(acknowledged);
     sequences

@@ -1,9 +1,9 @@
 //! Tests the store's limits on log records, range deletions and replies.
 //!
 //! A *record* is a Raft log entry. It holds one `Batch` of commands per client request. The
-//! record's *cost budget* of 64 MiB limits the bytes that its commands may read or copy. Once that
-//! is spent, such commands get the status `RETRY_LATER`. A command that exceeds 64 MiB alone gets
-//! `OVER_LIMIT`.
+//! record's *cost budget* of 64 MiB limits the bytes that its commands may read or copy. The
+//! command that exhausts the budget is still accepted. Later ones that read or copy get the status
+//! `RETRY_LATER`. A command that exceeds 64 MiB alone gets `OVER_LIMIT`.
 //!
 //! An *apply batch* is a run of records that are executed in memory and then written to RocksDB
 //! together.
@@ -22,7 +22,7 @@ const COST_BUDGET: usize = 64 * MIB;
 /// What a range deletion pays for each key, in addition to the key's length.
 const COST_OVERHEAD_PER_KEY: usize = 256;
 const RANGE_DELETIONS_PER_RECORD_MAX: usize = 64;
-/// The length of `key(n)`, which is arbitrary.
+/// `key(n)` pads each key to this arbitrary length.
 const KEY_BYTES: usize = 44;
 
 /// Returns keys that sort by `n`.
@@ -38,7 +38,7 @@ fn statuses(replies: &[Reply]) -> Vec<u8> {
     replies.iter().flat_map(Reply::command_statuses).collect()
 }
 
-/// Returns the statuses of `total` commands, of which only the first `accepted` are executed.
+/// Returns the statuses of `total` commands, of which only the first `accepted` succeed.
 fn accepted_out_of(accepted: usize, total: usize) -> Vec<u8> {
     [vec![OK; accepted], vec![RETRY_LATER; total - accepted]].concat()
 }
@@ -46,23 +46,23 @@ fn accepted_out_of(accepted: usize, total: usize) -> Vec<u8> {
 #[test]
 fn appends_beyond_the_cost_budget_of_a_record_are_rejected() {
     let mut db = TestStore::new();
-    let almost_1_mib = vec![b'x'; VALUE_BYTES_MAX - 8];
+    let almost_1_mib = vec![b'x'; VALUE_BYTES_MAX - 8]; // Leaves room to append.
     for n in 0..80 {
         db.apply(Batch::new().put(&key(n), &almost_1_mib));
     }
     let appends = Batch::each(0..80, |batch, n| batch.append_to_value(&key(n), b"y"));
-    let found = db
+    let statuses = db
         .apply(appends.put(&key(0), b"").increment(&key(0), 1))
         .command_statuses();
 
-    // Each append copies its value. 64 copies fit into the budget, and the append that crosses the
-    // limit is executed too.
-    assert_eq!(found[..80], accepted_out_of(65, 80));
+    // Each append copies its value. 64 copies fit into the budget, and the 65th exhausts it.
+    assert_eq!(statuses[..80], accepted_out_of(65, 80));
     // The put reads nothing, but the increment does.
-    assert_eq!(found[80..], [OK, RETRY_LATER]);
+    assert_eq!(statuses[80..], [OK, RETRY_LATER]);
     assert_eq!(db.value(&key(0)).unwrap(), b"");
 }
 
+/// Once an append has copied a value, further appends in the same record extend that copy.
 #[test]
 fn many_appends_to_one_large_value_keep_one_copy_in_memory() {
     let mut db = TestStore::new();
@@ -71,8 +71,8 @@ fn many_appends_to_one_large_value_keep_one_copy_in_memory() {
     let record = db.append_to_log(&[appends(), appends()]);
     db.execute_records(&record, WITHOUT_REPLIES).unwrap();
 
-    // The memory of the unwritten apply batch. One copy of the value takes 0.9 MB, and the
-    // bookkeeping of the 20,000 appends about 1 MB.
+    // The apply batch is still *open*: executed, but not written. In its memory, one copy of the
+    // value takes 0.9 MB, and the bookkeeping of the 20,000 appends about 1 MB.
     let apply_batch_bytes = db.store().open_batch_bytes(GROUP);
     assert!(apply_batch_bytes < 2_000_000, "{apply_batch_bytes}");
     db.write_buffered_changes().unwrap();
@@ -104,9 +104,9 @@ fn conditions_on_a_large_value_count_towards_the_cost_budget() {
     assert_eq!(db.keys(), ["c", "large"]);
 }
 
-/// Returns a batch with 16 identical range deletions, the most that one batch may hold. Their limit
-/// is never reached. It only exempts them from the stricter rule for deletions without a limit,
-/// which is tested below.
+/// Returns a batch with 16 identical range deletions, the most that one batch may hold. Each is
+/// limited to 10,000 keys, more than these tests write. Without a limit, a deletion would be
+/// rejected as soon as its record has cost 8 MiB.
 fn sixteen_deletions_from(first: &[u8]) -> Batch {
     Batch::each(0..16, |batch, _| {
         batch.delete_range(first, UNBOUNDED).limit(10_000)
@@ -140,12 +140,13 @@ fn range_deletions_in_a_record_are_limited_in_number() {
 fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
     let mut log = LogBuilder::default();
     let large_key = |n: u8| [b'k', n];
-    let almost_1_mib = vec![b'x'; MIB - 16];
+    let almost_1_mib = vec![b'x'; MIB - 16]; // Leaves room to append.
     let setup: Vec<_> = (0..63)
         .map(|n| log.record(&[Batch::new().put(&large_key(n), &almost_1_mib)]))
         .collect();
     // This record changes two keys that the last record reads. In the same apply batch their values
-    // are still in memory, which must not make them cheaper to read.
+    // are still in memory, which must not make them cheaper to read. The key "deleted" ends up
+    // absent, but the apply batch still holds an earlier append to it.
     let previous = log.record(&[Batch::new()
         .append_to_value(&large_key(0), b"1")
         .delete(b"deleted")
@@ -153,8 +154,8 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
         .delete(b"deleted")]);
     let spend_all_but_1_mib =
         Batch::each(0..63, |batch, n| batch.append_to_value(&large_key(n), b"2"));
-    // The first append creates a value of 600 KiB, and the second one copies it. That spends the
-    // rest of the budget, so the third one is rejected.
+    // The first append pays 600 KiB to create the value, and the second one pays as much to copy
+    // it. That exhausts the budget, so the third one is rejected.
     let three_appends = Batch::new()
         .append_to_value(b"deleted", &vec![b'y'; 600 << 10])
         .append_to_value(b"deleted", b"3")
@@ -166,12 +167,10 @@ fn the_cost_budget_does_not_depend_on_apply_batch_boundaries() {
         for record in &setup {
             db.apply_records(record);
         }
-        let mut replies_by_record = Vec::new();
+        let mut replies_by_record: Vec<Vec<Reply>> = Vec::new();
         for records in apply_batches {
-            replies_by_record = db
-                .try_apply_records(records, WITH_REPLIES)
-                .unwrap()
-                .replies_by_record;
+            let outcome = db.try_apply_records(records, WITH_REPLIES).unwrap();
+            replies_by_record.extend(outcome.replies_by_record);
         }
         statuses(replies_by_record.last().unwrap())
     };
@@ -192,9 +191,10 @@ fn an_apply_batch_ends_after_the_record_that_reaches_64_mib() {
     let log = db.log.concat();
     // The store takes only the records of one apply batch from this iterator.
     let mut records = parse_records(&log);
+    let mut unused_replies = Vec::new();
     let applied = db
         .store()
-        .apply(GROUP, &mut records, WITHOUT_REPLIES, &mut Vec::new())
+        .apply(GROUP, &mut records, WITHOUT_REPLIES, &mut unused_replies)
         .unwrap();
 
     assert_eq!(applied.index, 64);
@@ -226,11 +226,11 @@ fn a_deletion_without_a_limit_is_rejected_after_a_large_one_in_the_same_record()
     assert_eq!(reply.command_statuses(), [OK, RETRY_LATER, OK]);
 }
 
-/// The `middle` deletion exceeds 8,192 keys, from which the store uses a RocksDB range tombstone.
+/// The `middle` deletion has over 8,192 keys, so the store writes it as a RocksDB range tombstone.
 #[test]
 fn a_large_range_is_deleted_completely() {
     let mut db = TestStore::with_limits(StoreLimits {
-        delete_range_keys_max: 20_000,
+        delete_range_keys_max: 20_000, // Enough for one command to delete all keys of this test.
         ..StoreLimits::default()
     });
     db.apply(put_keys(0..8000));
@@ -251,8 +251,8 @@ fn a_large_range_is_deleted_completely() {
     let (deleted_counts, append_result) = results.split_at(3);
     assert_eq!(deleted_counts, [9995, 1000, 2].map(CommandResult::number));
     assert_eq!(append_result, [CommandResult::number("v+".len() as i64)]);
-    let remaining = db.entries().into_iter().map(|entry| entry.key);
-    assert!(remaining.eq((2..5).chain(10_000..15_000).map(key)));
+    let remaining_keys = db.entries().into_iter().map(|key_value| key_value.key);
+    assert!(remaining_keys.eq((2..5).chain(10_000..15_000).map(key)));
 }
 
 /// A reply must fit into one network message of 4 MiB, including its headers.

@@ -1,9 +1,14 @@
 //! Tests the store's distributed locks: order of acquisition, fencing tokens and expiry.
 //!
-//! The lock of these tests is stored under `LOCK_KEY`, which is "lock". `lock_with_ttl` returns a
-//! fencing token, or `None` if the client has joined the queue of waiters. The store does not hand
-//! a free lock over. It tells the first waiter to try again, by an event in the Raft group's stream
-//! of changes, which a `Watcher` reads. Times are in milliseconds.
+//! A `ShardedStore` is one store that can hold several Raft groups. At first, `GROUP` owns all
+//! keys. The lock of these tests is stored under `LOCK_KEY`, which is "lock".
+//!
+//! `lock_with_ttl` and `renew_with_ttl` return the fencing token if the client now holds the lock,
+//! and `None` otherwise. In that case, `lock_with_ttl` puts the client in the queue of waiters.
+//! `unlock` returns whether the client held the lock. Times are in milliseconds.
+//!
+//! The store does not hand a released lock over. It deletes the key, and tells the first waiter to
+//! try again. A `Watcher` reports these changes as "delete lock" and "wake lock waiter NAME".
 
 use crate::support::batches::{Batch, GROUP};
 use crate::support::lock_commands::LOCK_KEY;
@@ -23,8 +28,9 @@ fn waiters_acquire_in_fifo_order_with_increasing_tokens_across_a_split() {
     assert_eq!(shards.renew_with_ttl("bob", 100), None);
     assert!(!shards.unlock("stranger"));
 
-    shards.split(GROUP, CHILD, b"l"); // Moves the key "lock" to the new Raft group `CHILD`.
-    shards.crash_and_replay();
+    // Moves the keys >= "l", including "lock", to the new Raft group `CHILD`.
+    shards.split(GROUP, CHILD, b"l");
+    shards.crash_and_replay(); // Rebuilds the lock and its queue from the Raft log.
     assert!(shards.unlock("alice"));
 
     let changes = Watcher::from_start(CHILD).next_changes(&shards).unwrap();
@@ -52,11 +58,12 @@ fn expired_holders_and_waiters_are_skipped_and_cannot_renew() {
 
     assert!(
         changes_after_advancing_ms(12).is_empty(),
-        "alice has renewed"
+        "alice has extended her TTL from 10 to 20 ms"
     );
+    // At 24 ms, the extended TTL has run out too.
     let alice_expires = changes_after_advancing_ms(12);
     assert_eq!(alice_expires, ["wake lock waiter bob", "delete lock"]);
-    // Bob does not try again, and his 50 ms in the queue run out.
+    // Bob does not try again. At 54 ms, his 50 ms in the queue have run out.
     let bob_expires = changes_after_advancing_ms(30);
     assert_eq!(bob_expires, ["wake lock waiter carol"]);
 

@@ -1,9 +1,12 @@
 //! Checks the store against a reference model, with random log entries (*records*) and crashes.
 //!
-//! A record holds `Batch`es, each one client's list of commands. The store handles a record in two
-//! phases. *Executing* it computes its replies and buffers its changes in memory. *Writing* puts
-//! the buffered changes into RocksDB, where reads see them. Each command takes the next *revision*,
-//! a counter that starts at 1. Each batch gets one reply.
+//! A record holds one or more batches. A `Batch` has the commands of one client request, and gets
+//! one reply. Each command takes the next *revision*, a counter that starts at 1. In the code,
+//! `Entry` and `entries` mean keys with their values and revisions, not log entries.
+//!
+//! The store handles a record in two phases. *Executing* it computes its replies and buffers its
+//! changes in memory. *Writing* puts the buffered changes into RocksDB, where reads see them. Only
+//! then does the record count as *applied*.
 
 use eraft_core::command::verify_batch;
 use eraft_core::store::{StoreError, StoreLimits};
@@ -36,7 +39,7 @@ enum Step {
     Write { succeeds: bool },
     /// Flushes the memtables. Only that makes changes survive a crash, as RocksDB's WAL is off.
     Flush,
-    /// Crashes, and executes the lost records again, `records_per_call` at a time.
+    /// Crashes, and executes all unflushed records, passing the store `records_per_call` at a time.
     Crash { records_per_call: usize },
     /// Executes and writes all records, and then compares one page of a scan with the model.
     Scan(ScanRequest),
@@ -92,7 +95,7 @@ impl Harness {
     /// number.
     fn build_batch(&self, spec: &BatchSpec) -> Batch {
         let BatchSpec::Commands {
-            session,
+            session: session_rank,
             sequence_offset,
             unacknowledged,
             commands,
@@ -100,11 +103,13 @@ impl Harness {
         else {
             return Batch::open_session();
         };
-        let commands = Batch::each(commands, add_command);
+        let commands = commands.iter().fold(Batch::new(), add_command);
         let nth_newest_session = |n| self.session_ids.iter().rev().nth(n);
-        let Some(&id) = session.and_then(nth_newest_session) else {
+        let Some(&id) = session_rank.and_then(nth_newest_session) else {
+            // The spec asks for no session, or for one that has not been opened.
             return commands;
         };
+        // The model no longer has the session if it was evicted to stay within `sessions_max`.
         let next_sequence = self
             .model
             .sessions
@@ -142,10 +147,10 @@ impl Harness {
 
     /// Executes up to `count` further records, and compares every reply with the model's.
     fn execute(&mut self, count: usize) -> Result<(), TestCaseError> {
-        let end = self.expected_replies.len().min(self.executed_count + count);
+        let end = self.db.log.len().min(self.executed_count + count);
         let records = self.db.log[self.executed_count..end].concat();
         // As in production, the first attempt returns `Busy` instead of waiting for the disk, and
-        // the second one may wait.
+        // the second one may wait. Both modes return replies.
         let mut outcome = self.db.execute_records(&records, NONBLOCKING);
         if outcome == Err(StoreError::Busy) {
             outcome = self.db.execute_records(&records, WITH_REPLIES);
@@ -172,8 +177,8 @@ impl Harness {
     }
 
     fn write(&mut self) -> Result<(), TestCaseError> {
-        let written = self.db.write_buffered_changes();
-        prop_assert_eq!(written, Ok(self.db.applied()));
+        let new_applied_position = self.db.write_buffered_changes();
+        prop_assert_eq!(new_applied_position, Ok(self.db.applied()));
         (self.written_count, self.write_failed) = (self.executed_count, false);
         prop_assert_eq!(self.db.applied().index, self.written_count as u64);
         Ok(())
@@ -192,7 +197,7 @@ impl Harness {
     }
 
     fn execute_all(&mut self) -> Result<(), TestCaseError> {
-        self.execute(self.expected_replies.len())
+        self.execute(self.db.log.len())
     }
 
     fn execute_and_write_all(&mut self) -> Result<(), TestCaseError> {
@@ -204,7 +209,7 @@ impl Harness {
         self.db.crash_and_reopen(); // Loses all changes since the last flush.
         self.written_count = self.db.applied().index as usize;
         (self.executed_count, self.write_failed) = (self.written_count, false);
-        while self.executed_count < self.expected_replies.len() {
+        while self.executed_count < self.db.log.len() {
             self.execute(records_per_call)?;
         }
         Ok(())

@@ -3,7 +3,11 @@
 //!
 //! The store applies *records*, the encoded entries of a Raft log. It does not use RocksDB's WAL,
 //! so dropping it loses what was not flushed, as a crash does. A `Batch` holds the commands of one
-//! client request.
+//! client request, and `LogBuilder::record` encodes batches as the next record. The helpers use the
+//! Raft group `GROUP` by default.
+//!
+//! A store's *identity* is a byte string that is saved when the store is created. The same bytes
+//! must be given to reopen it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -93,7 +97,7 @@ fn a_background_flush_advances_the_flushed_index() {
 fn each_group_keeps_its_own_state() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
-    // The large id does not fit into 16 bits.
+    // The large id would reveal a truncation of group ids to 16 bits.
     let (other_group, unused_group) = (70_000, 2);
     for group in [GROUP, other_group] {
         let mut log = LogBuilder {
@@ -103,8 +107,9 @@ fn each_group_keeps_its_own_state() {
         // A client session, which detects retried requests, serves as each Raft group's state.
         let record = log.record(&[Batch::open_session()]);
         let records = &mut parse_records(&record);
+        let mut unused_output = Vec::new();
         store
-            .apply(group, records, WITHOUT_REPLIES, &mut Vec::new())
+            .apply(group, records, WITHOUT_REPLIES, &mut unused_output)
             .unwrap();
     }
     store.flush().unwrap();
@@ -114,11 +119,10 @@ fn each_group_keeps_its_own_state() {
     assert_eq!(store.applied(GROUP).index, 1);
     assert_eq!(store.applied(other_group).index, 1);
     assert_eq!(store.applied(unused_group).index, 0);
-    assert_eq!(store.status().sessions, Some(2));
+    let total_session_count = store.status().sessions.unwrap();
+    assert_eq!(total_session_count, 2);
 }
 
-/// The identity is a byte string that is saved when the store is created, and must match at each
-/// open.
 #[test]
 fn a_store_with_another_identity_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
@@ -149,8 +153,10 @@ fn the_compression_setting_can_change_between_restarts() {
             ..StoreOptions::default()
         };
         let store = Store::open(dir.path(), IDENTITY, options).unwrap();
-        assert_eq!(store.applied(GROUP).index, log.index);
-        store.apply_records(&log.record(&[Batch::new().put(&[log.index as u8], &[b'v'; 1000])]));
+        let last_index = log.index;
+        assert_eq!(store.applied(GROUP).index, last_index);
+        let new_key = [last_index as u8];
+        store.apply_records(&log.record(&[Batch::new().put(&new_key, &[b'v'; 1000])]));
         store.flush().unwrap();
     }
 }
@@ -217,6 +223,7 @@ fn a_flipped_bit_in_an_sst_file_is_detected_on_read() {
     bytes[200] ^= 0x10;
     fs::write(&sst_file, bytes).unwrap();
     let scan_all = |store: Store| store.scan_group(GROUP, &ScanRequest::all_keys());
+    // Either `open` or the scan may be the first to read the corrupted block.
     let error = open(dir.path()).and_then(scan_all).err();
     assert!(
         matches!(error, Some(StoreError::Corrupted { .. })),
@@ -256,24 +263,29 @@ fn the_first_noop_entry_fixes_the_cluster_id() {
 
 #[test]
 fn a_store_of_another_format_version_is_not_reported_as_damaged() {
+    const OLD_VERSION: u32 = 1;
     let dir = tempfile::tempdir().unwrap();
     open(dir.path()).unwrap().flush().unwrap();
     // The only row of an empty store holds the format version and the identity.
     let db = rocksdb::DB::open_default(dir.path()).unwrap();
     let first_row = db.iterator(rocksdb::IteratorMode::Start).next();
     let (key, _) = first_row.unwrap().unwrap();
-    db.put(key, [&1u32.to_le_bytes(), IDENTITY].concat())
+    db.put(key, [&OLD_VERSION.to_le_bytes(), IDENTITY].concat())
         .unwrap();
     db.flush().unwrap();
     drop(db);
 
     for error in [
         open(dir.path()).err(),
+        // Opens the store read-only, to summarize its contents.
         eraft_core::store::inspect_store(dir.path()).err(),
     ] {
         assert!(matches!(
             error,
-            Some(StoreError::UnsupportedFormat { found: 1, .. })
+            Some(StoreError::UnsupportedFormat {
+                found: OLD_VERSION,
+                ..
+            })
         ));
     }
 }

@@ -1,5 +1,7 @@
-//! Tests that a large range deletion is written as one RocksDB range tombstone, with the same
-//! effect as deleting each key.
+//! Tests that the store (the state machine on RocksDB) writes a large range deletion as one range
+//! tombstone, with the same effect as deleting each key.
+//!
+//! A `Batch` is a list of commands. `apply` runs it as one log entry of the Raft group `GROUP`.
 
 use eraft_core::store::StoreLimits;
 
@@ -14,7 +16,8 @@ fn store_with_range_tombstone_threshold(deleted_keys_min: usize) -> TestStore {
 }
 
 fn put_keys(keys: &[&str]) -> Batch {
-    Batch::each(keys, |batch, key| batch.put(key.as_bytes(), b"v"))
+    keys.iter()
+        .fold(Batch::new(), |batch, key| batch.put(key.as_bytes(), b"v"))
 }
 
 /// An expired key is invisible, but stays in RocksDB until the leader removes it. Deleting a range
@@ -30,21 +33,25 @@ fn a_range_tombstone_keeps_expired_keys_and_later_puts() {
             put_keys(&["a", "b", "d", "e", "x", "y", "z"])
                 .put_with_ttl(b"c", b"v", /* ttl_ms */ 1),
         );
-        // Deletes "a" to "e", except for the expired "c". The store caches this range as empty.
+        // Deletes "a" to "e", except for the expired "c". The store remembers this range as empty,
+        // so that later deletions need not scan it in RocksDB.
         db.apply(Batch::new().delete_range(UNBOUNDED, b"f"));
-        // `delete_all` deletes keys on both sides of "c", but does not scan the cached range in
-        // RocksDB and so never sees "c". Its tombstone must cover neither "c" nor the new "y".
+        // `delete_all` finds the new "a" and "d" among this entry's own changes. It does not see
+        // the "c" between them, because its scan of RocksDB starts at "f". Even so, its tombstone
+        // must not delete "c". Nor may it delete the "y" that is put afterwards.
         db.apply(put_keys(&["a", "d"]).delete_all().put(b"y", b"v"));
     }
     assert_eq!(by_range.keys(), ["y"]);
     assert_eq!(by_range.entries(), by_key.entries());
+    // Unlike the visible keys and values above, the checksum includes the expired "c".
     assert_eq!(by_range.checksum_of(GROUP), by_key.checksum_of(GROUP));
 }
 
 #[test]
 fn a_large_deletion_does_not_write_one_tombstone_per_key() {
     let mut db = store_with_range_tombstone_threshold(100);
-    db.apply(Batch::each(1..=200, |batch, key| batch.put(&[key], b"v")));
+    db.apply((1..=200).fold(Batch::new(), |batch, key| batch.put(&[key], b"v")));
+    // `written_bytes` adds up the sizes of the writes to RocksDB.
     let before = db.store().written_bytes();
     db.apply(Batch::new().delete_all());
     let deletion_bytes = db.store().written_bytes() - before;

@@ -1,9 +1,14 @@
-//! Tests reads and scans: snapshots, memory-only reads, paging and size limits.
+//! Tests reads and scans: snapshots, memory-only reads, paging and size limits. All keys belong to
+//! one Raft group, `GROUP`.
 //!
 //! Each write takes the next *revision*, starting at 1. A read returns the store's revision, and an
-//! `Entry` for each key: its value and the revision of its last write. A scan can *pin* a snapshot
-//! to read all its pages from it. A read may use the disk unless it is *memory-only*, which
-//! restricts it to the memtables and caches. A *get* reads one key without a snapshot.
+//! `Entry` for each key that exists: its value and the revision of its last write.
+//!
+//! Reads use a RocksDB snapshot, which `read_snapshot()` creates. Only a *get*, which reads one
+//! key, needs none. A scan can *pin* a snapshot to read all its pages from it.
+//!
+//! A *memory-only* read uses just the memtables and caches, and returns `None` if it would need the
+//! disk. `read_latest` tries such a read on a new snapshot, and falls back to the disk.
 
 use eraft_core::command::limits::READ_KEYS_MAX;
 use eraft_core::engine::ErrorCode;
@@ -54,6 +59,7 @@ fn read_without_values(db: &TestStore, keys: &[Vec<u8>]) -> Vec<Option<Entry>> {
     result.unwrap().entries
 }
 
+/// Skips absent keys.
 fn revisions(entries: &[Option<Entry>]) -> Vec<u64> {
     entries
         .iter()
@@ -89,6 +95,7 @@ fn a_read_snapshot_outlives_its_store() {
     let db = store_with_keys(10);
     let snapshot = db.read_snapshot();
     let copy = snapshot.clone();
+    // A snapshot can also be sent to another thread, as it is for reads from disk.
     let read_and_drop_the_store = move || db.read_in_snapshot(&copy, &[key(1)]);
     let result = std::thread::spawn(read_and_drop_the_store).join().unwrap();
     assert_eq!(result.entries.len(), 1);
@@ -101,6 +108,7 @@ fn a_read_without_values_returns_only_revisions() {
     let entries = read_without_values(&db, &keys(36..=45));
     assert_eq!(revisions(&entries), [36, 37, 38, 39, 40]);
     for entry in entries.into_iter().flatten() {
+        // The value is empty rather than `None`, which would mean that it did not fit in the reply.
         assert_eq!(entry.value.unwrap(), b"");
     }
 }
@@ -114,8 +122,8 @@ fn a_read_of_no_keys_returns_the_revision_of_the_store() {
 
 #[test]
 fn a_memory_only_read_misses_until_the_keys_are_cached() {
-    // The keys fill many SST blocks. The test avoids the first and last ones, which opening the
-    // store may read into the cache.
+    // The keys fill many SST blocks. Opening the store may cache the first and the last block, so
+    // each list of keys below ends with a key from some other block.
     let mut db = store_with_keys(20_000);
     db.flush();
     let one_key = vec![key(151)];
@@ -177,7 +185,7 @@ fn keys_of_all_pages(db: &TestStore, mut scan: ScanRequest) -> Vec<Vec<u8>> {
         }
         let last_key = found.last().unwrap();
         if scan.reverse {
-            scan.end = last_key.clone();
+            scan.end = last_key.clone(); // `end` is exclusive.
         } else {
             let next_possible_key = [&last_key[..], b"\0"].concat();
             scan.first = next_possible_key;
@@ -238,7 +246,8 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     let first = db.scan(&ScanRequest::all_keys().limit(2).pinning_snapshot());
     let id = first.snapshot_id;
     assert!(first.has_more);
-    assert!(id != NO_SNAPSHOT && id != PIN_NEW_SNAPSHOT, "a reserved id");
+    let reserved_ids = [NO_SNAPSHOT, PIN_NEW_SNAPSHOT];
+    assert!(!reserved_ids.contains(&id));
     // Clients hold the id in a JavaScript number.
     assert!(id <= JAVASCRIPT_SAFE_INTEGER_MAX);
     db.apply(Batch::new().delete_all());
@@ -282,7 +291,7 @@ fn values_that_exceed_the_reply_size_are_omitted() {
 
 #[test]
 fn one_read_fetches_at_most_32_mib_from_rocksdb() {
-    /// In place of a revision, tells the client to request the key again.
+    /// The revision reported for a key beyond the limit. The client must request that key again.
     const NOT_FETCHED: u64 = 0;
     let db = store_with_large_values(40);
     let found = revisions(&read_with_values(&db, &keys(1..=40)));

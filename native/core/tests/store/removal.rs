@@ -1,9 +1,12 @@
 //! Tests the removal of a Raft group's replica from the store. The groups here come from shard
 //! splits, so their keys are neighbours under one RocksDB key prefix.
 //!
-//! `remove` drops the group and leaves a *tombstone*: a marker with the replica's id, so that the
-//! replica is not created again. `finish_removal` records that the group's Raft log is deleted too.
-//! Both flush. The group's *rows* (RocksDB key-value pairs) stay until `delete_unowned_rows`.
+//! `remove` drops the group and leaves a *tombstone*: a marker that bans the replica's id and all
+//! lower ones from this node. The group can return to the node, as a replica with a higher id.
+//! `finish_removal` records that the group's Raft log is deleted too. Both calls are durable.
+//!
+//! The group's *rows* (RocksDB key-value pairs) stay until `delete_unowned_rows`.
+//! `crash_and_replay` reopens the store without a flush, and applies the Raft logs again.
 
 use eraft_core::store::{AppliedPosition, KeyRange, Store, StoreError};
 
@@ -18,10 +21,10 @@ const REPLICA_ID: u64 = 7;
 const KEYS_PER_GROUP: usize = 100;
 
 fn value(n: usize) -> Vec<u8> {
-    incompressible_bytes(n as u64, 1000)
+    incompressible_bytes(/* seed */ n as u64, /* length */ 1000)
 }
 
-fn put_keys_with_prefix(shards: &mut ShardedStore, prefix: &str) {
+fn put_keys_in_first_group(shards: &mut ShardedStore, prefix: &str) {
     for n in 0..KEYS_PER_GROUP {
         let put = Batch::new().put(format!("{prefix}{n:03}").as_bytes(), &value(n));
         assert_eq!(shards.apply(FIRST_GROUP, put).status, APPLIED);
@@ -32,7 +35,7 @@ fn put_keys_with_prefix(shards: &mut ShardedStore, prefix: &str) {
 fn three_equal_groups() -> ShardedStore {
     let mut shards = ShardedStore::new();
     for prefix in ["a", "h", "p"] {
-        put_keys_with_prefix(&mut shards, prefix);
+        put_keys_in_first_group(&mut shards, prefix);
     }
     shards.split(FIRST_GROUP, MIDDLE_GROUP, b"h").unwrap();
     shards.split(MIDDLE_GROUP, LAST_GROUP, b"p").unwrap();
@@ -49,9 +52,10 @@ fn write_throwaway_row(store: &Store) {
     store.discard_staged_state(staged);
 }
 
-fn sst_bytes_after_compaction(shards: &ShardedStore) -> u64 {
+/// Deletes the rows that belong to no group, and makes RocksDB compact before measuring its size.
+fn sst_bytes_after_cleanup(shards: &ShardedStore) -> u64 {
     let store = shards.store();
-    // The test store compacts at four level-0 files, so eight flushes make it compact twice. Each
+    // The test store compacts at four level-0 files, so eight flushes are more than enough. Each
     // flush needs something to write.
     for _ in 0..8 {
         store.delete_unowned_rows();
@@ -68,13 +72,13 @@ fn remove_middle_group(shards: &mut ShardedStore) {
     assert_eq!(store.removed_replicas(), [(MIDDLE_GROUP, REPLICA_ID)]);
     assert_eq!(store.unfinished_removals(), [MIDDLE_GROUP]);
     store.finish_removal(MIDDLE_GROUP).unwrap();
-    shards.logs.remove(&MIDDLE_GROUP);
+    shards.logs.remove(&MIDDLE_GROUP); // Keeps `crash_and_replay` from replaying the group's log.
 }
 
-/// Checks that the middle group's third of the space is free, and that removing the others frees
-/// the rest.
+/// Checks that the middle group's third of the space is free. Then removes the other two groups,
+/// and checks that this frees the rest.
 fn check_space_is_freed(shards: &ShardedStore, initial_bytes: u64) {
-    let bytes = sst_bytes_after_compaction(shards);
+    let bytes = sst_bytes_after_cleanup(shards);
     assert!(bytes < initial_bytes * 3 / 4, "{bytes} of {initial_bytes}");
     for group in [FIRST_GROUP, LAST_GROUP] {
         assert_eq!(shards.keys(group).len(), KEYS_PER_GROUP);
@@ -82,31 +86,31 @@ fn check_space_is_freed(shards: &ShardedStore, initial_bytes: u64) {
     for group in [FIRST_GROUP, LAST_GROUP] {
         shards.store().remove(group, REPLICA_ID).unwrap();
     }
-    let bytes = sst_bytes_after_compaction(shards);
+    let bytes = sst_bytes_after_cleanup(shards);
     assert!(bytes < initial_bytes / 10, "{bytes} of {initial_bytes}");
 }
 
 #[test]
 fn a_removed_group_is_deleted_once_its_readers_are_done() {
     let mut shards = three_equal_groups();
-    let initial_bytes = sst_bytes_after_compaction(&shards);
-    let snapshot = shards.store().read_snapshot(MIDDLE_GROUP).unwrap();
+    let initial_bytes = sst_bytes_after_cleanup(&shards);
+    let rocksdb_snapshot = shards.store().read_snapshot(MIDDLE_GROUP).unwrap();
     remove_middle_group(&mut shards);
     shards.delete_unowned_rows();
 
     let entry = shards
-        .read_in_snapshot(&snapshot, &["h000"])
+        .read_in_snapshot(&rocksdb_snapshot, &["h000"])
         .entries
         .remove(0);
     assert_eq!(entry.unwrap().value, Some(value(0)));
-    drop(snapshot);
+    drop(rocksdb_snapshot);
     check_space_is_freed(&shards, initial_bytes);
 }
 
 #[test]
 fn a_removed_group_is_deleted_after_a_crash() {
     let mut shards = three_equal_groups();
-    let initial_bytes = sst_bytes_after_compaction(&shards);
+    let initial_bytes = sst_bytes_after_cleanup(&shards);
     remove_middle_group(&mut shards);
     shards.crash_and_replay();
 
@@ -133,6 +137,7 @@ fn a_group_without_state_serves_no_reads() {
             shards.get_from_memory(group, b"h000"),
             MemoryRead::NotInMemory
         );
+        // A scan can *pin* its RocksDB snapshot, which keeps it open for reading further pages.
         for scan in [
             ScanRequest::all_keys(),
             ScanRequest::all_keys().pinning_snapshot(),
@@ -145,7 +150,7 @@ fn a_group_without_state_serves_no_reads() {
     }
     assert_eq!(shards.pinned_snapshot_count(), 0);
     // The remaining groups still accept writes.
-    put_keys_with_prefix(&mut shards, "a");
+    put_keys_in_first_group(&mut shards, "a");
 }
 
 /// A lagging node can receive a group by Raft snapshot and remove it again, all before it applies
@@ -153,16 +158,16 @@ fn a_group_without_state_serves_no_reads() {
 #[test]
 fn a_late_split_does_not_bring_a_removed_group_back() {
     let mut shards = ShardedStore::new();
-    put_keys_with_prefix(&mut shards, "a");
-    put_keys_with_prefix(&mut shards, "h");
+    put_keys_in_first_group(&mut shards, "a");
+    put_keys_in_first_group(&mut shards, "h");
     remove_middle_group(&mut shards); // The group has no state here yet, but gets a tombstone.
-    let initial_bytes = sst_bytes_after_compaction(&shards);
+    let initial_bytes = sst_bytes_after_cleanup(&shards);
 
-    let created_child = shards.split(FIRST_GROUP, MIDDLE_GROUP, b"h");
-    assert!(created_child.is_none());
+    let created_group = shards.split(FIRST_GROUP, MIDDLE_GROUP, b"h");
+    assert!(created_group.is_none());
     assert_eq!(shards.key_range_of(MIDDLE_GROUP), None);
-    // The parent still deletes the keys that it gave away.
-    assert!(sst_bytes_after_compaction(&shards) < initial_bytes * 3 / 4);
+    // `FIRST_GROUP` still deletes the keys that it gave away.
+    assert!(sst_bytes_after_cleanup(&shards) < initial_bytes * 3 / 4);
     shards.crash_and_replay();
     assert_eq!(shards.keys(FIRST_GROUP).len(), KEYS_PER_GROUP);
 }
@@ -187,8 +192,7 @@ fn a_raft_snapshot_recreates_a_removed_group_and_keeps_its_tombstone() {
     assert_eq!(store.applied(MIDDLE_GROUP), position);
     assert_eq!(store.removed_replicas(), [(MIDDLE_GROUP, REPLICA_ID)]);
 
-    // A tombstone bans its replica id and all lower ones, so removing a lower id leaves it as it
-    // is.
+    // The tombstone already bans this lower id, so it does not change.
     store.remove(MIDDLE_GROUP, REPLICA_ID - 1).unwrap();
     assert_eq!(store.removed_replicas(), [(MIDDLE_GROUP, REPLICA_ID)]);
 }

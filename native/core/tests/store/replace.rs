@@ -1,7 +1,8 @@
 //! Tests the replacement of a Raft group's state, as done when a Raft snapshot is installed.
 //!
 //! A *row* is a RocksDB key with its value. The sender reads its rows with an *export*. The
-//! receiver adds them to a *staged state*, which readers cannot see until it is installed.
+//! receiver adds them to a *staged state*, which readers cannot see until it is installed. The rows
+//! of a replaced or abandoned state are *unowned*: they belong to no group, and are deleted later.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -44,7 +45,7 @@ fn with_sessions(count: usize, mut db: TestStore) -> TestStore {
     db
 }
 
-/// Exports one row per call, which also tests that an export can resume.
+/// Exports the state. Pauses after each row, to also test that an export can resume.
 fn state_of(db: &TestStore) -> State {
     const PAUSE_AFTER_ROW: bool = true;
     let mut export = db.store().export(GROUP).unwrap();
@@ -80,7 +81,7 @@ fn estimated_row_count(db: &TestStore) -> u64 {
     db.store().status().keys_estimate
 }
 
-/// Deletes the rows of replaced and abandoned states, unless a reader still uses them.
+/// Unowned rows that a reader still uses are kept.
 fn delete_unowned_rows_and_flush(db: &TestStore) {
     db.delete_unowned_rows();
     db.flush();
@@ -100,7 +101,7 @@ fn an_installed_state_completely_replaces_the_old_one() {
         .log_builder
         .record(&[Batch::new().put(b"buffered", b"old")]);
     db.execute_records(&record, WITHOUT_REPLIES).unwrap();
-    // It must also drop the values that these reads cache. Only key 15 is in the new state.
+    // It must also drop the values that these reads cache. The new state has key 15, but not 5.
     assert_eq!(db.value(&key(5)).unwrap(), b"old");
     assert_eq!(db.value(&key(15)).unwrap(), b"old");
 
@@ -127,6 +128,7 @@ fn the_log_and_the_client_sessions_continue_after_an_install() {
 
     // The receiver continues with the next log entry of the sender.
     db.log_builder = LogBuilder::starting_after(GROUP, sender.applied());
+    // A session numbers its requests, starting with sequence number 1.
     let reply = db.apply(Batch::in_session(session).sequence(1).put(b"k", b"v"));
     assert_eq!((reply.status, reply.last_sequence), (APPLIED, 1));
 }
@@ -141,7 +143,8 @@ fn a_staged_state_is_invisible_and_is_deleted_after_a_crash() {
     db.apply(Batch::new().put(&key(2), b"later"));
     assert_eq!(db.value(&key(2)).unwrap(), b"later");
 
-    db.flush_and_reopen();
+    db.flush(); // Makes the staged rows survive the crash.
+    db.crash_and_reopen();
     assert_eq!(db.value(&key(2)).unwrap(), b"later");
     assert_eq!(db.applied().index, 2);
     let count_with_staged_rows = estimated_row_count(&db);
@@ -160,20 +163,23 @@ fn a_staged_state_is_invisible_and_is_deleted_after_a_crash() {
 #[test]
 fn a_replaced_state_is_kept_while_it_has_readers() {
     let db = store_with(0..30, b"old");
-    db.flush(); // Puts the old rows into an SST file.
+    db.flush(); // The readers below will need the old rows from an SST file, not the memtable.
     let (old, new) = (state_of(&db), incoming_state());
-    let snapshot = db.read_snapshot();
+    let rocksdb_snapshot = db.read_snapshot();
     let mut export = db.store().export(GROUP).unwrap();
     replace_state(&db, &new);
     db.delete_unowned_rows();
 
-    let entry = db.read_in_snapshot(&snapshot, &[key(25)]).entries.remove(0);
+    let entry = db
+        .read_in_snapshot(&rocksdb_snapshot, &[key(25)])
+        .entries
+        .remove(0);
     assert_eq!(entry.unwrap().value.unwrap(), b"old");
     assert_eq!(collect_rows(&mut export), old.rows);
     assert_eq!(export.applied(), old.applied);
 
     let count_with_old_rows = estimated_row_count(&db);
-    drop((snapshot, export));
+    drop((rocksdb_snapshot, export));
     delete_unowned_rows_and_flush(&db);
     assert!(estimated_row_count(&db) < count_with_old_rows);
     assert_eq!(state_of(&db), new);
@@ -198,7 +204,8 @@ fn each_step_of_an_install_can_be_retried_after_a_failed_write() {
     }
     let log_base = b"log base".to_vec();
     fail_once_and_retry(&|| {
-        store.install_state(GROUP, &staged, KeyRange::default(), new.applied, &log_base)
+        let all_keys = KeyRange::default();
+        store.install_state(GROUP, &staged, all_keys, new.applied, &log_base)
     });
     assert_eq!(state_of(&db), new);
     assert_eq!(store.pending_log_bases().unwrap(), [(GROUP, log_base)]);
@@ -208,9 +215,9 @@ fn each_step_of_an_install_can_be_retried_after_a_failed_write() {
 
 const KEYS_IN_BOTH_STATES: Range<u32> = 0..80;
 
-/// Checks that a read sees only one of the two states. `ReadTier::All` may read the disk and
-/// `ReadTier::Memory` may not. Returns false if the read was skipped for that reason.
-fn check_one_read(store: &Store, tier: ReadTier, old: &State) -> bool {
+/// Reads all keys at once, and checks that the values are all old or all new. Returns false if
+/// there were no values to check, because `tier` is `Memory` and the read needed the disk.
+fn check_state_is_unmixed(store: &Store, tier: ReadTier, old: &State) -> bool {
     // A key that is in both states must never appear to be absent.
     assert_ne!(store.get_from_memory(GROUP, &key(40)), MemoryRead::Absent);
     let keys: Vec<_> = KEYS_IN_BOTH_STATES.map(key).collect();
@@ -240,7 +247,7 @@ fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
         for tier in [ReadTier::Memory, ReadTier::All] {
             scope.spawn(move || {
                 while !done.load(Ordering::Relaxed) {
-                    if check_one_read(store, tier, old) {
+                    if check_state_is_unmixed(store, tier, old) {
                         reads_checked.fetch_add(1, Ordering::Relaxed);
                     }
                 }

@@ -1,5 +1,7 @@
-//! Tests the number, lifetime and ids of the RocksDB snapshots that scans keep open (*pin*) in
-//! order to read all their pages from one state.
+//! To read all its pages from one state, a scan *pins* a RocksDB snapshot: the store keeps the
+//! snapshot open under an id. Tests the number, lifetime and ids of these snapshots.
+//!
+//! Two ids are reserved: `PIN_NEW_SNAPSHOT` asks for a new snapshot, and `NO_SNAPSHOT` for none.
 
 use eraft_core::store::StoreError::{SnapshotLost, TooManySnapshots};
 use eraft_core::store::{StoreError, StoreLimits, StoreOptions};
@@ -29,7 +31,7 @@ fn read_first_page(db: &TestStore, snapshot_id: u64, AtMs(now): AtMs) -> Result<
     Ok(decode_scan_page(&page).snapshot_id)
 }
 
-/// Starts a scan with the reserved id that asks for a new snapshot, and returns the real id.
+/// Starts a scan in a new snapshot, and returns the id of that snapshot.
 fn pin_snapshot(db: &TestStore, now: AtMs) -> Result<u64, StoreError> {
     read_first_page(db, PIN_NEW_SNAPSHOT, now)
 }
@@ -50,10 +52,11 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
     assert_ne!(active, idle);
     assert_eq!(pin_snapshot(db, AtMs(50)), Err(TooManySnapshots));
 
-    // Each page restarts the idle time of its snapshot.
+    // Each read restarts the idle timer of its snapshot, even a read of the same page.
     assert!(read_first_page(db, active, AtMs(100)).is_ok());
     assert_eq!(read_first_page(db, idle, AtMs(101)), Err(SnapshotLost));
     assert!(read_first_page(db, active, AtMs(200)).is_ok());
+    // The expiry of `idle` has made room for another snapshot.
     let _abandoned = pin_snapshot(db, AtMs(200)).unwrap();
 
     db.store().close_scan_snapshot(active);
@@ -87,7 +90,8 @@ fn scan_snapshot_ids_differ_between_restarts() {
     });
     assert!(ids[0] != ids[1] && ids[1] != ids[2]);
     for id in ids {
-        assert!(id != NO_SNAPSHOT && id != PIN_NEW_SNAPSHOT, "a reserved id");
+        assert_ne!(id, NO_SNAPSHOT);
+        assert_ne!(id, PIN_NEW_SNAPSHOT);
         // Clients hold the id in a JavaScript number.
         assert!(id <= JAVASCRIPT_SAFE_INTEGER_MAX);
     }

@@ -7,6 +7,9 @@
 //! A batch gets one `Reply`, with the results of its commands. A *duplicate* is a retry of an
 //! applied batch. Session ids can be guessed, so each batch must carry the *secret* that the client
 //! chose for the session. A *record* is a Raft log entry, and holds one or more batches.
+//!
+//! Every session here has the secret `SECRET`, which its batches carry by default.
+//! `acknowledging(n)` acknowledges the results of all batches up to sequence number n.
 
 use eraft_core::command::limits::SESSION_RESULT_BYTES_MAX;
 use eraft_core::store::StoreLimits;
@@ -85,7 +88,7 @@ fn batches_apply_in_sequence_and_once() {
     let db = &mut TestStore::new();
     let session = Session::open(db);
     assert_eq!(session.id, 1, "the revision of the command that opened it");
-    let increment = |sequence| {
+    let batch_number = |sequence| {
         session
             .empty_batch(sequence)
             .increment(b"n", 1)
@@ -93,32 +96,32 @@ fn batches_apply_in_sequence_and_once() {
     };
     let results_with_counter_at = |n| [CommandResult::number(n), CommandResult::ok()];
 
-    let first = db.apply(increment(1));
+    let first = db.apply(batch_number(1));
     assert_eq!(first.status, APPLIED);
     assert_eq!((first.first_revision, first.last_sequence), (2, 1));
-    assert_rejected(db, increment(3), SEQUENCE_GAP, LastSequence(1));
-    let second = db.apply(increment(2));
+    assert_rejected(db, batch_number(3), SEQUENCE_GAP, LastSequence(1));
+    let second = db.apply(batch_number(2));
     assert_eq!(second.results, results_with_counter_at(2));
 
     // A duplicate gets the original reply, with the session's current sequence number.
     assert_eq!(
-        db.apply(increment(1)),
+        db.apply(batch_number(1)),
         Reply {
             last_sequence: 2,
             ..first
         }
     );
-    assert_eq!(db.apply(increment(2).acknowledging(1)), second);
+    assert_eq!(db.apply(batch_number(2).acknowledging(1)), second);
     assert_eq!(db.value(b"n").unwrap(), b"2");
 
-    let third = db.apply(increment(3).acknowledging(2));
+    let third = db.apply(batch_number(3).acknowledging(2));
     assert_eq!(third.results, results_with_counter_at(3));
-    for acknowledged in [increment(2).acknowledging(1), increment(1)] {
+    for acknowledged in [batch_number(2).acknowledging(1), batch_number(1)] {
         assert_rejected(db, acknowledged, RESULTS_DISCARDED, LastSequence(3));
     }
 }
 
-/// Plain puts and deletes return nothing, so their reply has no results.
+/// If a batch has only plain puts and deletes, which return nothing, its reply has no results.
 #[test]
 fn a_duplicate_of_a_batch_without_results_gets_its_original_revision() {
     let db = &mut TestStore::new();
@@ -205,14 +208,24 @@ fn duplicates_within_one_record_are_applied_once() {
     let fourth = || session.put_batch(4).acknowledging(1);
     let replies = db.apply_in_one_record(&[first(), first(), second, first(), fourth()]);
 
-    assert_eq!(replies[1], replies[0]);
-    assert_eq!(replies[2].results, [CommandResult::number(2)]);
+    let [
+        original,
+        duplicate,
+        second_reply,
+        acknowledged_duplicate,
+        after_gap,
+    ] = &replies[..]
+    else {
+        panic!("expected one reply per batch");
+    };
+    assert_eq!(duplicate, original);
+    assert_eq!(second_reply.results, [CommandResult::number(2)]);
     assert_eq!(
-        replies[3],
+        *acknowledged_duplicate,
         rejection(&first(), RESULTS_DISCARDED, LastSequence(2))
     );
     assert_eq!(
-        replies[4],
+        *after_gap,
         rejection(&fourth(), SEQUENCE_GAP, LastSequence(2))
     );
     assert_eq!(db.value(b"n").unwrap(), b"2");
@@ -232,6 +245,7 @@ fn saved_results_and_acknowledgements_survive_a_crash() {
         if flush_before_crash {
             db.flush();
         }
+        // Without a flush, the store rebuilds the saved results by applying the log again.
         db.crash_and_replay();
         assert_eq!(db.apply(batch.clone()), original);
 
@@ -250,10 +264,12 @@ fn results_too_large_to_save_are_discarded() {
     let large_value = vec![b'x'; SESSION_RESULT_BYTES_MAX + 1];
     db.apply(Batch::new().put(b"k", &large_value));
     let original = db.apply(batch.clone());
-    assert!(original.results[0].entry.as_ref().unwrap().value == Some(large_value));
+    let deleted = original.results[0].entry.as_ref().unwrap();
+    assert!(deleted.value == Some(large_value));
 
     let duplicate = db.apply(batch);
     assert_eq!(duplicate.status, RESULTS_DISCARDED);
+    // The batch is not acknowledged, so the session still knows its revision.
     assert_eq!(duplicate.first_revision, original.first_revision);
     assert!(duplicate.results.is_empty());
 }
@@ -302,9 +318,11 @@ fn results_are_saved_even_if_the_caller_does_not_request_them() {
     let replicated = follower.try_apply_records(&leader.log.concat(), WITHOUT_REPLIES);
     assert!(replicated.unwrap().replies_by_record.is_empty());
 
-    let duplicate = leader.log_builder.record(&[batch]);
+    let record_with_duplicate = leader.log_builder.record(&[batch]);
     let reply_from = |db: &TestStore| {
-        let executed = db.try_apply_records(&duplicate, WITH_REPLIES).unwrap();
+        let executed = db
+            .try_apply_records(&record_with_duplicate, WITH_REPLIES)
+            .unwrap();
         executed.replies_by_record.concat().remove(0)
     };
     let leader_reply = reply_from(leader);
@@ -312,7 +330,7 @@ fn results_are_saved_even_if_the_caller_does_not_request_them() {
     assert_eq!(reply_from(&follower), leader_reply);
 }
 
-/// Backups contain all rows (RocksDB keys and values), so those must not reveal secrets.
+/// Backups contain a Raft group's rows (RocksDB keys and values), so those must not reveal secrets.
 #[test]
 fn no_row_contains_a_session_secret() {
     let db = &mut TestStore::new();

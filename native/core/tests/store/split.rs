@@ -4,6 +4,9 @@
 //! holds the commands of one client request, and each command takes the next *revision*, a counter
 //! of its group. A *row* is a RocksDB key with its value.
 //!
+//! `split` moves the keys from the split key upwards to a child group. It returns the child, or
+//! `None` if it created no group.
+//!
 //! The cluster's own *metadata* has separate keys: the metadata key "a" is unrelated to the client
 //! key "a". A shard holds either client keys or metadata.
 
@@ -43,7 +46,7 @@ fn range(start: &[u8], end: &[u8]) -> KeyRange {
     }
 }
 
-/// Deletes the rows that no group owns, and restarts from the flushed state.
+/// A split can leave rows behind that no group owns. Deletes them, flushes, and restarts.
 fn delete_unowned_rows_and_restart(shards: &mut ShardedStore) {
     shards.delete_unowned_rows();
     shards.flush();
@@ -79,8 +82,8 @@ fn a_split_moves_the_keys_from_the_split_key_upwards_to_the_child() {
     // The three puts took revisions 1 to 3. Both groups continue from there.
     assert_eq!(shards.apply(PARENT, put_keys(&["b"])).first_revision, 4);
     assert_eq!(shards.apply(CHILD, put_keys(&["n", "o"])).first_revision, 4);
-    let entry = shards.read(CHILD, &[b"o"]).unwrap().remove(0);
-    assert_eq!(entry.unwrap().revision, 5);
+    let key_o = shards.read(CHILD, &[b"o"]).unwrap().remove(0);
+    assert_eq!(key_o.unwrap().revision, 5);
 }
 
 #[test]
@@ -100,7 +103,8 @@ fn a_batch_with_any_key_of_another_shard_is_rejected_entirely() {
     ] {
         let reply = shards.apply(PARENT, batch.clone());
         assert_eq!(reply.status, WRONG_SHARD, "{batch:?}");
-        assert_eq!((reply.first_revision, reply.results), (0, vec![]));
+        assert_eq!(reply.first_revision, 0, "no revision was assigned");
+        assert!(reply.results.is_empty(), "{batch:?}");
     }
     assert_eq!(
         shards.apply(CHILD, Batch::new().delete_all()).status,
@@ -131,7 +135,8 @@ fn a_batch_may_reach_up_to_the_bounds_of_its_shard() {
     }
 }
 
-/// A session numbers a client's batches to detect duplicates, and is protected by a secret.
+/// A session numbers a client's batches to detect duplicates, and is protected by a secret, here
+/// `SECRET`. A reply's `last_sequence` is the number of the session's last applied batch.
 #[test]
 fn a_duplicate_of_a_batch_applied_before_the_split_gets_its_original_reply() {
     let mut shards = ShardedStore::new();
@@ -176,6 +181,7 @@ fn reads_of_another_shards_keys_are_rejected() {
     let mut shards = store_with_keys(&["a", "z"]);
     shards.split(PARENT, CHILD, b"m");
     assert_eq!(shards.read(PARENT, &[b"a", b"z"]), Err(WrongShard));
+    // This scan stays below the split key, but asks for metadata, which the parent does not hold.
     let cluster_metadata = ScanRequest {
         end: b"m".to_vec(),
         is_for_cluster_metadata: true,
@@ -200,11 +206,12 @@ fn reads_of_another_shards_keys_are_rejected() {
 fn a_scan_whose_snapshot_predates_the_split_can_continue() {
     let mut shards = store_with_keys(&["a", "z"]);
     let one_key = || ScanRequest::all_keys().limit(1);
-    // Pinning keeps the scan's RocksDB snapshot open for later pages.
+    // Pinning keeps the scan's RocksDB snapshot open for later requests.
     let first_page = shards
         .scan_group(PARENT, &one_key().pinning_snapshot())
         .unwrap();
     shards.split(PARENT, CHILD, b"m");
+    // The request still spans all keys, which the parent owned when the snapshot was taken.
     let page = shards.scan_group(PARENT, &one_key().in_snapshot(first_page.snapshot_id));
     assert_eq!(page.unwrap().entries.len(), 1);
 }
@@ -221,6 +228,7 @@ fn a_split_at_the_empty_key_leaves_only_cluster_metadata_in_the_parent() {
     let mut status_of = |batch| shards.apply(PARENT, batch).status;
     assert_eq!(status_of(put_keys(&["b"])), WRONG_SHARD);
     assert_eq!(status_of(put_keys(&["a"]).for_cluster_metadata()), APPLIED);
+    // The parent keeps the sessions that were opened before the split.
     let in_old_session = Batch::in_session(session).sequence(1).put(b"s", b"1");
     assert_eq!(status_of(in_old_session.for_cluster_metadata()), APPLIED);
 
@@ -232,22 +240,24 @@ fn a_split_at_the_empty_key_leaves_only_cluster_metadata_in_the_parent() {
         };
         assert_eq!(shards.key_range_of(PARENT), Some(all_metadata));
         assert_eq!(shards.key_range_of(CHILD), Some(all_client_keys));
-        assert_eq!(shards.keys(PARENT), ["a", "s"]);
-        assert_eq!(shards.keys(CHILD), ["a", "z"]);
+        assert_eq!(shards.keys(PARENT), ["a", "s"], "metadata keys");
+        assert_eq!(shards.keys(CHILD), ["a", "z"], "client keys");
     };
     check_ownership(&shards);
-    // Cleaning up after the split harms neither group, whether a crash undoes the cleanup (first)
-    // or the cleanup is flushed (second).
+
+    // Deleting unowned rows harms neither group if a crash undoes the deletion.
     shards.flush();
     shards.delete_unowned_rows();
     shards.crash_and_replay();
     check_ownership(&shards);
+
+    // Nor does it harm them if the deletion is flushed.
     delete_unowned_rows_and_restart(&mut shards);
     check_ownership(&shards);
 
     assert!(
         shards.split(PARENT, THIRD_GROUP, b"").is_none(),
-        "allowed only once"
+        "a split at the empty key is allowed only once"
     );
     assert!(shards.split(CHILD, THIRD_GROUP, b"b").is_some());
 }
@@ -268,6 +278,7 @@ fn an_invalid_split_changes_nothing() {
         ("the child's id is 0", split_at(b"c", 0).encode()),
         ("at the end of the range", at_key(b"m")),
         ("beyond the range", at_key(b"x")),
+        // The empty key is valid only in a group that owns all client keys.
         ("at the start of the range", at_key(b"")),
         ("key too long", at_key(&[b'c'; KEY_BYTES_MAX + 1])),
         ("Raft configuration too large", oversized.encode()),
@@ -291,7 +302,7 @@ fn an_invalid_split_changes_nothing() {
 
 /// Creates the child from a Raft snapshot that holds only the key "m".
 fn install_child_snapshot(shards: &ShardedStore, value: &[u8], position: AppliedPosition) {
-    // A staged state holds the rows of a Raft snapshot until it is installed.
+    // The snapshot's rows are first *staged*: written, but hidden from readers until installed.
     let snapshot = shards.store().create_staged_state();
     shards
         .stage_rows(&snapshot, &[data_row(b"m", value, position.revision)])
@@ -312,7 +323,8 @@ fn a_late_split_does_not_change_an_existing_child() {
         ..AppliedPosition::default()
     };
     install_child_snapshot(&shards, b"newer", position);
-    assert!(shards.split(PARENT, CHILD, b"m").is_none());
+    let created_group = shards.split(PARENT, CHILD, b"m");
+    assert!(created_group.is_none());
 
     let check_state = |shards: &ShardedStore| {
         assert_eq!(shards.store().applied(CHILD), position);

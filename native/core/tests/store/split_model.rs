@@ -2,8 +2,11 @@
 //!
 //! A `Batch` holds the commands of one client request. A *session* numbers a client's batches to
 //! detect retries. Each command takes the next *revision*, a counter of its group, even if it is
-//! rejected. A split moves the keys from its split key upwards from a *parent* group to a new
-//! *child* group.
+//! rejected. In a split, a *parent* group hands all keys >= the split key to a new *child* group.
+//!
+//! A group holds either client keys or the cluster's metadata, which is a separate key space. The
+//! initial group starts with all client keys. If it splits at the empty key, it hands them all to
+//! the child, and holds the metadata from then on.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -12,7 +15,7 @@ use eraft_core::record::KIND_SPLIT;
 use proptest::prelude::*;
 
 use crate::support::batches::batch_status::{APPLIED, SEQUENCE_GAP, UNKNOWN_SESSION, WRONG_SHARD};
-use crate::support::batches::{Batch, GROUP, split_at};
+use crate::support::batches::{Batch, GROUP as INITIAL_GROUP, split_at};
 use crate::support::seeds;
 use crate::support::shards::{ShardedStore, StoreHelpers};
 
@@ -44,7 +47,7 @@ struct Write {
     group: Selector,
     session: Option<(Selector, Sequence)>,
     commands: Vec<Command>,
-    /// A group holds either client keys or the cluster's metadata. This addresses the other kind.
+    /// Sends a batch for the metadata to a group that holds client keys, or the reverse.
     is_for_wrong_kind_of_keys: bool,
 }
 
@@ -103,8 +106,7 @@ struct GroupModel {
     /// The group owns the keys in `start..end`. An empty bound means no limit on that side.
     start: Key,
     end: Key,
-    /// True once the group has handed all client keys to a child. It then accepts only batches for
-    /// the cluster's metadata, which has its own keys.
+    /// Whether the group's keys are metadata instead of client keys.
     holds_cluster_metadata: bool,
     /// The revision of each key's last write.
     revisions_by_key: BTreeMap<Key, u64>,
@@ -121,16 +123,16 @@ impl GroupModel {
         key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..])
     }
 
-    fn contains_range(&self, first: &[u8], end: &[u8]) -> bool {
+    fn contains_range(&self, start: &[u8], end: &[u8]) -> bool {
         let ends_inside = self.end.is_empty() || (!end.is_empty() && end <= &self.end[..]);
-        (self.start.is_empty() || first >= &self.start[..]) && ends_inside
+        (self.start.is_empty() || start >= &self.start[..]) && ends_inside
     }
 
     fn is_routed_correctly(&self, commands: &[Command], is_for_cluster_metadata: bool) -> bool {
         is_for_cluster_metadata == self.holds_cluster_metadata
             && commands.iter().all(|command| match command {
                 Command::Put(key) | Command::Delete(key) => self.contains(key),
-                Command::DeleteRange(first, end) => self.contains_range(first, end),
+                Command::DeleteRange(start, end) => self.contains_range(start, end),
             })
     }
 
@@ -147,6 +149,7 @@ impl GroupModel {
             let last_sequence = first_revisions.len() as u64;
             match batch.sequence.cmp(&(last_sequence + 1)) {
                 Ordering::Less => {
+                    // A duplicate changes nothing, and gets the revision of the original batch.
                     return applied(first_revisions[batch.sequence as usize - 1], last_sequence);
                 }
                 Ordering::Greater => return rejected(SEQUENCE_GAP, last_sequence),
@@ -162,9 +165,9 @@ impl GroupModel {
             match command {
                 Command::Put(key) => _ = self.revisions_by_key.insert(key.clone(), revision),
                 Command::Delete(key) => _ = self.revisions_by_key.remove(key),
-                Command::DeleteRange(first, end) => self
+                Command::DeleteRange(start, end) => self
                     .revisions_by_key
-                    .retain(|key, _| key < first || (!end.is_empty() && key >= end)),
+                    .retain(|key, _| key < start || (!end.is_empty() && key >= end)),
             }
         }
         applied(first_revision, batch.sequence)
@@ -176,7 +179,8 @@ impl GroupModel {
         let owns_all_keys =
             self.start.is_empty() && self.end.is_empty() && !self.holds_cluster_metadata;
         let is_inside = !key.is_empty() && self.contains(key) && *key > self.start;
-        if !(is_inside || key.is_empty() && owns_all_keys) {
+        let hands_over_all_keys = key.is_empty() && owns_all_keys;
+        if !is_inside && !hands_over_all_keys {
             return None;
         }
         let split_off = GroupModel {
@@ -187,8 +191,11 @@ impl GroupModel {
             next_revision: self.next_revision,
             ..GroupModel::default()
         };
-        self.end = key.clone();
-        self.holds_cluster_metadata |= key.is_empty();
+        if hands_over_all_keys {
+            self.holds_cluster_metadata = true;
+        } else {
+            self.end = key.clone();
+        }
         Some(split_off)
     }
 }
@@ -277,6 +284,7 @@ impl Harness {
             let id = self.sessions[selector % self.sessions.len()];
             let last_sequence = model.sessions.get(&id).map_or(0, Vec::len) as u64;
             batch = Batch::in_session(id).sequence(match sequence {
+                // A new session has no batch to repeat, so it sends its first one instead.
                 Sequence::Duplicate => last_sequence.max(1),
                 Sequence::Next => last_sequence + 1,
                 Sequence::Gap => last_sequence + 2,
@@ -291,7 +299,7 @@ impl Harness {
             batch = match command {
                 Command::Put(key) => batch.put(key, b"value"),
                 Command::Delete(key) => batch.delete(key),
-                Command::DeleteRange(first, end) => batch.delete_range(first, end),
+                Command::DeleteRange(start, end) => batch.delete_range(start, end),
             };
         }
         let reply = model.write(&batch, &write.commands);
@@ -316,18 +324,21 @@ impl Harness {
 
     fn remove(&mut self, group: u32) {
         // The initial group stays, so that later steps always have a group to select.
-        if group == GROUP {
+        if group == INITIAL_GROUP {
             return;
         }
         self.apply_and_check(group);
         let store = self.shards.store();
-        store.remove(group, /* replica_id */ 1).unwrap();
+        let arbitrary_replica_id = 1;
+        store.remove(group, arbitrary_replica_id).unwrap();
         store.finish_removal(group).unwrap(); // Records that the group's Raft log is deleted too.
         self.shards.logs.remove(&group);
         self.models.remove(&group);
     }
 
     fn crash(&mut self) {
+        // Checks the outstanding replies first, because the replay discards replies. The crash
+        // still loses all changes since the last flush.
         for group in self.group_ids() {
             self.apply_and_check(group);
         }
@@ -343,7 +354,8 @@ impl Harness {
         // A real cluster never reuses the id of another live group, so the test picks a fresh one.
         // The parent's own id is kept, to test an invalid split.
         if child_id != parent && self.models.contains_key(&child_id) {
-            child_id = CHILD_IDS.end + self.used_group_ids.len() as u32;
+            let id_above_all_used = CHILD_IDS.end + self.used_group_ids.len() as u32;
+            child_id = id_above_all_used;
         }
         let model = self.models.get_mut(&parent).unwrap();
         let split_off = if child_id == parent {
@@ -351,7 +363,8 @@ impl Harness {
         } else {
             model.split(key)
         };
-        let was_removed = self.used_group_ids.contains(&child_id);
+        let was_removed =
+            self.used_group_ids.contains(&child_id) && !self.models.contains_key(&child_id);
         let expected_child = split_off.filter(|_| !was_removed);
 
         let payload = split_at(key, child_id).encode();
@@ -359,8 +372,8 @@ impl Harness {
             .log(parent)
             .append_without_commands(KIND_SPLIT, &payload);
         self.apply_and_check(parent);
-        let child = self.shards.create_log_for_new_child();
-        assert_eq!(child.is_some(), expected_child.is_some());
+        let store_created_child = self.shards.create_log_for_new_child().is_some();
+        assert_eq!(store_created_child, expected_child.is_some());
         if let Some(model) = expected_child {
             self.used_group_ids.push(child_id);
             self.models.insert(child_id, model);
@@ -382,7 +395,7 @@ fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         5 => key().prop_map(Command::Put),
         2 => key().prop_map(Command::Delete),
-        1 => (bound(), bound()).prop_map(|(first, end)| Command::DeleteRange(first, end)),
+        1 => (bound(), bound()).prop_map(|(start, end)| Command::DeleteRange(start, end)),
     ]
 }
 
@@ -430,9 +443,9 @@ proptest! {
         };
         let mut harness = Harness {
             shards: ShardedStore::new(),
-            models: BTreeMap::from([(GROUP, model)]),
+            models: BTreeMap::from([(INITIAL_GROUP, model)]),
             sessions: Vec::new(),
-            used_group_ids: vec![GROUP],
+            used_group_ids: vec![INITIAL_GROUP],
         };
         for step in &steps {
             harness.run_step(step);

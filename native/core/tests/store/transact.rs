@@ -4,6 +4,9 @@
 //! Each transaction, and each command outside one, takes the next *revision* (a counter that starts
 //! at 1), even if it fails. A key keeps the revision of its last write. An `Entry` is a value with
 //! that revision.
+//!
+//! `apply` returns the whole reply to a batch, and `apply_for_results` only its `results` field.
+//! A result names a failed condition or operation by its index in the transaction, from 0.
 
 use crate::support::batches::batch_status::APPLIED;
 use crate::support::batches::command_status::{CONDITION_FAILED, NOT_A_NUMBER, OVER_LIMIT};
@@ -14,7 +17,7 @@ const REVISION_OF_ABSENT_KEY: u64 = 0;
 
 /// The first result of a transaction whose conditions have failed. One more result follows it for
 /// each failed condition.
-fn failed_condition_count(count: u16) -> CommandResult {
+fn summary_of_failed_conditions(count: u16) -> CommandResult {
     CommandResult {
         failed_condition_count: count,
         ..CommandResult::status(CONDITION_FAILED)
@@ -34,7 +37,12 @@ fn a_failed_compare_and_swap_returns_the_current_entry() {
     let mut db = TestStore::new();
     let put_if_revision_is =
         |revision| Batch::new().transaction(|t| t.if_revision_is(b"k", revision).put(b"k", b"v"));
-    let failure_with = |entry| [failed_condition_count(1), condition_failed_at(0, entry)];
+    let failure_with = |entry| {
+        [
+            summary_of_failed_conditions(1),
+            condition_failed_at(0, entry),
+        ]
+    };
     assert_eq!(
         db.apply_for_results(put_if_revision_is(1)),
         failure_with(None)
@@ -42,6 +50,7 @@ fn a_failed_compare_and_swap_returns_the_current_entry() {
 
     let created = db.apply(put_if_revision_is(REVISION_OF_ABSENT_KEY));
     assert_eq!(created.status, APPLIED);
+    // This is the revision of the batch's first command. The failed attempt took revision 1.
     assert_eq!(created.first_revision, 2);
     assert_eq!(
         created.command_count, 1,
@@ -77,7 +86,7 @@ fn every_failed_condition_is_reported() {
         .put(b"e", b"3");
     let expected = [
         CommandResult::ok(),
-        failed_condition_count(4),
+        summary_of_failed_conditions(4),
         condition_failed_at(1, Some(Entry::with_value(b"1").at_revision(1))),
         condition_failed_at(3, Some(Entry::with_value(b"2").at_revision(2))),
         condition_failed_at(4, None),
@@ -122,8 +131,8 @@ fn a_failing_operation_undoes_the_whole_transaction() {
         })
         .append_to_value(b"t", b"56");
     let new_length = CommandResult::number;
-    let position_of_increment = 4;
-    let failure = CommandResult::transaction_failed_at(position_of_increment, NOT_A_NUMBER);
+    let index_of_increment = 4;
+    let failure = CommandResult::transaction_failed_at(index_of_increment, NOT_A_NUMBER);
     assert_eq!(
         db.apply_for_results(batch),
         [new_length(4), failure, new_length(6)]
@@ -141,8 +150,8 @@ fn an_overflowing_increment_undoes_the_whole_transaction() {
     let counter_max = ((1u64 << 53) - 1).to_string();
     let batch =
         Batch::new().transaction(|t| t.put(b"n", counter_max.as_bytes()).increment(b"n", 1));
-    let position_of_increment = 1;
-    let failure = CommandResult::transaction_failed_at(position_of_increment, OVER_LIMIT);
+    let index_of_increment = 1;
+    let failure = CommandResult::transaction_failed_at(index_of_increment, OVER_LIMIT);
     assert_eq!(db.apply_for_results(batch), [failure]);
     assert_eq!(db.value(b"n"), None);
 }

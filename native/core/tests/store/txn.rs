@@ -1,13 +1,14 @@
 //! Tests the steps of a cross-shard transaction in the store:
 //!
 //! 1. Prepare: the *participant* shard locks its keys and returns their values, the read set.
-//! 2. Import: the *coordinator* shard copies the read set, and executes commands on the copies.
+//! 2. Import: the *coordinator* shard copies the read set. The client's commands then run on the
+//!    copies.
 //! 3. Decide: the coordinator returns the resulting write set, in chunks.
 //! 4. Resolve: the participant applies the write set and unlocks the keys.
 //! 5. Forget: the coordinator deletes its record of the transaction.
 //!
-//! Each shard is a Raft group, and numbers its commands with *revisions*. Each step is one command.
-//! A `Batch` holds the commands of one request. Times are in milliseconds.
+//! Each shard is a Raft group, and numbers its commands with *revisions*. Each step has its own
+//! kind of command. A `Batch` holds the commands of one request. Times are in milliseconds.
 
 use eraft_core::command::{flag, kind};
 use eraft_core::store::{Deadlines, Store, StoreError};
@@ -43,6 +44,7 @@ impl ShardedStore {
     /// Returns the output of a step, or `None` if the step was rejected.
     fn apply_step(&mut self, group: u32, command: Command) -> Option<Vec<u8>> {
         let mut reply = self.apply(group, Batch::new().command(command));
+        // A step returns its output in the field where other commands return a key's value.
         reply.results.remove(0).entry?.value
     }
 
@@ -79,8 +81,8 @@ impl ShardedStore {
 
     /// Executes `batch` on the coordinator's copies, and returns its status.
     fn execute_on_copies(&mut self, mut batch: Batch) -> u8 {
-        for command in &mut batch.headers {
-            command.set_flags(flag::CROSS_SHARD);
+        for command_header in &mut batch.headers {
+            command_header.set_flags(flag::CROSS_SHARD);
         }
         self.apply(COORDINATOR, batch).status
     }
@@ -125,7 +127,7 @@ impl ShardedStore {
             }
         }
         self.flush();
-        self.crash_and_replay();
+        self.crash_and_replay(); // After the flush, no log entry is left to replay.
     }
 }
 
@@ -192,6 +194,7 @@ fn a_transaction_completes_across_restarts_and_a_split_of_the_participant() {
 #[test]
 fn an_import_requires_the_current_term_and_a_later_revision() {
     let mut shards = two_shards();
+    // The prepare takes a revision of the participant, which puts it ahead of the coordinator.
     let read_set = &shards.prepare(&["a"]).unwrap();
     assert!(
         !shards.import(read_set, Term(1)),
@@ -226,6 +229,7 @@ fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
         assert!(is_accepted(chunk));
     }
     let changes = watcher.next_changes(&shards).unwrap();
+    // `assert_eq!` would print megabytes on failure.
     assert!(changes == [format!("put a={value}"), format!("put a={value}y")]);
 }
 
@@ -241,6 +245,9 @@ fn keys_expire_by_the_participants_clock_and_not_while_locked() {
     let lock = &shards.prepare_and_import(&["a", "b", "c"]);
     shards.execute_on_copies(increment(b"a"));
     shards.execute_on_copies(Batch::new().put_with_ttl(b"c", b"new", 200));
+    // By the participant's clock, "b" expires at time 10, "a" at 100 (an increment keeps the TTL),
+    // and "c" at 200.
+    //
     // At time 50, "b" has expired but is locked, so the store postpones its deletion by 250 ms.
     let mut now = 50;
     shards.advance_time(PARTICIPANT, now);
@@ -296,6 +303,7 @@ fn merging_a_lagging_shard_does_not_overwrite_keys_of_its_split_child() {
             .put(b"c", b"newer")
             .put_with_ttl(b"d", b"1", 100),
     );
+    // "d" expires by the child's clock. The lagging shard's older clock must not bring it back.
     ahead.advance_time(CHILD, 200);
 
     let merged = merge(&[
@@ -305,5 +313,5 @@ fn merging_a_lagging_shard_does_not_overwrite_keys_of_its_split_child() {
     ]);
     assert_eq!(merged.value(PARTICIPANT, b"a").unwrap(), b"2");
     assert_eq!(merged.value(PARTICIPANT, b"c").unwrap(), b"newer");
-    assert_eq!(merged.value(PARTICIPANT, b"d"), None, "it stays expired");
+    assert_eq!(merged.value(PARTICIPANT, b"d"), None);
 }

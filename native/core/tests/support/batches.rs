@@ -10,13 +10,14 @@ use eraft_core::record::{self, Header, KIND_COMMANDS, RecordView};
 use eraft_core::store::AppliedPosition;
 use flatbuffers::FlatBufferBuilder;
 
+// Lets a test import the reply types together with the request builders.
 pub use super::replies::*;
 
 /// The log record with index n has the timestamp `START_TIME + n`, in milliseconds.
 pub const START_TIME: u64 = 1_000;
 /// The Raft group that tests use by default.
 pub const GROUP: u32 = 1;
-/// The number that a client picks when it opens a session, to keep other clients from using it.
+/// A session's password. The client picks it when it opens the session, and sends it in each batch.
 pub const SECRET: u64 = 0x0807_0605_0403_0201;
 /// The start or end of a key range that is open on that side.
 pub const UNBOUNDED: &[u8] = b"";
@@ -33,6 +34,7 @@ pub struct Command<'a> {
 }
 
 impl<'a> Command<'a> {
+    /// `kind` is the command's type, such as `kind::PUT`.
     pub fn new(kind: u8) -> Self {
         Command {
             kind,
@@ -60,7 +62,7 @@ impl<'a> Command<'a> {
         Command { value, ..self }
     }
 
-    /// Sets the numeric argument, such as the amount of an increment or the TTL of a put.
+    /// Sets the numeric argument, such as the amount of an increment or a put's TTL in ms.
     pub fn operand(self, operand: i64) -> Self {
         Command { operand, ..self }
     }
@@ -178,6 +180,7 @@ impl Batch {
     /// Deletes the keys in `[first, end)`.
     pub fn delete_range(self, first: &[u8], end: &[u8]) -> Batch {
         const NO_LIMIT: i64 = -1;
+        // This command carries the end of its range in the value field.
         let command = Command::new(kind::DELETE_RANGE).key(first).value(end);
         self.command(command.operand(NO_LIMIT))
     }
@@ -255,17 +258,13 @@ impl Batch {
         builder.finished_data().to_vec()
     }
 
-    /// Returns the number of commands, counting a transaction as one.
+    /// Returns the number of commands, without sub-commands. So a transaction counts as one.
     pub fn command_count(&self) -> u32 {
-        let mut nested_remaining = 0;
+        let mut position = 0;
         let mut count = 0;
-        for header in &self.headers {
-            if nested_remaining > 0 {
-                nested_remaining -= 1;
-                continue;
-            }
-            let sub_command_count = header.parts();
-            nested_remaining = sub_command_count;
+        while position < self.headers.len() {
+            let sub_command_count = usize::from(self.headers[position].parts());
+            position += 1 + sub_command_count;
             count += 1;
         }
         count
@@ -304,6 +303,7 @@ impl LogBuilder {
         }
     }
 
+    /// `kind` is the record's type, such as `record::KIND_SPLIT`.
     pub fn record_without_commands(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
         self.raw_record(kind, payload, /* command_count */ 0)
     }
@@ -390,8 +390,8 @@ fn encode_read_with_flags(keys: &[&[u8]], flags: u8) -> Vec<u8> {
 
 /// A reserved snapshot id, which makes a scan read the current state.
 pub const NO_SNAPSHOT: u64 = 0;
-/// A reserved snapshot id, which makes a scan *pin* (keep open) a RocksDB snapshot for its later
-/// pages.
+/// A reserved snapshot id, which makes a scan *pin* (keep open) a RocksDB snapshot. A scan returns
+/// one *page* of keys per request, and can read its later pages from that snapshot.
 pub const PIN_NEW_SNAPSHOT: u64 = 1;
 
 /// A builder for a scan request. By default it scans all client keys in ascending order.

@@ -1,8 +1,9 @@
 //! Data directories for tests of the storage engine, which is a node's WAL and RocksDB store.
 //!
-//! An in-memory disk is registered in the process under a name. It has two separate parts: one for
-//! the files of the store, and one for all other files. *File operations* are the calls to the
-//! second part.
+//! A directory is either on the real disk, or on an in-memory disk that the engine finds by name.
+//! Only an in-memory disk can inject faults or be copied. It has two separate parts: the *store
+//! disk* holds RocksDB's files, and the *file system* holds all others, such as the WAL. Only calls
+//! to the file system count as *file operations*.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -66,6 +67,7 @@ impl DataDir {
         }
     }
 
+    /// Returns the same directory with changed options. `self` keeps its own.
     pub fn with_options(&self, change: impl FnOnce(&mut Options)) -> DataDir {
         let mut changed = self.clone();
         change(&mut changed.options);
@@ -87,13 +89,13 @@ impl DataDir {
         self.with_options(|options| options.node_id = node_id)
     }
 
-    /// Changes the bootstrap id, which identifies a cluster like etcd's initial cluster token.
+    /// Changes the bootstrap id, which is the equivalent of etcd's initial cluster token.
     pub fn in_another_cluster(&self) -> DataDir {
         self.with_options(|options| options.bootstrap_id.as_mut().unwrap()[0] += 1)
     }
 
     /// Leaves all log entries to the background apply thread. By default, the calling thread
-    /// applies small ones itself.
+    /// applies small ones itself. In an engine without threads, `step` acts as the apply thread.
     pub fn applying_only_on_the_apply_thread(&self) -> DataDir {
         self.with_background_store_writes_above_bytes(0)
     }
@@ -149,7 +151,8 @@ impl DataDir {
         TestEngine::attach_with_callback(engine, self, callback).unwrap()
     }
 
-    /// Opens the directory, and durably sets the mark that a node must set before its first vote.
+    /// Opens the directory, and durably records that the node is no longer new: from now on, it may
+    /// have voted or acknowledged entries.
     pub fn open_and_mark_as_having_voted(&self) -> TestEngine {
         let engine = self.open();
         engine.mark_as_having_voted().unwrap();
@@ -158,7 +161,7 @@ impl DataDir {
 
     #[track_caller]
     pub fn open_error(&self) -> EngineError {
-        self.try_open().err().expect("opening fails")
+        self.try_open().err().expect("opening should have failed")
     }
 
     pub fn path(&self) -> &Path {
@@ -170,7 +173,8 @@ impl DataDir {
     }
 
     pub fn disk_name(&self) -> &str {
-        self.options.memory_disk.as_ref().expect("in memory")
+        let name = self.options.memory_disk.as_ref();
+        name.expect("the directory should be on an in-memory disk")
     }
 
     /// Returns the in-memory file system that holds everything except RocksDB's files.
@@ -206,13 +210,14 @@ impl DataDir {
             .fail_next_flushes(1);
     }
 
-    /// Leaves no space for RocksDB. The WAL and the Raft snapshots are not affected.
+    /// Makes the store disk too small for any flush. The WAL and Raft snapshots are not affected.
     pub fn fill_store_disk(&self) {
         engine::memory_store(self.disk_name())
             .unwrap()
             .set_capacity(Some(/* bytes */ 1));
     }
 
+    /// Undoes `fill_store_disk`.
     pub fn free_store_disk(&self) {
         engine::memory_store(self.disk_name())
             .unwrap()

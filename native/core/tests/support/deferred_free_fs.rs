@@ -13,15 +13,15 @@ pub struct DeferredFreeFs {
     inner: MemoryFileSystem,
     /// The size of the disk in bytes.
     capacity: u64,
-    files: Arc<Mutex<OpenFiles>>,
+    files: Arc<Mutex<TrackedFiles>>,
 }
 
 #[derive(Default)]
-struct OpenFiles {
-    /// The handle of each path, which upgrades until the file is closed. If a file is opened twice,
-    /// only the later handle is tracked.
-    open: BTreeMap<PathBuf, Weak<dyn File>>,
-    /// Files that were still open when they were removed.
+struct TrackedFiles {
+    /// The most recently opened handle of each path. Dropping a handle closes the file, after which
+    /// `Weak::upgrade` returns `None`.
+    by_path: BTreeMap<PathBuf, Weak<dyn File>>,
+    /// The handles of removed files. Only those that are still open occupy space.
     removed: Vec<Weak<dyn File>>,
 }
 
@@ -43,7 +43,7 @@ impl DeferredFreeFs {
 
     /// `inner` frees a file's space as soon as it is removed. To compensate, this lowers the
     /// capacity of `inner` by the size of the files that are removed but still open.
-    fn update_capacity(&self) {
+    fn update_inner_capacity(&self) {
         let available = self.capacity.saturating_sub(self.removed_but_open_bytes());
         self.inner.set_capacity(Some(available));
     }
@@ -59,29 +59,30 @@ impl FileSystem for DeferredFreeFs {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let file = self.inner.open(path, mode)?;
-        let handle = Handle {
-            file: file.clone(),
+        let handle: Arc<dyn File> = Arc::new(Handle {
+            file: self.inner.open(path, mode)?,
             disk: self.clone(),
-        };
+        });
         let mut files = self.files.lock().unwrap();
-        let file: Arc<dyn File> = Arc::new(handle);
-        files.open.insert(path.to_owned(), Arc::downgrade(&file));
-        Ok(file)
+        files
+            .by_path
+            .insert(path.to_owned(), Arc::downgrade(&handle));
+        Ok(handle)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut files = self.files.lock().unwrap();
-        if let Some(file) = files.open.remove(from) {
-            files.open.insert(to.to_owned(), file);
+        if let Some(file) = files.by_path.remove(from) {
+            files.by_path.insert(to.to_owned(), file);
         }
         self.inner.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut files = self.files.lock().unwrap();
-        let file = files.open.remove(path);
-        files.removed.extend(file);
+        if let Some(file) = files.by_path.remove(path) {
+            files.removed.push(file);
+        }
         self.inner.remove(path)
     }
 
@@ -99,7 +100,7 @@ impl FileSystem for DeferredFreeFs {
     }
 }
 
-/// An open file that updates the disk's capacity before each operation that can use more space.
+/// An open file that calls `update_inner_capacity` before each operation that can use more space.
 struct Handle {
     file: Arc<dyn File>,
     disk: DeferredFreeFs,
@@ -115,17 +116,17 @@ impl File for Handle {
     }
 
     fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.disk.update_capacity();
+        self.disk.update_inner_capacity();
         self.file.write_at(offset, slices)
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.disk.update_capacity();
+        self.disk.update_inner_capacity();
         self.file.set_len(bytes)
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        self.disk.update_capacity();
+        self.disk.update_inner_capacity();
         self.file.allocate(bytes)
     }
 

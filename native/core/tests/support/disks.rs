@@ -12,8 +12,9 @@ pub trait TestDisk: Sized {
     fn after_power_loss(&self) -> Self;
     /// Like `after_power_loss`, but `seed` decides which unsynced writes survive.
     fn after_power_loss_with_seed(&self, seed: u64) -> Self;
-    /// Returns a copy of the disk on which all writes are synced.
-    fn synced_copy(&self) -> Self;
+    /// Returns a copy of the disk as after a clean shutdown: it has every write, synced or not, as
+    /// durable data. The copy has no injected faults, and counts its operations from zero.
+    fn copy_with_all_writes_synced(&self) -> Self;
     /// Injects `fault` into the n-th operation from now. The next operation is `n = 1`.
     fn fail_nth_next_operation(&self, n: u64, fault: Fault);
     /// Returns the number of operations that `work` performs.
@@ -25,6 +26,7 @@ pub trait TestDisk: Sized {
     fn create_file(&self, path: impl AsRef<Path>, bytes: &[u8]);
     /// Overwrites part of a file, without syncing it.
     fn overwrite_at(&self, path: &Path, offset: usize, bytes: &[u8]);
+    /// Durably flips one bit of a byte that has been synced.
     fn flip_bit_in_byte(&self, path: &Path, offset: usize);
     /// Truncates a file, and syncs it.
     fn truncate_file(&self, path: &Path, length: usize);
@@ -34,14 +36,15 @@ pub trait TestDisk: Sized {
 
 impl TestDisk for MemoryFileSystem {
     fn after_power_loss(&self) -> Self {
-        self.after_power_loss_with_seed(1)
+        let arbitrary_seed = 1;
+        self.after_power_loss_with_seed(arbitrary_seed)
     }
 
     fn after_power_loss_with_seed(&self, seed: u64) -> Self {
         self.crash(seed)
     }
 
-    fn synced_copy(&self) -> Self {
+    fn copy_with_all_writes_synced(&self) -> Self {
         self.clean_copy()
     }
 

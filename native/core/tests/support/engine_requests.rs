@@ -1,9 +1,12 @@
-//! Sends requests to a storage engine, and decodes what it returns. The engine has two output
-//! queues: *results* hold the replies to the commands of applied log entries, and *responses*
-//! complete background requests, such as a read from disk.
+//! Sends requests to a storage engine, and decodes its three kinds of output:
 //!
-//! A read also gets an immediate *answer*, outside these queues. The answer has the values if
-//! RocksDB has them in memory. Otherwise it is empty, and the values follow in a response.
+//! - A *result* is queued for an applied log entry. It has one `Reply` per client request in it.
+//! - A *response* is queued when a background request completes, such as a read from disk.
+//! - An *answer* is what a read returns immediately. It has the values if RocksDB has them in
+//!   memory. Otherwise it is empty, and the values follow in a response.
+//!
+//! `TestEngine` dereferences to the engine's `EngineHandle`, which has the methods that work on raw
+//! bytes, and `poll`, which returns the status. `GROUP` is the tests' default Raft group.
 
 use std::ops::RangeInclusive;
 
@@ -12,8 +15,8 @@ use eraft_core::engine::{
 };
 
 use super::batches::{
-    Entry, GROUP, Page, Reply, ScanRequest, decode_read_result, decode_reply, decode_scan_page,
-    encode_read_request,
+    Entry as KeyValue, GROUP, Page, Reply, ScanRequest, decode_read_result, decode_reply,
+    decode_scan_page, encode_read_request,
 };
 use super::engines::{MIB, u32_at};
 use super::test_engine::TestEngine;
@@ -41,7 +44,7 @@ pub struct ReadData {
     /// The number of commands that had been applied when the keys were read.
     pub revision: u64,
     /// The value and metadata of each requested key, or `None` if the key does not exist.
-    pub entries: Vec<Option<Entry>>,
+    pub entries: Vec<Option<KeyValue>>,
 }
 
 impl ReadData {
@@ -50,6 +53,7 @@ impl ReadData {
         ReadData { revision, entries }
     }
 
+    /// A value is `None` if its key does not exist, or if the read asked to omit values.
     pub fn values(&self) -> Vec<Option<Vec<u8>>> {
         self.entries
             .iter()
@@ -87,8 +91,9 @@ pub struct ReadAnswer {
 pub enum CacheLookup {
     Found(Vec<u8>),
     Absent,
-    /// The key may be on disk, or an acknowledged write has not reached RocksDB yet.
+    /// The key may be on disk, or a write whose reply is already out has not reached RocksDB yet.
     CannotAnswerFromMemory,
+    /// The value needs a buffer of this many bytes.
     NeedsBufferOf(usize),
 }
 
@@ -102,7 +107,8 @@ pub enum ScanAt {
 
 /// Decodes the first result in `bytes`, and advances `bytes` past it.
 fn decode_next_result(bytes: &mut &[u8]) -> EntryResult {
-    const BATCH_COUNT_OFFSET: usize = 16;
+    // A result's header starts with the log index, and a reply's header with the reply's length.
+    const REPLY_COUNT_OFFSET: usize = 16;
     const PAYLOAD_LENGTH_OFFSET: usize = 20;
     const GROUP_OFFSET: usize = 24;
     const REPLY_HEADER_BYTES: usize = 8;
@@ -110,7 +116,7 @@ fn decode_next_result(bytes: &mut &[u8]) -> EntryResult {
     let (mut payload, rest) = rest.split_at(u32_at(header, PAYLOAD_LENGTH_OFFSET) as usize);
     *bytes = rest;
     let mut replies = Vec::new();
-    for _ in 0..u32_at(header, BATCH_COUNT_OFFSET) {
+    for _ in 0..u32_at(header, REPLY_COUNT_OFFSET) {
         let length = u32_at(payload, 0) as usize;
         replies.push(decode_reply(&payload[REPLY_HEADER_BYTES..][..length]));
         payload = &payload[REPLY_HEADER_BYTES + length.next_multiple_of(ALIGNMENT)..];
@@ -169,10 +175,15 @@ pub fn send_reads(handle: &EngineHandle, group: u32, requests: &[u8]) -> Vec<Rea
     answers
 }
 
+/// The engine returns a negative length if the output buffer is too small.
+fn checked_length(length: i64) -> usize {
+    usize::try_from(length).expect("the output fits in the buffer")
+}
+
 impl TestEngine {
     pub fn take_entry_results(&self) -> Vec<EntryResult> {
         let mut buffer = vec![0; 4 * MIB];
-        let length = usize::try_from(self.take_results(&mut buffer)).expect("the results fit");
+        let length = checked_length(self.take_results(&mut buffer));
         decode_entry_results(&buffer[..length])
     }
 
@@ -201,7 +212,7 @@ impl TestEngine {
 
     pub fn take_all_responses(&self) -> Vec<Response> {
         let mut buffer = vec![0; 4 * MIB];
-        let length = usize::try_from(self.take_responses(&mut buffer)).expect("the responses fit");
+        let length = checked_length(self.take_responses(&mut buffer));
         let mut bytes = &buffer[..length];
         let mut responses = Vec::new();
         while !bytes.is_empty() {
@@ -222,9 +233,10 @@ impl TestEngine {
             .collect()
     }
 
-    /// Waits for the response to one request, and discards all other responses.
+    /// Lets the engine work until it has responses. Returns the one for `request_id`, which must be
+    /// among them, and discards the others.
     pub fn await_response(&self, request_id: u32) -> Result<Vec<u8>, EngineError> {
-        self.drive_until(|| self.has_response());
+        self.step_to_idle_or_wait_until(|| self.has_response());
         let mut responses = self.take_all_responses().into_iter();
         let response = responses.find(|response| response.request_id == request_id);
         response
@@ -307,7 +319,7 @@ impl TestEngine {
         Ok(decode_scan_page(&self.await_response(self.start_scan(at))?))
     }
 
-    /// Returns the encoded entries if the WAL has them in memory, and nothing otherwise.
+    /// Returns the encoded entries if the WAL has them in memory, and no bytes otherwise.
     pub fn cached_log_entries(&self, indexes: RangeInclusive<u64>) -> Vec<u8> {
         let mut buffer = vec![0; MIB];
         // The tail is the WAL's in-memory copy of its newest entries.
@@ -315,10 +327,10 @@ impl TestEngine {
             GROUP,
             *indexes.start(),
             *indexes.end(),
-            buffer.len(),
+            /* bytes_max */ buffer.len(),
             &mut buffer,
         );
-        buffer[..length.unwrap() as usize].to_vec()
+        buffer[..checked_length(length.unwrap())].to_vec()
     }
 
     /// Requests encoded entries from the WAL on disk, and returns the request id.

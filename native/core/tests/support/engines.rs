@@ -1,5 +1,5 @@
-//! Default options and assertion helpers for a storage engine, which is a node's WAL and RocksDB
-//! store.
+//! Default options for a storage engine (a node's WAL and RocksDB store), and helpers to check the
+//! errors and bytes that it returns.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ pub const BOOTSTRAP_ID: [u8; 16] = [7; 16];
 /// The thread that asks the engine to apply log entries writes their changes to RocksDB itself if
 /// they total at most this size. Larger writes go to a background thread, the *apply thread*.
 pub const CALLING_THREAD_WRITE_BYTES_MAX: usize = 4096;
-const GENERATE_A_RANDOM_ID: u64 = 0;
+const DERIVE_ID_FROM_ENTROPY: u64 = 0;
 
 /// Returns options with small sizes for a *stepped* engine: it has no background threads, and works
 /// only when the test calls `step`. `memory_disk` names an in-memory disk; without it the engine
@@ -21,12 +21,13 @@ pub fn default_options(dir: &Path, memory_disk: Option<&str>) -> Options {
         dir: dir.to_path_buf(),
         node_id: 1,
         // Peers use this id to tell the node's data directory from all others.
-        directory_id: GENERATE_A_RANDOM_ID,
+        directory_id: DERIVE_ID_FROM_ENTROPY,
         bootstrap_id: Some(BOOTSTRAP_ID),
-        // Stands in for random bytes, so that runs are repeatable.
+        // The source of the engine's random choices. It is fixed, so that runs are repeatable.
         entropy: [3; 32],
         stepped: true,
         memory_disk: memory_disk.map(str::to_owned),
+        // If true, a directory without a RocksDB database is rejected instead of initialized.
         must_exist: false,
         // If true, the engine records an id for each start. Peers can then detect that the
         // directory was replaced by an older copy.
@@ -48,13 +49,14 @@ pub fn default_options(dir: &Path, memory_disk: Option<&str>) -> Options {
         compression: Compression::None,
         // How many files RocksDB may keep open.
         store_files_max: 1024,
+        // Has no effect unless a test turns `stepped` off.
         read_threads: 1,
         inline_bytes_max: CALLING_THREAD_WRITE_BYTES_MAX,
-        // The limit for WAL writes that are not yet durable.
+        // New entries are rejected while more WAL bytes than this are unsynced.
         queue_bytes_max: MIB as u64,
-        // The limit for replies to applied commands that the caller has not taken yet.
+        // Applying pauses while this many bytes of replies to writes wait for the caller.
         results_bytes_max: MIB,
-        // The limit for untaken responses to background requests, such as reads from disk.
+        // New reads are rejected while this many bytes of reads and their responses are pending.
         responses_bytes_max: MIB,
         // RocksDB is flushed at the latest when this many bytes of entries have been applied.
         flush_log_bytes: MIB as u64,

@@ -1,6 +1,6 @@
-//! A leader, several followers, and methods that send a Raft snapshot from one to another. Each of
-//! them is only a storage engine: a node's WAL and RocksDB store. A snapshot file is sent in
-//! numbered *parts*, after an *announcement* that describes it.
+//! A leader, several followers, and methods that send a Raft snapshot from one to another. No Raft
+//! code runs: each node is only a storage engine, which is a WAL and a RocksDB store. A snapshot
+//! file is sent in numbered *parts*, after an *announcement* that describes it.
 //!
 //! A client *session* numbers its requests, so that a resent request takes effect only once.
 //! Sessions are part of the state in a snapshot.
@@ -17,8 +17,8 @@ use super::test_engine::ResultMode::KeepResults;
 use super::test_engine::{TestEngine, key, put, value};
 
 pub const LEADER_TERM: u64 = 3;
-/// The leader's log has these puts, then the opening of a session, and then these increments. Each
-/// entry has one command.
+// The leader's log has one command per entry: first puts, then the opening of a session, and then
+// increments.
 const LEADER_PUTS: u64 = 17;
 const LEADER_INCREMENTS: u64 = 2;
 pub const LEADER_LAST_INDEX: u64 = LEADER_PUTS + 1 + LEADER_INCREMENTS;
@@ -36,12 +36,13 @@ pub const FOLLOWER_LAST_INDEX: u64 = 6;
 /// Sorts before all other keys, so a scan returns it first.
 pub const KEY_ONLY_ON_FOLLOWER: &str = "a key only on the follower";
 
-/// Returns a leader that has applied its whole log.
+/// Returns a leader that has applied its whole log. All its entries have the term `LEADER_TERM`.
 pub fn leader() -> TestEngine {
     let mut leader = TestEngine::in_memory();
     leader.submit_vote_in_term(LEADER_TERM).unwrap();
     leader.append_and_apply(put(KEY_ONLY_ON_LEADER, "new"));
-    for n in 1..LEADER_PUTS {
+    let remaining_puts = LEADER_PUTS - 1;
+    for n in 1..=remaining_puts {
         leader.append_and_apply(put(key(n), value(n)));
     }
     let session_id = leader.append_and_apply_for_replies(Batch::open_session())[0].session_id();
@@ -56,7 +57,7 @@ pub fn leader() -> TestEngine {
     leader
         .save_conf(GROUP, LEADER_CONF_INDEX, LEADER_CONF)
         .unwrap();
-    leader.run_until_idle();
+    leader.run_until_idle(); // Writes the configuration to the WAL.
     leader
 }
 
@@ -109,11 +110,11 @@ impl TestEngine {
     pub fn append_and_apply_for_replies(&mut self, batches: impl AsRef<[Batch]>) -> Vec<Reply> {
         let index = self.append_durably(batches);
         self.start_apply_up_to(index, KeepResults);
-        self.run_until_idle();
+        self.run_until_idle(); // Finishes the apply, which queues a result for each entry.
         self.take_entry_results().pop().expect("applied").replies
     }
 
-    /// Returns the request id, for `await_response`.
+    /// Only queues the request. Pass the returned id to `await_response` to get the outcome.
     pub fn start_snapshot_creation(&self) -> u32 {
         self.start_request(|request_id| self.create_snapshot(GROUP, request_id))
     }
@@ -140,7 +141,7 @@ impl TestEngine {
         let response = self.request_and_wait(|request_id| {
             self.receive_snapshot(snapshot.info.group, snapshot.announcement(), request_id)
         })?;
-        Ok(u32_at(&response, 0))
+        Ok(u32_at(&response, /* offset */ 0))
     }
 
     /// Returns the number of the part that this engine needs next.
@@ -149,7 +150,7 @@ impl TestEngine {
         let response = self.request_and_wait(|request_id| {
             self.receive_part(snapshot.info.group, number, part, request_id)
         })?;
-        Ok(u32_at(&response, 0))
+        Ok(u32_at(&response, /* offset */ 0))
     }
 
     /// Receives all missing parts, without installing the snapshot. Returns the number of the first
@@ -162,7 +163,7 @@ impl TestEngine {
         first_missing
     }
 
-    /// Returns the request id, for `await_response`.
+    /// Only queues the request. Pass the returned id to `await_response` to get the outcome.
     pub fn start_install(&self, snapshot: &Snapshot) -> u32 {
         let SnapshotInfo {
             group, index, term, ..

@@ -1,5 +1,7 @@
 //! Commands on one distributed lock, which is stored under `LOCK_KEY`. Clients are identified by
 //! name. The holder gets a *fencing token*, a number that is higher for each new holder.
+//!
+//! The commands run on a `ShardedStore`, a test store with one Raft group per shard.
 
 use eraft_core::command::{LOCK_REQUEST_ID_BYTES, kind};
 
@@ -7,6 +9,7 @@ use super::batches::{Batch, Command, GROUP};
 use super::shards::{ShardedStore, StoreHelpers};
 
 pub const LOCK_KEY: &[u8] = b"lock";
+/// The numeric result of a lock command whose client does not hold the lock.
 const NOT_THE_HOLDER: i64 = 0;
 
 impl ShardedStore {
@@ -31,9 +34,11 @@ impl ShardedStore {
     /// Returns the command's numeric result, or `None` if the client does not hold the lock.
     fn apply_lock_command(&mut self, command: Command, client: &str) -> Option<i64> {
         // The command must go to the Raft group (shard) that owns the key. In these tests, a shard
-        // split always moves the key to the new group.
+        // split always moves the key to the new group, which has the highest id. `groups` returns
+        // the ids in ascending order, and is empty until the first log entry is applied.
         let newest_group = *self.store().groups().last().unwrap_or(&GROUP);
-        // The store knows a holder or waiter by a fixed-size id. Here that is the padded name.
+        // The store knows a holder or waiter by the fixed-size id of its lock request. Here each
+        // client always uses the same id: its name, padded with spaces.
         let request_id = format!("{client:LOCK_REQUEST_ID_BYTES$}");
         let batch = Batch::new().command(command.key(LOCK_KEY).value(request_id.as_bytes()));
         let number = self.apply(newest_group, batch).results[0].number;

@@ -17,8 +17,8 @@ use super::batches::command_status::{CONDITION_FAILED, NOT_A_NUMBER, OK, OVER_LI
 use super::batches::{Batch, CommandResult, Entry, Reply};
 
 const NO_SESSION: u64 = 0;
-/// The operand of a range deletion that does not stop after some number of keys.
-const NO_LIMIT: i64 = -1;
+/// A client can limit a range deletion to a number of keys. This value means that it has not.
+const NO_CLIENT_LIMIT: i64 = -1;
 
 /// Maps each key to its (revision, value).
 pub type Entries = BTreeMap<Vec<u8>, (u64, Vec<u8>)>;
@@ -26,6 +26,7 @@ pub type Entries = BTreeMap<Vec<u8>, (u64, Vec<u8>)>;
 #[derive(Default)]
 pub struct Model {
     pub entries: Entries,
+    /// Keyed by session id.
     pub sessions: BTreeMap<u64, ModelSession>,
     pub limits: StoreLimits,
 }
@@ -37,7 +38,7 @@ pub struct ModelSession {
     pub last_sequence: u64,
     /// The client has received the replies up to this sequence number.
     pub acknowledged: u64,
-    /// The revision at which the session was last used. The least recently used one is evicted.
+    /// The revision at which the session was last used.
     last_used: u64,
     /// The reply to each applied batch, by sequence number.
     replies: BTreeMap<u64, Reply>,
@@ -71,7 +72,7 @@ impl Model {
             status: APPLIED,
             first_revision: revision,
             command_count: batch.command_count(),
-            last_sequence: 0,
+            last_sequence: 0, // Stays 0 for a batch without a session.
             results: vec![],
         };
         // Builds the reply to a batch that is not executed. `last_sequence` is that of the
@@ -82,6 +83,7 @@ impl Model {
             last_sequence,
             ..success.clone()
         };
+        // A `REGISTER` command is always alone in its batch.
         let opens_session = batch.headers[0].kind() == kind::REGISTER;
         if opens_session {
             self.open_session(revision);
@@ -124,7 +126,8 @@ impl Model {
         reply
     }
 
-    /// A session's id is the revision of the command that opens it.
+    /// A session's id is the revision of the command that opens it. If there is no room for another
+    /// session, the least recently used one is evicted.
     fn open_session(&mut self, id: u64) {
         while self.sessions.len() >= self.limits.sessions_max {
             let sessions = self.sessions.iter();
@@ -143,7 +146,8 @@ impl Model {
     }
 
     /// Executes the batch and returns the result of each command. Returns no results at all if the
-    /// batch consists only of puts and deletes that do not ask for the previous entry.
+    /// batch consists only of puts and deletes that do not ask for the previous entry. Their only
+    /// result is their revision, which the client can compute from `first_revision`.
     fn execute_commands(&mut self, batch: &Batch, first_revision: u64) -> Vec<CommandResult> {
         let commands = decode(batch);
         let mut results = Vec::new();
@@ -157,7 +161,7 @@ impl Model {
                 kind::TRANSACT => results.extend(self.transact(sub_commands, revision)),
                 kind::DELETE_RANGE => results.push(self.delete_range(command)),
                 _ => {
-                    let previous_entry = entry(&self.entries, &command.key);
+                    let previous_entry = look_up(&self.entries, &command.key);
                     let mut result = execute_operation(&mut self.entries, command, revision);
                     // `PREVIOUS` asks for the entry that the key had before the command.
                     result.entry = previous_entry.filter(|_| command.flags & flag::PREVIOUS != 0);
@@ -176,7 +180,8 @@ impl Model {
         }
     }
 
-    /// Returns the transaction's result, followed by one result for each failed condition.
+    /// Returns the transaction's result, followed by one result for each failed condition. If an
+    /// operation fails, the transaction's result says which one.
     fn transact(&mut self, sub_commands: &[Command], revision: u64) -> Vec<CommandResult> {
         let condition_count = sub_commands
             .iter()
@@ -190,7 +195,7 @@ impl Model {
             .map(|(position, condition)| CommandResult {
                 status: CONDITION_FAILED,
                 condition_index: Some(position as u16),
-                entry: entry(&self.entries, &condition.key),
+                entry: look_up(&self.entries, &condition.key),
                 ..CommandResult::default()
             })
             .collect();
@@ -201,6 +206,7 @@ impl Model {
             };
             return [vec![summary], failed].concat();
         }
+        // Works on a copy, so that a failed operation also discards the earlier ones.
         let mut updated_entries = self.entries.clone();
         for (position, operation) in operations.iter().enumerate() {
             let result = execute_operation(&mut updated_entries, operation, revision);
@@ -215,17 +221,19 @@ impl Model {
         vec![CommandResult::ok()]
     }
 
+    /// The result is the number of deleted keys.
     fn delete_range(&mut self, command: &Command) -> CommandResult {
         // The command's key and value are the start and end of the range.
         let mut keys = keys_in_range(&self.entries, &command.key, &command.value);
-        if command.operand == NO_LIMIT && keys.len() > self.limits.delete_range_keys_max {
+        // Without a limit from the client, the store refuses a range that has too many keys.
+        if command.operand == NO_CLIENT_LIMIT && keys.len() > self.limits.delete_range_keys_max {
             return CommandResult::status(OVER_LIMIT);
         }
         // With a limit, `FROM_END` deletes the last keys of the range instead of the first.
         if command.flags & flag::FROM_END != 0 {
             keys.reverse();
         }
-        if command.operand != NO_LIMIT {
+        if command.operand != NO_CLIENT_LIMIT {
             keys.truncate(command.operand as usize);
         }
         for key in &keys {
@@ -244,7 +252,7 @@ pub fn keys_in_range(entries: &Entries, first: &[u8], end: &[u8]) -> Vec<Vec<u8>
         .collect()
 }
 
-fn entry(entries: &Entries, key: &[u8]) -> Option<Entry> {
+fn look_up(entries: &Entries, key: &[u8]) -> Option<Entry> {
     entries
         .get(key)
         .map(|(revision, value)| Entry::with_value(value).at_revision(*revision))
@@ -298,6 +306,7 @@ fn execute_operation(entries: &mut Entries, command: &Command, revision: u64) ->
     CommandResult::number(numeric_result)
 }
 
+/// A batch has one header per command. `batch.data` holds each command's key and value, in order.
 fn decode(batch: &Batch) -> Vec<Command> {
     let mut data = &batch.data[..];
     let mut take = |length: u32| {

@@ -3,6 +3,10 @@
 //! A *batch* holds the commands of one write request. A *session* numbers a client's batches, so
 //! that a retry is applied only once. Each command gets the next *revision*, a counter of its Raft
 //! group. The store answers each batch with one `Reply`, which holds the *results* of its commands.
+//! An *entry* is a key with its value, unless it is called a log entry.
+//!
+//! Each response is a FlatBuffers table with a list of fixed-size headers and a byte array, `data`.
+//! The headers give the lengths of the keys and values, which are concatenated in `data`.
 
 use eraft_core::generated::command::eraft::command as wire;
 
@@ -16,6 +20,7 @@ pub mod batch_status {
     pub const RESULTS_DISCARDED: u8 = 3;
     /// The batch lacks the secret number that the client chose when it opened the session.
     pub const WRONG_SECRET: u8 = 4;
+    /// A key is outside this Raft group's key range (its *shard*).
     pub const WRONG_SHARD: u8 = 5;
     /// A cross-shard transaction has locked one of the keys.
     pub const KEY_LOCKED: u8 = 6;
@@ -27,8 +32,8 @@ pub mod command_status {
     pub const NOT_A_NUMBER: u8 = 2;
     /// The command exceeds a limit by itself, such as the maximum size of a value.
     pub const OVER_LIMIT: u8 = 3;
-    /// The command was not executed, because earlier commands had used up the limit on the work of
-    /// one Raft log entry.
+    /// The command was not executed, but may succeed if it is resent. For example, its key is
+    /// locked, or earlier commands have used up the bytes that one log entry may process.
     pub const RETRY_LATER: u8 = 4;
 }
 
@@ -50,7 +55,7 @@ pub struct Reply {
     /// The revision of the batch's first command, or 0 if the batch was rejected.
     pub first_revision: u64,
     pub command_count: u32,
-    /// The sequence number of the last applied batch of the client's session, or 0 without one.
+    /// The sequence number of the session's last applied batch. 0 if the batch has no session.
     pub last_sequence: u64,
     /// Empty if no command returns anything, as in a batch of plain puts and deletes.
     pub results: Vec<CommandResult>,
@@ -67,8 +72,10 @@ impl Reply {
     }
 }
 
-/// The decoded result of one command. A transaction is one command, whose writes run only if all
-/// its conditions hold. Its result is followed by one extra result for each condition that failed.
+/// The decoded result of one command.
+///
+/// A transaction within one shard is one command, whose writes run only if all its conditions hold.
+/// In `Reply::results`, its result is followed by one extra result for each condition that failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandResult {
     /// One of `command_status`.
@@ -89,12 +96,13 @@ pub struct Entry {
     /// Empty except in scans.
     pub key: Vec<u8>,
     pub revision: u64,
-    /// Empty if the value was not requested, and `None` if it did not fit into the response.
+    /// `None` if the value did not fit into the response. An empty vector if it was not requested.
     pub value: Option<Vec<u8>>,
 }
 
 impl Entry {
-    /// Returns an entry without a key, as point reads and commands return it.
+    /// Returns an entry without a key, as point reads and commands return it. Its revision is 0
+    /// until `at_revision` sets it.
     pub fn with_value(value: &[u8]) -> Entry {
         Entry {
             key: Vec::new(),
@@ -171,14 +179,7 @@ fn decode_command_result(result: &wire::CommandResult, data: &mut &[u8]) -> Comm
     let flags = u32::from(result.flags());
     let present = flags & RESULT_HAS_ENTRY != 0;
     let value_omitted = flags & RESULT_VALUE_OMITTED != 0;
-    let value = take(
-        data,
-        if value_omitted {
-            0
-        } else {
-            result.value_length()
-        },
-    );
+    let value = (!value_omitted).then(|| take_prefix(data, result.value_length()));
     let is_condition = flags & RESULT_IS_FAILED_CONDITION != 0;
     CommandResult {
         status: result.status(),
@@ -189,12 +190,12 @@ fn decode_command_result(result: &wire::CommandResult, data: &mut &[u8]) -> Comm
         entry: present.then(|| Entry {
             key: Vec::new(),
             revision: result.revision(),
-            value: (!value_omitted).then_some(value),
+            value,
         }),
     }
 }
 
-fn take(data: &mut &[u8], length: u32) -> Vec<u8> {
+fn take_prefix(data: &mut &[u8], length: u32) -> Vec<u8> {
     let (taken, rest) = data.split_at(length as usize);
     *data = rest;
     taken.to_vec()
@@ -208,20 +209,22 @@ fn take(data: &mut &[u8], length: u32) -> Vec<u8> {
 /// reply  | length u32 | zero u32 | ResultBatch, padded to a multiple of 8 bytes |
 /// ```
 pub fn decode_apply_output(mut remaining: &[u8]) -> Vec<(u64, Vec<Reply>)> {
-    let u32_from = |bytes: &mut &[u8]| u32::from_le_bytes(take(bytes, 4).try_into().unwrap());
-    let u64_from = |bytes: &mut &[u8]| u64::from_le_bytes(take(bytes, 8).try_into().unwrap());
+    let u32_from =
+        |bytes: &mut &[u8]| u32::from_le_bytes(take_prefix(bytes, 4).try_into().unwrap());
+    let u64_from =
+        |bytes: &mut &[u8]| u64::from_le_bytes(take_prefix(bytes, 8).try_into().unwrap());
     let mut decoded = Vec::new();
     while !remaining.is_empty() {
         let index = u64_from(&mut remaining);
         let _term = u64_from(&mut remaining);
         let reply_count = u32_from(&mut remaining);
         let total_bytes = u32_from(&mut remaining);
-        let mut body = &take(&mut remaining, total_bytes)[..];
+        let mut body = &take_prefix(&mut remaining, total_bytes)[..];
         let mut replies = Vec::new();
         for _ in 0..reply_count {
             let length = u32_from(&mut body);
             assert_eq!(u32_from(&mut body), 0);
-            let padded = take(&mut body, length.next_multiple_of(8));
+            let padded = take_prefix(&mut body, length.next_multiple_of(8));
             replies.push(decode_reply(&padded[..length as usize]));
         }
         assert!(body.is_empty());
@@ -230,7 +233,8 @@ pub fn decode_apply_output(mut remaining: &[u8]) -> Vec<(u64, Vec<Reply>)> {
     decoded
 }
 
-/// Returns the group's revision at the time of the read, and the entry of each key.
+/// Returns the group's revision at the time of the read, and the entry of each requested key
+/// (`None` if the key does not exist).
 pub fn decode_read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
     let result = flatbuffers::root::<wire::ReadResult>(bytes).expect("a ReadResult");
     let mut data = result.data().map_or(&[][..], |data| data.bytes());
@@ -247,25 +251,19 @@ pub fn decode_read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
 fn decode_entry(entry: &wire::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
     let flags = entry.key_length_and_flags();
     let value_omitted = flags & ENTRY_VALUE_OMITTED != 0;
-    let key = take(data, flags & ENTRY_KEY_LENGTH_MASK);
-    let value = take(
-        data,
-        if value_omitted {
-            0
-        } else {
-            entry.value_length()
-        },
-    );
+    let key = take_prefix(data, flags & ENTRY_KEY_LENGTH_MASK);
+    let value = (!value_omitted).then(|| take_prefix(data, entry.value_length()));
     (flags & ENTRY_PRESENT != 0).then(|| Entry {
         key,
         revision: entry.revision(),
-        value: (!value_omitted).then_some(value),
+        value,
     })
 }
 
 /// One page of the results of a range scan.
 #[derive(Default)]
 pub struct Page {
+    /// The group's revision in the state that was scanned.
     pub revision: u64,
     /// True if the range has further keys after this page.
     pub has_more: bool,

@@ -3,8 +3,8 @@
 use proptest::prelude::ProptestConfig;
 use proptest::test_runner::RngSeed;
 
-/// Runs `cases` cases from the seed that all randomized tests share. The same seed reproduces a
-/// failure, so proptest need not save failing cases to a file.
+/// Returns a configuration whose seed is the environment variable `ERAFT_SEED`, or 1 by default.
+/// The same seed reproduces a failure, so proptest need not save failing cases to a file.
 pub fn config(cases: u32) -> ProptestConfig {
     ProptestConfig {
         cases,

@@ -1,7 +1,7 @@
 //! A test store (the RocksDB state machine) with several Raft groups, one per shard. Each group has
 //! its own in-memory log of *records*, which are encoded log entries. A `Batch` holds the commands
 //! of one client request, and gets one `Reply`. A *split* moves the upper part of a *parent*
-//! group's keys to a new *child* group.
+//! group's keys to a new *child* group. `GROUP` is the id of the initial group.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use eraft_core::store::{
 };
 
 use super::batches::{
-    Batch, Entry, GROUP, LogBuilder, Reply, ScanRequest, decode_apply_output, encode_read_request,
-    parse_records, split_at,
+    Batch, Entry as KeyValue, GROUP, LogBuilder, Reply, ScanRequest, decode_apply_output,
+    encode_read_request, parse_records, split_at,
 };
 pub use super::store_helpers::StoreHelpers;
 use super::store_helpers::{WITH_REPLIES, collect_rows};
@@ -69,8 +69,8 @@ impl ShardedStore {
         }
     }
 
-    /// Merges several groups into the `GROUP` of a new store, as the restore of a backup does. Each
-    /// source names a group and the store to copy it from, in the order of the groups' key ranges.
+    /// Returns a new store in which `GROUP` has the keys of all `sources`, as after the restore of
+    /// a backup. Each source is a group and the store to copy it from, in the order of key ranges.
     /// `deadlines` says whether a key with a TTL keeps its expiry time or its remaining time.
     pub fn merge(sources: &[(u32, &ShardedStore)], deadlines: Deadlines) -> ShardedStore {
         let mut merged = ShardedStore::new();
@@ -80,17 +80,18 @@ impl ShardedStore {
         for &(group, source) in sources {
             let mut export = source.store().export(group).unwrap();
             let (range, position) = (export.key_range().clone(), export.applied());
-            let is_merge_target = group == GROUP;
-            // Each source is first installed as a group of its own. Its staged state shares the
-            // RocksDB key prefix for client data with `merged_state`, so the data ends up there.
+            let remains_after_merge = group == GROUP;
+            // Copies the source into a temporary group. The client keys that are added to
+            // `shard_state` also appear in `merged_state`, because the two share a key prefix.
             let shard_state = store
-                .stage_shard_for_merge(&merged_state, &range, is_merge_target)
+                .stage_shard_for_merge(&merged_state, &range, remains_after_merge)
                 .unwrap();
             store
                 .stage_rows(&shard_state, &collect_rows(&mut export))
                 .unwrap();
             store.install_staged_state(group, &shard_state, range, position);
         }
+        // Installs `merged_state` as the state of `GROUP`, and deletes the other groups.
         store.merge_shards(GROUP, &merged_state, deadlines).unwrap();
         let log = GroupLog::starting_after(GROUP, store.applied(GROUP));
         merged.logs.insert(GROUP, log);
@@ -112,11 +113,9 @@ impl ShardedStore {
         let mut output = Vec::new();
         // One call of `Store::apply` stops early after a split, or when it has done too much work.
         loop {
-            let applied_count = self
-                .store()
-                .applied(group)
-                .index
-                .saturating_sub(log.base_index);
+            // This is 0, and so may be below `base_index`, if the store has no state for the group.
+            let applied_index = self.store().applied(group).index;
+            let applied_count = applied_index.saturating_sub(log.base_index);
             let pending = log.records[applied_count as usize..].concat();
             if pending.is_empty() {
                 break;
@@ -143,7 +142,8 @@ impl ShardedStore {
         self.create_log_for_new_child()
     }
 
-    /// Returns the group that the last split has created, if any, and gives it an empty log.
+    /// Returns the group that the last split has created, if any. Gives it an empty log, unless it
+    /// already has a log in `logs`.
     pub fn create_log_for_new_child(&mut self) -> Option<SplitChild> {
         let mut children = self.store().take_split_children();
         assert!(children.len() <= 1);
@@ -157,13 +157,15 @@ impl ShardedStore {
         self.store().flush().unwrap();
     }
 
-    /// Reopens the store, which loses all changes since the last flush, and replays the logs.
+    /// Reopens the store and replays the logs. RocksDB's own WAL is off, so reopening loses all
+    /// changes since the last flush.
     pub fn crash_and_replay(&mut self) {
         drop(self.store.take());
         self.store = Some(open_in_memory(&self.disk, StoreOptions::default()));
         let mut unreplayed_groups: Vec<u32> = self.logs.keys().copied().collect();
         while !unreplayed_groups.is_empty() {
             // The crash undoes an unflushed split, so a child may have to wait for its parent.
+            // `GROUP` has no parent, and can be replayed even into an empty store.
             let exists = |&group: &u32| group == GROUP || self.key_range_of(group).is_some();
             let next = unreplayed_groups
                 .iter()
@@ -176,18 +178,20 @@ impl ShardedStore {
         self.store().take_split_children();
     }
 
-    pub fn read(&self, group: u32, keys: &[&[u8]]) -> Result<Vec<Option<Entry>>, StoreError> {
-        let snapshot = self.store().read_snapshot(group).unwrap();
-        let result = self.read_encoded_in_snapshot(&snapshot, &encode_read_request(keys))?;
+    pub fn read(&self, group: u32, keys: &[&[u8]]) -> Result<Vec<Option<KeyValue>>, StoreError> {
+        let rocksdb_snapshot = self.store().read_snapshot(group).unwrap();
+        let result =
+            self.read_encoded_in_snapshot(&rocksdb_snapshot, &encode_read_request(keys))?;
         Ok(result.entries)
     }
 
     pub fn value(&self, group: u32, key: &[u8]) -> Option<Vec<u8>> {
-        self.read(group, &[key]).unwrap().remove(0)?.value
+        let found = self.read(group, &[key]).unwrap().remove(0);
+        found.and_then(|key_value| key_value.value)
     }
 
     /// Returns the group's keys with their values, up to one page of a scan (1,000 keys).
-    pub fn entries(&self, group: u32) -> Vec<Entry> {
+    pub fn entries(&self, group: u32) -> Vec<KeyValue> {
         let range = self.key_range_of(group).expect("a group");
         let whole_range = ScanRequest {
             first: range.start,
@@ -200,6 +204,6 @@ impl ShardedStore {
     }
 
     pub fn keys(&self, group: u32) -> Vec<String> {
-        self.entries(group).iter().map(Entry::key_text).collect()
+        self.entries(group).iter().map(KeyValue::key_text).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Helpers for Raft snapshot files, and for the two ways to replace a lost cluster:
 //!
 //! - *Restore* creates a data directory from a backup, which has the format of a snapshot file.
-//! - *Unsafe recovery* creates one from the data of a surviving node, without a quorum.
+//! - *Unsafe recovery* creates a data directory from a surviving node's data, without a quorum.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -27,6 +27,7 @@ impl DataDir {
         self.join("snapshots").join(snapshot_file_name(info))
     }
 
+    /// Returns the file names in the snapshot directory, or none if that directory is missing.
     pub fn snapshot_files(&self) -> Vec<String> {
         self.file_system()
             .list(&self.join("snapshots"))
@@ -51,7 +52,7 @@ impl DataDir {
         restore_data_dir(
             Path::new(BACKUP_PATH),
             conf,
-            // A key with a TTL expires at its original time, however old the backup is.
+            // A key with a TTL keeps the Unix time at which it expires, however old the backup is.
             Deadlines::Absolute,
             self.options.clone(),
         )
@@ -64,8 +65,8 @@ impl DataDir {
 }
 
 impl TestEngine {
-    /// Builds the data directory of a new cluster from this node's data. It replaces the node's
-    /// directory at the next start. Returns the path at which the old data will be kept.
+    /// Builds the data directory of a new cluster from this node's data. The new directory replaces
+    /// the old one at the next start. Returns the path at which the old data will be kept.
     pub fn recover_unsafely(&self) -> Result<PathBuf, EngineError> {
         self.recover_unsafely_with_snapshots(&[])
     }
@@ -77,8 +78,8 @@ impl TestEngine {
         received_snapshots: &[SnapshotId],
     ) -> Result<PathBuf, EngineError> {
         // With the old seed, the new directory would repeat the old one's random ids.
-        let unused_seed = 9;
-        let options = self.dir.with_random_seed(unused_seed).options;
+        let different_seed = 9;
+        let options = self.dir.with_random_seed(different_seed).options;
         recover_data_dir(
             self.engine(),
             received_snapshots,

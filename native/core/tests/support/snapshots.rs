@@ -1,6 +1,6 @@
 //! Creates and transfers Raft snapshots between storage engines (each a WAL and a RocksDB store).
 //! The engines have no threads: each call of `step` does one unit of background work, and returns
-//! false if there is none. A snapshot file is sent in numbered *parts*, after an *announcement*
+//! whether it made progress. A snapshot file is sent in numbered *parts*, after an *announcement*
 //! that describes it.
 
 use eraft_core::engine::{EngineError, SnapshotInfo};
@@ -32,7 +32,7 @@ impl Workload {
 /// Creates a snapshot of the group's applied state.
 pub fn create_snapshot_for_group(engine: &TestEngine, group: u32) -> SnapshotInfo {
     let response = engine.request_and_wait(|request_id| engine.create_snapshot(group, request_id));
-    assert!(response.unwrap().is_empty(), "this response has no body");
+    assert!(response.unwrap().is_empty(), "expected an empty body");
     engine.latest_snapshot(group).unwrap().expect("created")
 }
 
@@ -57,7 +57,7 @@ pub fn read_parts(engine: &TestEngine, info: &SnapshotInfo) -> Vec<Vec<u8>> {
 }
 
 /// Runs the engine, and returns the body of the response to a request. Returns an error if either
-/// the request or the whole engine has failed.
+/// the request or the whole engine has failed. Discards the responses to all other requests.
 pub fn try_await_response(engine: &TestEngine, request_id: u32) -> Result<Vec<u8>, EngineError> {
     // When the disk is full, `step` returns false although the request is unfinished, and the next
     // `step` retries it. So the engine is run a few times.
@@ -92,7 +92,7 @@ pub fn try_receive_and_install(
         part_count,
         ..
     } = snapshot.info;
-    // Each response starts with the number of the part that the engine needs next.
+    // The engine answers the announcement and each part with the number of the part it needs next.
     let await_next_part_number =
         || try_await_response(engine, REQUEST_ID).map(|body| u32_at(&body, /* offset */ 0));
 

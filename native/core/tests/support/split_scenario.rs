@@ -1,6 +1,9 @@
 //! A scenario with two shard splits, which result in three Raft groups. It runs on an *engine*: a
 //! node's write-ahead log (WAL) together with its RocksDB store. A split is a log entry that moves
 //! the upper keys of a *parent* group to a new *child* group. A *record* is an encoded log entry.
+//!
+//! The engine has no background threads. `run_until_idle` finishes the work that earlier calls have
+//! started.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +30,14 @@ pub struct SplitScenario {
 }
 
 impl SplitScenario {
+    pub fn with_flushes() -> SplitScenario {
+        SplitScenario::new(/* should_flush */ true)
+    }
+
+    pub fn without_flushes() -> SplitScenario {
+        SplitScenario::new(/* should_flush */ false)
+    }
+
     /// Builds the scenario. Group 1 gives the keys >= "h" to group 2, which later gives the keys >=
     /// "p" to group 3.
     fn new(should_flush: bool) -> SplitScenario {
@@ -47,6 +58,7 @@ impl SplitScenario {
         scenario
     }
 
+    /// Appends one record per key. A `LogBuilder` holds the index of the last record that it built.
     fn add_puts(&mut self, log: &mut LogBuilder, keys: &[&str]) {
         for key in keys {
             let record = log.record(&[Batch::new().put(key.as_bytes(), &ARBITRARY_VALUE)]);
@@ -66,25 +78,23 @@ impl SplitScenario {
         }
     }
 
-    /// Runs the scenario from the engine's current state to the end. Sets `durable_indexes` to the
-    /// last index of each group that the WAL has reported as durable, so that the caller knows them
-    /// even after an error.
+    /// Runs the scenario from the engine's current state to the end. Keeps each group's last
+    /// durable log index in `durable_indexes`, where the caller can read it even after an error.
     pub fn run(
         &mut self,
         engine: &TestEngine,
         durable_indexes: &mut BTreeMap<u32, u64>,
     ) -> Result<(), EngineError> {
         loop {
-            let mut is_done = true;
+            let mut has_advanced = false;
             for group in 1..=3 {
                 // Groups 2 and 3 exist only once their split entry has been applied. Until then,
                 // the engine has no key range for them.
                 if group == 1 || engine.key_range_and_size(group)?.is_some() {
-                    let has_advanced = self.apply_next_record(engine, group, durable_indexes)?;
-                    is_done &= !has_advanced;
+                    has_advanced |= self.apply_next_record(engine, group, durable_indexes)?;
                 }
             }
-            if is_done {
+            if !has_advanced {
                 return Ok(());
             }
         }
@@ -112,6 +122,7 @@ impl SplitScenario {
             }
             durable_indexes.insert(group, index);
         }
+        // Starts to apply the record, without keeping the replies to its commands.
         engine.apply(group, index, /* want_results */ false)?;
         engine.run_until_idle();
         if engine.applied_index_for_group(group)? < index {
@@ -130,22 +141,14 @@ impl SplitScenario {
     }
 
     /// Checks that the group's state hash equals the one seen earlier at the same index: the state
-    /// must depend only on the log.
+    /// must depend only on the log. The first call for an index only records the hash.
     pub fn check_state_hash(&mut self, engine: &TestEngine, group: u32) -> Result<(), EngineError> {
-        let (index, hash) = engine.digest(group)?;
+        let (applied_index, hash) = engine.digest(group)?;
         let expected = self
             .state_hashes
-            .entry((group, index))
+            .entry((group, applied_index))
             .or_insert(hash.clone());
-        assert_eq!(*expected, hash, "group {group} after entry {index}");
+        assert_eq!(*expected, hash, "group {group} after entry {applied_index}");
         Ok(())
-    }
-
-    pub fn with_flushes() -> SplitScenario {
-        SplitScenario::new(/* should_flush */ true)
-    }
-
-    pub fn without_flushes() -> SplitScenario {
-        SplitScenario::new(/* should_flush */ false)
     }
 }

@@ -1,8 +1,8 @@
 //! Wrappers around `Store`, the RocksDB state machine, that encode requests and decode responses.
 //!
 //! A *record* is an encoded Raft log entry, and a *row* is a RocksDB key with its value. Methods
-//! that name no Raft group use the default one, `GROUP`. A `ReadSnapshot` is a RocksDB snapshot of
-//! one group. Reading from *memory* uses only the memtables and the caches.
+//! that name no Raft group use the default one, `GROUP`. A `ReadSnapshot` is a RocksDB snapshot
+//! for reading one group. Reading from *memory* uses only the memtables and the caches.
 
 use eraft_core::store::{
     AppliedPosition, ApplyMode, CachedRead, Export, KeyRange, ReadSnapshot, ReadTier, StagedState,
@@ -59,13 +59,13 @@ pub enum MemoryRead {
 pub trait StoreHelpers {
     fn store(&self) -> &Store;
 
-    /// Computes the replies to `records`, and buffers their changes in memory.
+    /// Computes the replies to `records`, and buffers their changes without writing to RocksDB.
     fn execute_records(&self, records: &[u8], mode: ApplyMode) -> Result<Executed, StoreError> {
         let records = &mut parse_records(records);
-        decode_executed(|out| self.store().execute(GROUP, records, mode, out))
+        call_and_decode_replies(|out| self.store().execute(GROUP, records, mode, out))
     }
 
-    /// Writes the changes that `execute_records` has buffered to RocksDB, where reads see them.
+    /// Writes the buffer of `execute_records` to RocksDB. Only then do reads see the changes.
     fn write_buffered_changes(&self) -> Result<AppliedPosition, StoreError> {
         let fail_on_write_stall = false;
         self.store().write(GROUP, fail_on_write_stall)
@@ -74,7 +74,7 @@ pub trait StoreHelpers {
     /// Executes `records`, and writes their changes to RocksDB in one atomic write.
     fn try_apply_records(&self, records: &[u8], mode: ApplyMode) -> Result<Executed, StoreError> {
         let records = &mut parse_records(records);
-        decode_executed(|out| self.store().apply(GROUP, records, mode, out))
+        call_and_decode_replies(|out| self.store().apply(GROUP, records, mode, out))
     }
 
     /// Like `try_apply_records`, but requests no replies and panics on an error.
@@ -92,11 +92,13 @@ pub trait StoreHelpers {
         request: &[u8],
         tier: ReadTier,
     ) -> Result<Option<ReadResult>, StoreError> {
-        let (is_complete, output) =
+        let (outcome, output) =
             capture_output(|out| self.store().read(snapshot, request, tier, out));
-        if is_complete != Ok(true) {
+        let is_complete = outcome == Ok(true);
+        if !is_complete {
             assert!(output.is_empty(), "an incomplete read must write no output");
-            return is_complete.map(|_| None);
+            outcome?;
+            return Ok(None);
         }
         let (revision, entries) = decode_read_result(&output);
         Ok(Some(ReadResult { revision, entries }))
@@ -128,8 +130,8 @@ pub trait StoreHelpers {
         Ok(result.expect("a read that may use the disk always completes"))
     }
 
-    /// Subtracts the bytes that it reads from `budget_bytes`. Returns false if the read needs the
-    /// disk, or more bytes than the budget has left.
+    /// Reads `keys`, discards the values, and reduces `budget_bytes` by the bytes read. Returns
+    /// false if the read needs the disk, or more bytes than the budget has left.
     fn try_memory_only_read_with_budget(
         &self,
         snapshot: &ReadSnapshot,
@@ -188,7 +190,8 @@ pub trait StoreHelpers {
         self.store().status().read_snapshots
     }
 
-    /// Deletes the rows that belong to no group any more, unless a reader still uses them.
+    /// Deletes the rows that belong to no group any more, such as those of a removed group, unless
+    /// a reader still uses them.
     fn delete_unowned_rows(&self) {
         self.store().collect_garbage().unwrap();
     }
@@ -197,8 +200,8 @@ pub trait StoreHelpers {
         collect_rows(&mut self.store().export(group).unwrap())
     }
 
-    /// Adds rows to `staged`, which hides the rows of an incoming Raft snapshot from readers until
-    /// it is installed.
+    /// Adds rows of an incoming Raft snapshot to `staged`. Readers do not see these rows until
+    /// `install_staged_state` is called.
     fn stage_rows(&self, staged: &StagedState, rows: &[Row]) -> Result<(), StoreError> {
         let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
         self.store().add_rows(staged, &mut rows)
@@ -210,12 +213,12 @@ pub trait StoreHelpers {
         group: u32,
         staged: &StagedState,
         range: KeyRange,
-        at: AppliedPosition,
+        snapshot_position: AppliedPosition,
     ) {
         // A real receiver also saves where its Raft log must now begin.
         let no_log_start = b"";
         self.store()
-            .install_state(group, staged, range, at, no_log_start)
+            .install_state(group, staged, range, snapshot_position, no_log_start)
             .unwrap();
     }
 }
@@ -242,7 +245,7 @@ pub fn collect_rows(export: &mut Export) -> Vec<Row> {
     rows
 }
 
-/// Returns the row that stores a client's key without a TTL.
+/// Returns the row in which the store keeps a client's key and value, if the key has no TTL.
 pub fn data_row(key: &[u8], value: &[u8], revision: u64) -> Row {
     const KIND_DATA: u8 = 3;
     const FORMAT_WITHOUT_TTL: u8 = 1;
@@ -263,7 +266,7 @@ fn capture_output<T>(call: impl FnOnce(&mut Vec<u8>) -> T) -> (T, Vec<u8>) {
     (outcome, appended.to_vec())
 }
 
-fn decode_executed(
+fn call_and_decode_replies(
     call: impl FnOnce(&mut Vec<u8>) -> Result<AppliedPosition, StoreError>,
 ) -> Result<Executed, StoreError> {
     let (outcome, output) = capture_output(call);
@@ -274,6 +277,7 @@ fn decode_executed(
     let position = outcome?;
     let (indexes, replies_by_record): (Vec<u64>, _) =
         decode_apply_output(&output).into_iter().unzip();
+    // The replies must belong to consecutive log indexes that end at `position`.
     let first_index = position.index + 1 - indexes.len() as u64;
     assert_eq!(indexes, Vec::from_iter(first_index..=position.index));
     Ok(Executed {

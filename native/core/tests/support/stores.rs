@@ -14,7 +14,7 @@ use eraft_core::store::{
 use super::batches::{Batch, CommandResult, Entry, GROUP, LogBuilder, Page, Reply, ScanRequest};
 pub use super::store_helpers::*;
 
-/// Opaque bytes that a store saves when it is created, and that must match at each later open.
+/// Opaque bytes that a store saves when it is created, and checks whenever it is reopened.
 pub const IDENTITY: &[u8] = b"a cluster and a node";
 
 pub fn open_in_memory(disk: &MemoryDisk, options: StoreOptions) -> Store {
@@ -38,6 +38,7 @@ pub struct TestStore {
     pub log: Vec<Vec<u8>>,
 }
 
+/// Adds the methods that work on any `Store`, such as `try_apply_records` and `scan_group`.
 impl StoreHelpers for TestStore {
     fn store(&self) -> &Store {
         self.store.as_ref().unwrap()
@@ -91,12 +92,14 @@ impl TestStore {
 
     /// `records` must be the whole unapplied part of the log. Returns the replies of each record.
     fn apply_rest_of_log(&self, records: &[u8]) -> Vec<Vec<Reply>> {
-        let executed = self.try_apply_records(records, WITH_REPLIES).unwrap();
-        assert_eq!(executed.position.index, self.log_builder.index);
-        assert_eq!(executed.position, self.applied());
-        executed.replies_by_record
+        let outcome = self.try_apply_records(records, WITH_REPLIES).unwrap();
+        let last_log_index = self.log_builder.index;
+        assert_eq!(outcome.position.index, last_log_index);
+        assert_eq!(outcome.position, self.applied());
+        outcome.replies_by_record
     }
 
+    /// Returns the index, term and last revision of the last applied record.
     pub fn applied(&self) -> AppliedPosition {
         self.store().applied(GROUP)
     }
@@ -105,7 +108,7 @@ impl TestStore {
         self.store().flush().unwrap();
     }
 
-    /// Reopens the store. It loses all changes since the last flush.
+    /// Reopens the store. It loses all changes since the last flush, because RocksDB's WAL is off.
     pub fn crash_and_reopen(&mut self) {
         drop(self.store.take());
         self.store = Some(open_in_memory(&self.disk, self.options.clone()));
@@ -125,6 +128,7 @@ impl TestStore {
         }
     }
 
+    /// Takes a RocksDB snapshot to read from.
     pub fn read_snapshot(&self) -> ReadSnapshot {
         self.store().read_snapshot(GROUP).unwrap()
     }
@@ -139,15 +143,15 @@ impl TestStore {
 
     pub fn value(&self, key: &[u8]) -> Option<Vec<u8>> {
         let entry = self.read_latest(&[key]).entries.remove(0)?;
-        Some(entry.value.unwrap())
+        Some(entry.value.expect("the value fits into the response"))
     }
 
     pub fn revision_of(&self, key: &[u8]) -> Option<u64> {
         Some(self.read_latest(&[key]).entries.remove(0)?.revision)
     }
 
-    /// Returns one page of a scan. Before its first record the group does not exist and cannot be
-    /// scanned, so this returns an empty page.
+    /// Returns one page of a scan. The page is empty if no record has been applied, because the
+    /// store does not know the group until then, and would reject the scan.
     pub fn scan(&self, scan: &ScanRequest) -> Page {
         match self.applied().index {
             0 => Page::default(),

@@ -1,4 +1,4 @@
-//! Proptest strategies for scans and for batches with every kind of command.
+//! Proptest strategies for scans and for batches of key-value commands.
 //!
 //! A *batch* holds the commands of one client request. A *session* numbers a client's batches, so
 //! that a retry is applied only once.
@@ -35,6 +35,7 @@ pub enum CommandSpec {
     Delete(Key),
     DeleteReturningPrevious(Key),
     Increment(Key, i64),
+    /// Deletes the keys in `first..end`.
     DeleteRange {
         first: Key,
         end: Key,
@@ -49,24 +50,31 @@ pub enum CommandSpec {
 
 #[derive(Clone, Debug)]
 pub enum Condition {
-    /// Holds if the key was last written at this revision. Revisions count commands from 1.
+    /// Holds if the key was last written at this revision. Revisions count commands from 1, and an
+    /// absent key has revision 0.
     RevisionIs(Key, u64),
     ValueIs(Key, Value),
     Exists(Key),
     Absent(Key),
 }
 
+/// Includes the highest byte, to produce keys at the upper end of the key space.
+const KEY_ALPHABET: &[u8] = b"ab\xff";
+
 /// Keys come from a small set, so that commands often touch the same key.
 pub fn key() -> impl Strategy<Value = Vec<u8>> {
-    prop::collection::vec(prop::sample::select(&[b'a', b'b', 0xff][..]), 1..3)
+    prop::collection::vec(prop::sample::select(KEY_ALPHABET), 1..3)
 }
 
 /// One end of a key range. Empty means unbounded.
 pub fn range_bound() -> impl Strategy<Value = Vec<u8>> {
-    prop::collection::vec(prop::sample::select(&[b'a', b'b', 0xff][..]), 0..3)
+    prop::collection::vec(prop::sample::select(KEY_ALPHABET), 0..3)
 }
 
 pub fn value() -> impl Strategy<Value = Vec<u8>> {
+    // `Increment` rejects "", "01" and "text" as non-numbers. The long number is one below the
+    // largest result that it allows.
+    const VALUES: &[&str] = &["", "0", "7", "-3", "9007199254740990", "01", "text"];
     prop::sample::select(VALUES).prop_map(|text| text.as_bytes().to_vec())
 }
 
@@ -165,15 +173,16 @@ pub fn add_command(batch: Batch, command_spec: &CommandSpec) -> Batch {
             highest_first,
         } => {
             let batch = batch.delete_range(first, end);
+            // `Batch::limit` and `Batch::highest_first` modify the command that was just added.
             match *limit {
                 Some(limit) if *highest_first => batch.limit(limit).highest_first(),
                 Some(limit) => batch.limit(limit),
                 None => batch,
             }
         }
-        CommandSpec::Transaction(conditions, writes) => batch.transaction(|t| {
-            let t = conditions.iter().fold(t, add_condition);
-            writes.iter().fold(t, add_command)
+        CommandSpec::Transaction(conditions, writes) => batch.transaction(|body: Batch| {
+            let body = conditions.iter().fold(body, add_condition);
+            writes.iter().fold(body, add_command)
         }),
     }
 }
@@ -186,7 +195,3 @@ fn add_condition(batch: Batch, condition: &Condition) -> Batch {
         Condition::Absent(key) => batch.if_absent(key),
     }
 }
-
-/// `Increment` accepts "0", "7", "-3" and the long number, which is one below its limit of 2^53 -
-/// 1. It rejects the other values.
-const VALUES: &[&str] = &["", "0", "7", "-3", "9007199254740990", "01", "text"];

@@ -1,5 +1,6 @@
 //! Drives a storage engine (a node's WAL and RocksDB store) as the Raft code does. Methods act on
-//! the default Raft group, `GROUP`, unless they take a group or its `LogBuilder`.
+//! the default Raft group, `GROUP`, unless they take a group or its `LogBuilder`. A `LogBuilder`
+//! encodes a group's consecutive log entries (*records*). Its `index` is that of the last one.
 //!
 //! A log entry holds one or more *batches*, each with the commands of one client request. The
 //! engine *executes* a committed entry by computing its changes and its *result* (one reply per
@@ -7,7 +8,7 @@
 //!
 //! By default the engine is *stepped*: it has no background threads, and each call of `step` does
 //! one unit of their work, such as one RocksDB write. The methods with `run` in their name call
-//! `step`, and panic if the engine has threads.
+//! `step`, and panic if the engine has threads. `poll` does no work, and returns the status.
 
 use std::cell::Cell;
 use std::ops::Deref;
@@ -62,6 +63,7 @@ fn builder_that_continues(log: &GroupState) -> LogBuilder {
         .term_runs
         .last()
         .map_or(log.compacted_term, |(_first_index, term)| *term);
+    // Terms and revisions (which number the commands) start at 1, but an empty log may report 0.
     LogBuilder {
         group: log.group,
         index: log.last_index,
@@ -76,6 +78,9 @@ impl AsRef<[Batch]> for Batch {
         std::slice::from_ref(self)
     }
 }
+
+/// The sequence number of a queued WAL write, for `is_durable`. It is not a log index.
+pub type WalWrite = u64;
 
 /// Whether the engine queues the result of each entry that it applies, for the test to take.
 #[derive(Clone, Copy, PartialEq)]
@@ -202,8 +207,8 @@ impl TestEngine {
         self.log_builder.next_revision = revision;
     }
 
-    /// Leaves a gap before the next entry, which makes that entry invalid.
-    pub fn skip_log_indexes(&mut self, count: u64) {
+    /// Skips `count` log indexes, which makes the next entry invalid.
+    pub fn leave_index_gap_before_next_entry(&mut self, count: u64) {
         self.log_builder.index += count;
     }
 
@@ -249,8 +254,8 @@ impl TestEngine {
             .map(|(range, _size)| range)
     }
 
-    /// Durably sets the mark that a node must set before it first votes or acknowledges an entry.
-    /// The engine calls a node with this mark *initialized*.
+    /// Durably records that the node takes part in Raft, which tells it apart from a node with a
+    /// new, empty disk. A node does this before it first votes or acknowledges an entry.
     pub fn mark_as_having_voted(&self) -> Result<(), EngineError> {
         self.mark_initialized()
     }
@@ -263,6 +268,8 @@ impl TestEngine {
         self.poll().failure_code != 0
     }
 
+    /// Does the queued background work (WAL writes, applies, flushes, reads and snapshots), until
+    /// none of it can make progress.
     pub fn run_until_idle(&self) {
         while self.step().expect("an open, stepped engine") {}
     }
@@ -292,7 +299,7 @@ impl TestEngine {
 
     /// Waits for `is_done` if the engine has threads. A stepped engine instead runs until it is
     /// idle, without checking `is_done`.
-    pub fn drive_until(&self, is_done: impl Fn() -> bool) {
+    pub fn step_to_idle_or_wait_until(&self, is_done: impl Fn() -> bool) {
         if self.dir.options.stepped {
             self.run_until_idle()
         } else {
@@ -300,35 +307,45 @@ impl TestEngine {
         }
     }
 
-    /// Queues encoded entries for the WAL. Returns the write's sequence number, for `is_durable`.
-    pub fn submit_encoded(&self, entries: &[u8]) -> Result<u64, EngineError> {
+    /// Queues encoded entries for the WAL.
+    pub fn submit_encoded(&self, entries: &[u8]) -> Result<WalWrite, EngineError> {
         self.submit(entries, /* hard_states */ Vec::new())
     }
 
-    /// Queues a new entry for the WAL, and returns the write's sequence number. A rejected entry
-    /// does not use up a log index.
-    pub fn try_submit_entry(&mut self, batches: impl AsRef<[Batch]>) -> Result<u64, EngineError> {
-        let mut extended_log = self.log_builder;
-        let wal_write = self.submit_encoded(&extended_log.record(batches.as_ref()))?;
-        self.log_builder = extended_log;
+    /// Queues a new entry for the WAL. A rejected entry does not use up a log index.
+    pub fn try_submit_entry(
+        &mut self,
+        batches: impl AsRef<[Batch]>,
+    ) -> Result<WalWrite, EngineError> {
+        let mut builder_copy = self.log_builder;
+        let wal_write = self.submit_encoded(&builder_copy.record(batches.as_ref()))?;
+        self.log_builder = builder_copy;
         Ok(wal_write)
     }
 
-    pub fn submit_entry(&mut self, batches: impl AsRef<[Batch]>) -> u64 {
+    pub fn submit_entry(&mut self, batches: impl AsRef<[Batch]>) -> WalWrite {
         self.try_submit_entry(batches).unwrap()
     }
 
-    pub fn submit_entry_with_hard_state(&mut self, batch: Batch, hard_state: HardState) -> u64 {
+    pub fn submit_entry_with_hard_state(
+        &mut self,
+        batch: Batch,
+        hard_state: HardState,
+    ) -> WalWrite {
         let entry = self.log_builder.record(&[batch]);
         self.submit(&entry, vec![(GROUP, hard_state)]).unwrap()
     }
 
-    pub fn submit_hard_state(&self, group: u32, hard_state: HardState) -> Result<u64, EngineError> {
+    pub fn submit_hard_state(
+        &self,
+        group: u32,
+        hard_state: HardState,
+    ) -> Result<WalWrite, EngineError> {
         self.submit(/* entries */ &[], vec![(group, hard_state)])
     }
 
     /// Submits a vote for node 1, and makes `term` the term of new entries.
-    pub fn submit_vote_in_term(&mut self, term: u64) -> Result<u64, EngineError> {
+    pub fn submit_vote_in_term(&mut self, term: u64) -> Result<WalWrite, EngineError> {
         self.log_builder.term = term;
         self.submit_hard_state(
             GROUP,
@@ -340,16 +357,16 @@ impl TestEngine {
         )
     }
 
-    pub fn is_durable(&self, wal_write: u64) -> bool {
+    pub fn is_durable(&self, wal_write: WalWrite) -> bool {
         self.poll().durable_seq >= wal_write
     }
 
-    pub fn wait_until_durable(&self, wal_write: u64) {
+    pub fn wait_until_durable(&self, wal_write: WalWrite) {
         if !self.dir.options.stepped {
             // `submit` only queues a write. This call wakes the WAL thread to perform it.
             self.start_wal_write().unwrap();
         }
-        self.drive_until(|| self.is_durable(wal_write));
+        self.step_to_idle_or_wait_until(|| self.is_durable(wal_write));
     }
 
     /// Adds an entry to the log, and waits for the WAL. Returns the entry's index.
@@ -363,10 +380,12 @@ impl TestEngine {
         self.wait_until_durable(self.submit_encoded(&log.record(batches.as_ref())).unwrap());
     }
 
+    /// Executes the entries at once if that is cheap, and otherwise hands them to the apply thread.
     pub fn start_execute_up_to(&self, last_index: u64) -> Work {
         Work::from_is_done(self.execute(GROUP, last_index).unwrap())
     }
 
+    /// Applies the entries at once if that is cheap, and otherwise hands them to the apply thread.
     pub fn start_apply_up_to(&self, last_index: u64, mode: ResultMode) -> Work {
         self.try_start_apply_up_to(last_index, mode).unwrap()
     }
@@ -382,7 +401,8 @@ impl TestEngine {
     }
 
     /// Queues the entries for the apply thread without waking it. When the thread next runs, it can
-    /// combine the queued entries of several groups in one RocksDB write.
+    /// combine the queued entries of several groups in one RocksDB write. Returns
+    /// `DoneOnCallingThread` only if the entries were already applied.
     pub fn queue_apply_for_group(&self, group: u32, last_index: u64) -> Work {
         let is_done = self.apply_deferred(group, last_index, /* want_results */ false);
         Work::from_is_done(is_done.unwrap())
@@ -391,9 +411,10 @@ impl TestEngine {
     fn apply_and_wait(&self, group: u32, last_index: u64) {
         self.apply(group, last_index, /* want_results */ false)
             .unwrap();
-        self.drive_until(|| self.applied(group).unwrap() >= last_index);
+        self.step_to_idle_or_wait_until(|| self.applied(group).unwrap() >= last_index);
     }
 
+    /// Unlike `start_apply_up_to`, waits for the entries to be applied.
     pub fn apply_up_to(&self, last_index: u64) {
         self.apply_and_wait(GROUP, last_index);
     }
@@ -432,6 +453,7 @@ impl TestEngine {
         self.run_until_idle();
     }
 
+    /// Flushes RocksDB's memtables, and closes the engine.
     pub fn close(&self) {
         self.engine().close(/* flush */ true);
     }

@@ -46,7 +46,7 @@ impl Batch {
 }
 
 impl ShardedStore {
-    /// Applies one empty log entry per millisecond.
+    /// Appends and applies one empty *record* (an encoded log entry) per millisecond.
     pub fn advance_time(&mut self, group: u32, duration_ms: usize) {
         for _ in 0..duration_ms {
             self.log(group).append(/* batches */ &[]);
@@ -68,20 +68,21 @@ impl ShardedStore {
             self.store()
                 .find_expired_keys(group, &mut encoded_batch)
                 .unwrap();
-            // `earliest_expiry` may be too early. A search that finds nothing corrects it, so the
-            // loop ends.
+            // `earliest_expiry` is only a lower bound, so there may be no expired key. In that case
+            // `find_expired_keys` has raised the bound, so the loop still makes progress.
             if encoded_batch.is_empty() {
                 continue;
             }
             let found = parse_batch(&encoded_batch).unwrap();
-            // Deletions delay other commands, so a search must return few keys. The bound here is
-            // loose: the store aims at 128, unless new TTLs keep arriving.
+            // Deletions delay other commands, so a batch must be small. It normally has about 128
+            // keys, and more only while TTLs are being set at a high rate.
             assert!(
                 found.count < 1_000,
                 "too many keys for one batch: {}",
                 found.count
             );
             count += found.count as usize;
+            // `apply` takes a `Batch`, not its encoding.
             let batch = Batch::each(found.commands(), |batch, command| {
                 batch.command(Command::new(command.kind).key(command.key))
             });
@@ -90,7 +91,8 @@ impl ShardedStore {
         count
     }
 
-    /// Turns on the group's change log, and returns a watcher at its end.
+    /// Turns on the group's change log, and returns a watcher at its end. The group's key range
+    /// must include "a".
     pub fn watch_from_now(&mut self, group: u32) -> Watcher {
         // The command affects the whole group, but must name some key that the group owns.
         let command = Command::new(kind::RETAIN_CHANGES).key(b"a");
@@ -136,6 +138,7 @@ impl Watcher {
         !self.next_unsent_key.is_empty()
     }
 
+    /// Returns the next page, with a size limit high enough for all unread changes.
     pub fn next_changes(&mut self, shards: &ShardedStore) -> Result<Vec<String>, StoreError> {
         const MORE_BYTES_THAN_ANY_TEST_READS: u32 = 3_000_000;
         self.next_page(shards, MORE_BYTES_THAN_ANY_TEST_READS)
@@ -174,21 +177,26 @@ impl Watcher {
 }
 
 fn describe_changes(mut bytes: &[u8]) -> Vec<String> {
+    const PUT: u8 = 1;
+    const DELETE: u8 = 2;
+    const SHARD_SPLIT: u8 = 3;
+    const SET_TTL: u8 = 4;
+    const LOCK_AVAILABLE: u8 = 5;
     let mut changes = Vec::new();
     while let Some((&header, rest)) = bytes.split_first_chunk() {
         let header = wire::ChangeHeader(header);
         let (key, rest) = rest.split_at(header.key_length().into());
         let (value, rest) = rest.split_at(header.value_length() as usize);
         let action = match header.kind() {
-            1 => "put",
-            2 => "delete",
-            3 => "split at",
-            4 => "set TTL of",
-            5 => "wake lock waiter",
+            PUT => "put",
+            DELETE => "delete",
+            SHARD_SPLIT => "split at",
+            SET_TTL => "set TTL of",
+            LOCK_AVAILABLE => "wake lock waiter",
             other => panic!("unknown kind of change: {other}"),
         };
-        // "wake lock waiter" tells a client that waits for a distributed lock to try again. Its key
-        // is the client's name, padded with spaces.
+        // Only `LOCK_AVAILABLE` needs the trimming. Its key is the space-padded name of a client
+        // that waits for a distributed lock.
         let key = key.trim_ascii_end().escape_ascii();
         changes.push(match value {
             [] => format!("{action} {key}"),

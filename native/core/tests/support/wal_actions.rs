@@ -1,10 +1,11 @@
-//! The actions that a randomized test performs on a WAL, and generators for them.
+//! The actions that a randomized test performs on a WAL, and two ways to generate them: the
+//! `any_...` strategies for proptest, and `Prng` for tests that repeat one fixed list of actions.
 
 use proptest::prelude::*;
 
-/// One action on a WAL that Raft groups 1 to 3 share. Writes are only queued, until an action such
-/// as `RunSteps` or `RunUntilIdle` runs the WAL. `WalDriver` performs the actions, and clamps each
-/// count and offset to what is valid for the log at that time.
+/// One action on a WAL that Raft groups 1 to 3 share. The WAL has no threads, so writes stay queued
+/// until an action such as `RunSteps` does its background work. `WalDriver` (wal_driver.rs)
+/// performs the actions, and clamps each count and offset to what is valid for the current log.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// Appends `count` entries, each with a payload of `payload_bytes`.
@@ -22,6 +23,7 @@ pub enum Action {
     VoteInNewTerm {
         group: u32,
     },
+    /// Saves a commit index that is `entries_left_uncommitted` before the end of the log.
     Commit {
         group: u32,
         entries_left_uncommitted: u64,
@@ -35,16 +37,18 @@ pub enum Action {
     MultiGroupBatch {
         payload_bytes: usize,
     },
+    /// Lets the WAL discard the group's durable entries, except the last `durable_entries_kept`.
     Compact {
         group: u32,
         durable_entries_kept: u64,
     },
-    /// Installs a snapshot at the log's last index plus the offset. The log then starts after it.
+    /// Makes the log start after a snapshot, whose index is the log's last index plus the offset.
     InstallSnapshot {
         group: u32,
         offset_from_last_index: i64,
         /// Whether the snapshot has the term of the log's entry at its index. If so, the later
-        /// entries are kept. Otherwise the whole log is discarded.
+        /// entries are kept. Otherwise the whole log is discarded. A snapshot beyond the end of the
+        /// log never matches, whatever this field says.
         matches_log: bool,
     },
     /// Deletes the group's log and hard state. A later write creates the group again.
@@ -122,7 +126,7 @@ impl Prng {
                 count: 1 + self.below(6),
                 payload_bytes: self.below(300) as usize,
             },
-            // More than the 1 KiB to which the tests limit one write of the WAL.
+            // This append takes several disk writes, because the tests limit each write to 1 KiB.
             5 => Action::Append {
                 group,
                 count: 20,

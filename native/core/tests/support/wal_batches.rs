@@ -1,5 +1,8 @@
-//! Builders for the three things that a WAL batch can hold: log entries, Raft hard states and Raft
-//! membership configurations. A *record* is an encoded log entry.
+//! Builders for the three things that a `Batch`, one write request to the WAL, can hold: log
+//! entries, Raft hard states and Raft membership configurations.
+//!
+//! A *record* is an encoded log entry. Its header says how many client commands it holds, and gives
+//! the *revision* (a serial number, as in etcd) of the first command.
 
 use std::ops::RangeInclusive;
 
@@ -15,8 +18,7 @@ pub const ALL_GROUPS: [u32; 3] = [GROUP_1, GROUP_2, GROUP_3];
 const DEFAULT_PAYLOAD_BYTES: usize = 100;
 /// The size of a record with the default payload, including its header and padding.
 pub const ENTRY_BYTES: usize = 160;
-/// An entry's header says how many client commands it holds, and gives the *revision* (a serial
-/// number, as in etcd) of the first one. This count is arbitrary.
+/// Arbitrary, because the WAL does not look for commands in a payload.
 const COMMANDS_PER_ENTRY: u64 = 2;
 
 /// Consecutive log entries of one group. Their contents depend only on these fields.
@@ -62,6 +64,7 @@ impl Entries {
     /// Returns the concatenated records.
     pub fn encode(self) -> Vec<u8> {
         let encode_one = |index: u64| {
+            // Varies the payload, so that a test notices if the WAL mixes up two entries.
             let arbitrary_mask = index ^ (self.term << 3) ^ u64::from(self.group);
             let payload: Vec<u8> = (0..self.payload_bytes as u64)
                 .map(|i| (i ^ arbitrary_mask) as u8)
@@ -78,7 +81,7 @@ impl Entries {
     }
 
     /// Returns the position of the last entry: its index, term and timestamp, and the revision that
-    /// follows it. The WAL calls this type `Base`, because a log can start after such a position.
+    /// follows it. If the log were compacted through this entry, that would be the log's `Base`.
     pub fn last_position(self) -> Base {
         position_of(&self.header(self.last_index))
     }
@@ -163,6 +166,7 @@ impl From<GroupHardState> for Batch {
 #[derive(Clone)]
 pub struct Configuration {
     group: u32,
+    /// The log index at which the configuration takes effect.
     index: u64,
     bytes: Vec<u8>,
 }
@@ -207,7 +211,7 @@ pub trait Combine: Into<Batch> {
 
 impl<T: Into<Batch>> Combine for T {}
 
-/// Lets a test write `term(2).starting_at_index(1)` instead of a bare pair.
+/// Lets a test write `term(2).starting_at_index(1)` instead of the (index, term) pair `(1, 2)`.
 pub struct Term(u64);
 
 pub fn term(term: u64) -> Term {

@@ -3,6 +3,9 @@
 //! In *repair mode*, a corrupted WAL opens with the data before the corruption. Each Raft group
 //! then has a *damage report*, which says what it may have lost, until `set_repaired` is called for
 //! it. A *frame* is one checksummed write to a segment file.
+//!
+//! A `WalHistory` has the disk of an intact WAL, and a model (`WalModel`) of each of its past
+//! states. A `GroupState` is what a WAL has recovered for one group. `context` labels failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -44,6 +47,7 @@ pub struct LossCounts {
     pub loss_of_unknown_extent: u32,
 }
 
+/// Flips one bit in each byte of each segment, each time on a new copy of the disk.
 pub fn assert_each_bit_flip_is_repairable(history: &WalHistory) -> LossCounts {
     let mut counts = LossCounts::default();
     history.for_each_bit_flip(|corrupted, context| {
@@ -56,15 +60,17 @@ pub fn assert_each_bit_flip_is_repairable(history: &WalHistory) -> LossCounts {
     counts
 }
 
-/// Asserts that a normal open either recovers everything, or fails without changing any file. If it
-/// fails, repairs the WAL and checks each stage of the repair.
+/// Asserts that opening the WAL in normal mode either recovers everything, or fails without
+/// changing any file. If it fails, checks the WAL after opening it in repair mode, after a power
+/// loss, and after `set_repaired`.
 pub fn assert_repairable(
     history: &WalHistory,
     corrupted: &MemoryFileSystem,
     context: &str,
 ) -> Loss {
     let files_before = wal_files(corrupted);
-    let disk = corrupted.synced_copy();
+    // Works on a complete copy, because the checks below need `corrupted` unchanged.
+    let disk = corrupted.copy_with_all_writes_synced();
     match TestWal::open(&disk, normal_mode()) {
         Ok(wal) => {
             let has_no_damage = wal
@@ -84,14 +90,14 @@ pub fn assert_repairable(
     let loss = assert_recovered_a_past_state(history, corrupted, &wal, context);
     assert_segments_preserved(&files_before, &disk, context);
 
-    // The open in repair mode has set the corrupted data aside, so a normal open now succeeds.
+    // Repair mode has renamed the corrupted segments, so the WAL now opens in normal mode too.
     let reopened = TestWal::open(&disk.after_power_loss(), normal_mode()).expect(context);
     assert_eq!(reopened.recovered_groups, wal.recovered_groups, "{context}");
     assert_repair_can_finish(&reopened, context);
     loss
 }
 
-/// Clears all damage reports, appends to group 1, and checks that both survive a power loss.
+/// Clears all damage reports, appends to group 1, and checks that a power loss undoes neither.
 fn assert_repair_can_finish(wal: &TestWal, context: &str) {
     for group in ALL_GROUPS {
         wal.set_repaired(group).unwrap();
@@ -132,20 +138,20 @@ pub fn assert_recovered_a_past_state(
 ) -> Loss {
     let intact_entries = entries_before_corruption(corrupted);
     let recovered = &wal.recovered_groups;
-    let past_state = history.states.iter().find(|model| {
-        recovered.iter().all(|state| {
-            let past_group = model.group(state.group);
-            if is_empty_for_a_valid_reason(history, &intact_entries, past_group, state) {
+    let past_state = history.states.iter().find(|candidate| {
+        recovered.iter().all(|log| {
+            let past_group = candidate.group(log.group);
+            if was_emptied_by_segment_deletion(history, &intact_entries, past_group, log) {
                 // The last index of an empty log is its compacted index, which must not exceed what
                 // the test asked to compact.
-                let compacted = history.compacted_through.get(&state.group);
-                return state.last_index <= compacted.copied().unwrap_or(0);
+                let compacted = history.compacted_through.get(&log.group);
+                return log.last_index <= compacted.copied().unwrap_or(0);
             }
             // Compacted entries are committed, so recovery may raise the commit index to them.
             let past_commit = past_group.hard_state.commit;
-            let allowed_commits = past_commit..=past_commit.max(state.compacted_index);
-            allowed_commits.contains(&state.hard_state.commit)
-                && past_group.compare_entries(wal, state).is_ok()
+            let allowed_commits = past_commit..=past_commit.max(log.compacted_index);
+            allowed_commits.contains(&log.hard_state.commit)
+                && past_group.compare_entries(wal, log).is_ok()
         })
     });
     let past_state =
@@ -159,7 +165,9 @@ pub fn assert_recovered_a_past_state(
     }
 }
 
-fn is_empty_for_a_valid_reason(
+/// True if `recovered` is empty because the WAL has since deleted segments that held entries of
+/// `past_group`. Repair mode cannot bring those entries back.
+fn was_emptied_by_segment_deletion(
     history: &WalHistory,
     intact_entries: &BTreeSet<Vec<u8>>,
     past_group: &GroupModel,
@@ -169,8 +177,9 @@ fn is_empty_for_a_valid_reason(
     if has_entries {
         return false;
     }
+    // The model never compacts, so its entries start at index 1.
     match past_group.entries.get(recovered.compacted_index as usize..) {
-        // A later compaction has deleted all entries that the past state had.
+        // The log was later compacted beyond the last entry of `past_group`.
         None => true,
         // To delete an old segment, the WAL had copied its entries to a newer one. One of these
         // copies is lost, because it lies after the corruption.
@@ -183,8 +192,9 @@ fn is_empty_for_a_valid_reason(
     }
 }
 
-/// A damage report has the highest index, term and vote that are readable, before or after the
-/// corruption. Asserts that they lie between those of `past_state` and the highest ever written.
+/// A damage report has the highest index and term in any readable frame, even one beyond the
+/// corruption, and the vote in that term. Asserts that these are no older than the recovered
+/// `past_state`, and no newer than anything that was written.
 fn check_damage_report(
     history: &WalHistory,
     past_state: &WalModel,
@@ -217,6 +227,7 @@ fn check_damage_report(
         return Loss::UnknownExtent;
     }
     assert_eq!(vote, latest_vote, "{context}");
+    // The reported index can be higher, if a suffix of the log was replaced by a shorter one.
     assert!(
         report.highest_index >= history.latest().last_index(group),
         "{context}"
@@ -225,7 +236,8 @@ fn check_damage_report(
 }
 
 /// Returns the encoded entries of the frames that are known to be durable: all frames before the
-/// corruption except the last one.
+/// corruption except the last one. (A frame is written only after the previous one is synced, so
+/// only a readable successor proves that a frame was durable.)
 fn entries_before_corruption(corrupted: &MemoryFileSystem) -> BTreeSet<Vec<u8>> {
     let files = wal_files(corrupted);
     let mut found = BTreeSet::new();

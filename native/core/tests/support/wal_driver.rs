@@ -3,6 +3,10 @@
 //! The recovered state must be a prefix of what was submitted, and contain everything that was
 //! *acknowledged*, that is, reported as durable. Votes may be newer than that prefix, because the
 //! WAL writes them ahead of queued entries. The WAL gives each submission a sequence number, `seq`.
+//!
+//! A `WalModel` holds the expected contents of the WAL at one moment. The WAL has no threads here:
+//! each call of `step` does one unit of its background work. A *base* is the position of the last
+//! entry that a snapshot covers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -83,7 +87,7 @@ impl WalDriver {
 
     /// Restarts on a copy of the disk that has every write, and no injected faults.
     pub fn restart_with_all_writes_synced(&mut self) -> Result<(), WalError> {
-        self.restart_on(self.disk.synced_copy())
+        self.restart_on(self.disk.copy_with_all_writes_synced())
     }
 
     /// `seed` decides which unsynced writes survive.
@@ -96,9 +100,9 @@ impl WalDriver {
     pub fn restart_with_power_loss_during_recovery(&mut self, seed: u64) {
         self.disk = self.disk.after_power_loss_with_seed(seed);
         // The fault makes this file system call and all later ones fail.
-        let early_operation = 1 + seed % 40;
+        let arbitrary_early_operation = 1 + seed % 40;
         self.disk
-            .fail_nth_next_operation(early_operation, Fault::PowerLoss);
+            .fail_nth_next_operation(arbitrary_early_operation, Fault::PowerLoss);
         let _interrupted_recovery = TestWal::open(&self.disk, default_options());
         self.restart_after_power_loss(seed + 1).unwrap();
         self.restart_after_power_loss(seed + 2).unwrap();
@@ -169,7 +173,7 @@ impl WalDriver {
         self.allowed_states.iter().map(|state| &state.model)
     }
 
-    fn latest(&self) -> &WalModel {
+    fn latest_model(&self) -> &WalModel {
         &self.allowed_states.back().unwrap().model
     }
 
@@ -177,6 +181,8 @@ impl WalDriver {
     fn count_states_before(&self, seq: u64) -> usize {
         let is_at_or_before_seq =
             |state: &AllowedState| state.seq.is_some_and(|state_seq| state_seq <= seq);
+        // The last such state is the first one that has all those submissions. Its position in the
+        // queue equals the number of states before it.
         self.allowed_states
             .iter()
             .rposition(is_at_or_before_seq)
@@ -235,11 +241,13 @@ impl WalDriver {
 
     fn assert_reads_return_latest_entries(&self) {
         if self.wal().failure().is_some() {
-            return;
+            return; // A failed WAL may lack submitted entries. `perform` returns the failure.
         }
         let logs = self.wal().status().groups;
-        for log in logs.iter().filter(|log| log.first_index <= log.last_index) {
-            let entries = &self.latest().group(log.group).entries;
+        let nonempty_logs = logs.iter().filter(|log| log.first_index <= log.last_index);
+        for log in nonempty_logs {
+            // The model never compacts, so its entries start at log index 1.
+            let entries = &self.latest_model().group(log.group).entries;
             let expected = entries[log.first_index as usize - 1..].concat();
             match self
                 .wal()
@@ -255,7 +263,7 @@ impl WalDriver {
     fn submit(&mut self, batch: impl Into<Batch>) -> Result<(), WalError> {
         let batch = batch.into();
         // Any prefix of the batch's entries may survive a crash.
-        let mut partial_states = self.latest().states_while_applying(&batch);
+        let mut partial_states = self.latest_model().states_while_applying(&batch);
         let complete_state = partial_states.pop().unwrap();
         let seq = self.wal().try_submit(batch)?;
         for model in partial_states {
@@ -265,21 +273,22 @@ impl WalDriver {
         Ok(())
     }
 
+    /// Returns the term for new entries, which is 1 if the group has not voted yet.
     fn term(&self, group: u32) -> u64 {
-        self.latest().group(group).hard_state.term.max(1)
+        self.latest_model().group(group).hard_state.term.max(1)
     }
 
     fn commit_index(&self, group: u32) -> u64 {
-        self.latest().group(group).hard_state.commit
+        self.latest_model().group(group).hard_state.commit
     }
 
     fn current_hard_state(&self, group: u32) -> GroupHardState {
-        let HardState { term, vote, commit } = self.latest().group(group).hard_state;
+        let HardState { term, vote, commit } = self.latest_model().group(group).hard_state;
         hard_state(group).term(term).vote_for(vote).commit(commit)
     }
 
     fn next_entries(&self, group: u32, count: u64) -> Entries {
-        let last = self.latest().last_index(group);
+        let last = self.latest_model().last_index(group);
         entries(group, last + 1..=last + count).term(self.term(group))
     }
 
@@ -292,7 +301,7 @@ impl WalDriver {
     }
 
     fn next_configuration(&self, group: u32, bytes: usize) -> Configuration {
-        configuration(group, &vec![b'c'; bytes]).at_index(self.latest().last_index(group))
+        configuration(group, &vec![b'c'; bytes]).at_index(self.latest_model().last_index(group))
     }
 
     fn multi_group_batch(&self, payload_bytes: usize) -> Batch {
@@ -308,7 +317,10 @@ impl WalDriver {
     }
 
     fn commit(&mut self, group: u32, entries_left: u64) -> Result<(), WalError> {
-        let index = self.latest().last_index(group).saturating_sub(entries_left);
+        let index = self
+            .latest_model()
+            .last_index(group)
+            .saturating_sub(entries_left);
         let index = index.max(self.commit_index(group));
         self.submit(self.current_hard_state(group).commit(index))
     }
@@ -324,13 +336,14 @@ impl WalDriver {
 
     /// Compacted and committed entries are never replaced.
     fn first_replaceable_index(&self, group: u32) -> u64 {
-        let discardable = self.discardable_through(self.latest(), group);
+        let discardable = self.discardable_through(self.latest_model(), group);
         discardable.max(self.commit_index(group)) + 1
     }
 
     fn replace_suffix(&mut self, group: u32, removed: u64, appended: u64) -> Result<(), WalError> {
-        let first = (self.latest().last_index(group) + 1).saturating_sub(removed);
+        let first = (self.latest_model().last_index(group) + 1).saturating_sub(removed);
         let first = first.max(self.first_replaceable_index(group));
+        // In Raft, entries are replaced only by the leader of a newer term.
         self.submit(self.next_vote(group))?;
         let replacement = entries(group, first..=first + appended - 1);
         let arbitrary_size = 40;
@@ -348,16 +361,16 @@ impl WalDriver {
         matches_log: bool,
     ) -> Result<(), WalError> {
         // The WAL rejects a snapshot that is older than the start of the log.
-        let lowest_index = self.discardable_through(self.latest(), group).max(1);
-        let last_index = self.latest().last_index(group);
+        let lowest_index = self.discardable_through(self.latest_model(), group).max(1);
+        let last_index = self.latest_model().last_index(group);
         let index = last_index
             .saturating_add_signed(offset_from_last_index)
             .max(lowest_index);
-        match self.latest().group(group).base_at(index) {
+        match self.latest_model().group(group).base_at(index) {
             Some(base) if matches_log => self.rebase(group, base),
             _ => {
-                // A snapshot from a new term matches no entry of the log. It must not contradict a
-                // compacted or committed entry, so its index is raised above those.
+                // A snapshot from a new term matches no entry of the log. It must contradict
+                // neither the start of the log nor a committed entry, so it goes after both.
                 let index = index
                     .max(lowest_index + 1)
                     .max(self.first_replaceable_index(group));
@@ -368,12 +381,12 @@ impl WalDriver {
         }
     }
 
-    /// Makes the log start after `base`, the last entry that a snapshot covers.
+    /// Makes the log start after `base`.
     fn rebase(&mut self, group: u32, base: Base) -> Result<(), WalError> {
         let arbitrary_bytes = vec![b's'; base.index as usize % 40];
         let conf = configuration(group, &arbitrary_bytes).at_index(base.index);
         let seq = self.wal().rebase(group, base, Some(&conf))?;
-        let mut model = self.latest().clone();
+        let mut model = self.latest_model().clone();
         model.rebase(group, base, Some(&conf));
         self.allow_state(model, Some(seq));
         Ok(())
@@ -383,14 +396,15 @@ impl WalDriver {
     /// because the WAL accepts no submissions for the group before then.
     fn remove_group(&mut self, group: u32) -> Result<(), WalError> {
         let seq = self.wal().remove_group(group)?;
-        let mut model = self.latest().clone();
+        let mut model = self.latest_model().clone();
         model.groups.remove(&group);
         self.allow_state(model, Some(seq));
-        let other_group = group % 3 + 1;
+        let other_group = if group == GROUP_3 { GROUP_1 } else { group + 1 };
         self.submit(self.next_entries(other_group, 2).payload_bytes(50))?;
         while !self.wal().is_durable(seq) {
             let found_work = self.wal().step();
             if !found_work {
+                // The removal is stuck, because the WAL has failed or is waiting for disk space.
                 return self.wal().failure().map_or(Ok(()), Err);
             }
         }

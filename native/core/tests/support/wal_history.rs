@@ -1,4 +1,7 @@
 //! Writes a small WAL for corruption tests, and keeps a model of every state that it goes through.
+//!
+//! A `WalModel` is one such state: the log and hard state of each Raft group. A `Batch` holds the
+//! entries and hard states of one write.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +29,8 @@ pub struct WalHistory {
     /// For each Raft group, the index up to which its log was compacted.
     pub compacted_through: BTreeMap<u32, u64>,
     /// Whether the WAL has copied entries to a newer segment, in order to delete their old segment.
-    /// `RecordingWal` does not detect this, so a test that causes it must set the field.
+    /// If so, corruption in a new segment may also lose old entries, and checks must allow that.
+    /// `RecordingWal` does not detect the copying, so a test that causes it must set this field.
     pub has_rewritten_entries: bool,
 }
 
@@ -34,7 +38,7 @@ impl RecordingWal {
     pub fn new() -> Self {
         let wal = TestWal::with_options(options_with_small_segments());
         let history = WalHistory {
-            disk: wal.disk.clone(),
+            disk: wal.disk.clone(), // A second handle to the same disk.
             states: vec![WalModel::default()],
             compacted_through: BTreeMap::new(),
             has_rewritten_entries: false,
@@ -44,19 +48,22 @@ impl RecordingWal {
 
     pub fn write(&mut self, batch: impl Into<Batch>) {
         let batch = batch.into();
-        // Any prefix of the batch's entries may survive corruption, so each prefix is a state.
+        // Repairing a corrupted WAL truncates it, possibly in the middle of this batch. So each
+        // prefix of the batch's entries is a state.
         let new_states = self.history.latest().states_while_applying(&batch);
         self.history.states.extend(new_states);
         self.wal.write_durably(batch);
     }
 
+    /// Adds no state, because a `WalModel` keeps compacted entries.
     pub fn compact_through(&mut self, group: u32, index: u64) {
         self.wal.compact_through(group, index);
         self.history.compacted_through.insert(group, index);
     }
 
-    /// Makes the log start after `last_entry`, as when Raft installs a snapshot that ends with that
-    /// entry and has the membership configuration `conf`.
+    /// Makes a group's log start after a Raft snapshot, which the WAL calls a *rebase*.
+    /// `last_entry` is a range of one entry, the last that the snapshot includes. `conf` is the
+    /// snapshot's membership configuration.
     pub fn rebase_onto(&mut self, last_entry: Entries, conf: Option<Configuration>) {
         let (group, position) = (last_entry.group, last_entry.last_position());
         self.add_state(|model| model.rebase(group, position, conf.as_ref()));
@@ -99,8 +106,8 @@ impl WalHistory {
         self.states.last().unwrap()
     }
 
-    /// Opens a corrupted copy of the disk. Panics unless the WAL either recovers its latest state
-    /// or reports the corruption.
+    /// Opens the WAL on `corrupted`, without repairing it. Panics with the message `context` unless
+    /// the WAL either recovers its latest state or reports the corruption.
     pub fn outcome_of_opening(&self, corrupted: &MemoryFileSystem, context: &str) -> OpenOutcome {
         match TestWal::open(corrupted, options_with_small_segments()) {
             Ok(wal) => {
@@ -121,7 +128,7 @@ impl WalHistory {
     pub fn for_each_bit_flip(&self, mut check: impl FnMut(&MemoryFileSystem, &str)) {
         for Segment { path, bytes } in segments(&self.disk) {
             for offset in 0..bytes.len() {
-                let corrupted = self.disk.synced_copy();
+                let corrupted = self.disk.copy_with_all_writes_synced();
                 corrupted.flip_bit_in_byte(&path, offset);
                 check(&corrupted, &format!("{} byte {offset}", path.display()));
             }

@@ -1,7 +1,8 @@
 //! A reference model of the WAL's contents, against which tests check a recovered WAL.
 //!
 //! A *record* is an encoded log entry. A *base* is the last entry that a snapshot covers, and a
-//! *rebase* makes a group's log start after a base.
+//! *rebase* makes a group's log start after a base. A `Batch` is one write to the WAL, with
+//! records, hard states and configurations.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -22,7 +23,8 @@ pub struct GroupModel {
     /// The records from index 1; the model never compacts. If a rebase discards the log, all
     /// entries up to its base become empty placeholders.
     pub entries: Vec<Arc<[u8]>>,
-    /// The base of the last rebase that discarded the log: what the last placeholder stands for.
+    /// The index, term and other metadata of the last placeholder in `entries`. The index is 0 if
+    /// there are no placeholders.
     last_placeholder: Base,
     /// The base index of the last rebase, whether it kept or discarded the log.
     pub last_snapshot_index: u64,
@@ -36,6 +38,7 @@ pub fn term_and_vote(state: HardState) -> (u64, u64) {
 }
 
 impl WalModel {
+    /// Updates the model as if `batch` had been written to the WAL.
     pub fn apply(&mut self, batch: impl Into<Batch>) {
         let batch = batch.into();
         for record in record::records(&batch.records) {
@@ -119,8 +122,9 @@ impl WalModel {
     }
 
     /// Compares each group's log, commit index and configuration, and describes the first
-    /// difference. `votes_match` compares the current term and the vote separately, because the WAL
-    /// may write them ahead of queued entries.
+    /// difference. Terms and votes are left to `votes_match`: the WAL may write a vote before
+    /// entries that were submitted earlier, so the recovered vote can be more recent than the
+    /// recovered log.
     pub fn compare_logs(&self, wal: &Wal, recovered: &[GroupState]) -> Result<(), String> {
         for state in recovered {
             let compared = self
@@ -140,7 +144,8 @@ impl WalModel {
 }
 
 impl GroupModel {
-    /// Returns the base that a snapshot at `index` would have, or `None` if that entry is absent.
+    /// Returns the *position* of the entry at `index` (its index, term and other metadata) as a
+    /// `Base`, or `None` if the model does not have that entry.
     pub fn base_at(&self, index: u64) -> Option<Base> {
         if index == 0 {
             return None;
@@ -149,7 +154,9 @@ impl GroupModel {
             return Some(self.last_placeholder);
         }
         let entry = self.entries.get(index as usize - 1)?;
-        Some(position_of(&record::parse(entry).ok()?.header()))
+        // Parsing fails for a placeholder, which is empty.
+        let header = record::parse(entry).ok()?.header();
+        Some(position_of(&header))
     }
 
     fn compare_entries_and_metadata(
@@ -178,6 +185,7 @@ impl GroupModel {
         if state.last_index != self.entries.len() as u64 {
             return Err("wrong last index");
         }
+        // The model does not track compaction, so it knows only the bounds of this index.
         if !(self.last_snapshot_index..=state.last_index).contains(&state.compacted_index) {
             return Err("wrong compacted index");
         }
@@ -192,6 +200,7 @@ impl GroupModel {
             return Err("wrong terms");
         }
         let (from, to, bytes_max) = (state.compacted_index + 1, u64::MAX, usize::MAX);
+        // A fully compacted log has no entry at `from` to read.
         if !retained.is_empty()
             && wal.read(state.group, from, to, bytes_max) != Ok(retained.concat())
         {

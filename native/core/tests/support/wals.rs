@@ -2,6 +2,8 @@
 //! a batch, and the `run_until_...` methods write it. They call `Wal::step`, which does one unit of
 //! work, such as writing one frame, and returns false if there is none.
 //!
+//! A *batch* holds log entries and hard states (term, vote and commit index) of any Raft groups.
+//!
 //! A *frame* is one checksummed write to a segment file. Each frame carries the *salt*, a number
 //! that changes each time the WAL is opened, so that recovery can recognize stale frames in a
 //! reused file.
@@ -24,7 +26,7 @@ pub use super::wal_model::*;
 pub const WAL_DIR: &str = "/log";
 pub const SEGMENT_BYTES: u64 = 8192;
 pub const FRAME_BYTES_MAX: usize = 1024;
-/// The size of the *tail*, the WAL's in-memory cache of recent entries.
+/// The size of the WAL's in-memory cache of recent entries, which `WalOptions` calls the *tail*.
 pub const CACHE_BYTES: usize = 2048;
 pub const NO_BYTE_LIMIT: usize = usize::MAX;
 
@@ -33,7 +35,7 @@ pub fn default_options() -> WalOptions {
         segment_bytes: SEGMENT_BYTES,
         // All segments have the full size, instead of starting small and growing with the log.
         segment_bytes_first: None,
-        growth_threshold_bytes: 0,
+        growth_threshold_bytes: 0, // Ignored, because segments do not grow.
         tail_bytes: CACHE_BYTES,
         frame_bytes_max: FRAME_BYTES_MAX,
         threads: false,
@@ -41,7 +43,7 @@ pub fn default_options() -> WalOptions {
         // How long the writer thread, if there is one, spins before it sleeps.
         busy_poll: Duration::from_micros(500),
         salt: new_salt(),
-        // An empty list turns repair off, so that opening a corrupted WAL fails.
+        // With an empty list, a corrupted WAL fails to open instead of being truncated.
         repair_groups: Vec::new(),
         clock_micros: Arc::new(|| 0),
     }
@@ -61,7 +63,7 @@ pub fn options_with_threads() -> WalOptions {
     }
 }
 
-/// The counter is per thread, so that tests which run in parallel do not affect each other's salts.
+/// Returns 1, 2, 3 and so on. Each thread counts separately, so parallel tests stay repeatable.
 fn new_salt() -> u64 {
     thread_local!(static LAST_SALT: Cell<u64> = const { Cell::new(0) });
     LAST_SALT.set(LAST_SALT.get() + 1);
@@ -101,12 +103,12 @@ impl TestWal {
 
 impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
     pub fn open(disk: &Disk, options: WalOptions) -> Result<Self, WalError> {
-        let ignore_notifications = Arc::new(|| {});
+        let on_write_progress = Arc::new(|| {});
         let (wal, recovered_groups) = Wal::open(
             Arc::new(disk.clone()),
             Path::new(WAL_DIR),
             options.clone(),
-            ignore_notifications,
+            on_write_progress,
         )?;
         Ok(Self {
             wal,
@@ -121,6 +123,7 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         self.disk
     }
 
+    /// Reopens the WAL without closing it first. Queued batches are lost, but written ones are not.
     pub fn kill_and_reopen(self) -> Self {
         self.drop_and_reopen()
     }
@@ -176,7 +179,6 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
             group,
             base.index,
             base.term,
-            // The entry's timestamp, and the store's next revision (a counter, as in etcd).
             base.time,
             base.next_revision,
             conf,
@@ -219,6 +221,7 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         status.disk_full && status.queued_bytes > 0
     }
 
+    /// Returns the encoded entries, concatenated.
     pub fn read_entries(
         &self,
         group: u32,
@@ -252,7 +255,7 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         );
     }
 
-    /// Compares the recovered state with `model`, and describes the first difference.
+    /// `model` holds the logs and votes that the test expects. The error is the first difference.
     pub fn compare_recovered_state_with(&self, model: &WalModel) -> Result<(), String> {
         model.compare_logs(self, &self.recovered_groups)?;
         if !model.votes_match(&self.recovered_groups) {
@@ -309,6 +312,7 @@ impl Segment {
 
 /// Changes the version in the newest segment's header, and keeps the header's checksum valid.
 pub fn set_format_version(disk: &MemoryFileSystem, version: u32) {
+    // The header starts with a checksum of its remaining bytes.
     const CHECKSUM_BYTES: usize = 4;
     const VERSION_FIELD: std::ops::Range<usize> = 8..12;
     let mut segment = newest_segment(disk);

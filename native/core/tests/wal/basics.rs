@@ -1,11 +1,13 @@
 //! The WAL without faults: durability, reads, suffix replacement, segment deletion and validation.
 //!
-//! A `TestWal` has no threads, and writes only when the test runs it. `submit` queues a batch and
-//! returns its sequence number. A *frame* is one write to a segment file, followed by one sync.
-//! All Raft groups of a node share the WAL.
+//! A `TestWal` has no threads, and writes only when the test runs it. `submit` queues a *batch* of
+//! log entries, hard states and membership configurations, and returns its sequence number. A
+//! *frame* is one write to a segment file, followed by one sync. All Raft groups of a node share
+//! the WAL. To *kill* a WAL is to drop it without closing it, as in a process crash.
 //!
 //! By default, a test entry has term 1 and takes 160 bytes (`ENTRY_BYTES`). A frame is limited to
-//! about 1 KiB (6 or 7 entries), the cache of recent entries to 2 KiB (12), and a segment to 8 KiB.
+//! about 1 KiB (6 or 7 entries), and a segment to 8 KiB. The cache of recent entries, which the WAL
+//! calls its *tail*, is limited to 2 KiB (12 entries).
 
 use std::ops::RangeInclusive;
 
@@ -30,7 +32,6 @@ fn read_with_limit(wal: &Wal, indexes: RangeInclusive<u64>, bytes_max: usize) ->
     indexes_of(&wal.read(GROUP_1, from, to, bytes_max).unwrap())
 }
 
-/// Reads from the WAL's cache of recent entries, which is called the tail.
 fn read_cache_from(wal: &Wal, group: u32, from: u64) -> TailRead {
     wal.read_tail(group, from, u64::MAX, NO_BYTE_LIMIT, &mut Vec::new())
 }
@@ -75,6 +76,7 @@ fn a_batch_becomes_durable_and_is_recovered() {
         group: GROUP_1,
         hard_state: vote.hard_state,
         last_index: 3,
+        // A term run is a sequence of consecutive entries with the same term.
         term_runs: vec![term(2).starting_at_index(1)],
         sizes: entry_sizes,
         // Each entry carries a timestamp, and advances the store's revision (as in etcd).
@@ -160,7 +162,7 @@ fn a_read_beyond_the_log_or_of_an_unknown_group_fails() {
 #[test]
 fn a_large_batch_takes_several_frames_and_small_batches_share_one() {
     let wal = TestWal::new();
-    wal.run_until_idle(); // Keeps the WAL's startup work out of the counts.
+    wal.run_until_idle(); // Finishes any work left from opening the WAL, before counting syncs.
     let count_frames_until_durable = |seq| {
         let syncs_before = wal.status().sync_count;
         wal.run_until_durable(seq);
@@ -193,9 +195,9 @@ fn later_entries_replace_a_queued_or_durable_suffix() {
     wal.run_until_idle();
     submit(entries(GROUP_1, 10..=12).term(4));
 
-    let replaced = wal.read_entries(GROUP_1, 13..=13);
+    let read_of_removed = wal.read_entries(GROUP_1, 13..=13);
     assert!(matches!(
-        replaced,
+        read_of_removed,
         Err(WalError::OutOfRange { last_index: 12, .. })
     ));
     wal.run_until_idle();
@@ -267,6 +269,7 @@ fn an_idle_group_keeps_its_state_when_all_of_its_segments_are_deleted() {
         wal.compact_through(GROUP_1, index - 1);
         wal.compact_through(GROUP_2, 200);
         wal.run_until_idle();
+        // The WAL had more than 8 segments, and now stays at a small number.
         assert!(wal.status().segments <= 3);
         let files_including_preallocated = wal_files(&wal.disk).len();
         assert!(files_including_preallocated <= 4);
@@ -317,7 +320,7 @@ fn an_invalid_batch_is_rejected_entirely() {
             entry_6.and(current_hard_state.commit(7)),
         ),
         (
-            "metadata over an eighth of a segment",
+            "configuration that, with its headers, exceeds an eighth of a segment",
             configuration(GROUP_1, &[0; SEGMENT_BYTES as usize / 8]).into(),
         ),
     ];
@@ -390,6 +393,7 @@ fn entries_of_the_maximum_size_are_written_and_recovered() {
 
     wal.write_durably(batch_of_encoded_entries(largest.clone()));
 
+    // `assert_eq!` would print megabytes on a failure.
     assert!(wal.kill_and_reopen().read_entries(GROUP_1, 1..=5) == Ok(largest));
 }
 
@@ -399,7 +403,7 @@ fn an_idle_wal_stops_syncing_and_reports_nothing_pending() {
     wal.submit_and_run_until_idle(entry(GROUP_1, 1));
     let syncs = wal.status().sync_count;
 
-    // Each call gives the WAL a chance to do work.
+    // `assert_idle` lets the WAL look for work. The second call shows that looking created none.
     for _ in 0..2 {
         wal.assert_idle();
     }

@@ -3,7 +3,10 @@
 //!
 //! A segment is a series of *frames*, each of which is one checksummed write. A *sync mark* is an
 //! empty frame, written when the WAL is idle or closes, which proves that the earlier frames were
-//! synced.
+//! synced. *Killing* a WAL drops it without closing it, so that it writes no such mark.
+//!
+//! `outcome_of_opening` opens the WAL on a given disk. It returns `Intact` or `CorruptionDetected`,
+//! and panics on any other outcome, such as undetected data loss.
 
 use eraft_core::record::RECORD_HEADER_BYTES;
 use eraft_core::sys::FileSystem;
@@ -16,7 +19,7 @@ use crate::support::wals::*;
 
 /// Returns the disk and the expected contents of a WAL with three Raft groups in several 4 KiB
 /// segments. The writes are an arbitrary mix, which `RecordingWal` also applies to a model.
-fn closed_wal() -> WalHistory {
+fn history_of_closed_wal() -> WalHistory {
     let mut recorder = RecordingWal::new();
     for index in 1..=40 {
         recorder.write(entry(GROUP_1, index));
@@ -28,6 +31,7 @@ fn closed_wal() -> WalHistory {
     recorder.write(configuration(GROUP_1, b"configuration").at_index(9));
     recorder.write(entries(GROUP_3, 1..=6));
     recorder.write(entries(GROUP_1, 41..=43).term(2));
+    // Does the WAL's background work, which includes freeing the compacted segments.
     recorder.wal.run_until_idle();
     let first_index = recorder.wal.group(GROUP_1).unwrap().first_index;
     assert!(first_index > 1, "an old segment must have been freed");
@@ -36,7 +40,7 @@ fn closed_wal() -> WalHistory {
 
 #[test]
 fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
-    let flips = closed_wal().assert_each_bit_flip_is_detected_or_harmless();
+    let flips = history_of_closed_wal().assert_each_bit_flip_is_detected_or_harmless();
     // A flip is harmless in bytes that hold no data, such as the unused end of a segment. The loose
     // bounds only show that both outcomes were tested.
     assert!(flips.detected > 8000 && flips.harmless > 100, "{flips:?}");
@@ -44,17 +48,17 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
 
 #[test]
 fn a_segment_truncated_at_any_byte_is_detected_or_harmless() {
-    let original = closed_wal();
+    let original = history_of_closed_wal();
     let newest = newest_segment(&original.disk);
     for Segment { path, bytes } in segments(&original.disk) {
         for length in 0..bytes.len() {
-            let corrupted = original.disk.synced_copy();
+            let corrupted = original.disk.copy_with_all_writes_synced();
             corrupted.truncate_file(&path, length);
 
             let context = format!("{} truncated to {length} bytes", path.display());
             let outcome = original.outcome_of_opening(&corrupted, &context);
-            // `outcome_of_opening` panics on undetected data loss. An older segment may harmlessly
-            // lose its unused end, but the newest must have its full, preallocated length.
+            // Either outcome is fine for an older segment, which may have lost only its unused end.
+            // The newest must have its full, preallocated length.
             if path == newest.path {
                 assert_eq!(outcome, CorruptionDetected, "{context}");
             }
@@ -64,9 +68,9 @@ fn a_segment_truncated_at_any_byte_is_detected_or_harmless() {
 
 #[test]
 fn a_missing_segment_is_detected() {
-    let original = closed_wal();
+    let original = history_of_closed_wal();
     for Segment { path, .. } in segments(&original.disk) {
-        let corrupted = original.disk.synced_copy();
+        let corrupted = original.disk.copy_with_all_writes_synced();
         corrupted.remove(&path).unwrap();
         let context = format!("without {}", path.display());
         assert_eq!(
@@ -78,10 +82,10 @@ fn a_missing_segment_is_detected() {
 
 #[test]
 fn swapped_segments_are_detected() {
-    let original = closed_wal();
+    let original = history_of_closed_wal();
     let segments = segments(&original.disk);
     for (left, right) in [(0, 1), (1, 2), (0, segments.len() - 1)] {
-        let corrupted = original.disk.synced_copy();
+        let corrupted = original.disk.copy_with_all_writes_synced();
         corrupted.swap_files(&segments[left].path, &segments[right].path);
         assert_eq!(
             original.outcome_of_opening(&corrupted, "swapped"),
@@ -92,12 +96,13 @@ fn swapped_segments_are_detected() {
 
 #[test]
 fn a_segment_of_another_wal_is_detected() {
-    let original = closed_wal();
+    let original = history_of_closed_wal();
     let other_wal = TestWal::with_options(options_with_small_segments());
     other_wal.submit_and_run_until_idle(entries(GROUP_1, 1..=60));
     for foreign in segments(&other_wal.disk) {
+        // A foreign segment can only replace an original one that has the same file name.
         if original.disk.paths().contains(&foreign.path) {
-            let corrupted = original.disk.synced_copy();
+            let corrupted = original.disk.copy_with_all_writes_synced();
             corrupted.overwrite_at(&foreign.path, 0, &foreign.bytes);
             assert_eq!(
                 original.outcome_of_opening(&corrupted, "foreign"),
@@ -110,8 +115,8 @@ fn a_segment_of_another_wal_is_detected() {
 /// A *spare* is a file that the WAL has prepared for use as a later segment.
 #[test]
 fn the_loss_of_preallocated_spare_files_is_harmless() {
-    let original = closed_wal();
-    let disk = original.disk.synced_copy();
+    let original = history_of_closed_wal();
+    let disk = original.disk.copy_with_all_writes_synced();
     for path in disk
         .paths()
         .iter()
@@ -136,12 +141,14 @@ fn a_corruption_error_at_open_names_the_frame_and_its_entries() {
     let disk = wal_with_two_entries_per_frame().kill_and_get_disk();
     let segment = newest_segment(&disk);
     let entry_7_offset = segment.offset_of(&entry(GROUP_1, 7).encode());
-    // Entry 7 directly follows its frame's header, and starts with its own *record* header.
+    // Entry 7 directly follows its frame's header. An entry is stored as a *record*, which has a
+    // header of its own before the payload.
     let frame_offset = entry_7_offset - FRAME_HEADER_BYTES;
     let payload_offset = entry_7_offset + RECORD_HEADER_BYTES;
 
+    // Wherever the flip is, the error names the whole frame, which holds entries 7 and 8.
     for flipped_offset in [payload_offset, frame_offset] {
-        let corrupted = disk.synced_copy();
+        let corrupted = disk.copy_with_all_writes_synced();
         corrupted.flip_bit_in_byte(&segment.path, flipped_offset);
 
         let outcome = TestWal::open(&corrupted, default_options());
@@ -200,6 +207,7 @@ fn corruption_while_the_wal_is_open_fails_only_the_reads_of_that_entry() {
 #[test]
 fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
     let wal = TestWal::new();
+    // `write_durably` runs the WAL only until the entry is synced, so it writes no sync mark.
     for index in 1..=5 {
         wal.write_durably(entry(GROUP_1, index));
     }
@@ -211,16 +219,17 @@ fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
     let segment = newest_segment(&disk);
     let mut flips_taken_for_torn_write = 0;
     for offset in 0..segment.bytes.len() {
-        let corrupted = disk.synced_copy();
+        let corrupted = disk.copy_with_all_writes_synced();
         corrupted.flip_bit_in_byte(&segment.path, offset);
         match TestWal::open(&corrupted, default_options()) {
+            // The flip hit an unused byte.
             Ok(wal) if wal.compare_recovered_state_with(&complete).is_ok() => {}
             Ok(wal) => {
                 wal.compare_recovered_state_with(&without_last_frame)
                     .unwrap();
                 flips_taken_for_torn_write += 1;
             }
-            Err(WalError::Corrupted { .. }) => {}
+            Err(WalError::Corrupted { .. }) => {} // The flip was detected.
             Err(error) => panic!("byte {offset}: {error}"),
         }
     }
@@ -230,7 +239,7 @@ fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
 
 #[test]
 fn a_newer_format_is_rejected_without_changing_any_file() {
-    let disk = closed_wal().disk;
+    let disk = history_of_closed_wal().disk;
     set_format_version(&disk, FORMAT_VERSION + 1);
     let files_before = wal_files(&disk);
 
@@ -263,14 +272,15 @@ fn a_sync_mark_forged_inside_a_client_value_is_ignored() {
         group: 0,
         body_bytes: 0,
         items_bytes: 0,
+        // An arbitrary guess at the checksum of frame 999.
         previous_checksum: 0,
     };
     let entry_4 = entry(GROUP_1, 4).encode_with_payload(&forged_sync_mark.encode());
     wal.write_durably(batch_of_encoded_entries(entry_4.clone()));
     let disk = wal.kill_and_get_disk();
 
-    // Simulates a torn write of entry 4, by corrupting the first and last byte of its frame's
-    // header. Recovery then searches the following bytes for frames, and meets the forged mark.
+    // Simulates a torn write of entry 4, by corrupting two arbitrary bytes of its frame's header.
+    // Recovery then searches the following bytes for frames, and meets the forged mark.
     let segment = newest_segment(&disk);
     let header_end = segment.offset_of(&entry_4);
     disk.flip_bit_in_byte(&segment.path, header_end - FRAME_HEADER_BYTES);

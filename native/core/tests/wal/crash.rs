@@ -5,7 +5,8 @@
 //! the recovered state against a model.
 //!
 //! `Fault::PowerLoss` makes an operation and all later ones fail. `restart_after_power_loss` then
-//! discards some of the unsynced writes, which its seed selects, and reopens the WAL.
+//! discards a random subset of the unsynced writes, and reopens the WAL. A *kill* ends only the
+//! process, so unsynced writes stay in the page cache.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::WalError;
@@ -15,7 +16,8 @@ use crate::support::seeds;
 use crate::support::wal_driver::*;
 use crate::support::wals::*;
 
-/// Returns writes, compactions and runs of the WAL's background work, but no restarts.
+/// A *basic* action submits a write, compacts a log, or lets the WAL do its queued work. It never
+/// restarts the WAL.
 fn random_actions(mut prng: Prng, count: usize) -> Vec<Action> {
     (0..count).map(|_| prng.basic_action()).collect()
 }
@@ -41,10 +43,12 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
     }
 
     for repetition in [0, 1] {
+        // Runs the closure once per operation, on a new disk that loses power at that operation.
         with_power_loss_at_each_operation(operations, |driver, seed| {
-            // An arbitrary formula that gives each run its own seed.
+            // An arbitrary formula that makes the two repetitions lose different writes.
             let seed = seed * 31 + repetition;
             let _interrupted = driver.open_and_perform(&actions);
+            // Cuts the power again during recovery, and then lets the WAL recover completely.
             driver.restart_with_power_loss_during_recovery(seed);
             // The recovered WAL must accept new writes, and recover those too.
             driver
@@ -57,8 +61,12 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
 
 fn assert_stopped(wal: &TestWal, failure: WalError) {
     let operations = wal.disk.count_operations(|| {
+        // A failed WAL does no background work, and rejects further calls.
         wal.assert_idle();
-        assert_eq!(wal.try_submit(entry(GROUP_1, 1)), Err(failure.clone()));
+        assert_eq!(
+            wal.try_submit(entry(GROUP_1, /* index */ 1)),
+            Err(failure.clone())
+        );
         assert_eq!(wal.close(), Err(failure));
     });
     assert_eq!(operations, 0, "a failed WAL must not access the disk");
@@ -72,7 +80,7 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
         for fault in [Fault::Error, Fault::Short] {
             let context = format!("{fault:?} at operation {operation}");
             let mut driver = run_with_fault_at(&actions, operation, fault);
-            // There is no stopped WAL to check if the open failed, or the fault was not fatal.
+            // There is no stopped WAL to check if opening it failed, or the fault was not fatal.
             if driver.is_open()
                 && let Some(failure) = driver.wal().failure()
             {
@@ -81,9 +89,10 @@ fn an_io_error_at_any_operation_stops_the_wal_and_is_recoverable() {
             }
 
             let seed = operation;
-            // Recovers with every write intact. What that finds must then survive a power loss.
+            // The first restart loses no write. The state that it recovers must survive the second.
             driver.restart_with_all_writes_synced().expect(&context);
             driver.restart_after_power_loss(seed).expect(&context);
+            // The recovered WAL must accept a write. Any kind would do.
             let new_write = Action::MultiGroupBatch { payload_bytes: 10 };
             driver.perform(&new_write).expect(&context);
         }
@@ -139,6 +148,7 @@ proptest! {
     #[test]
     fn random_actions_with_crashes_match_the_model(actions in any_actions()) {
         let mut driver = WalDriver::after_performing(&actions);
+        // This restart makes the driver check the final state.
         driver.perform(&Action::CloseAndReopen).unwrap();
     }
 }

@@ -4,7 +4,8 @@
 //!
 //! A `TestWal` has no threads. Each *step* does one unit of its background work. Submitting an
 //! entry returns a sequence number, `seq`, by which the WAL reports the entry as durable. By
-//! default, an entry takes 160 bytes and a segment 8 KiB.
+//! default, an entry takes 160 bytes and a segment 8 KiB. The WAL is *idle* when a step can do
+//! nothing, even if writes are waiting for space. A *frame* is one write to a segment.
 
 use eraft_core::sys::{Fault, MemoryFileSystem};
 use eraft_core::wal::*;
@@ -33,10 +34,11 @@ fn writes_wait_until_space_returns() {
     );
     assert_eq!(wal.failure(), None);
     wal.assert_idle();
+    // The waiting entries are readable too, from the *tail*, the WAL's cache of recent entries.
     wal.assert_contains(entries(GROUP_1, 1..=200));
     let (from, to) = (200, 200);
-    // The *tail* is the WAL's in-memory cache of recent entries.
-    let cache_read = wal.read_tail(GROUP_1, from, to, NO_BYTE_LIMIT, &mut Vec::new());
+    let mut output = Vec::new();
+    let cache_read = wal.read_tail(GROUP_1, from, to, NO_BYTE_LIMIT, &mut output);
     assert_eq!(cache_read, TailRead::Read { last: 200 });
 
     wal.disk.set_capacity(None);
@@ -85,11 +87,10 @@ fn compaction_frees_space_on_a_full_disk() {
 fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
     const LARGE_SEGMENT_BYTES: u64 = 2 * MIB;
     const PAYLOAD_BYTES: u64 = 30_000;
-    let slack_bytes = 4096;
-    let capacity = 6 * LARGE_SEGMENT_BYTES + slack_bytes;
+    let too_little_for_a_segment = 4096;
+    let capacity = 6 * LARGE_SEGMENT_BYTES + too_little_for_a_segment;
     let disk = DeferredFreeFs::new(capacity);
     let options = WalOptions {
-        // The size limit of one write.
         frame_bytes_max: 64 * 1024,
         ..options_with_segment_bytes(LARGE_SEGMENT_BYTES)
     };
@@ -113,7 +114,8 @@ fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
         assert!(wal.step());
     }
 
-    // These entries fit only if the deleted segments are freed.
+    // The disk has room for six segments. These entries need more than four, so they fit only if
+    // space from the two deleted segments is freed.
     let last_seq = submit_entries(4 * LARGE_SEGMENT_BYTES / PAYLOAD_BYTES + 1);
     wal.run_until_durable(last_seq);
 
@@ -134,9 +136,9 @@ fn a_wal_opens_on_a_full_disk() {
         wal
     };
 
-    // Each open starts a new segment. The first open can use a preallocated file for it.
+    // The WAL begins a new segment at each restart. The first time, it has a preallocated file.
     let mut wal = reopen_and_read(wal);
-    // Later opens have no space for a segment, but still serve reads.
+    // After later restarts it has no space for a segment, but still serves reads.
     for _ in 0..3 {
         wal = reopen_and_read(wal);
         assert!(wal.status().disk_full);
@@ -177,6 +179,7 @@ fn closing_with_queued_writes_on_a_full_disk_returns_an_error() {
     for options in [default_options(), options_with_threads()] {
         let wal = TestWal::open(&disk, options).unwrap();
         disk.limit_free_bytes(0);
+        // The second iteration continues the log that the first one left on the disk.
         let next = wal.group(GROUP_1).map_or(1, |log| log.last_index + 1);
         let more_than_is_preallocated = entries(GROUP_1, next..=next + 400);
         wal.submit(more_than_is_preallocated);
@@ -186,9 +189,9 @@ fn closing_with_queued_writes_on_a_full_disk_returns_an_error() {
     }
 }
 
-/// The WAL retries an operation (a file system call) that fails with ENOSPC. It cannot retry a
-/// sync, which may have lost data, and `open` returns the error to its caller. `WalDriver` checks
-/// each recovery against a model.
+/// The WAL retries an operation (a file system call) that fails with ENOSPC, with two exceptions. A
+/// failed sync is fatal, because it may have lost data. During `open`, the error goes to the
+/// caller. At each restart, `WalDriver` checks that no write reported as durable was lost.
 #[test]
 fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
     let append = Action::Append {
@@ -212,9 +215,10 @@ fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
         });
 
         if let Err(error) = outcome {
-            let in_sync = matches!(error, WalError::Io { operation, .. } if operation == "sync");
+            let sync_failed =
+                matches!(error, WalError::Io { operation: name, .. } if name == "sync");
             let at_startup = !driver.is_open() && error.is_resource_exhausted();
-            assert!(in_sync || at_startup, "operation {operation}: {error}");
+            assert!(sync_failed || at_startup, "operation {operation}: {error}");
         }
         let seed = operation; // Selects the unsynced writes that survive.
         driver.restart_after_power_loss(seed).unwrap();
@@ -245,6 +249,7 @@ fn large_segments_are_preallocated_and_freed_in_chunks() {
         let files_before = file_count();
         last_index += 1;
         wal.write_durably(large_entry(last_index));
+        // The entry is written, so the remaining steps preallocate the next file, if one is needed.
         let steps = count_steps_until_idle(&wal);
         let created_files = file_count() - files_before;
         assert!(steps >= created_files * CHUNKS_PER_SEGMENT, "{steps}");
@@ -253,7 +258,8 @@ fn large_segments_are_preallocated_and_freed_in_chunks() {
     wal.compact_through(GROUP_1, last_index - 1);
     let steps = count_steps_until_idle(&wal);
     let removed_files = peak_file_count - file_count();
-    // Not all five new files go away: the WAL keeps up to two unused files for later segments.
+    // Fewer than five files go away: the WAL keeps the segments that it still uses, and some
+    // compacted ones for reuse.
     assert!(removed_files >= 2, "{removed_files}");
     assert!(steps >= removed_files * CHUNKS_PER_SEGMENT, "{steps}");
     wal.open_copy_after_power_loss()

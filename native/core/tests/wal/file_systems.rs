@@ -33,16 +33,16 @@ fn each_open_mode_permits_only_its_own_use() {
         let path = dir.join("file");
         assert!(
             fs.open(&path, OpenMode::Write).is_err(),
-            "the file must exist"
+            "`Write` must not create a missing file"
         );
         let created = fs.open(&path, OpenMode::Create).unwrap();
         assert!(created.is_empty().unwrap());
         assert!(
             fs.open(&path, OpenMode::Create).is_err(),
-            "the file must be new"
+            "`Create` must not open an existing file"
         );
         let read_only = fs.open(&path, OpenMode::Read).unwrap();
-        assert!(write_all_at(&*read_only, 0, &mut [IoSlice::new(b"x")]).is_err());
+        assert!(write_all_at(&*read_only, /* offset */ 0, &mut [IoSlice::new(b"x")]).is_err());
     });
 }
 
@@ -51,6 +51,7 @@ fn a_file_is_written_resized_and_read_at_offsets() {
     on_both_file_systems(|fs, dir| {
         let path = dir.join("file");
         let file = fs.open(&path, OpenMode::Create).unwrap();
+        // An empty slice must not end the write early.
         let mut slices = ["", "hello ", "world"].map(|text| IoSlice::new(text.as_bytes()));
         write_all_at(&*file, /* offset */ 2, &mut slices).unwrap();
         file.sync().unwrap();
@@ -58,7 +59,7 @@ fn a_file_is_written_resized_and_read_at_offsets() {
 
         file.set_len(4).unwrap();
         assert_eq!(file.len().unwrap(), 4);
-        // `allocate` is like `fallocate`, but a file system that lacks it may do nothing.
+        // Grows the file to 6 bytes, or does nothing if the file system lacks `fallocate`.
         file.allocate(6).unwrap();
         assert!([4, 6].contains(&file.len().unwrap()));
 
@@ -81,7 +82,7 @@ fn a_file_stays_writable_after_a_rename_and_accepts_thousands_of_slices() {
 
         let pieces: Vec<[u8; 4]> = (0..3000).map(u32::to_le_bytes).collect();
         let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
-        write_all_at(&*file, 0, &mut slices).unwrap();
+        write_all_at(&*file, /* offset */ 0, &mut slices).unwrap();
         assert_eq!(read_file(fs, &dir.join("moved")).unwrap(), pieces.concat());
     });
 }
@@ -103,14 +104,14 @@ fn a_file_is_created_replaced_and_removed() {
 fn a_lock_file_is_exclusive_and_names_its_holder() {
     on_both_file_systems(|fs, dir| {
         let path = dir.join("LOCK");
-        let holder_name = "pid 1";
-        let lock = fs.lock(&path, holder_name).unwrap();
-        let refused = fs.lock(&path, "pid 2").err().unwrap();
+        let lock_as = |holder_name: &str| fs.lock(&path, holder_name);
+        let lock = lock_as("pid 1").unwrap();
+        let refused = lock_as("pid 2").err().unwrap();
         assert_eq!(refused.kind(), ErrorKind::WouldBlock);
         assert_eq!(read_file(fs, &path).unwrap(), b"pid 1");
 
         drop(lock);
-        drop(fs.lock(&path, "pid 3").unwrap());
+        drop(lock_as("pid 3").unwrap());
         assert_eq!(read_file(fs, &path).unwrap(), b"pid 3");
     });
 }

@@ -19,7 +19,7 @@ const FIRST_FRAME_SEQUENCE: u64 = 1;
 /// Normally a random number, which distinguishes new frames from stale ones in a reused file.
 const SALT: u64 = 0x5a17;
 
-// The contents of the segment: one Raft group's hard state and membership. All are arbitrary.
+// The segment holds one Raft group's hard state, membership and log entries, with arbitrary values.
 const GROUP: u32 = 6;
 const TERM: u64 = 9;
 const VOTED_FOR: u64 = 3;
@@ -27,10 +27,11 @@ const COMMIT_INDEX: u64 = 1;
 const CONFIGURATION: &[u8] = b"conf!";
 const CONFIGURATION_INDEX: u64 = 2;
 
+/// An `Entries` describes a run of log entries. Each of these two runs has just one.
 fn log_entries() -> [Entries; 2] {
     [
-        entry(GROUP, 1).term(8).payload_bytes(10),
-        entry(GROUP, 2).term(9).payload_bytes(20),
+        entry(GROUP, /* index */ 1).term(8).payload_bytes(10),
+        entry(GROUP, /* index */ 2).term(9).payload_bytes(20),
     ]
 }
 
@@ -71,51 +72,52 @@ impl Bytes {
     fn zeroed(length: usize) -> Self {
         Self(vec![0; length])
     }
-    fn bytes_at(mut self, offset: usize, bytes: &[u8]) -> Self {
+    fn put_bytes(mut self, offset: usize, bytes: &[u8]) -> Self {
         self.0[offset..offset + bytes.len()].copy_from_slice(bytes);
         self
     }
-    fn u32_at(self, offset: usize, value: u32) -> Self {
-        self.bytes_at(offset, &value.to_le_bytes())
+    fn put_u32(self, offset: usize, value: u32) -> Self {
+        self.put_bytes(offset, &value.to_le_bytes())
     }
-    fn u64_at(self, offset: usize, value: u64) -> Self {
-        self.bytes_at(offset, &value.to_le_bytes())
+    fn put_u64(self, offset: usize, value: u64) -> Self {
+        self.put_bytes(offset, &value.to_le_bytes())
     }
     fn build(self) -> Vec<u8> {
         self.0
     }
     fn build_with_leading_checksum(self) -> Vec<u8> {
         let checksum = crc32c::crc32c(&self.0[4..]);
-        self.u32_at(0, checksum).build()
+        self.put_u32(0, checksum).build()
     }
 }
 
 fn encode_segment(frames: &[Frame]) -> Vec<u8> {
     let mut segment = Bytes::zeroed(64)
-        .bytes_at(4, b"eSEG")
-        .u32_at(8, u32::from(FORMAT_VERSION))
-        .u64_at(16, SEGMENT_NUMBER)
-        .u64_at(24, SALT)
-        .u64_at(32, SEGMENT_BYTES)
-        .u64_at(40, FIRST_FRAME_SEQUENCE)
+        .put_bytes(4, b"eSEG")
+        .put_u32(8, u32::from(FORMAT_VERSION))
+        .put_u64(16, SEGMENT_NUMBER)
+        .put_u64(24, SALT)
+        .put_u64(32, SEGMENT_BYTES)
+        .put_u64(40, FIRST_FRAME_SEQUENCE)
         .build_with_leading_checksum();
     let mut previous_frame_checksum = 0;
     for (sequence, frame) in (FIRST_FRAME_SEQUENCE..).zip(frames) {
         let body = [&frame.items[..], &frame.records.concat()].concat();
+        // In this segment, each frame was synced before the next one was written.
         let last_synced_sequence = sequence - 1;
         let header = Bytes::zeroed(80)
-            .bytes_at(4, b"eFRM")
-            .u64_at(8, SALT)
-            .u64_at(16, SEGMENT_NUMBER)
-            .u64_at(24, sequence)
-            .u64_at(32, last_synced_sequence)
-            .u64_at(40, frame.first_index)
-            .u64_at(48, frame.last_index)
-            .u32_at(56, frame.group)
-            .u32_at(60, body.len() as u32)
-            .u32_at(64, frame.items.len() as u32)
-            .u32_at(68, previous_frame_checksum)
-            .bytes_at(72, &[frame.kind as u8, FORMAT_VERSION])
+            .put_bytes(4, b"eFRM")
+            .put_u64(8, SALT)
+            .put_u64(16, SEGMENT_NUMBER)
+            .put_u64(24, sequence)
+            .put_u64(32, last_synced_sequence)
+            .put_u64(40, frame.first_index)
+            .put_u64(48, frame.last_index)
+            .put_u32(56, frame.group)
+            .put_u32(60, body.len() as u32)
+            .put_u32(64, frame.items.len() as u32)
+            .put_u32(68, previous_frame_checksum)
+            .put_bytes(72, &[frame.kind as u8, FORMAT_VERSION])
             .build_with_leading_checksum();
         // The frame's checksum covers its header, its items, and each record's own checksum.
         let mut checksummed = [&header[..], &frame.items].concat();
@@ -125,8 +127,8 @@ fn encode_segment(frames: &[Frame]) -> Vec<u8> {
         }
         let frame_checksum = crc32c::crc32c(&checksummed);
         let trailer = Bytes::zeroed(8)
-            .u32_at(0, frame_checksum)
-            .bytes_at(4, b"eEND");
+            .put_u32(0, frame_checksum)
+            .put_bytes(4, b"eEND");
         segment.extend([header, body, trailer.build()].concat());
         previous_frame_checksum = frame_checksum;
     }
@@ -136,20 +138,20 @@ fn encode_segment(frames: &[Frame]) -> Vec<u8> {
 
 fn reference_segment() -> Vec<u8> {
     let oldest_needed_segment = Bytes::zeroed(16)
-        .bytes_at(0, &[ItemKind::OldestNeededSegment as u8])
-        .u64_at(8, SEGMENT_NUMBER);
+        .put_bytes(0, &[ItemKind::OldestNeededSegment as u8])
+        .put_u64(8, SEGMENT_NUMBER);
     let hard_state = Bytes::zeroed(32)
-        .bytes_at(0, &[ItemKind::HardState as u8])
-        .u32_at(4, GROUP)
-        .u64_at(8, TERM)
-        .u64_at(16, COMMIT_INDEX)
-        .u32_at(24, VOTED_FOR as u32);
+        .put_bytes(0, &[ItemKind::HardState as u8])
+        .put_u32(4, GROUP)
+        .put_u64(8, TERM)
+        .put_u64(16, COMMIT_INDEX)
+        .put_u64(24, VOTED_FOR);
     let configuration = Bytes::zeroed(32)
-        .bytes_at(0, &[ItemKind::Configuration as u8])
-        .u32_at(4, GROUP)
-        .u64_at(8, CONFIGURATION_INDEX)
-        .u32_at(16, CONFIGURATION.len() as u32)
-        .bytes_at(24, CONFIGURATION);
+        .put_bytes(0, &[ItemKind::Configuration as u8])
+        .put_u32(4, GROUP)
+        .put_u64(8, CONFIGURATION_INDEX)
+        .put_u32(16, CONFIGURATION.len() as u32)
+        .put_bytes(24, CONFIGURATION);
     encode_segment(&[
         Frame {
             kind: FrameKind::Checkpoint,
@@ -180,6 +182,7 @@ fn a_segment_built_from_the_specification_opens() {
     let wal = TestWal::open(&disk, default_options()).unwrap();
 
     let [_, last_entry] = log_entries();
+    let end_of_log = last_entry.last_position();
     // A record has a 56-byte header, and is padded to a multiple of 8 bytes.
     let padded_record_sizes = vec![72, 80];
     let expected = GroupState {
@@ -193,8 +196,8 @@ fn a_segment_built_from_the_specification_opens() {
         term_runs: vec![term(8).starting_at_index(1), term(9).starting_at_index(2)],
         sizes: padded_record_sizes,
         // Each entry carries a timestamp, and advances the store's revision (as in etcd).
-        last_time: last_entry.last_position().time,
-        next_revision: last_entry.last_position().next_revision,
+        last_time: end_of_log.time,
+        next_revision: end_of_log.next_revision,
         conf: Some((CONFIGURATION_INDEX, CONFIGURATION.to_vec())),
         ..GroupState::default()
     };
@@ -224,7 +227,8 @@ fn the_wal_writes_exactly_the_specified_bytes() {
     assert!(wal.disk.read_file(segment_path(SEGMENT_NUMBER)) == reference_segment());
 }
 
-/// Later versions only add to the format, so it is enough to change the segment's version number.
+/// Later versions only added features, which this log does not use. The test can therefore imitate
+/// an old segment by changing the version number in the segment header.
 #[test]
 fn a_segment_of_format_version_1_opens() {
     let wal = TestWal::new();
@@ -244,6 +248,7 @@ fn the_documented_sizes_match_the_code() {
     for excerpt in [
         format!("| segment header | {} |", layout::SEGMENT_HEADER_BYTES),
         format!("take {} bytes", layout::FRAME_OVERHEAD_BYTES),
+        // In the next two, the number is the offset of what follows a header.
         format!("{} items, then records", layout::FRAME_HEADER_BYTES),
         format!("{RECORD_HEADER_BYTES} payload, then zeros"),
         format!("at most {} MiB", RECORD_PAYLOAD_BYTES_MAX >> 20),

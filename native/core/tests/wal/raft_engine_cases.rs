@@ -31,8 +31,8 @@ fn a_failed_read_does_not_fail_the_wal() {
     wal.write_durably(entry(GROUP_1, 61));
 }
 
-/// Returns a driver whose WAL lost power in the middle of an append, and has not been reopened. The
-/// driver checks each restart against a model of what was written.
+/// A `WalDriver` performs actions on a WAL, and checks after each restart that no durable write is
+/// lost. This one's WAL lost power in the middle of an append, and has not been reopened.
 fn driver_after_power_loss() -> WalDriver {
     let append = |group, count, payload_bytes| Action::Append {
         group,
@@ -62,7 +62,8 @@ fn driver_after_power_loss() -> WalDriver {
     actions.extend([append_that_needs_two_frames, write_one_frame]);
     let mut driver = WalDriver::after_performing(&actions);
     driver.kill();
-    driver.disk = driver.disk.after_power_loss_with_seed(/* arbitrary */ 5);
+    let seed = 5; // Selects the unsynced writes that survive.
+    driver.disk = driver.disk.after_power_loss_with_seed(seed);
     driver
 }
 
@@ -74,27 +75,29 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
         TestWal::open(&fault_free, default_options()).unwrap();
     });
     assert!(operations > 20, "the recovery is too short: {operations}");
-    let mut failed_opens = 0;
+    let mut failed_recoveries = 0;
     for operation in 1..=operations {
         // `Short` makes a write store only a part of its bytes, which is not an error.
         for fault in [Fault::Error, Fault::Full, Fault::Short] {
             let context = format!("{fault:?} at operation {operation}");
             let mut driver = driver_after_power_loss();
 
-            // Each open finds what the previous, interrupted one left behind. The second is
-            // interrupted after as many operations as the first, and the third after half as many.
+            // A retry can fail too, at the same point or earlier. Each of these three recoveries
+            // starts from the files that the previous one left behind.
             let earlier_operation = 1 + operation / 2;
             for failing_operation in [operation, operation, earlier_operation] {
                 driver
                     .disk
                     .fail_nth_next_operation(failing_operation, fault);
+                // Recovery may succeed: it tolerates some faults, such as a short write.
                 if let Err(error) = TestWal::open(&driver.disk, default_options()) {
                     assert!(matches!(error, WalError::Io { .. }), "{context}: {error}");
-                    failed_opens += 1;
+                    failed_recoveries += 1;
                 }
             }
 
-            // Recovers with every write intact. What that finds must then survive a power loss.
+            // Without faults, recovery must succeed, and the recovered log must survive a power
+            // loss.
             let seed = operation; // Selects the unsynced writes that survive.
             driver.restart_with_all_writes_synced().expect(&context);
             driver.restart_after_power_loss(seed).expect(&context);
@@ -102,7 +105,7 @@ fn a_recovery_that_fails_at_any_operation_can_be_retried() {
             driver.perform(&new_write).expect(&context);
         }
     }
-    assert!(failed_opens > 0);
+    assert!(failed_recoveries > 0);
 }
 
 /// Finds the frames by their magic number. Omits the last one, because no later frame marks its
@@ -125,13 +128,15 @@ fn frames_in(file: &[u8]) -> Vec<&[u8]> {
 /// old frames, and one may start exactly at the end of the log.
 #[test]
 fn valid_stale_frames_after_the_end_of_the_log_are_ignored() {
+    // Compaction frees old segment files for reuse.
+    const ENTRIES_KEPT: u64 = 60;
     let append_and_compact = |wal: &TestWal, index: u64, term| {
         wal.write_durably(entry(GROUP_1, index).term(term));
-        wal.compact_through(GROUP_1, index.saturating_sub(60));
+        wal.compact_through(GROUP_1, index.saturating_sub(ENTRIES_KEPT));
     };
     let wal = TestWal::new();
     (1..=150).for_each(|index| append_and_compact(&wal, index, /* term */ 1));
-    // The restart lets the disk hold frames from two runs of the WAL.
+    // A stale frame may have been written before or after the last restart.
     let wal = wal.kill_and_reopen();
     (151..=300).for_each(|index| append_and_compact(&wal, index, /* term */ 2));
     let disk = wal.kill_and_get_disk();
@@ -144,14 +149,15 @@ fn valid_stale_frames_after_the_end_of_the_log_are_ignored() {
         let entries = wal.read_entries(GROUP_1, first_index..=300).unwrap();
         (wal.recovered_groups, entries)
     };
-    let expected = recover_state_and_entries(disk.synced_copy());
+    // Recovery changes the disk, so each recovery gets its own complete copy.
+    let expected = recover_state_and_entries(disk.copy_with_all_writes_synced());
 
     // Simulates a stale frame by copying each existing frame, in turn, to the end of the log.
     let files = wal_files(&disk);
     let stale_frames: Vec<&[u8]> = files.values().flat_map(|file| frames_in(file)).collect();
     assert!(stale_frames.len() > 100, "{}", stale_frames.len());
     for stale_frame in stale_frames {
-        let with_stale_frame = disk.synced_copy();
+        let with_stale_frame = disk.copy_with_all_writes_synced();
         with_stale_frame.overwrite_at(&newest.path, end_of_log, stale_frame);
         assert_eq!(recover_state_and_entries(with_stale_frame), expected);
     }

@@ -2,6 +2,10 @@
 //! *base*, the last entry that the snapshot covers. Tests which entries are kept, also after
 //! crashes and corruption.
 //!
+//! A `Base` holds the base's index, term and timestamp, and the next revision (the key-value
+//! store's command counter, as in etcd). `last_position` returns the `Base` for the last of one or
+//! more entries.
+//!
 //! A `TestWal` has no threads. `submit` and `rebase` only queue a write, until the test runs the
 //! WAL. Entries have term 1 by default, and a segment holds fewer than 50 of them.
 
@@ -14,8 +18,7 @@ use crate::support::wal_driver::*;
 use crate::support::wal_history::RecordingWal;
 use crate::support::wals::*;
 
-/// Queues a rebase onto the single entry `base`. Its *position* is its index, term and timestamp,
-/// and the next revision (the key-value store's command counter, as in etcd).
+/// Queues a rebase onto the single entry `base`, and returns the write's sequence number.
 fn rebase_onto(wal: &TestWal, base: Entries) -> Result<u64, WalError> {
     let no_configuration = None;
     wal.rebase(base.group, base.last_position(), no_configuration)
@@ -55,6 +58,7 @@ fn a_rebase_keeps_its_order_among_queued_entries() {
             (log.compacted_index, log.compacted_term),
             (base.index, base.term)
         );
+        // All remaining entries have term 4.
         assert_eq!(log.term_runs, [term(4).starting_at_index(10)]);
         assert_eq!(log.conf, Some(snapshot_conf.index_and_bytes()));
         wal.assert_recovered_hard_state(hard_state(GROUP_1).term(5).commit(base.index));
@@ -165,8 +169,9 @@ fn entries_discarded_by_a_rebase_use_no_space() {
     assert_eq!((log.compacted_index, log.last_index), (50, 52));
 }
 
-/// Queues a compaction, several segments of entries and a rebase, and only then runs the WAL. So
-/// the WAL deletes and creates segments while the rebase is visible in memory but not yet on disk.
+/// Writes 150 entries. Then queues a compaction, several more segments of entries and a rebase,
+/// without running the WAL in between. So the WAL deletes and creates segments while the rebase is
+/// visible in memory but not yet on disk.
 fn compact_then_append_then_rebase(disk: &MemoryFileSystem) -> Result<(), WalError> {
     let wal = TestWal::open(disk, default_options())?;
     let seq = wal.try_submit(entries(GROUP_1, 1..=150))?;
@@ -192,6 +197,7 @@ fn compaction_with_a_queued_rebase_survives_a_power_loss_at_any_disk_operation()
         // The fault only stopped the disk. This discards some unsynced writes, chosen by the seed.
         let disk = disk.after_power_loss_with_seed(operation);
         let wal = TestWal::open(&disk, default_options()).unwrap();
+        // The WAL has recovered group 1, or no group if the power failed early.
         for log in &wal.recovered_groups {
             let is_rebased = log.compacted_index == 400;
             if is_rebased {
@@ -206,10 +212,11 @@ fn compaction_with_a_queued_rebase_survives_a_power_loss_at_any_disk_operation()
     }
 }
 
-/// A `RecordingWal` remembers what was written. A flip is harmless if all of that is recovered.
+/// A `RecordingWal` remembers what was written. A flipped bit is *harmless* if opening the WAL
+/// recovers all of that, and *detected* if opening fails with a corruption error.
 #[test]
 fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
-    let conf = |group, index| Some(configuration(group, b"conf").at_index(index));
+    let snapshot_conf = |group, index| Some(configuration(group, b"conf").at_index(index));
     let mut recorder = RecordingWal::new();
     for index in 1..=12 {
         recorder.write(entry(GROUP_1, index).term(1));
@@ -217,19 +224,18 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     }
     recorder.write(hard_state(GROUP_1).term(5).vote_for(2).commit(4));
     // Three rebases: inside a log, beyond the end of a log, and for a group without a log.
-    recorder.rebase_onto(entry(GROUP_1, 8).term(1), conf(GROUP_1, 8));
+    recorder.rebase_onto(entry(GROUP_1, 8).term(1), snapshot_conf(GROUP_1, 8));
     recorder.write(entries(GROUP_1, 13..=14).term(5));
-    recorder.rebase_onto(entry(GROUP_1, 20).term(5), conf(GROUP_1, 20));
-    recorder.rebase_onto(entry(GROUP_3, 7).term(4), conf(GROUP_3, 7));
+    recorder.rebase_onto(entry(GROUP_1, 20).term(5), snapshot_conf(GROUP_1, 20));
+    recorder.rebase_onto(entry(GROUP_3, 7).term(4), snapshot_conf(GROUP_3, 7));
     recorder.write(entries(GROUP_1, 21..=23).term(5));
     recorder.write(entries(GROUP_2, 13..=15).term(2));
     recorder.wal.run_until_idle();
 
-    let flips = recorder
-        .close()
-        .assert_each_bit_flip_is_detected_or_harmless();
+    let files_and_expected_state = recorder.close();
+    let flips = files_and_expected_state.assert_each_bit_flip_is_detected_or_harmless();
 
-    // The loose bounds only show that both outcomes were tested.
+    // The loose bounds only show that both detected and harmless flips occurred.
     assert!(flips.detected > 2000 && flips.harmless > 100, "{flips:?}");
 }
 
@@ -244,12 +250,13 @@ fn random_actions(mut prng: Prng, count: usize) -> Vec<Action> {
 fn rebases_survive_a_power_loss_at_any_disk_operation() {
     let actions = random_actions(Prng::from_seed(5), /* count */ 160);
     let operations = WalDriver::after_performing(&actions).disk.operation_count();
-    assert!(operations > 400, "the workload is too short");
+    assert!(operations > 400, "too few disk operations to interrupt");
 
     // The disk stops working in the middle of `actions`. `seed` decides which unsynced writes
     // survive, and selects the actions after the restart.
     with_power_loss_at_each_operation(operations, |driver, seed| {
         let _interrupted = driver.open_and_perform(&actions);
+        // Interrupts the first recovery with another power loss, and then recovers completely.
         driver.restart_with_power_loss_during_recovery(seed);
         driver
             .perform_all(&random_actions(Prng::from_seed(seed), /* count */ 8))
@@ -260,6 +267,7 @@ fn rebases_survive_a_power_loss_at_any_disk_operation() {
 
 fn any_actions() -> impl Strategy<Value = Vec<Action>> {
     let action = prop_oneof![
+        // Appends, votes, compactions and the like.
         8 => any::<u64>().prop_map(|seed| Prng::from_seed(seed).basic_action()),
         3 => any_snapshot_install(),
         3 => any_restart(),
@@ -273,6 +281,7 @@ proptest! {
     #[test]
     fn random_actions_with_rebases_match_the_model(actions in any_actions()) {
         let mut driver = WalDriver::after_performing(&actions);
+        // Each reopening compares the recovered WAL with the driver's model.
         driver.perform(&Action::CloseAndReopen).unwrap();
         // Further recoveries give the same result.
         driver.perform(&Action::CloseAndReopen).unwrap();

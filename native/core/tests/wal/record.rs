@@ -1,11 +1,12 @@
 //! The encoding of a record (one Raft log entry): it parses back unchanged, and corrupted bytes are
 //! always rejected. A record is a 56-byte header and a payload, padded to a multiple of 8 bytes.
-//! The payload holds `count` client commands. Each command takes the next *revision* (a counter, as
-//! in etcd), starting at `first_revision`.
+//!
+//! The header's `count` is the number of client commands in the payload. Each command takes the
+//! next *revision* (a counter, as in etcd), starting at the header's `first_revision`.
 
 use eraft_core::record::*;
 
-/// The other fields are arbitrary. `group` is the Raft group, and `time` is the entry's timestamp.
+/// All fields but `index` are arbitrary. `group` is the Raft group, and `time` is a timestamp.
 fn header_at_index(index: u64) -> Header {
     Header {
         kind: KIND_COMMANDS,
@@ -20,9 +21,9 @@ fn header_at_index(index: u64) -> Header {
 
 #[test]
 fn a_built_record_parses_to_the_same_header_and_payload() {
-    for length in [0, 1, 7, 8, 9, 63, 4096] {
-        let record_bytes = padded_size(length); // Includes the header.
-        let payload: Vec<u8> = (0..length).map(|i| i as u8).collect();
+    for payload_bytes in [0, 1, 7, 8, 9, 63, 4096] {
+        let record_bytes = padded_size(payload_bytes); // Includes the header.
+        let payload: Vec<u8> = (0..payload_bytes).map(|i| i as u8).collect();
         let mut bytes = build(&payload, &header_at_index(9));
         assert_eq!(bytes.len(), record_bytes);
         bytes.extend_from_slice(b"what follows");
@@ -104,6 +105,7 @@ fn a_newer_version_is_distinguished_from_corruption() {
     );
 }
 
+/// The unwritten part of a preallocated WAL file consists of zeros.
 #[test]
 fn zeros_are_not_a_valid_record() {
     assert!(parse(&[0; 64]).is_err());
@@ -121,7 +123,7 @@ fn iteration_stops_after_the_first_invalid_record() {
     assert_eq!(indexes, [1, 2, 3]);
     let second_payload_offset = padded_size(b"a".len()) + RECORD_HEADER_BYTES;
     bytes[second_payload_offset] ^= 1;
-    let found: Vec<bool> = records(&bytes).map(|r| r.is_ok()).collect();
-    assert_eq!(found, [true, false]);
+    let is_valid: Vec<bool> = records(&bytes).map(|r| r.is_ok()).collect();
+    assert_eq!(is_valid, [true, false]);
     assert_eq!(records_without_checksum_check(&bytes).count(), 3);
 }

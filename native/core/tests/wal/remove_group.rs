@@ -1,5 +1,7 @@
 //! All Raft groups of a node share one WAL. These tests remove a group from it, and create the
 //! group again by writing under the same id. They include crashes and corruption.
+//!
+//! The WAL has no thread here. Writes and removals are queued until `run_until_idle` performs them.
 
 use eraft_core::wal::WalError;
 use proptest::prelude::*;
@@ -9,7 +11,8 @@ use crate::support::wal_driver::*;
 use crate::support::wal_history::{RecordingWal, options_with_small_segments};
 use crate::support::wals::*;
 
-/// Returns actions for a `WalDriver`, which checks the WAL against a model at each restart.
+/// Returns actions for a `WalDriver`, which checks the WAL against a model at each restart. They
+/// include appends, votes, group removals, and resets of a log to the end of a Raft snapshot.
 fn random_actions(mut prng: Prng, count: usize) -> Vec<Action> {
     (0..count)
         .map(|_| prng.action_including_snapshots_and_removals())
@@ -49,12 +52,14 @@ proptest! {
     #[test]
     fn random_actions_with_group_removals_match_the_model(actions in any_actions()) {
         let mut driver = WalDriver::after_performing(&actions);
+        // These restarts make the driver check the final state.
         driver.perform(&Action::CloseAndReopen).unwrap();
         driver.perform(&Action::KillAndReopen).unwrap();
     }
 }
 
-/// A `RecordingWal` remembers what was written. A flip is harmless if all of that is recovered.
+/// A `RecordingWal` remembers what was written. A flip is harmless if all of that is recovered,
+/// and detected if the WAL refuses to open because of the corruption.
 #[test]
 fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     let mut recorder = RecordingWal::new();
@@ -72,30 +77,31 @@ fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
         .close()
         .assert_each_bit_flip_is_detected_or_harmless();
 
-    // The loose bounds only show that both outcomes were tested.
+    // The loose bounds only show that both detected and harmless flips occurred.
     assert!(flips.detected > 2000 && flips.harmless > 100, "{flips:?}");
 }
 
 #[test]
 fn removed_groups_use_no_space() {
-    const ARBITRARY_64_BIT_REPLICA_ID: u64 = 1 << 50;
+    const ARBITRARY_REPLICA_ID: u64 = 1 << 50;
     let wal = TestWal::with_options(options_with_small_segments());
     // So many groups that even a few leftover bytes of each would overflow three 4 KiB segments.
-    for group in 2..3000 {
+    for group in GROUP_2..3000 {
         wal.submit(entries(group, 1..=3));
         wal.submit(
             hard_state(group)
                 .term(4)
-                .vote_for(ARBITRARY_64_BIT_REPLICA_ID)
+                .vote_for(ARBITRARY_REPLICA_ID)
                 .commit(3),
         );
         // Until `run_until_idle` has written the removal, the WAL rejects writes to the group.
         wal.remove_group(group).unwrap();
-        let during_removal = wal.try_submit(entry(group, 4).term(5));
+        let during_removal = wal.try_submit(entry(group, /* index */ 4).term(5));
         assert!(matches!(during_removal, Err(WalError::InvalidBatch { .. })));
         wal.run_until_idle();
     }
-    wal.submit_and_run_until_idle(entry(GROUP_1, 1));
+    // Group 1 is the only one that is not removed.
+    wal.submit_and_run_until_idle(entry(GROUP_1, /* index */ 1));
 
     let status = wal.status();
     assert_eq!(status.groups.len(), 1, "{status:?}");

@@ -1,9 +1,16 @@
-//! In *repair mode*, a corrupted WAL opens with the data before the corruption. Each Raft group
-//! then has a *damage report*, which says what it may have lost. Raft calls `set_repaired` to clear
-//! the report, once the group has received the lost entries again.
+//! The *repair* of a corrupted WAL has two stages:
 //!
-//! A disk is *repairable* if the WAL recovers a state that it once had, reports any loss, and
-//! destroys no segment file.
+//! 1. The WAL is opened in *repair mode*. It recovers the log entries before the corruption, and
+//!    each Raft group's latest readable vote, even from after the corruption. It renames the
+//!    segment files that it gives up to `*.damaged`, and stores a *damage report* for each group,
+//!    which says what the group may have lost. From then on, it also opens in normal mode.
+//! 2. Once a group has received its lost entries again, Raft clears that group's report by calling
+//!    `set_repaired`.
+//!
+//! `assert_repairable` checks that a corruption is harmless, or else that both stages succeed,
+//! yield logs that the WAL once had, and destroy no segment file. It returns the kind of `Loss`.
+//! The *extent* of a loss is known if intact data after the corruption shows each group's last
+//! index and latest vote.
 
 use std::path::Path;
 
@@ -18,7 +25,7 @@ use crate::support::wals::*;
 
 /// Returns the disk and the past states of a WAL with three groups in several 4 KiB segments. The
 /// writes are an arbitrary mix, and `RecordingWal` remembers the state after each.
-fn closed_wal() -> WalHistory {
+fn record_wal_history() -> WalHistory {
     let mut recorder = RecordingWal::new();
     for index in 1..=30u64 {
         let term = 1 + index / 8;
@@ -38,11 +45,13 @@ fn closed_wal() -> WalHistory {
     recorder.write(configuration(GROUP_1, b"configuration").at_index(9));
     recorder.write(entries(GROUP_3, 1..=6));
     // A snapshot replaces the log of group 3.
-    recorder.rebase_onto(entry(GROUP_3, 8).term(2), /* configuration */ None);
+    let last_entry_in_snapshot = entry(GROUP_3, 8).term(2);
+    let membership_in_snapshot = None;
+    recorder.rebase_onto(last_entry_in_snapshot, membership_in_snapshot);
     recorder.write(entries(GROUP_1, 31..=33).term(9));
     recorder.write(hard_state(GROUP_1).term(11).vote_for(3).commit(31));
     recorder.write(entries(GROUP_1, 33..=34).term(11));
-    recorder.wal.run_until_idle();
+    recorder.wal.run_until_idle(); // Frees the compacted segments.
     assert!(recorder.wal.status().segments >= 3);
     assert!(
         recorder.wal.group(GROUP_1).unwrap().first_index > 1,
@@ -51,14 +60,13 @@ fn closed_wal() -> WalHistory {
     recorder.close()
 }
 
-/// The *extent* of a loss is known if intact data after the corruption shows each group's last
-/// index and latest vote.
 #[test]
 fn a_flipped_bit_in_any_byte_is_repairable() {
-    let flip_counts = assert_each_bit_flip_is_repairable(&closed_wal());
-    // The loose bounds only show that both outcomes were tested.
+    let flip_counts = assert_each_bit_flip_is_repairable(&record_wal_history());
+    // These two loose bounds only show that harmless and harmful flips were both tested.
     assert!(flip_counts.no_loss > 100, "{flip_counts:?}");
     assert!(flip_counts.loss_of_known_extent > 3000, "{flip_counts:?}");
+    // Most harmful flips are followed by intact data, which shows the extent of the loss.
     assert!(
         flip_counts.loss_of_unknown_extent < flip_counts.loss_of_known_extent,
         "{flip_counts:?}"
@@ -67,10 +75,10 @@ fn a_flipped_bit_in_any_byte_is_repairable() {
 
 #[test]
 fn a_segment_truncated_at_any_byte_is_repairable() {
-    let history = closed_wal();
+    let history = record_wal_history();
     for Segment { path, bytes } in segments(&history.disk) {
         for length in 0..bytes.len() {
-            let corrupted = history.disk.synced_copy();
+            let corrupted = history.disk.copy_with_all_writes_synced();
             corrupted.truncate_file(&path, length);
             let context = format!("{} truncated to {length} bytes", path.display());
             assert_repairable(&history, &corrupted, &context);
@@ -80,9 +88,9 @@ fn a_segment_truncated_at_any_byte_is_repairable() {
 
 #[test]
 fn the_extent_of_a_missing_segment_is_known_if_a_later_segment_survives() {
-    let history = closed_wal();
+    let history = record_wal_history();
     let loss_without = |segment: &Segment| {
-        let corrupted = history.disk.synced_copy();
+        let corrupted = history.disk.copy_with_all_writes_synced();
         corrupted.remove(&segment.path).unwrap();
         corrupted.sync_dir(Path::new(WAL_DIR)).unwrap();
         let context = format!("without {}", segment.path.display());
@@ -99,19 +107,19 @@ fn the_extent_of_a_missing_segment_is_known_if_a_later_segment_survives() {
 
 #[test]
 fn swapped_segments_are_repairable() {
-    let history = closed_wal();
+    let history = record_wal_history();
     let segments = segments(&history.disk);
     let (oldest, newer) = segments.split_first().unwrap();
     for other in newer {
-        let corrupted = history.disk.synced_copy();
+        let corrupted = history.disk.copy_with_all_writes_synced();
         corrupted.swap_files(&oldest.path, &other.path);
         let context = format!("swapped with {}", other.path.display());
         assert_repairable(&history, &corrupted, &context);
     }
 }
 
-/// Returns the states that the open in repair mode recovered.
-fn open_and_set_repaired(disk: &MemoryFileSystem) -> Result<Vec<GroupState>, WalError> {
+/// Returns the state of each group after the first stage, including its damage report.
+fn run_both_repair_stages(disk: &MemoryFileSystem) -> Result<Vec<GroupState>, WalError> {
     let wal = TestWal::open(disk, repair_mode())?;
     for group in ALL_GROUPS {
         wal.set_repaired(group)?;
@@ -124,23 +132,21 @@ fn assert_repair_survives_power_losses(
     corrupted: &MemoryFileSystem,
     context: &str,
 ) {
-    let fault_free = corrupted.synced_copy();
-    let expected = open_and_set_repaired(&fault_free).unwrap();
+    let fault_free = corrupted.copy_with_all_writes_synced();
+    let expected = run_both_repair_stages(&fault_free).unwrap();
     let needs_repair = expected.iter().any(|state| state.damage.is_some());
     if !needs_repair {
         return; // The corrupted byte held no data.
     }
-    let last_operation = fault_free.operation_count();
-    for operation in 1..=last_operation {
+    // An operation is one file system call.
+    for operation in 1..=fault_free.operation_count() {
         let context = format!("{context}, operation {operation}");
-        let disk = corrupted.synced_copy();
+        let disk = corrupted.copy_with_all_writes_synced();
         disk.fail_at(operation, Fault::PowerLoss);
-        let was_interrupted = open_and_set_repaired(&disk).is_err();
-        // The fault fails all later operations too, so only a fault in the last can go unnoticed.
-        assert!(was_interrupted || operation == last_operation, "{context}");
+        assert!(run_both_repair_stages(&disk).is_err(), "{context}");
 
-        // Discards some unsynced writes, chosen by the seed.
-        let disk = disk.after_power_loss_with_seed(operation);
+        let seed = operation; // Selects the unsynced writes that survive.
+        let disk = disk.after_power_loss_with_seed(seed);
         let wal = TestWal::open(&disk, repair_mode()).expect(&context);
 
         let recovered = &wal.recovered_groups;
@@ -149,8 +155,10 @@ fn assert_repair_survives_power_losses(
             ignoring_damage_reports(&expected),
             "{context}"
         );
-        let no_group_is_repaired_yet = recovered.iter().all(|state| state.damage.is_some());
-        if no_group_is_repaired_yet {
+        // The remaining checks are for the result of the first stage. They need every damage
+        // report, but the second stage may have cleared some before the power failed.
+        let has_all_reports = recovered.iter().all(|state| state.damage.is_some());
+        if has_all_reports {
             assert_eq!(*recovered, expected, "{context}");
             assert_recovered_a_past_state(history, corrupted, &wal, &context);
             assert_segments_preserved(&wal_files(corrupted), &disk, &context);
@@ -160,12 +168,12 @@ fn assert_repair_survives_power_losses(
 
 #[test]
 fn a_repair_survives_a_power_loss_at_any_disk_operation() {
-    let history = closed_wal();
+    let history = record_wal_history();
     for Segment { path, bytes } in segments(&history.disk) {
-        // An arbitrary sample of the bytes, to save time.
+        // Samples the bytes after the header, to save time. Both numbers are arbitrary.
         let sample_of_offsets = (SEGMENT_HEADER_BYTES + 6..bytes.len()).step_by(411);
         for offset in sample_of_offsets {
-            let corrupted = history.disk.synced_copy();
+            let corrupted = history.disk.copy_with_all_writes_synced();
             corrupted.flip_bit_in_byte(&path, offset);
             let context = format!("{} byte {offset}", path.display());
             assert_repair_survives_power_losses(&history, &corrupted, &context);
@@ -173,9 +181,9 @@ fn a_repair_survives_a_power_loss_at_any_disk_operation() {
     }
 }
 
-/// Opens a WAL with a flipped bit in its second segment, and finishes the repair of group 3 only.
+/// Opens a WAL with a flipped bit in its second segment, and clears only group 3's damage report.
 fn partly_repaired_wal() -> TestWal {
-    let disk = closed_wal().disk.synced_copy();
+    let disk = record_wal_history().disk.copy_with_all_writes_synced();
     let middle_of_segment = 2000;
     disk.flip_bit_in_byte(&segments(&disk)[1].path, middle_of_segment);
     let wal = TestWal::open(&disk, repair_mode()).unwrap();
@@ -183,8 +191,6 @@ fn partly_repaired_wal() -> TestWal {
     wal
 }
 
-/// Once an open in repair mode has set the corrupted data aside, the WAL opens in normal mode
-/// again.
 #[test]
 fn each_group_keeps_its_damage_report_until_its_own_repair() {
     let disk = partly_repaired_wal().disk.after_power_loss();
@@ -201,7 +207,7 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     let wal = partly_repaired_wal();
     let first_report = wal.recovered(GROUP_1).damage.clone().unwrap();
     let new_index = wal.recovered(GROUP_1).last_index + 1;
-    let new_term = 20; // Higher than any term in `closed_wal`.
+    let new_term = 20; // Higher than any term in `record_wal_history`.
     let new_entry = entry(GROUP_1, new_index).term(new_term);
     let later_vote = hard_state(GROUP_1).term(new_term + 1).vote_for(1);
     // Restarts and writes both, while group 1 still has its damage report.
@@ -221,7 +227,7 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
     let wal = TestWal::open(&disk, repair_mode()).unwrap();
     let log = wal.recovered(GROUP_1);
     assert_eq!(log.last_index, new_index - 1, "the new entry is lost");
-    // Repair salvages votes even from the data after the corruption.
+    // The vote survives, although it was written after the corrupted entry.
     assert_eq!(
         term_and_vote(log.hard_state),
         term_and_vote(later_vote.hard_state)
@@ -236,7 +242,7 @@ fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
         report.description.contains(&first_report.description),
         "{report:?}"
     );
-    // Each repair keeps the corrupted segments, renamed to `*.damaged`.
+    // Each of the two corruptions has left at least one `*.damaged` file.
     let paths = disk.paths();
     let segments_set_aside = paths.iter().filter(|path| has_extension(path, "damaged"));
     assert!(segments_set_aside.count() >= 2);

@@ -1,9 +1,13 @@
-//! All Raft groups of a node share the WAL's segment files. So that an idle group does not keep an
-//! old segment from being deleted, the WAL *rewrites* its uncompacted entries: it copies them to
-//! the newest segment. A *frame* is one checksummed write to a segment.
+//! All Raft groups of a node share the WAL's segment files, so the uncompacted entries of an idle
+//! group could keep an old segment from being deleted. The WAL therefore *rewrites* such entries:
+//! it copies them to the newest segment. The WAL has no threads here, and `run_until_idle` finishes
+//! its pending writes, rewrites and segment deletions.
 //!
-//! A segment here has 4 or 8 KiB, and an entry takes 160 bytes by default. A corrupted WAL fails to
-//! open in *normal mode*. In *repair mode*, it opens with the data before the corruption.
+//! A *frame* is one checksummed write to a segment. A corrupted WAL fails to open in *normal mode*.
+//! In *repair mode*, it opens with the data before the corruption.
+//!
+//! An entry takes 160 bytes by default. `TestWal::new` and `WalDriver` use segments of 8 KiB
+//! (`SEGMENT_BYTES`). The other WALs here use 4 KiB.
 
 use std::path::Path;
 
@@ -35,7 +39,7 @@ fn append_and_compact(wal: &TestWal, index: u64) {
 
 /// Returns the disk and the past states of a WAL. Groups 2 and 3 are mostly idle, while group 1 is
 /// written and compacted continuously.
-fn wal_with_idle_groups() -> WalHistory {
+fn history_with_idle_groups() -> WalHistory {
     let keep_group_1_busy = |recorder: &mut RecordingWal,
                              indexes: std::ops::RangeInclusive<u64>| {
         for index in indexes {
@@ -59,7 +63,8 @@ fn wal_with_idle_groups() -> WalHistory {
     recorder.write(entry(GROUP_3, 2).term(4));
     recorder.wal.run_until_idle();
     WalHistory {
-        // Lets the repair test accept the loss of old entries whose copies follow the corruption.
+        // Tells `assert_each_bit_flip_is_repairable` that corruption in a new segment may also lose
+        // old entries, because their only copies are there.
         has_rewritten_entries: true,
         ..recorder.close()
     }
@@ -67,12 +72,13 @@ fn wal_with_idle_groups() -> WalHistory {
 
 #[test]
 fn idle_groups_do_not_prevent_segment_deletion() {
-    let history = wal_with_idle_groups();
+    let history = history_with_idle_groups();
     assert!(frames_on(&history.disk).iter().any(is_rewrite));
 
     let wal = TestWal::open(&history.disk, normal_mode()).unwrap();
 
     wal.compare_recovered_state_with(history.latest()).unwrap();
+    // Compaction discards whole segments, so it may lag behind the requested index, 126.
     assert!(wal.recovered(GROUP_1).compacted_index > 100);
     assert_eq!(wal.recovered(GROUP_2).compacted_index, 3);
     assert_eq!(wal.recovered(GROUP_3).compacted_index, 0);
@@ -83,7 +89,7 @@ fn idle_groups_do_not_prevent_segment_deletion() {
 #[test]
 fn an_entry_over_the_frame_size_limit_is_rewritten() {
     let wal = TestWal::new();
-    // The limit is soft: an entry is never split between frames.
+    // An entry is never split between frames, so a large one makes its frame exceed the limit.
     let larger_than_a_frame = FRAME_BYTES_MAX + 1;
     // An encoded entry (a *record*) may fill at most half a segment.
     let largest_allowed_payload = SEGMENT_BYTES as usize / 2 - RECORD_HEADER_BYTES;
@@ -138,7 +144,7 @@ fn corruption_in_a_later_frame_loses_no_rewritten_entry() {
     assert!(later_appends.len() > 2);
 
     for frame in later_appends {
-        let corrupted = wal.disk.synced_copy();
+        let corrupted = wal.disk.copy_with_all_writes_synced();
         let body_offset = frame.bytes.start as usize + FRAME_HEADER_BYTES;
         corrupted.flip_bit_in_byte(&frame.file, body_offset);
 
@@ -146,9 +152,10 @@ fn corruption_in_a_later_frame_loses_no_rewritten_entry() {
 
         let idle_log = repaired.recovered(GROUP_2);
         assert_eq!(idle_log.last_index, 8, "{frame:?}");
+        // The repair may undo the compaction through index 3, but must not discard more than that.
         assert!(idle_log.compacted_index <= 3, "{frame:?}");
         repaired.assert_contains(entries(GROUP_2, idle_log.compacted_index + 1..=8));
-        // The repair has set the corrupted data aside, so a normal open now succeeds.
+        // The repair is durable: even after a power loss, the WAL now opens in normal mode.
         let reopened = TestWal::open(&corrupted.after_power_loss(), normal_mode()).unwrap();
         assert_eq!(reopened.recovered_groups, repaired.recovered_groups);
     }
@@ -158,8 +165,8 @@ fn corruption_in_a_later_frame_loses_no_rewritten_entry() {
 /// flips, it can also tell the extent of the loss: each group's last index and latest vote.
 #[test]
 fn a_wal_with_rewrites_is_repairable_after_a_flipped_bit_in_any_byte() {
-    let flip_counts = assert_each_bit_flip_is_repairable(&wal_with_idle_groups());
-    // The loose bounds only show that both outcomes were tested.
+    let flip_counts = assert_each_bit_flip_is_repairable(&history_with_idle_groups());
+    // The loose bounds only show that many flips were harmless, and that many lost data.
     assert!(flip_counts.no_loss > 100, "{flip_counts:?}");
     assert!(flip_counts.loss_of_known_extent > 3000, "{flip_counts:?}");
 }
@@ -173,7 +180,8 @@ fn random_action(seed: u64) -> Action {
         n if n % 2 == 0 => GROUP_1,
         _ => GROUP_2,
     };
-    let busy_group = if group == GROUP_2 { GROUP_1 } else { GROUP_2 };
+    // Either of the two busy groups, and never group 3.
+    let group_to_compact = if group == GROUP_2 { GROUP_1 } else { GROUP_2 };
     match prng.below(16) {
         0..=6 => Action::Append {
             group,
@@ -186,26 +194,26 @@ fn random_action(seed: u64) -> Action {
             appended_count: 1 + prng.below(3),
         },
         8..=12 => Action::Compact {
-            group: busy_group,
+            group: group_to_compact,
             durable_entries_kept: prng.below(4),
         },
         13 => Action::RunUntilIdle,
-        // Any write, compaction or run of the WAL, for any group.
+        // Any action on any group, except a snapshot install, a group removal or a restart.
         _ => prng.basic_action(),
     }
 }
 
 #[test]
 fn rewrites_survive_a_power_loss_at_any_disk_operation() {
-    let seeds = 0..260;
-    let actions: Vec<Action> = seeds.map(random_action).collect();
-    let fault_free = WalDriver::after_performing(&actions).disk;
-    assert!(frames_on(&fault_free).iter().any(is_rewrite));
+    let action_seeds = 0..260;
+    let actions: Vec<Action> = action_seeds.map(random_action).collect();
+    let fault_free_disk = WalDriver::after_performing(&actions).disk;
+    assert!(frames_on(&fault_free_disk).iter().any(is_rewrite));
 
-    // The disk stops working in the middle of `actions`. `seed` decides which unsynced writes
-    // survive, and selects the actions after the restart.
-    with_power_loss_at_each_operation(fault_free.operation_count(), |driver, seed| {
-        let _interrupted = driver.open_and_perform(&actions);
+    // Runs the closure once per disk operation, on a new disk that stops working at that operation.
+    // `seed` decides which unsynced writes survive, and selects 8 more actions for afterwards.
+    with_power_loss_at_each_operation(fault_free_disk.operation_count(), |driver, seed| {
+        let _error_from_power_loss = driver.open_and_perform(&actions);
         driver.restart_after_power_loss(seed).unwrap();
         for action in (seed..seed + 8).map(random_action) {
             driver.perform(&action).unwrap();
@@ -247,6 +255,7 @@ proptest! {
     ) {
         let mut driver = WalDriver::after_performing(&actions);
         driver.perform(&Action::CloseAndReopen).unwrap();
+        // Simulates killing the process: the WAL is not closed, but unsynced writes survive.
         driver.perform(&Action::KillAndReopen).unwrap();
     }
 

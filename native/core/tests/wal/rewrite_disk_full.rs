@@ -3,8 +3,9 @@
 //! the newest segment. This must also work on a full disk, so the WAL reserves space for rewrites,
 //! and separately for votes.
 //!
-//! A `TestWal` has no threads, and writes only when the test runs it. An entry takes 160 bytes, and
-//! a segment 8 KiB.
+//! A `TestWal` has no threads. `submit` only queues a write. `run_until_idle` does all the work
+//! that the free space allows: queued writes, rewrites, and preallocating and deleting segments.
+//! An entry takes 160 bytes, and a segment 8 KiB.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::WalError;
@@ -13,11 +14,12 @@ use crate::support::wal_driver::*;
 use crate::support::wals::*;
 
 const BUSY_GROUP: u32 = 1;
+/// Writes its entries at the start of a test, and never compacts them.
 const IDLE_GROUP: u32 = 2;
 
-fn wal_on_small_disk(idle_entries: Entries) -> TestWal {
+fn wal_on_small_disk(idle_group_entries: Entries) -> TestWal {
     let wal = TestWal::new();
-    wal.submit_and_run_until_idle(idle_entries);
+    wal.submit_and_run_until_idle(idle_group_entries);
     wal.disk.set_capacity(Some(10 * SEGMENT_BYTES));
     wal
 }
@@ -41,8 +43,9 @@ fn append_until(wal: &TestWal, is_done: impl Fn(&TestWal) -> bool) -> Appended {
 
 #[test]
 fn an_idle_group_does_not_keep_the_disk_full() {
-    for idle_entries in [entry(IDLE_GROUP, 1), entries(IDLE_GROUP, 1..=5)] {
-        let wal = wal_on_small_disk(idle_entries);
+    for idle_group_entries in [entry(IDLE_GROUP, 1), entries(IDLE_GROUP, 1..=5)] {
+        let wal = wal_on_small_disk(idle_group_entries);
+        // Freeing space must work repeatedly, not only the first time that the disk fills up.
         for _ in 0..5 {
             let waiting = append_until(&wal, TestWal::has_write_waiting_for_space);
 
@@ -78,12 +81,13 @@ fn space_is_freed_even_if_no_write_is_queued() {
     // The WAL reports a full disk as soon as it cannot preallocate the next segment, before any
     // write has to wait.
     assert_eq!(wal.status().queued_bytes, 0);
-    wal.assert_idle();
+    wal.assert_idle(); // No rewrite or deletion is pending either.
 
     wal.compact_through(BUSY_GROUP, last.index);
     wal.run_until_idle();
 
     assert!(!wal.status().disk_full);
+    // The full disk held up to ten segments. Most of them must be gone.
     assert!(wal.status().segments <= 2, "{:?}", wal.status());
 }
 
@@ -91,23 +95,26 @@ fn space_is_freed_even_if_no_write_is_queued() {
 fn a_rewrite_does_not_use_the_space_reserved_for_votes() {
     let wal = TestWal::new();
     // These entries fill most of a segment, so their rewrite could use up all remaining space.
-    let idle_entries = entries(IDLE_GROUP, 1..=48);
-    wal.submit_and_run_until_idle(idle_entries);
+    let idle_group_entries = entries(IDLE_GROUP, 1..=48);
+    wal.submit_and_run_until_idle(idle_group_entries);
     for index in 1..=150 {
         wal.write_durably(entry(BUSY_GROUP, index));
     }
-    wal.run_until_idle();
+    wal.run_until_idle(); // Finishes any preallocation while there is still space.
     wal.disk.limit_free_bytes(0);
-    // Most of the WAL is now obsolete, which makes the idle entries due for a rewrite.
+    // Most of the WAL is now obsolete, which makes the idle group's entries due for a rewrite.
     wal.compact_through(BUSY_GROUP, 149);
     append_until(&wal, TestWal::has_write_waiting_for_space);
 
     for term in 2..=6 {
         let seq = wal.submit_and_run_until_idle(hard_state(BUSY_GROUP).term(term).vote_for(1));
+        // The vote overtakes the entry that waits for space. `is_durable` would require both.
         assert!(wal.is_vote_durable(seq), "term {term}");
     }
 }
 
+/// An `Action` is a step for a `WalDriver`, which performs it on a WAL and on a reference model. At
+/// each restart, the driver checks the recovered WAL against the model.
 fn append_five_entries(group: u32) -> Action {
     Action::Append {
         group,
@@ -133,7 +140,6 @@ fn fill_and_compact_three_times(driver: &mut WalDriver) -> Result<(), WalError> 
     Ok(())
 }
 
-/// `WalDriver` checks the WAL against a model at each restart.
 #[test]
 fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_disk_operation() {
     let fault_free = MemoryFileSystem::new();
@@ -144,6 +150,7 @@ fn rewrites_on_a_full_disk_survive_a_power_loss_at_any_disk_operation() {
     with_power_loss_at_each_operation(fault_free.operation_count(), |driver, seed| {
         let _interrupted = fill_and_compact_three_times(driver);
         driver.restart_after_power_loss(seed).unwrap();
+        // The recovered WAL must accept new writes, and keep them through another power loss.
         driver.disk.set_capacity(None);
         let more_writes = [
             append_five_entries(BUSY_GROUP),

@@ -2,7 +2,7 @@
 //! space for votes. A `TestWal` has no threads, and writes only when the test runs it.
 //!
 //! Segments start small. Each new one is about as large as all existing ones together, up to a
-//! maximum.
+//! maximum. An optional *growth threshold* keeps them small until the WAL has reached that size.
 
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::WalOptions;
@@ -40,8 +40,9 @@ fn segments_grow_with_the_log() {
     while wal.disk.used_bytes() < 4 * LARGEST_SEGMENT_BYTES {
         index += 1;
         append(&wal, index);
-        // The active and the preallocated segment may both be almost empty. Each doubles the WAL's
-        // size, but by no more than 2,048 KiB. The bounds add a margin to that.
+        // The active and the preallocated segment may both be almost empty. Each at most doubles
+        // the WAL's size, and adds at most 2,048 KiB. Together that is a factor of 4 or 4,096 KiB,
+        // which the assertions round up to 5 and 5,000 KiB.
         let needed = initial_bytes + index * PAYLOAD_BYTES;
         let used = wal.disk.used_bytes();
         assert!(used < 5 * needed, "{used} bytes for {needed}");
@@ -58,8 +59,8 @@ fn segments_grow_with_the_log() {
     );
 }
 
-/// Each open starts a new segment, and leaves the previous one almost empty. That unused space must
-/// not count as growth of the log, or each restart would make the next segment larger.
+/// Each restart begins a new segment, and leaves the previous one almost empty. That unused space
+/// must not count as growth of the log, or each restart would make the next segment larger.
 #[test]
 fn a_small_wal_stays_small_across_many_restarts() {
     let mut disk = MemoryFileSystem::new();
@@ -67,6 +68,7 @@ fn a_small_wal_stays_small_across_many_restarts() {
         let wal = TestWal::open(&disk, options_with_growing_segments()).unwrap();
         wal.submit_and_run_until_idle(entry(GROUP_1, index));
         wal.close().unwrap();
+        // The machine restarts too, which may lose any file changes that were not synced.
         disk = disk.after_power_loss_with_seed(index);
     }
     // If each restart doubled the WAL, it would take many MiB.
@@ -76,7 +78,7 @@ fn a_small_wal_stays_small_across_many_restarts() {
 #[test]
 fn a_large_entry_immediately_gets_a_large_enough_segment() {
     let wal = TestWal::with_options(options_with_growing_segments());
-    wal.run_until_idle();
+    wal.run_until_idle(); // Preallocates the next segment.
     // Far larger than the two small segments that exist by now.
     let large = entry(GROUP_1, 1).payload_bytes(900 * KIB as usize);
 
@@ -85,9 +87,9 @@ fn a_large_entry_immediately_gets_a_large_enough_segment() {
     wal.open_copy_after_power_loss().assert_contains(large);
 }
 
-/// Writes entries, each followed by three votes, until an entry has to wait for space. Returns the
+/// Writes an arbitrary mix of entries and votes, until an entry has to wait for space. Returns the
 /// sequence number of that entry's submission.
-fn fill_disk_with_entries_and_votes(wal: &TestWal) -> u64 {
+fn fill_segments_with_entries_and_votes(wal: &TestWal) -> u64 {
     let mut terms = 1..;
     for index in 1..=100 {
         let entry_seq = wal.submit_and_run_until_idle(entry(GROUP_1, index));
@@ -98,7 +100,7 @@ fn fill_disk_with_entries_and_votes(wal: &TestWal) -> u64 {
             return entry_seq;
         }
     }
-    panic!("the disk never became full");
+    panic!("no entry had to wait for space");
 }
 
 /// The WAL reserves space for votes, and writes them ahead of entries that are waiting for space.
@@ -106,11 +108,11 @@ fn fill_disk_with_entries_and_votes(wal: &TestWal) -> u64 {
 fn votes_can_be_written_on_a_full_disk() {
     let wal = TestWal::with_options(options_with_growing_segments());
     wal.run_until_idle(); // Preallocates the next segment.
-    wal.disk.limit_free_bytes(0);
-    let waiting_entry_seq = fill_disk_with_entries_and_votes(&wal);
+    wal.disk.limit_free_bytes(0); // Only the space inside the existing segments is left.
+    let waiting_entry_seq = fill_segments_with_entries_and_votes(&wal);
     assert_eq!(wal.failure(), None);
 
-    // Filling the disk used terms up to 300 at most.
+    // Filling the segments used at most 300 terms: 3 for each of up to 100 entries.
     for term in 301..=310 {
         let seq = wal.submit_and_run_until_idle(hard_state(GROUP_1).term(term).vote_for(3));
         assert!(wal.is_vote_durable(seq), "term {term}");
@@ -118,7 +120,7 @@ fn votes_can_be_written_on_a_full_disk() {
 
     let after_power_loss = wal.open_copy_after_power_loss();
     assert_eq!(after_power_loss.recovered(GROUP_1).hard_state.term, 310);
-    wal.disk.set_capacity(None);
+    wal.disk.set_capacity(None); // Makes the free space unlimited again.
     wal.run_until_durable(waiting_entry_seq);
 }
 

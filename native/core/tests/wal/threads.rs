@@ -15,7 +15,7 @@ use crate::support::wals::*;
 
 const RECENT_ENTRY_CACHE_BYTES: usize = 16 * 1024;
 
-fn options_with_real_clock() -> WalOptions {
+fn threaded_wal_options() -> WalOptions {
     let started = Instant::now();
     WalOptions {
         segment_bytes: 64 * 1024,
@@ -23,6 +23,7 @@ fn options_with_real_clock() -> WalOptions {
         tail_bytes: RECENT_ENTRY_CACHE_BYTES,
         // The size limit of one write.
         frame_bytes_max: 16 * 1024,
+        // A real clock, so that the WAL can measure how long a sync has been running.
         clock_micros: Arc::new(move || started.elapsed().as_micros() as u64),
         ..options_with_threads()
     }
@@ -48,7 +49,7 @@ impl ThreadedWal {
     }
 
     fn in_memory(disk: impl FileSystem + 'static) -> Self {
-        Self::open(disk, Path::new(WAL_DIR), options_with_real_clock())
+        Self::open(disk, Path::new(WAL_DIR), threaded_wal_options())
     }
 
     fn submit(&self, entries: Entries) -> Result<u64, WalError> {
@@ -72,9 +73,11 @@ impl ThreadedWal {
     }
 }
 
-/// Appends 1,600 entries to Raft group 1 and 400 to group 2, and then compacts most of both logs.
+/// Appends 1,600 entries to Raft group 1 and 400 to group 2, reads some of them back, and then
+/// compacts most of both logs.
+///
 /// `expected` is an in-memory model of the WAL's contents, and gets the same entries.
-fn append_and_compact(threaded: &ThreadedWal, expected: &mut WalModel, term: u64) {
+fn append_read_and_compact(threaded: &ThreadedWal, expected: &mut WalModel, term: u64) {
     let mut last_seq = 0;
     for _ in 0..400 {
         for (group, count) in [(GROUP_1, 4), (GROUP_2, 1)] {
@@ -97,10 +100,11 @@ fn append_and_compact(threaded: &ThreadedWal, expected: &mut WalModel, term: u64
         entries(GROUP_1, last - 99..=last).term(term).encode()
     );
     assert!(threaded.wal.status().tail_bytes <= RECENT_ENTRY_CACHE_BYTES);
-    threaded.wal.compact(GROUP_1, last - 200);
-    threaded
-        .wal
-        .compact(GROUP_2, expected.last_index(GROUP_2) - 50);
+
+    for (group, entries_kept) in [(GROUP_1, 200), (GROUP_2, 50)] {
+        let through_index = expected.last_index(group) - entries_kept;
+        threaded.wal.compact(group, through_index);
+    }
 }
 
 #[test]
@@ -115,7 +119,7 @@ fn a_wal_on_real_files_survives_several_restarts() {
         let open_and_compare = |expected: &WalModel| {
             let options = WalOptions {
                 direct_io,
-                ..options_with_real_clock()
+                ..threaded_wal_options()
             };
             let threaded = ThreadedWal::open(RealFileSystem, &temp_dir.path().join("log"), options);
             expected
@@ -127,16 +131,16 @@ fn a_wal_on_real_files_survives_several_restarts() {
         let mut expected = WalModel::default();
         for (term, shutdown) in (1..).zip([Close, Kill, Close, Close]) {
             let threaded = open_and_compare(&expected);
-            append_and_compact(&threaded, &mut expected, term);
+            append_read_and_compact(&threaded, &mut expected, term);
             match shutdown {
                 Close => threaded.wal.close().unwrap(),
-                Kill => drop(threaded),
+                Kill => drop(threaded), // Stops the threads without a clean shutdown.
             }
         }
 
         let threaded = open_and_compare(&expected);
         // Without compaction, group 1 would have entries 1 to 6,400, and the WAL about 20 segments.
-        // The bounds are loose, because segments are deleted whole and in the background.
+        // Only about half must be gone, because segments are deleted whole and in the background.
         assert!(threaded.wal.group(GROUP_1).unwrap().first_index > 3001);
         assert!(
             threaded.wal.status().segments < 12,
@@ -162,6 +166,7 @@ fn corruption_of_the_last_entry_is_detected_once_the_wal_was_idle() {
     let entry_offset = segment.offset_of(&entry(GROUP_1, 1).encode());
     disk.overwrite_at(&segment.path, entry_offset, b"garbage!");
 
+    // A `TestWal` is a WAL without threads, which recovery does not need.
     let outcome = TestWal::open(&disk, default_options());
     assert!(matches!(outcome, Err(WalError::Corrupted { .. })));
 }
@@ -171,7 +176,7 @@ fn submissions_during_a_sync_share_the_next_sync() {
     let disk = GatedSyncDisk::default();
     let threaded = ThreadedWal::in_memory(disk.clone());
     let syncs_before = threaded.sync_count();
-    let syncs_blocked = disk.gate.lock();
+    let syncs_blocked = disk.gate.lock(); // Every file sync waits until this guard is dropped.
     let mut last_seq = threaded.submit(entry(GROUP_1, 1)).unwrap();
     wait_until(|| threaded.is_syncing());
 
@@ -202,6 +207,7 @@ fn a_failure_in_a_background_thread_is_reported_to_all_callers() {
         disk.fail_nth_next_operation(n, Fault::Error);
     }
 
+    // The preallocating thread may already have failed, in which case the WAL rejects this entry.
     let _may_fail = threaded.submit(entry(GROUP_1, 1));
     while threaded.wal.failure().is_none() {
         threaded.notifications.recv().unwrap();
@@ -222,7 +228,7 @@ fn enqueued_entries_are_written_with_or_without_a_wakeup() {
     let threaded = ThreadedWal::open(
         RealFileSystem,
         &temp_dir.path().join("log"),
-        options_with_real_clock(),
+        threaded_wal_options(),
     );
     let enqueue = |index| threaded.wal.enqueue(entry(GROUP_1, index).into()).unwrap();
 

@@ -1,10 +1,14 @@
 //! A Raft hard state has a term, a vote and a commit index. The WAL writes the term and vote ahead
 //! of queued log entries, so that elections need not wait for them. It writes the commit index in
-//! submission order. So `is_vote_durable` can be true for a submission before `is_durable` is.
+//! submission order.
 //!
-//! A *frame* is one write, here limited to about six entries, followed by a sync. `submit` queues a
-//! batch and returns its sequence number. A `TestWal` has no threads, and writes only when the test
-//! runs it.
+//! `submit` queues a batch and returns its sequence number, `seq`. `is_durable(seq)` means that all
+//! batches up to `seq` are synced. `is_vote_durable(seq)` means that at least their terms and votes
+//! are. `durable_seq` and `durable_votes_seq` return the highest `seq` for which each is true.
+//!
+//! A *frame* is one write, here limited to about six entries, followed by a sync. A `TestWal` has
+//! no threads, and writes only when the test runs it. `open_copy_after_power_loss` opens a second
+//! WAL on a copy of the disk, as a power loss would leave it now. The first WAL is not affected.
 
 use std::sync::Arc;
 
@@ -25,7 +29,7 @@ fn several_frames_of_entries(group: u32) -> Entries {
 #[test]
 fn a_vote_overtakes_queued_entries() {
     let wal = TestWal::new();
-    wal.run_until_idle(); // Finishes the WAL's startup work.
+    wal.run_until_idle(); // Lets the new WAL preallocate its next file.
     let vote = hard_state(GROUP_1).term(9).vote_for(2);
     let entries_seq = wal.submit(several_frames_of_entries(GROUP_1));
     let vote_seq = wal.submit(vote);
@@ -46,7 +50,7 @@ fn a_vote_that_overtakes_entries_carries_the_old_commit_index() {
     let wal = TestWal::new();
     wal.submit(entries(GROUP_1, 1..=10).term(1));
     wal.submit_and_run_until_idle(hard_state(GROUP_1).term(1).vote_for(1).commit(2));
-    // Another Raft group's entries keep the replacement out of the next frame.
+    // Another Raft group's entries keep the entries of term 2 out of the next frame.
     wal.submit(several_frames_of_entries(GROUP_2));
     wal.submit(entries(GROUP_1, 3..=10).term(2));
     let vote = hard_state(GROUP_1).term(2).vote_for(1);
@@ -58,6 +62,7 @@ fn a_vote_that_overtakes_entries_carries_the_old_commit_index() {
     let after_one_frame = wal.open_copy_after_power_loss();
     after_one_frame.assert_recovered_hard_state(vote.commit(2));
     after_one_frame.assert_contains(entries(GROUP_1, 1..=10).term(1));
+    // `term_runs` lists each term that occurs in the log.
     assert_eq!(
         after_one_frame.recovered(GROUP_1).term_runs,
         [term(1).starting_at_index(1)]
@@ -80,7 +85,7 @@ fn one_frame_makes_several_queued_votes_durable_and_the_latest_is_recovered() {
             .term(term)
             .vote_for(arbitrary_candidate(term))
     };
-    // Six rounds of three votes each.
+    // Each frame must cover all three queued votes. The number of rounds is arbitrary.
     for term in (1..=18).step_by(3) {
         wal.submit(vote_in_term(term));
         wal.submit(vote_in_term(term + 1));
@@ -88,6 +93,7 @@ fn one_frame_makes_several_queued_votes_durable_and_the_latest_is_recovered() {
         write_one_frame(&wal);
         assert!(wal.is_durable(seq) && wal.is_vote_durable(seq));
     }
+    // Of two votes that are queued together, recovery must return the later one.
     wal.submit(vote_in_term(19));
     wal.submit_and_run_until_idle(vote_in_term(20));
 
@@ -129,6 +135,7 @@ fn a_vote_submitted_during_a_sync_becomes_durable_with_the_next_frame() {
     let wal = Arc::new(TestWal::with_options(hook.wal_options()));
     let second_vote = hard_state(GROUP_1).term(2).vote_for(3);
     let first_vote_seq = wal.submit(hard_state(GROUP_1).term(1).vote_for(1));
+    // The sequence numbers that the callback's two submissions will get.
     let (entries_seq, second_vote_seq) = (first_vote_seq + 1, first_vote_seq + 2);
     let shared_wal = wal.clone();
     hook.during_next_sync(move || {
@@ -164,10 +171,11 @@ fn an_idle_group_keeps_its_vote_when_the_segment_with_that_vote_is_deleted() {
         wal.run_until_idle();
     }
 
+    // The vote was written to segment 1. Paths sort by segment number.
     let oldest_segment = &segments(&wal.disk)[0];
     assert!(
         oldest_segment.path > segment_path(5),
-        "segments 1 (with the vote) to 5 must have been deleted"
+        "the vote's segment and several later ones must have been deleted"
     );
     wal.open_copy_after_power_loss()
         .assert_recovered_hard_state(vote);
