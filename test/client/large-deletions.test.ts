@@ -98,3 +98,16 @@ test('a deletion that its log entry has no budget for is sent again before later
   assert.equal((await runUntilSettled(fixture, all)).value?.[0].count, 2);
   assert.deepEqual(await remainingKeys(fixture), ['b']);
 });
+
+test('a write outside the range does not wait for a deletion that has yet to reach its shard', async () => {
+  const fixture = await createShardedFixture(['a', 'n'], 'm');
+  const { kv, clock } = fixture;
+  await remainingKeys(fixture); // fetches the shard map
+  onSteps(fixture, () => 'hold');
+  const calls = [kv.deleteRange({ lt: 'p' }), kv.put('n', ''), kv.put('z', '')].map((call) => track(call));
+  for (let i = 0; i < 10; i++) await clock.advance(1);
+  assert.deepEqual(
+    calls.map(({ state }) => state),
+    ['pending', 'pending', 'fulfilled'],
+  );
+});

@@ -142,6 +142,8 @@ export class CrossShardWrites {
     now: number,
   ): WritePipeline | 'plain' | 'detached' | 'wait' {
     const kind = commands[0]?.kind ?? 0;
+    // The key of a watch's start only selects the shard. If it waited, writes to the watch's other keys would overtake it.
+    if (kind === COMMAND.retainChanges && !call.isBlocked) return 'plain';
     const hasKeyIn = (range: Range) => commands.some(({ key }) => key.length > 0 && contains(range, Buffer.from(key)));
     if (this.#conflictsWithDeletion(hasKeyIn)) return 'wait';
     const earlierPipeline = this.#pipelineOfEarlierWrites(hashes);

@@ -2,10 +2,10 @@
 //
 // SAFETY: a range deletion and the client's other writes to its keys are applied in call order.
 // Claim:   no later write to a key is sent while the deletion may still send a step that covers the key.
-// Why:     a later write waits if its shard is one that the deletion has yet to reach. It also waits if it touches the
-//          remaining range while the current shard may need another step. A waiting write is not overtaken: if it has
-//          one key, later writes to that key wait for the same reason. If it has several, they are recorded,
-//          and later writes that may touch them wait. If it does not name its keys, all later writes to its shard wait.
+// Why:     a later write waits if it touches the range in a shard that the deletion has yet to reach, or in the current
+//          shard while that may need another step. A waiting write is not overtaken: if it has one key, later writes to
+//          that key wait for the same reason. If it has several, they are recorded, and later writes that may touch
+//          them wait. If it does not name its keys, all later writes to its shard wait.
 // Assumes: a barrier shrinks or ends only when the router routes all waiting writes again, in call order.
 // Tested:  test/client/large-deletions.test.ts, test/client/shards-random.test.ts
 import { COMMAND } from '../../proto/command-batch.js';
@@ -19,12 +19,12 @@ import type { RangeDeletion } from './range-deletion.js';
 /** A write's keys are compared with at most this many deletions. With more, it waits for those of its whole shard. */
 const COMPARED_DELETIONS_MAX = 64;
 
-/** A copy of a deletion's progress. The deletion itself changes on a response, while writes are still waiting. */
-type Barrier = Pick<RangeDeletion, 'afterCurrentShard' | 'mayRepeatShard' | 'remaining'>;
-
 export class DeletionBarriers {
-  /** The deletions that may need a step after their current one. */
-  readonly #deletions = new Map<WriteCall, Barrier>();
+  /**
+   * The range that each deletion may cover after its current step. It is recorded here because the deletion itself
+   * changes on a response, while writes are still waiting.
+   */
+  readonly #deletions = new Map<WriteCall, Range>();
   /** The groups in which a write that does not name its keys waits for a deletion. */
   readonly #waitingGroups = new Set<number>();
   /** For each group, the keys of the waiting transactions, in hexadecimal. */
@@ -36,8 +36,8 @@ export class DeletionBarriers {
 
   /** Called whenever a step of the deletion is routed. */
   update(call: WriteCall, { afterCurrentShard, mayRepeatShard, remaining }: RangeDeletion): void {
-    if (mayRepeatShard || afterCurrentShard !== EMPTY_RANGE)
-      this.#deletions.set(call, { afterCurrentShard, mayRepeatShard, remaining });
+    const range = mayRepeatShard ? remaining : afterCurrentShard;
+    if (range !== EMPTY_RANGE) this.#deletions.set(call, range);
     else this.#deletions.delete(call);
   }
 
@@ -59,6 +59,8 @@ export class DeletionBarriers {
    * @param order - The write's `WriteCall.order`.
    */
   holdBack(shard: Shard, order: number, commands: readonly Command[]): boolean {
+    // The start of a watch changes no key. If it waited, the watch would miss the later writes that do not wait.
+    if (commands[0]?.kind === COMMAND.retainChanges) return false;
     const { group } = shard;
     if (!this.#followsWaitingWrite(group, commands) && !this.#conflicts(shard, order, commands)) return false;
     if (!namesAllKeys(commands)) this.#waitingGroups.add(group);
@@ -79,12 +81,10 @@ export class DeletionBarriers {
 
   #conflicts(shard: Shard, order: number, commands: readonly Command[]): boolean {
     let comparedCount = 0;
-    for (const [call, { afterCurrentShard, mayRepeatShard, remaining }] of this.#deletions) {
-      if (call.order >= order) continue;
-      if (afterCurrentShard !== EMPTY_RANGE && overlaps(afterCurrentShard, shard)) return true;
-      if (!mayRepeatShard || !overlaps(remaining, shard)) continue;
+    for (const [call, range] of this.#deletions) {
+      if (call.order >= order || !overlaps(range, shard)) continue;
       if (++comparedCount > COMPARED_DELETIONS_MAX) return true;
-      if (commands.some((command) => mayTouch(command, remaining))) return true;
+      if (commands.some((command) => mayTouch(command, range))) return true;
     }
     return false;
   }
