@@ -1,4 +1,4 @@
-// A Level iterator must not see later writes, so they wait until it has its snapshot. In these tests it cannot get one.
+// A Level iterator must not see later writes, so they wait until it has its snapshot. In most tests it cannot get one.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
@@ -36,4 +36,14 @@ test('closing an iterator without a snapshot releases the writes that wait for i
     const iterator = db.iterator();
     await Promise.all([db.put('m', 'new'), iterator.close()]);
     assert.equal(await db.get('m'), 'new');
+  }));
+
+test('far more short iterators than snapshots can be created together, and none sees a later write', () =>
+  withTempDir(async (dir) => {
+    await using store = await Store.open({ dir });
+    await using db = new EraftLevel(store);
+    await db.put('m', 'old');
+    const reads = Promise.all(Array.from({ length: 1_000 }, () => db.values().all()));
+    const [values] = await Promise.all([reads, db.put('m', 'new')]);
+    assert.deepEqual(values, Array(1_000).fill(['old']));
   }));

@@ -48,12 +48,16 @@ export function accessedRange(bounds: RangeOptions): Range {
 }
 
 /**
- * The iterator of `EraftLevel`. It takes a snapshot and fetches the first page as soon as it is created. If that page
+ * The iterator of `EraftLevel`. It takes a snapshot and fetches the first page as soon as it is started. If that page
  * covers the whole range, the iterator releases the snapshot, because a client may hold only a few of them.
  */
 export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Array> {
   /** Resolves when later writes can no longer affect the iterator. It never rejects. */
   readonly whenSnapshotTaken: Promise<unknown>;
+  /** Resolves when the first fetch has ended: with false if it failed, unless the cause is `close`. */
+  readonly whenFirstFetchEnded: Promise<boolean>;
+  /** Lets the iterator take its snapshot. */
+  start: () => void = () => undefined;
   readonly #snapshotAbort = new AbortController();
   readonly #snapshot: Promise<Snapshot<StoredEntry>>;
   readonly #firstFetch: Promise<void>;
@@ -77,10 +81,18 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
     const { reverse, ...bounds } = toScanOptions(prefix, options);
     this.#range = { ...bounds, reverse: reverse === true, keysOnly: !options.values };
     this.#remaining = this.#range;
-    this.#snapshot = kv.snapshot({ ...bounds, signal: this.#snapshotAbort.signal });
+    const { signal } = this.#snapshotAbort;
+    const started = new Promise<void>((resolve) => {
+      this.start = resolve;
+    });
+    this.#snapshot = started.then(() => kv.snapshot({ ...bounds, signal }));
     this.whenSnapshotTaken = Promise.allSettled([this.#snapshot]);
     this.#firstFetch = this.#fetchFirstPage();
-    this.#firstFetch.catch(() => undefined); // the first read reports the error
+    // The first read reports the error.
+    this.whenFirstFetchEnded = this.#firstFetch.then(
+      () => true,
+      () => signal.aborted,
+    );
   }
 
   protected async _next(): Promise<LevelEntry | undefined> {
@@ -108,6 +120,7 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
 
   protected async _close(): Promise<void> {
     this.#snapshotAbort.abort();
+    this.start();
     await Promise.allSettled([this.#firstFetch]);
     await Promise.allSettled([this.#snapshot.then((snapshot) => snapshot.close())]);
   }

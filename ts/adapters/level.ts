@@ -43,6 +43,9 @@ const MANIFEST = {
   errorIfExists: false,
 };
 
+/** The iterators that may fetch their first page at once. Each needs a snapshot, of which a client may hold 32. */
+const STARTING_ITERATORS_MAX = 16;
+
 /** The errors of a getMany that is too large to be atomic. Its keys are then read individually. */
 const TOO_LARGE_CODES = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
 
@@ -68,6 +71,8 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   readonly #inFlight = new PendingCalls();
   /** The iterators that have no snapshot yet and that no write waits for, with their ranges. */
   readonly #openingIterators = new Map<LevelIterator, Range>();
+  /** The iterators that have no first page yet, oldest first. The oldest `STARTING_ITERATORS_MAX` have been started. */
+  readonly #iteratorQueue = new Set<LevelIterator>();
   /** Resolves when all writes that wait for iterators have been submitted. Undefined if no write waits. */
   #writeBarrier: Promise<unknown> | undefined;
 
@@ -171,7 +176,23 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
     const iterator = new LevelIterator(this, options, this.#kv, this.#prefix);
     this.#openingIterators.set(iterator, accessedRange(toScanOptions(this.#prefix, options)));
     void iterator.whenSnapshotTaken.then(() => this.#openingIterators.delete(iterator));
+    this.#iteratorQueue.add(iterator);
+    this.#startIterators(STARTING_ITERATORS_MAX);
+    void iterator.whenFirstFetchEnded.then((hasSucceeded) => {
+      this.#iteratorQueue.delete(iterator);
+      // After a failure, all iterators start, so that their timeouts do not add up.
+      this.#startIterators(hasSucceeded ? STARTING_ITERATORS_MAX : Number.POSITIVE_INFINITY);
+      if (!hasSucceeded) this.#iteratorQueue.clear();
+    });
     return iterator;
+  }
+
+  #startIterators(countMax: number): void {
+    let count = 0;
+    for (const iterator of this.#iteratorQueue) {
+      if (++count > countMax) return;
+      iterator.start();
+    }
   }
 
   /**
