@@ -101,7 +101,8 @@ export class CrossShardSnapshotHandler {
   async #open(scope: SnapshotScope, isShortLived: boolean, pending: PendingRequest): Promise<CrossShardSnapshot> {
     if (scope.ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
     const ref = { requester: pending.requester, isShortLived, id: 0, expiresAt: 0 };
-    this.#admit(ref);
+    this.#assertCapacity(ref, [...this.#clientRefs]);
+    this.#clientRefs.add(ref);
     // `group` is a shard that has not answered its probe yet, or 0 once all have.
     const onWaitingFor = (group: number): void => {
       pending.timeoutReason =
@@ -115,27 +116,32 @@ export class CrossShardSnapshotHandler {
       const { id, shards } = await this.coordinator.acquire(scope, () => !pending.releaseIfAbandoned(), onWaitingFor);
       ref.id = id;
       ref.expiresAt = this.#context.clock.now() + SHORT_IDLE_TIMEOUT_MS;
+      // Snapshots that are being created count as one, because they may be shared. Now it is known whether this one is.
+      const others = [...this.#clientRefs].filter((other) => other.id !== 0 && other.id !== id);
+      this.#assertCapacity(ref, others);
       return { id, shards };
+    } catch (error) {
+      this.#release(ref);
+      throw error;
     } finally {
-      if (ref.id === 0 || pending.releaseIfAbandoned()) this.#release(ref);
+      if (pending.releaseIfAbandoned()) this.#release(ref);
     }
   }
 
   /**
-   * Adds the reference, or throws ERAFT_OVERLOADED. At most `readSnapshotsMax` snapshots may be open. A client gets
-   * another one only while it holds fewer than remain available, so that it cannot take them all. Short-lived snapshots
-   * are counted separately, so that scans cannot starve `getMany`.
+   * Throws ERAFT_OVERLOADED unless `ref` fits beside `others`. At most `readSnapshotsMax` snapshots may be open. A
+   * client gets another one only while it holds fewer than remain available, so that it cannot take them all.
+   * Short-lived snapshots are counted separately, so that scans cannot starve `getMany`.
    */
-  #admit(ref: ClientRef): void {
+  #assertCapacity(ref: ClientRef, others: readonly ClientRef[]): void {
     const { readSnapshotsMax } = this.#deps;
-    const sameKind = [...this.#clientRefs].filter(({ isShortLived }) => isShortLived === ref.isShortLived);
+    const sameKind = others.filter(({ isShortLived }) => isShortLived === ref.isShortLived);
     const openCount = new Set(sameKind.map(({ id }) => id)).size;
     const heldByClient = sameKind.filter(({ requester }) => holderOf(requester) === holderOf(ref.requester)).length;
-    if (heldByClient >= readSnapshotsMax - openCount || this.#clientRefs.size >= CLIENT_REFS_MAX) {
+    if (heldByClient >= readSnapshotsMax - openCount || others.length >= CLIENT_REFS_MAX) {
       const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${heldByClient}, and the limit is ${readSnapshotsMax} (readSnapshotsMax)`;
       throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
     }
-    this.#clientRefs.add(ref);
   }
 
   /**
