@@ -1,24 +1,24 @@
+import { NumberMap } from '../../base/number-map.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester, ResponseSink } from '../requester.js';
 
 /** Finds the watch request that a `cancelWatch` frame names. A connection can cancel only its own watches. */
 export class CancellableWatches {
-  readonly #byConnection = new WeakMap<ResponseSink, Map<number, PendingRequest>>();
+  readonly #byConnection = new WeakMap<ResponseSink, NumberMap<PendingRequest>>();
 
   /** Tracks a watch until it has a response. */
   add(pending: PendingRequest): void {
-    const watches = this.#byConnection.get(pending.sink) ?? new Map<number, PendingRequest>();
+    const watches = this.#byConnection.get(pending.sink) ?? new NumberMap<PendingRequest>();
     const id = pending.requester.forwardId ?? pending.requestId;
-    this.#byConnection.set(pending.sink, watches.set(id, pending));
-    pending.onReply = () => watches.get(id) === pending && watches.delete(id);
+    watches.add(id, pending);
+    this.#byConnection.set(pending.sink, watches);
+    pending.onReply = () => watches.get(id) === pending && watches.remove(id);
   }
 
   /** Does nothing if the watch is not waiting, because its response is then on the way. */
   cancel(requester: Requester, requestId: number): void {
     const watches = this.#byConnection.get(requester.sink ?? requester);
     const id = requester.forwardId ?? requestId;
-    const pending = watches?.get(id);
-    watches?.delete(id);
-    pending?.onCancel?.();
+    watches?.remove(id)?.onCancel?.();
   }
 }
