@@ -74,7 +74,8 @@ export const SCRIPT_COMMANDS: Commands = {
     permissions: () => [READ_EMPTY_RANGE],
     replicated(session, args) {
       cacheScript(session, argAt(args, 2));
-      return { args, keys: [] };
+      // Compiling can cost as much as running. With an `aclScope`, the command waits in its user's script queue.
+      return { args, keys: [], aclScope: session.caller?.aclScope };
     },
   },
   'script|exists': {
