@@ -6,12 +6,15 @@ import { LIMITS } from '../../ts/base/limits.js';
 import { PipelinedReads } from '../../ts/server/redis/pipelined-reads.js';
 import { redisTest } from '../support/redis.js';
 
+const READ_SCRIPT = `eval_ro return(redis.call("get",KEYS[1])) 1`;
 const PIPELINES = [
   'mget a z; get a',
   'get a; get z; get a; get z',
   'get z; mget a z; get z',
   'set b 1; get a; get z; get a; get z; set y 1',
   'getrange a 0 -1; getrange z 0 -1; getrange a 0 -1',
+  [...'azaz'].map((key) => `${READ_SCRIPT} ${key}`).join('; '),
+  [...'azaz'].map((key) => `multi; get ${key}; exec`).join('; '),
 ].map((line) => line.split('; ').map((command) => command.split(' ')));
 
 redisTest('pipelined reads never go back in time, on one shard or on several', async ({ redis, store }) => {
@@ -26,8 +29,11 @@ redisTest('pipelined reads never go back in time, on one shard or on several', a
     try {
       while (isSplit && Number(await redis.get('z')) < 1_000_000);
       for (const pipeline of Array(10).fill(PIPELINES).flat()) {
-        const replies = (await redis.pipeline(pipeline).exec()) ?? [];
-        const counters = replies.flatMap(([, reply]) => (reply === 'OK' ? [] : reply)).map(Number);
+        const replies = (await redis.pipeline(pipeline.map((args: string[]) => ['call', ...args])).exec()) ?? [];
+        assert.ifError(replies.find(([error]) => error !== null));
+        const counters = replies
+          .flatMap(([, reply]) => (reply === 'OK' || reply === 'QUEUED' ? [] : reply))
+          .map(Number);
         const isInOrder = counters.every((counter, i) => counter >= Math.max(...counters.slice(0, i)) - 1);
         assert.ok(isInOrder, `${pipeline.join('; ')} returned ${counters}`);
       }

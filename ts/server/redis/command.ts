@@ -26,7 +26,7 @@ export interface Command {
   /** Undefined if the command does not use the key-value store and replies immediately. */
   readonly ordering?: OrderingClass;
   /** True if the command only reads, but always goes through the Raft log and so has the ordering class `write`. */
-  readonly isLogRead?: true;
+  readonly isLogRead?: boolean;
   /**
    * True if the command can run a script. A script is retried if it uses a key that is in another shard and was not
    * declared in KEYS. After the first such retry on this node, all commands with this flag run as `exclusive`, so that

@@ -88,7 +88,7 @@ export function orderingFor(
   if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'exclusive';
   // Concurrent reads through the log keep their order only if there is a single log.
   if (command === GET_COMMAND && isBetweenWrites && context.service.shardCount <= 1) return 'write';
-  if (command.isLogRead && context.service.shardCount > 1) return 'exclusive';
+  if ((command.isLogRead || transaction.isReadOnly) && context.service.shardCount > 1) return 'exclusive';
   // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
   // guarantees that order, so PUBLISH can run concurrently with writes.
   if (command.ordering === 'publish' && context.store.deps.shardMap.onlyShard !== undefined) return 'write';

@@ -44,6 +44,7 @@ function evalCommand(name: 'eval' | 'eval_ro', resolveSource: typeof lookUpScrip
   return {
     arity: -3,
     ordering: 'write',
+    isLogRead: name === 'eval_ro',
     mayRetry: true,
     // This is only a first check: the state machine checks each access against the user's key prefixes (`aclScope`).
     // Without declared keys, READ_EMPTY_RANGE only requires that the user may read at least one key.

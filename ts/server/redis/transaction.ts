@@ -57,6 +57,11 @@ export class Transaction {
     return this.#queue?.some(([command]) => command.replicated === undefined) ?? false;
   }
 
+  /** True if a transaction is open, and none of its commands can write. */
+  get isReadOnly(): boolean {
+    return this.#queue?.every(([command]) => command.ordering === 'read' || command.isLogRead) ?? false;
+  }
+
   open(): Reply {
     if (this.isOpen) throwRedisError('ERR MULTI calls can not be nested');
     this.#queue = [];
