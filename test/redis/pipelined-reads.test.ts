@@ -3,18 +3,17 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
+import { lookUpCommand, orderingFor } from '../../ts/server/redis/dispatch.js';
 import { PipelinedReads } from '../../ts/server/redis/pipelined-reads.js';
+import { Transaction } from '../../ts/server/redis/transaction.js';
 import { redisTest } from '../support/redis.js';
 
-const READ_SCRIPT = `eval_ro return(redis.call("get",KEYS[1])) 1`;
 const PIPELINES = [
   'mget a z; get a',
   'get a; get z; get a; get z',
   'get z; mget a z; get z',
   'set b 1; get a; get z; get a; get z; set y 1',
   'getrange a 0 -1; getrange z 0 -1; getrange a 0 -1',
-  [...'azaz'].map((key) => `${READ_SCRIPT} ${key}`).join('; '),
-  [...'azaz'].map((key) => `multi; get ${key}; exec`).join('; '),
 ].map((line) => line.split('; ').map((command) => command.split(' ')));
 
 redisTest('pipelined reads never go back in time, on one shard or on several', async ({ redis, store }) => {
@@ -29,11 +28,8 @@ redisTest('pipelined reads never go back in time, on one shard or on several', a
     try {
       while (isSplit && Number(await redis.get('z')) < 1_000_000);
       for (const pipeline of Array(10).fill(PIPELINES).flat()) {
-        const replies = (await redis.pipeline(pipeline.map((args: string[]) => ['call', ...args])).exec()) ?? [];
-        assert.ifError(replies.find(([error]) => error !== null));
-        const counters = replies
-          .flatMap(([, reply]) => (reply === 'OK' || reply === 'QUEUED' ? [] : reply))
-          .map(Number);
+        const replies = (await redis.pipeline(pipeline).exec()) ?? [];
+        const counters = replies.flatMap(([, reply]) => (reply === 'OK' ? [] : reply)).map(Number);
         const isInOrder = counters.every((counter, i) => counter >= Math.max(...counters.slice(0, i)) - 1);
         assert.ok(isInOrder, `${pipeline.join('; ')} returned ${counters}`);
       }
@@ -42,6 +38,18 @@ redisTest('pipelined reads never go back in time, on one shard or on several', a
       await writer;
     }
   }
+});
+
+test('on a split store, read-only scripts and transactions run one at a time', () => {
+  const orderingOf = (name: string, ...queuedNames: string[]) => {
+    const transaction = new Transaction({ connection: { trackMemory: () => undefined } } as never);
+    if (queuedNames.length > 0) transaction.open();
+    for (const queued of queuedNames) transaction.add(lookUpCommand([Buffer.from(queued)]).command as never, []);
+    const session = { transaction, context: { store: {}, service: { shardCount: 2 } } };
+    return orderingFor(session as never, lookUpCommand([Buffer.from(name)]), /* isBetweenWrites */ false);
+  };
+  assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get', 'ttl')], ['exclusive', 'exclusive']);
+  assert.deepEqual([orderingOf('evalsha'), orderingOf('exec', 'get', 'set')], ['write', 'write']);
 });
 
 /** Runs one command per string, whose characters are its keys. Returns the outcomes and the keys of each `getMany`. */
