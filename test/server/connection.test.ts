@@ -373,8 +373,9 @@ for (const backend of HTTP_BACKENDS) {
 async function waitForMetric(server: Server, name: string, value: number, orMore = false): Promise<void> {
   const line = new RegExp(`^${name}\\{[^}]*\\} (\\S+)$`, 'm');
   for (;;) {
-    const text = (await http(server.port, '/metrics')).body.toString();
-    const current = Number(line.exec(text)?.[1]);
+    const { status, body } = await http(server.port, '/metrics');
+    assert.equal(status, 200);
+    const current = Number(line.exec(body.toString())?.[1]);
     if (current === value || (orMore && current > value)) return;
   }
 }
