@@ -69,7 +69,7 @@ fn new_dir() -> DataDir {
     // Some of the workload's RocksDB writes exceed 2,000 bytes, and so become background work.
     DataDir::in_memory()
         .with_small_wal_segments()
-        .with_background_store_writes_above_bytes(2_000)
+        .applying_on_the_apply_thread_above_bytes(2_000)
 }
 
 impl Workload {

@@ -395,7 +395,7 @@ fn execution_concurrent_with_store_writes_keeps_log_order() {
             // Large enough that untaken results never pause the engine.
             options.results_bytes_max = 8 * MIB;
         })
-        .with_background_store_writes_above_bytes(SMALL_WRITE_BYTES_MAX);
+        .applying_on_the_apply_thread_above_bytes(SMALL_WRITE_BYTES_MAX);
     let mut engine = dir.open();
     let mut results = Vec::new();
     // The intervals are arbitrary. They mix large and small entries, executes, applies and reads.

@@ -1,8 +1,8 @@
 //! Tests reads and scans: snapshots, memory-only reads, paging and size limits. All keys belong to
 //! one Raft group, `GROUP`.
 //!
-//! Each write takes the next *revision*, starting at 1. A read returns the store's revision, and an
-//! `Entry` for each key that exists: its value and the revision of its last write.
+//! Each put or delete takes the next *revision*, starting at 1. A read returns the store's
+//! revision, and an `Entry` for each key that exists: its value and the revision of its last put.
 //!
 //! Reads use a RocksDB snapshot, which `read_snapshot()` creates. Only a *get*, which reads one
 //! key, needs none. A scan can *pin* a snapshot to read all its pages from it.
@@ -123,7 +123,7 @@ fn a_read_of_no_keys_returns_the_revision_of_the_store() {
 #[test]
 fn a_memory_only_read_misses_until_the_keys_are_cached() {
     // The keys fill many SST blocks. Opening the store may cache the first and the last block, so
-    // each list of keys below ends with a key from some other block.
+    // the test reads keys from the blocks in between.
     let mut db = store_with_keys(20_000);
     db.flush();
     let one_key = vec![key(151)];
@@ -195,7 +195,8 @@ fn keys_of_all_pages(db: &TestStore, mut scan: ScanRequest) -> Vec<Vec<u8>> {
 
 #[test]
 fn paging_returns_every_key_in_both_directions() {
-    // A page of only keys ends at `limit`, and a page with values ends at `page_bytes`.
+    // With these sizes, a scan without values reaches `limit` first, and a scan with values
+    // reaches `page_bytes` first.
     let db = store_with_keys(2500);
     for keys_only in [false, true] {
         let forwards = ScanRequest {
@@ -246,6 +247,7 @@ fn a_pinned_scan_keeps_its_snapshot_until_the_last_page() {
     let first = db.scan(&ScanRequest::all_keys().limit(2).pinning_snapshot());
     let id = first.snapshot_id;
     assert!(first.has_more);
+    // In a request's `snapshot_id` field, these two values have special meanings.
     let reserved_ids = [NO_SNAPSHOT, PIN_NEW_SNAPSHOT];
     assert!(!reserved_ids.contains(&id));
     // Clients hold the id in a JavaScript number.
@@ -289,6 +291,7 @@ fn values_that_exceed_the_reply_size_are_omitted() {
     assert_eq!(has_value, [true, true, true, false, false, true]);
 }
 
+/// A read also fetches the values that no longer fit into its reply, to report their lengths.
 #[test]
 fn one_read_fetches_at_most_32_mib_from_rocksdb() {
     /// The revision reported for a key beyond the limit. The client must request that key again.
@@ -303,7 +306,7 @@ fn one_read_fetches_at_most_32_mib_from_rocksdb() {
     assert_eq!(found, Vec::from_iter(1..=40));
 }
 
-/// If each repetition were fetched, the limit of 32 MiB would leave most without their revision.
+/// If each repetition were fetched, the read would stop at 32 MiB and report revision 0 for the rest.
 #[test]
 fn a_repeated_key_is_fetched_only_once() {
     let db = store_with_large_values(1);

@@ -5,7 +5,6 @@
 //! of a replaced or abandoned state are *unowned*: they belong to no group, and are deleted later.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use eraft_core::store::{AppliedPosition, KeyRange, ReadTier, Store, StoreError};
@@ -18,6 +17,9 @@ use crate::support::stores::{
 
 /// Small, so that a state is staged in several calls.
 const ROWS_PER_CHUNK: usize = 7;
+/// An install saves these bytes for its caller, which uses them to reset the Raft log. The store
+/// lists them as pending until the caller deletes them.
+const LOG_BASE: &[u8] = b"where the log must begin";
 
 #[derive(Debug, PartialEq)]
 struct State {
@@ -47,12 +49,11 @@ fn with_sessions(count: usize, mut db: TestStore) -> TestStore {
 
 /// Exports the state. Pauses after each row, to also test that an export can resume.
 fn state_of(db: &TestStore) -> State {
-    const PAUSE_AFTER_ROW: bool = true;
     let mut export = db.store().export(GROUP).unwrap();
     let mut rows = Vec::new();
     let mut collect_one = |key: &[u8], value: &[u8]| {
         rows.push((key.to_vec(), value.to_vec()));
-        PAUSE_AFTER_ROW
+        true // Returning true pauses the export.
     };
     let mut is_complete = false;
     while !is_complete {
@@ -74,14 +75,22 @@ fn replace_state(db: &TestStore, state: &State) {
         db.stage_rows(&staged, chunk).unwrap();
     }
     let all_keys = KeyRange::default();
-    db.install_staged_state(GROUP, &staged, all_keys, state.applied);
+    db.store()
+        .install_state(GROUP, &staged, all_keys, state.applied, LOG_BASE)
+        .unwrap();
 }
 
 fn estimated_row_count(db: &TestStore) -> u64 {
     db.store().status().keys_estimate
 }
 
-/// Unowned rows that a reader still uses are kept.
+/// Puts a key, but leaves the change in the store's buffer instead of writing it to RocksDB.
+fn put_buffered(db: &mut TestStore, key: &[u8]) {
+    let log_entry = db.log_builder.record(&[Batch::new().put(key, b"old")]);
+    db.execute_records(&log_entry, WITHOUT_REPLIES).unwrap();
+}
+
+/// Deletes the unowned rows that no reader uses. The flush updates `estimated_row_count`.
 fn delete_unowned_rows_and_flush(db: &TestStore) {
     db.delete_unowned_rows();
     db.flush();
@@ -96,11 +105,8 @@ fn an_installed_state_completely_replaces_the_old_one() {
             .all(|(key, value)| Store::is_valid_row(key, value))
     );
     let mut db = store_with(0..30, b"old");
-    // The install must drop this change, which is buffered and not yet written to RocksDB.
-    let record = db
-        .log_builder
-        .record(&[Batch::new().put(b"buffered", b"old")]);
-    db.execute_records(&record, WITHOUT_REPLIES).unwrap();
+    // The install must drop this change.
+    put_buffered(&mut db, b"buffered");
     // It must also drop the values that these reads cache. The new state has key 15, but not 5.
     assert_eq!(db.value(&key(5)).unwrap(), b"old");
     assert_eq!(db.value(&key(15)).unwrap(), b"old");
@@ -151,19 +157,21 @@ fn a_staged_state_is_invisible_and_is_deleted_after_a_crash() {
     delete_unowned_rows_and_flush(&db);
     assert!(estimated_row_count(&db) < count_with_staged_rows);
 
-    // Neither the state that was staged before the restart nor a discarded one affects an install.
+    // The rows of a discarded state do not appear in the next one.
     let staged = db.store().create_staged_state();
-    db.stage_rows(&staged, &new.rows).unwrap();
+    let discarded = state_of(&store_with(50..60, b"discarded"));
+    db.stage_rows(&staged, &discarded.rows).unwrap();
     db.store().discard_staged_state(staged);
-    db.delete_unowned_rows();
     replace_state(&db, &new);
+    db.delete_unowned_rows();
     assert_eq!(state_of(&db), new);
 }
 
 #[test]
 fn a_replaced_state_is_kept_while_it_has_readers() {
     let db = store_with(0..30, b"old");
-    db.flush(); // The readers below will need the old rows from an SST file, not the memtable.
+    // `delete_unowned_rows` deletes whole SST files, which RocksDB snapshots do not protect.
+    db.flush();
     let (old, new) = (state_of(&db), incoming_state());
     let rocksdb_snapshot = db.read_snapshot();
     let mut export = db.store().export(GROUP).unwrap();
@@ -185,8 +193,6 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
     assert_eq!(state_of(&db), new);
 }
 
-/// An install also saves a *log base*: opaque bytes that say where the Raft log must now begin.
-/// The log base is *pending* until the caller has reset the log and calls `delete_log_base`.
 #[test]
 fn each_step_of_an_install_can_be_retried_after_a_failed_write() {
     let new = incoming_state();
@@ -202,29 +208,30 @@ fn each_step_of_an_install_can_be_retried_after_a_failed_write() {
     for chunk in new.rows.chunks(ROWS_PER_CHUNK) {
         fail_once_and_retry(&|| store.stage_rows(&staged, chunk));
     }
-    let log_base = b"log base".to_vec();
     fail_once_and_retry(&|| {
         let all_keys = KeyRange::default();
-        store.install_state(GROUP, &staged, all_keys, new.applied, &log_base)
+        store.install_state(GROUP, &staged, all_keys, new.applied, LOG_BASE)
     });
     assert_eq!(state_of(&db), new);
-    assert_eq!(store.pending_log_bases().unwrap(), [(GROUP, log_base)]);
+    assert_eq!(
+        store.pending_log_bases().unwrap(),
+        [(GROUP, LOG_BASE.to_vec())]
+    );
     fail_once_and_retry(&|| store.delete_log_base(GROUP));
     assert_eq!(store.pending_log_bases().unwrap(), []);
 }
 
 const KEYS_IN_BOTH_STATES: Range<u32> = 0..80;
 
-/// Reads all keys at once, and checks that the values are all old or all new. Returns false if
-/// there were no values to check, because `tier` is `Memory` and the read needed the disk.
-fn check_state_is_unmixed(store: &Store, tier: ReadTier, old: &State) -> bool {
+/// Reads all keys at once, and checks that the values are all old or all new.
+fn assert_state_is_unmixed(store: &Store, tier: ReadTier, old: &State) {
     // A key that is in both states must never appear to be absent.
     assert_ne!(store.get_from_memory(GROUP, &key(40)), MemoryRead::Absent);
     let keys: Vec<_> = KEYS_IN_BOTH_STATES.map(key).collect();
     let request = encode_read_request(&as_slices(&keys));
     let snapshot = store.read_snapshot(GROUP).unwrap();
     let Some(result) = store.read_from_tier(&snapshot, &request, tier).unwrap() else {
-        return false;
+        return; // A memory-only read has missed the cache.
     };
     // The two states differ in their revision, the number of commands that they have applied.
     let is_old = result.revision == old.applied.revision;
@@ -232,7 +239,6 @@ fn check_state_is_unmixed(store: &Store, tier: ReadTier, old: &State) -> bool {
     for entry in result.entries {
         assert_eq!(entry.unwrap().value.unwrap(), expected);
     }
-    true
 }
 
 #[test]
@@ -242,24 +248,16 @@ fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
     let new = &state_of(&with_sessions(9, store_with(KEYS_IN_BOTH_STATES, b"new")));
     let db = TestStore::new();
     replace_state(&db, old);
-    let (store, done, reads_checked) = (db.store(), &AtomicBool::new(false), &AtomicU64::new(0));
+    let store = db.store();
     thread::scope(|scope| {
-        for tier in [ReadTier::Memory, ReadTier::All] {
-            scope.spawn(move || {
-                while !done.load(Ordering::Relaxed) {
-                    if check_state_is_unmixed(store, tier, old) {
-                        reads_checked.fetch_add(1, Ordering::Relaxed);
-                    }
-                }
-            });
+        let readers = [ReadTier::Memory, ReadTier::All].map(|tier| {
+            scope.spawn(move || (0..2_000).for_each(|_| assert_state_is_unmixed(store, tier, old)))
+        });
+        while !readers.iter().all(|reader| reader.is_finished()) {
+            for state in [new, old] {
+                replace_state(&db, state);
+                store.delete_unowned_rows();
+            }
         }
-        for state in [new, old].repeat(30) {
-            replace_state(&db, state);
-            store.delete_unowned_rows();
-        }
-        while reads_checked.load(Ordering::Relaxed) < 100 {
-            thread::yield_now();
-        }
-        done.store(true, Ordering::Relaxed);
     });
 }

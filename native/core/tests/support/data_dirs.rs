@@ -1,9 +1,9 @@
 //! Data directories for tests of the storage engine, which is a node's WAL and RocksDB store.
 //!
 //! A directory is either on the real disk, or on an in-memory disk that the engine finds by name.
-//! Only an in-memory disk can inject faults or be copied. It has two separate parts: the *store
-//! disk* holds RocksDB's files, and the *file system* holds all others, such as the WAL. Only calls
-//! to the file system count as *file operations*.
+//! Only an in-memory disk can inject faults or be copied. Methods with `store` in their name affect
+//! only RocksDB's files. Methods with `file` in their name affect only the other files, such as the
+//! WAL.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -97,12 +97,11 @@ impl DataDir {
     /// Leaves all log entries to the background apply thread. By default, the calling thread
     /// applies small ones itself. In an engine without threads, `step` acts as the apply thread.
     pub fn applying_only_on_the_apply_thread(&self) -> DataDir {
-        self.with_background_store_writes_above_bytes(0)
+        self.applying_on_the_apply_thread_above_bytes(0)
     }
 
-    /// RocksDB writes up to this size run on the calling thread, and larger ones on the apply
-    /// thread.
-    pub fn with_background_store_writes_above_bytes(&self, bytes: usize) -> DataDir {
+    /// The calling thread applies up to this many bytes of log entries itself.
+    pub fn applying_on_the_apply_thread_above_bytes(&self, bytes: usize) -> DataDir {
         self.with_options(|options| options.inline_bytes_max = bytes)
     }
 
@@ -123,12 +122,12 @@ impl DataDir {
         })
     }
 
-    /// Makes `open` truncate a corrupted WAL instead of rejecting it, as on a node whose peers can
-    /// resend the lost entries. Such a node also records an id for each start (an *incarnation*),
-    /// so that its peers notice if the directory is replaced by an older copy.
+    /// Sets the two options of a node whose peers can resend entries that it has lost.
     pub fn in_repair_mode(&self) -> DataDir {
         self.with_options(|options| {
+            // Truncate a corrupted WAL instead of rejecting it.
             options.repair = true;
+            // Record each start, so that peers can detect a rollback to an older copy.
             options.track_incarnations = true;
         })
     }
@@ -142,7 +141,7 @@ impl DataDir {
         self.try_open().unwrap()
     }
 
-    /// `callback` runs on a background thread of the engine whenever that thread reports progress.
+    /// `callback` runs on a background thread when work completes, such as a WAL write.
     pub fn open_with_notification_callback(
         &self,
         callback: impl Fn() + Send + Sync + 'static,
@@ -151,8 +150,8 @@ impl DataDir {
         TestEngine::attach_with_callback(engine, self, callback).unwrap()
     }
 
-    /// Opens the directory, and durably records that the node is no longer new: from now on, it may
-    /// have voted or acknowledged entries.
+    /// Opens the directory, and durably sets the flag that a node sets before its first vote.
+    /// Without the flag, a restarted node counts as new.
     pub fn open_and_mark_as_having_voted(&self) -> TestEngine {
         let engine = self.open();
         engine.mark_as_having_voted().unwrap();
@@ -210,7 +209,7 @@ impl DataDir {
             .fail_next_flushes(1);
     }
 
-    /// Makes the store disk too small for any flush. The WAL and Raft snapshots are not affected.
+    /// Leaves RocksDB no space for a flush. The WAL and Raft snapshots are not affected.
     pub fn fill_store_disk(&self) {
         engine::memory_store(self.disk_name())
             .unwrap()
@@ -234,7 +233,8 @@ impl DataDir {
         engine::inject_bit_rot(self.disk_name(), seed)
     }
 
-    /// Bypasses the engine, and gives `group` an empty log, as if it had a snapshot at `index`.
+    /// Gives `group` an empty log that starts after `index`. The store is not changed, so the
+    /// entries up to `index` appear to be lost.
     pub fn forge_log_that_starts_after(&self, index: u64, group: u32) {
         // The first three options match those of the engine. The other values are arbitrary.
         let options = WalOptions {
@@ -253,6 +253,7 @@ impl DataDir {
         let on_progress = Arc::new(|| ());
         let (wal, _) =
             Wal::open(self.file_system(), &self.join("log"), options, on_progress).unwrap();
+        // These values do not matter to the tests.
         let (term, timestamp, next_revision, raft_conf) = (1, 0, 1, None);
         // `rebase` replaces the group's log with an empty one.
         wal.rebase(group, index, term, timestamp, next_revision, raft_conf)
@@ -260,6 +261,7 @@ impl DataDir {
         wal.close().unwrap();
     }
 
+    /// Replaces the contents of `target` with those of this directory, including unsynced writes.
     pub fn copy_to(&self, target: &DataDir) -> Result<(), EngineError> {
         engine::copy_memory_disk(self.disk_name(), target.disk_name())
     }
