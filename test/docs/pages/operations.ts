@@ -140,10 +140,10 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     // The startup message mentions the 5 nodes and 8 shards of the page's command.
     await machine1.start(takeSnippet('eraft cluster'), /^eraft: (?=.*\b5\b)(?=.*\b8\b)[\s\S]*npx eraft status/m);
     await machine1.retryUntil(READY_CHECK);
-    // The page's put and get use "--json" as a value and as a key, although it is also the name of an option.
+    // The page's put and get use a value and a key that look like options.
     await machine1.run(takeSnippet('eraft put'));
     await machine1.run('curl 127.0.0.1:2460/v1/kv/note', /^--json$/);
-    await machine1.run('curl -X PUT --data odd 127.0.0.1:2460/v1/kv/--json');
+    await machine1.run('curl -X PUT --data odd 127.0.0.1:2460/v1/kv/-k');
     await machine1.run(takeSnippet('eraft get'), /^odd/);
   },
 };
