@@ -1,7 +1,7 @@
 //! Tests reads and scans: snapshots, memory-only reads, paging and size limits. All keys belong to
 //! one Raft group, `GROUP`.
 //!
-//! Each put or delete takes the next *revision*, starting at 1. A read returns the store's
+//! Each command, such as a put, takes the next *revision*, from 1. A read returns the store's
 //! revision, and an `Entry` for each key that exists: its value and the revision of its last put.
 //!
 //! Reads use a RocksDB snapshot, which `read_snapshot()` creates. Only a *get*, which reads one

@@ -170,7 +170,7 @@ fn a_staged_state_is_invisible_and_is_deleted_after_a_crash() {
 #[test]
 fn a_replaced_state_is_kept_while_it_has_readers() {
     let db = store_with(0..30, b"old");
-    // `delete_unowned_rows` deletes whole SST files, which RocksDB snapshots do not protect.
+    // Moves the old rows into SST files. Deleting those too early would break the readers below.
     db.flush();
     let (old, new) = (state_of(&db), incoming_state());
     let rocksdb_snapshot = db.read_snapshot();

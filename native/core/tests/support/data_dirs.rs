@@ -1,9 +1,8 @@
 //! Data directories for tests of the storage engine, which is a node's WAL and RocksDB store.
 //!
 //! A directory is either on the real disk, or on an in-memory disk that the engine finds by name.
-//! Only an in-memory disk can inject faults or be copied. Methods with `store` in their name affect
-//! only RocksDB's files. Methods with `file` in their name affect only the other files, such as the
-//! WAL.
+//! Only an in-memory disk can inject faults or be copied. It has two separate parts: the *store*
+//! part for RocksDB, and the *file system* for the WAL and everything else.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -151,7 +150,7 @@ impl DataDir {
     }
 
     /// Opens the directory, and durably sets the flag that a node sets before its first vote.
-    /// Without the flag, a restarted node counts as new.
+    /// Without the flag, a restarted node must be admitted by its peers before it votes.
     pub fn open_and_mark_as_having_voted(&self) -> TestEngine {
         let engine = self.open();
         engine.mark_as_having_voted().unwrap();
