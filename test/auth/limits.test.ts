@@ -5,9 +5,12 @@ import type { Socket } from 'node:net';
 import { mock, test } from 'node:test';
 import { systemClock } from '../../ts/base/clock.js';
 import { FairShare, Quota, WORK_PER_REQUEST } from '../../ts/kv/auth/quota.js';
+import { COMMAND, CommandBuffer } from '../../ts/proto/command-batch.js';
+import { encodeHello } from '../../ts/proto/connection-frames.js';
 import { authNodeTest, bearerHeader, createUserWithToken, HOUR_MS, ROOT_TOKEN } from '../support/access-control.js';
 import { connectRaw, TestWebSocket } from '../support/http.js';
 import { sendInlineCommands } from '../support/redis.js';
+import { decodeResponse, type WriteOptions, writeFrame } from '../support/simulated/frames.js';
 
 const waitForClose = (socket: Socket): Promise<unknown> => new Promise((done) => socket.resume().once('close', done));
 
@@ -74,6 +77,29 @@ authNodeTest("range deletions and appends count towards their user's request quo
       client.append('large', 'x'),
     ]);
   assert.equal(await requestsChargedFor(batch), 5 + 10);
+});
+
+authNodeTest('a batch that is repeated with other commands cannot refund the request quota', async (node) => {
+  const charges = mock.method(Quota.prototype, 'charge');
+  using _ = { [Symbol.dispose]: () => charges.mock.restore() };
+  const token = await createUserWithToken(node.store, 'eve', { write: [''], limits: { requestsPerSecond: 10 } });
+  const socket = await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
+  socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+  await socket.next();
+  const write = async (kind: number, key: string, number: number, options: WriteOptions): Promise<number> => {
+    const commands = new CommandBuffer();
+    commands.add(kind, /* flags */ 0, /* subcommandCount */ 0, key, '', number);
+    socket.send(writeFrame(commands, options));
+    for (;;) {
+      const response = decodeResponse(await socket.next());
+      if (response.kind === 'error') throw response.error;
+      if (response.kind === 'written') return response.revision;
+    }
+  };
+  const session = await write(COMMAND.register, '', 0, { session: 0 });
+  await write(COMMAND.increment, 'n', -1e15, { session, sequence: 1 });
+  await write(COMMAND.append, 'n', 0, { session, sequence: 1 });
+  assert.equal(Math.min(...charges.mock.calls.map(({ arguments: [requests] }) => requests)), 0);
 });
 
 authNodeTest("a user's pipelined scripts keep their order among other commands while they wait", async (node) => {

@@ -1,6 +1,8 @@
 // Charges range deletions and appends to a user's quota. Their work is known only from their results.
 import { toLatin1 } from '../../base/bytes.js';
+import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
+import { NumberMap } from '../../base/number-map.js';
 import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
 import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
 import { COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
@@ -14,7 +16,7 @@ const METERED_KINDS = [COMMAND.deleteRange, COMMAND.append];
 export class WorkMeter {
   readonly #caller: Caller;
   /** For each request in flight that has metered commands, the result of `meteredKindsOf`. */
-  readonly #pending = new Map<number, readonly (number | undefined)[]>();
+  readonly #pending = new NumberMap<readonly (number | undefined)[]>();
 
   constructor(caller: Caller) {
     this.#caller = caller;
@@ -25,14 +27,12 @@ export class WorkMeter {
     if (frame[0] !== FRAME.write) return;
     const body = frameBody(frame);
     if (!isSystemRequest(FRAME.write, body) && hasCommandKind(body, METERED_KINDS))
-      this.#pending.set(readRequestId(frame), meteredKindsOf(body));
+      this.#pending.add(readRequestId(frame), meteredKindsOf(body));
   }
 
   onResponse(frame: Uint8Array): void {
     if (this.#pending.size === 0) return;
-    const requestId = readRequestId(frame);
-    const kinds = this.#pending.get(requestId);
-    this.#pending.delete(requestId);
+    const kinds = this.#pending.remove(readRequestId(frame));
     if (kinds === undefined || frame[0] !== FRAME.writeReply) return;
     const results = new ResultReader(frameBody(frame));
     for (const kind of kinds) {
@@ -50,22 +50,23 @@ export class WorkMeter {
  */
 function meteredKindsOf(body: Uint8Array): (number | undefined)[] {
   const kinds: (number | undefined)[] = [];
-  const appendedKeys = new Set<string>();
+  const appendedKeys = new KeyedMap<string, true>();
   let partsLeft = 0;
   for (const { kind, key, parts } of decodeCommands(body)) {
     if (partsLeft-- > 0) continue;
     partsLeft = parts;
     const isAppend = kind === COMMAND.append;
     kinds.push(isAppend && appendedKeys.has(toLatin1(key)) ? undefined : kind);
-    if (isAppend) appendedKeys.add(toLatin1(key));
+    if (isAppend) appendedKeys.set(toLatin1(key), true);
   }
   return kinds;
 }
 
 function workOf(kind: number | undefined, { commandStatus, number }: ResultReader): number {
-  // A command that exceeds its limit has read up to that limit.
-  const isOverLimit = commandStatus === COMMAND_STATUS.overLimit;
-  if (kind === COMMAND.deleteRange) return KEY_WORK * (isOverLimit ? LIMITS.deleteRangeKeysMax : number);
-  if (kind === COMMAND.append) return isOverLimit ? LIMITS.valueBytesMax : number;
-  return 0;
+  // A command that exceeds its limit has read up to that limit. `number` is clamped because a repeated batch gets the
+  // results of the original, whose commands may differ: a negative result of an increment would refund the quota.
+  const upTo = (limit: number): number =>
+    commandStatus === COMMAND_STATUS.overLimit ? limit : Math.min(Math.max(number, 0), limit);
+  if (kind === COMMAND.deleteRange) return KEY_WORK * upTo(LIMITS.deleteRangeKeysMax);
+  return kind === COMMAND.append ? upTo(LIMITS.valueBytesMax) : 0;
 }
