@@ -49,6 +49,14 @@ test('a node that has refused a token still refuses it after a crash, without a 
   assert.equal(acceptsEve(), false);
 });
 
+test('concurrent user changes do not wait for the disk one after another', async (t) => {
+  await using harness = await open(7204);
+  for (const id of harness.sim.ids)
+    t.mock.method(harness.sim.node(id).storage?.stateMachine ?? assert.fail(), 'flush', () => undefined);
+  const add = (i: number) => harness.client.users.add(`user${i}`, {}, { timeoutMs: 5_000 });
+  await harness.runUntilDone(Promise.all(Array.from({ length: 10 }, (_, i) => add(i))));
+});
+
 for (const [disk, limitMs] of [
   ['full', 100],
   ['stalled', 100],

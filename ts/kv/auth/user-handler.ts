@@ -155,7 +155,7 @@ export class UserHandler {
       // `table.changes` holds the ids of recent changes. If this id is among them, the request is a retry.
       if (table.changes.includes(request.change)) return { table, isRevocation: mayRevokeAccess(request, undefined) };
       // Loading the table closes the callers whose rights it revokes. The sender of this request may be one of them.
-      await this.#refresher?.loadIfNewer({ revision, table });
+      await this.#refresher?.loadIfUserChanged(pending.requester.caller?.name, { revision, table });
       if (pending.requester.caller?.isClosed)
         throw new EraftError(
           'ERAFT_FORBIDDEN',

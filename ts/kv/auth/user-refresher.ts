@@ -3,6 +3,7 @@ import type { KvContext } from '../context.js';
 import type { AccessControl } from './access-control.js';
 import type { Accounts } from './accounts.js';
 import { UserStore, type VersionedUserTable } from './user-store.js';
+import { NO_USERS, type UserTable } from './user-table.js';
 
 const LOCAL_POLL_MS = 200;
 const LEADER_POLL_MS = 2_000;
@@ -35,6 +36,7 @@ export class UserRefresher {
   readonly #access: AccessControl;
   /** The revision of the loaded user table, or -1 before the first load. */
   #revision = -1;
+  #loadedTable = NO_USERS;
   /** The highest revision that is loaded, or is waiting for the disk. */
   #seenRevision = -1;
   /** The applied index at the last poll of the local store. */
@@ -136,6 +138,13 @@ export class UserRefresher {
     }
   }
 
+  /** Like `loadIfNewer`, but avoids the wait for the disk if the table leaves the user `name` as it is. */
+  async loadIfUserChanged(name: string | undefined, latest: VersionedUserTable): Promise<void> {
+    const userIn = ({ users }: UserTable) => users.find((user) => user.name === name);
+    if (JSON.stringify(userIn(latest.table)) !== JSON.stringify(userIn(this.#loadedTable)))
+      await this.loadIfNewer(latest);
+  }
+
   /**
    * Loads a table once it is durable, so that a crash cannot bring back an older one. If the disk is full, stalled or
    * too slow, the table is loaded without that guarantee, because the node would otherwise keep granting revoked access.
@@ -148,6 +157,7 @@ export class UserRefresher {
     await this.#waitUntilFlushed(revision, () => multiRaft.metaReplica.isDiskUnhealthy || clock.now() >= deadline);
     if (revision <= this.#revision) return;
     this.#revision = revision;
+    this.#loadedTable = table;
     this.#accounts.setUsers(table.users);
     this.#access.revalidateCallers();
     if (!this.#accounts.hasAdministrator)
