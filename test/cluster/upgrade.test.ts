@@ -72,7 +72,8 @@ test(
           (await runCli('status'))
             .trimEnd()
             .split('\n')
-            .slice(2 + cluster.ids.length);
+            .slice(2 + cluster.ids.length)
+            .filter((line) => !line.startsWith('consistency:'));
         const [pendingUpgradeWarning = ''] = await statusWarnings();
         assertMentions(pendingUpgradeWarning, VERSION);
         // The warning names the next feature level, and the node that still runs the old version.
