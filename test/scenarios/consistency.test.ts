@@ -448,3 +448,21 @@ test('a digest continues after the storage engine was too busy for one of its st
   mock.method(storage.snapshots, 'advanceDigest', refuse, { times: 2 });
   assert.deepEqual(await check(harness), ['1 consistent']);
 });
+
+test('no vote moves during a dispute, and a replica that is marked during one is reported', async () => {
+  await using harness = await open(7130, { options: { limits: { replaceAfterMs: 500, autopilotDelayMs: 0 } } });
+  const { sim, cluster, client } = harness;
+  await harness.runUntilDone(cluster.lead(1));
+  alter(harness, 2, '2');
+  alter(harness, 3, '7');
+  assert.deepEqual(await check(harness), ['1 disputed']);
+  await joinNode(sim, new FrameClient(sim));
+  await harness.crash(3);
+  await harness.runFor(4_000);
+  assert.deepEqual(replicaOf(harness, 1).raft.conf.voters, [1, 2, 3]);
+
+  const mismatches = [{ shard: 1, isDisputed: true, diverged: [2] }];
+  const consistency = { ...(await consistencyStatus(harness)), mismatches };
+  const { findings } = diagnose({ ...(await harness.runUntilDone(client.status())), consistency });
+  assert.ok(findings.some(({ code }) => code === 'replica-diverged'));
+});

@@ -35,7 +35,10 @@ export function formatLastCheck({ ageMs, intervalMs }: ConsistencyStatus): strin
 export function mismatchFindings({ mismatches }: ConsistencyStatus): Finding[] {
   return mismatches
     .slice(0, MISMATCHES_LISTED_MAX)
-    .map((mismatch) => (mismatch.isDisputed ? disputedFinding(mismatch) : divergedFinding(mismatch)));
+    .flatMap((mismatch) => [
+      ...(mismatch.isDisputed ? [disputedFinding(mismatch)] : []),
+      ...(mismatch.diverged.length > 0 ? [divergedFinding(mismatch)] : []),
+    ]);
 }
 
 function divergedFinding({ shard, diverged }: Mismatch): Finding {

@@ -31,6 +31,7 @@ function formatCheck({ shard, outcome, index, diverged, replicas, problem }: Sha
   return [
     `shard ${shard}: ${headline} (index ${index})`,
     ...replicas.map((replica) => `  node ${replica.node}: ${replica.digest ?? `not compared: ${replica.problem}`}`),
+    ...(outcome === 'disputed' && diverged.length > 0 ? [`  out of service: ${formatIdList('node', diverged)}`] : []),
     ...advice.map((step) => `  do: ${step}`),
   ];
 }

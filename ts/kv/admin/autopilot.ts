@@ -61,6 +61,8 @@ export class Autopilot {
   #isFit(id: number): boolean {
     const { multiRaft } = this.#context;
     if (isDiverged(multiRaft.membership.conf, id)) return false;
+    // A learner may hold a copy of the leader's data, so its vote would decide a dispute without the operator.
+    if (multiRaft.membership.conf.verdict?.isDisputed) return false;
     const isCaughtUp = id === multiRaft.membership.id || multiRaft.metaReplica.raft.isCaughtUp(id);
     return isCaughtUp && this.#nodes.isEligible(id) && !multiRaft.hasBrokenLink(id);
   }
