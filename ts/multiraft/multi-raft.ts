@@ -287,7 +287,8 @@ export class MultiRaft<Waiter> {
   /** The reason why this node does not participate, or another warning for the operator. Empty if there is none. */
   get problem(): string {
     if (this.failure !== null) return this.failure.message;
-    return this.#admission.warning || this.#scheduler.lifecycle.problem || this.#metaReplica.statusNote;
+    const conflict = this.replicas.find(({ conflictWarning }) => conflictWarning !== '')?.conflictWarning;
+    return this.#admission.warning || conflict || this.#scheduler.lifecycle.problem || this.#metaReplica.statusNote;
   }
 
   /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
